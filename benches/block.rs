@@ -1,4 +1,4 @@
-//! What a block costs: taken, filled, shared and given back, at home and from another thread.
+//! Measures taking, filling, sharing and releasing a block, on its own thread and from another.
 //!
 //! `cargo bench --bench block`
 
@@ -22,7 +22,7 @@ fn main() {
         };
         let take = || pool.take(ByteCount::kib(kib)).capacity() as u64;
         support::time(&fewer, take).print(&format!("take and drop {kib} KiB"), None);
-        // As many blocks in use as connections may have: none of them is in the near caches.
+        // Cycle through many blocks, as connections do, so that none stays in the CPU's caches.
         let mut held: Vec<_> = (0..32).map(|_| pool.take(ByteCount::kib(kib))).collect();
         let mut next = 0;
         let take_in_turn = || {
@@ -39,15 +39,15 @@ fn main() {
     let whole = block.share(0..block.filled());
     let slice = || whole.slice(100..2_000).len() as u64;
     support::time(&size, slice).print("slice and drop", None);
-    let (away, drops) = sync_channel::<Bytes>(64);
-    let dropper = thread::spawn(move || drops.into_iter().map(|b| b.len()).sum::<usize>());
+    let (sender, receiver) = sync_channel::<Bytes>(64);
+    let dropper = thread::spawn(move || receiver.into_iter().map(|b| b.len()).sum::<usize>());
     let send_away = || {
         let mut block = pool.take(ByteCount::kib(64));
         block.append(&[1; 100]);
-        away.send(block.freeze()).expect("the dropper lives");
+        sender.send(block.freeze()).expect("the dropper lives");
         1
     };
     support::time(&size, send_away).print("dropped by another thread 64 KiB", None);
-    drop(away);
+    drop(sender);
     dropper.join().expect("no panic");
 }

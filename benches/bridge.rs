@@ -1,5 +1,5 @@
-//! What it costs to wake a sleeping core: messages thrown to and fro between two cores, each of
-//! which sleeps in between. Beside it two plain threads that do the same over two eventfds.
+//! Measures waking a sleeping core, by ping-pong between two cores. The baseline is two plain
+//! threads that use two eventfds.
 //!
 //! `cargo bench --bench bridge`
 
@@ -27,7 +27,7 @@ fn main() {
     }
 }
 
-/// Time and processor time per wake, in microseconds; `work` says how many wakes there were.
+/// Returns wall and CPU microseconds per wake-up. `work` returns the number of wake-ups.
 fn timed(work: impl FnOnce() -> u64) -> (f64, f64) {
     let (began, cpu) = (Instant::now(), cpu_us());
     let wakes = work() as f64;
@@ -35,7 +35,7 @@ fn timed(work: impl FnOnce() -> u64) -> (f64, f64) {
     (took / wakes, (cpu_us() - cpu) / wakes)
 }
 
-/// Processor time of the whole process.
+/// Returns the CPU time of the whole process.
 fn cpu_us() -> f64 {
     // SAFETY: all zero is a valid `rusage`, and it is valid for writes.
     let usage = unsafe {
@@ -66,7 +66,7 @@ fn by_driver(trips: u64) -> u64 {
         stats: Arc::new(Stats::default()),
     };
     let make = move |boot: Boot<'_>| {
-        Ok::<_, Infallible>(Thrower {
+        Ok::<_, Infallible>(PingPong {
             me: boot.shard,
             trips,
         })
@@ -76,12 +76,12 @@ fn by_driver(trips: u64) -> u64 {
     trips * 2
 }
 
-struct Thrower {
+struct PingPong {
     me: ShardId,
     trips: u64,
 }
 
-impl Machine for Thrower {
+impl Machine for PingPong {
     type Message = u64;
 
     fn handle(&mut self, _: Now, event: Event<u64>, actions: &mut Actions<u64>) {
@@ -102,7 +102,7 @@ impl Machine for Thrower {
     fn end_turn(&mut self, _: Now, _: &mut Actions<u64>) {}
 }
 
-/// Cores are pinned, so these are too: two threads on one processor wake each other for less.
+/// Pins the thread, as the driver does: wake-ups within one CPU would be cheaper.
 fn pin_to(cpu: usize) {
     // SAFETY: all zero is the empty set, and `cpu` is below its size.
     unsafe {
@@ -139,7 +139,7 @@ fn by_threads(trips: u64) -> u64 {
         thrower.join().expect("no panic");
     }
     for eventfd in eventfds {
-        // SAFETY: it is open and not used any more.
+        // SAFETY: the descriptor is open and no longer used.
         unsafe { libc::close(eventfd) };
     }
     trips * 2

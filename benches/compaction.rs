@@ -1,8 +1,8 @@
-//! What compaction costs those who wait for acknowledgements on the same core.
+//! Measures how compaction affects produce latency on the same core.
 //!
-//! `cargo bench --bench compaction`. A producer in an open loop, at half of the rate that it
-//! reaches in a closed one, writes to a topic that is never compacted. Beside it a keyed topic
-//! grows, and is compacted in every other run only. Both kinds of runs write the same.
+//! `cargo bench --bench compaction`. An open-loop producer writes to an uncompacted topic at half
+//! of its closed-loop rate. Meanwhile a keyed topic grows, which is compacted only in every other
+//! run. Both kinds of run write the same data.
 
 #[path = "support/broker.rs"]
 mod broker;
@@ -31,7 +31,7 @@ use wire::{Wire, topic_name};
 const SEED: u64 = 1;
 const KEYS: u64 = 400_000;
 const BATCH_RECORDS: u64 = 500;
-/// 25 MB/s in batches of 60 KB.
+/// Interval that gives 25 MB/s with batches of 60 KB.
 const BATCH_EVERY: Duration = Duration::from_micros(2_400);
 const PARTITIONS: i32 = 4;
 const PRODUCE_VERSION: i16 = 9;
@@ -53,18 +53,18 @@ fn main() {
     for run in 0..size.runs {
         for (name, sum) in &mut all {
             let topic = format!("{name}-{run}");
-            let of_run = beside(&broker, &plan, &topic, *name == "compacted");
-            tell(&topic, &of_run);
+            let of_run = measure_with_writer(&broker, &plan, &topic, *name == "compacted");
+            print_latencies(&topic, &of_run);
             sum.add(&of_run).expect("of one kind");
         }
     }
     for (name, sum) in &all {
-        tell(&format!("all runs beside a topic that is {name}"), sum);
+        print_latencies(&format!("all runs beside a topic that is {name}"), sum);
     }
 }
 
-/// The measured producer's latencies while the keyed topic is written to.
-fn beside(broker: &Broker, plan: &Plan, topic: &str, is_compacted: bool) -> Latencies {
+/// Measures produce latencies while the keyed topic is being written.
+fn measure_with_writer(broker: &Broker, plan: &Plan, topic: &str, is_compacted: bool) -> Latencies {
     let policy = if is_compacted { "compact" } else { "delete" };
     let mut keyed = Plan::new(broker.address, topic);
     keyed.partitions = PARTITIONS as u32;
@@ -74,15 +74,15 @@ fn beside(broker: &Broker, plan: &Plan, topic: &str, is_compacted: bool) -> Late
     ];
     let mut admin = Admin::connect(broker.address).expect("the broker listens");
     admin.create_topics(&keyed).expect("a new topic");
-    let over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));
     let writer = {
         let (address, topic) = (broker.address, topic_name(topic));
-        let (over, written) = (over.clone(), written.clone());
-        thread::spawn(move || write(address, &topic, &over, &written))
+        let (stop, written) = (stop.clone(), written.clone());
+        thread::spawn(move || write(address, &topic, &stop, &written))
     };
     let (outcome, _) = broker.run(plan);
-    over.store(true, Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     writer.join().expect("a writer that did its work");
     let mut wire = Wire::connect(broker.address);
     let batches = written.load(Ordering::Relaxed);
@@ -97,20 +97,20 @@ fn beside(broker: &Broker, plan: &Plan, topic: &str, is_compacted: bool) -> Late
     outcome.produced.latencies
 }
 
-/// What the topic has on disk: were it not compacted meanwhile, latencies would say nothing.
+/// Returns the topic's size on disk, which shows whether compaction ran.
 fn size_of(wire: &mut Wire, topic: &str) -> u64 {
-    let reply = wire.ask(&DescribeLogDirsRequest::default().with_topics(None), 4);
+    let reply = wire.call(&DescribeLogDirsRequest::default().with_topics(None), 4);
     let topics = reply.results.iter().flat_map(|folder| &folder.topics);
-    let own = topics.filter(|it| it.name == topic_name(topic));
-    let sizes = own.flat_map(|it| &it.partitions);
+    let matching = topics.filter(|it| it.name == topic_name(topic));
+    let sizes = matching.flat_map(|it| &it.partitions);
     sizes.map(|it| it.partition_size.unsigned_abs()).sum()
 }
 
-/// At a steady rate, one request after the other.
-fn write(address: SocketAddr, topic: &TopicName, over: &AtomicBool, written: &AtomicU64) {
+/// Produces at a steady rate, one request at a time.
+fn write(address: SocketAddr, topic: &TopicName, stop: &AtomicBool, written: &AtomicU64) {
     let mut wire = Wire::connect(address);
     let began = Instant::now();
-    while !over.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let number = written.fetch_add(1, Ordering::Relaxed);
         let part = PartitionProduceData::default()
             .with_index((number % PARTITIONS as u64) as i32)
@@ -122,7 +122,7 @@ fn write(address: SocketAddr, topic: &TopicName, over: &AtomicBool, written: &At
             .with_acks(-1)
             .with_timeout_ms(60_000)
             .with_topic_data(vec![data]);
-        let reply = wire.ask(&request, PRODUCE_VERSION);
+        let reply = wire.call(&request, PRODUCE_VERSION);
         let code = reply.responses[0].partition_responses[0].error_code;
         assert_eq!(code, 0, "{reply:?}");
         let due = BATCH_EVERY * (number + 1) as u32;
@@ -130,7 +130,7 @@ fn write(address: SocketAddr, topic: &TopicName, over: &AtomicBool, written: &At
     }
 }
 
-/// Every key comes again and again, always between others.
+/// Builds a batch whose keys recur in later batches, interleaved with other keys.
 fn batch(number: u64) -> Bytes {
     let mut batch = BatchBuilder::new();
     for record in 0..BATCH_RECORDS {
@@ -145,7 +145,7 @@ fn batch(number: u64) -> Bytes {
     batch.build()
 }
 
-fn tell(what: &str, latencies: &Latencies) {
+fn print_latencies(what: &str, latencies: &Latencies) {
     let at = |share: f64| latencies.value_at_quantile(share) as f64 / 1e6;
     println!(
         "{what}: p50 {:.2} ms, p99 {:.2} ms, p99.9 {:.2} ms, max {:.2} ms",

@@ -1,4 +1,4 @@
-//! CRC-32C by the crates that could sum it, and by `base::crc`, which chooses between them.
+//! Compares the CRC-32C crates and `base::crc`, which chooses between them.
 //!
 //! `cargo bench --bench crc`
 

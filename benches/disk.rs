@@ -1,10 +1,9 @@
-//! What the journal's choices rest on: `Write { durable }` against a write and a flush, one group
-//! in flight against two, prepared against allocated against fresh files; all through the real
-//! driver, ring and eventfd bridge included, with a plain thread beside it for comparison.
+//! The measurements behind the journal's design: `Write { durable }` versus a write and a flush,
+//! one write group in flight versus two, and prepared versus allocated versus new files. All run
+//! through the real driver, including its ring and eventfd, with a plain thread as the baseline.
 //!
-//! `cargo bench --bench disk -- DIRECTORY`: the directory lies on the device to measure.
-//! Rounds go through all variants in turn, so that a neighbour's load falls on each alike: believe
-//! the ratios.
+//! `cargo bench --bench disk -- DIRECTORY`, with a directory on the device to measure.
+//! Each round runs all variants, so that a noisy neighbour affects them equally: trust the ratios.
 
 mod support;
 
@@ -28,7 +27,7 @@ use thalweg::runtime::{
 const FILE: FileId = FileId(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Way {
+enum WriteMode {
     /// `Write { durable: true }`.
     Durable,
     /// `Write`, then `Flush`.
@@ -42,7 +41,7 @@ enum Way {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum State {
+enum FileState {
     Prepared,
     Allocated,
     Fresh,
@@ -50,10 +49,10 @@ enum State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Variant {
-    way: Way,
+    mode: WriteMode,
     group_kib: u64,
     in_flight: u64,
-    state: State,
+    state: FileState,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +86,7 @@ fn main() {
         let all = &outcomes[&variant];
         println!(
             "{:<14} {:<10} {:>9}  {:>9}  {:>8.0} {:>8.0} {:>8.0}",
-            format!("{:?}", variant.way),
+            format!("{:?}", variant.mode),
             format!("{:?}", variant.state),
             variant.group_kib,
             variant.in_flight,
@@ -101,22 +100,22 @@ fn main() {
 fn variants() -> Vec<Variant> {
     let mut all = Vec::new();
     for group_kib in [4, 64, 256, 1024] {
-        let of = |way, in_flight, state| Variant {
-            way,
+        let of = |mode, in_flight, state| Variant {
+            mode,
             group_kib,
             in_flight,
             state,
         };
         for in_flight in [1, 2] {
-            all.push(of(Way::Durable, in_flight, State::Prepared));
-            all.push(of(Way::Flush, in_flight, State::Prepared));
+            all.push(of(WriteMode::Durable, in_flight, FileState::Prepared));
+            all.push(of(WriteMode::Flush, in_flight, FileState::Prepared));
         }
-        all.push(of(Way::Plain, 1, State::Prepared));
-        all.push(of(Way::Thread, 1, State::Prepared));
-        all.push(of(Way::ThreadDurable, 1, State::Prepared));
-        for way in [Way::Durable, Way::Flush] {
-            all.push(of(way, 1, State::Allocated));
-            all.push(of(way, 1, State::Fresh));
+        all.push(of(WriteMode::Plain, 1, FileState::Prepared));
+        all.push(of(WriteMode::Thread, 1, FileState::Prepared));
+        all.push(of(WriteMode::ThreadDurable, 1, FileState::Prepared));
+        for mode in [WriteMode::Durable, WriteMode::Flush] {
+            all.push(of(mode, 1, FileState::Allocated));
+            all.push(of(mode, 1, FileState::Fresh));
         }
     }
     all
@@ -155,19 +154,21 @@ fn group(kib: u64) -> Bytes {
 fn measure(variant: Variant, directory: &Path, bytes: u64) -> Outcome {
     let path = directory.join("00000001.journal");
     let file = File::create(&path).expect("create");
-    if variant.state == State::Allocated {
+    if variant.state == FileState::Allocated {
         // SAFETY: no memory is passed.
         unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, bytes as i64) };
     }
-    if variant.state == State::Prepared {
+    if variant.state == FileState::Prepared {
         file.write_all_at(&vec![0; bytes as usize], 0)
             .expect("write");
     }
     file.sync_all().expect("fsync");
     drop(file);
-    match variant.way {
-        Way::Thread | Way::ThreadDurable => by_thread(variant, &path, bytes),
-        Way::Durable | Way::Flush | Way::Plain => by_driver(variant, directory, bytes),
+    match variant.mode {
+        WriteMode::Thread | WriteMode::ThreadDurable => by_thread(variant, &path, bytes),
+        WriteMode::Durable | WriteMode::Flush | WriteMode::Plain => {
+            by_driver(variant, directory, bytes)
+        }
     }
 }
 
@@ -192,7 +193,7 @@ fn by_thread(variant: Variant, path: &Path, bytes: u64) -> Outcome {
     let began = Instant::now();
     for at in (0..bytes).step_by(data.len()) {
         let this = Instant::now();
-        if variant.way == Way::ThreadDurable {
+        if variant.mode == WriteMode::ThreadDurable {
             let piece = libc::iovec {
                 iov_base: data.as_ptr().cast_mut().cast(),
                 iov_len: data.len(),
@@ -243,7 +244,7 @@ fn by_driver(variant: Variant, directory: &Path, bytes: u64) -> Outcome {
     results.recv().expect("an outcome")
 }
 
-/// Writes groups one after the other, with a fixed number under way.
+/// Issues sequential write groups, keeping a fixed number in flight.
 struct Writer {
     variant: Variant,
     data: Bytes,
@@ -267,7 +268,7 @@ impl Writer {
                 file: FILE,
                 at: Position(self.next * size),
                 data: self.data.clone(),
-                durable: self.variant.way == Way::Durable,
+                durable: self.variant.mode == WriteMode::Durable,
             });
             self.next += 1;
         }
@@ -284,18 +285,18 @@ impl Machine for Writer {
                 return self.write_more(now, actions);
             }
             Event::Disk(done) => done,
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         };
         let ticket = done.ticket;
         match done.result.expect("the device works") {
-            DiskOutput::Written(_) if self.variant.way == Way::Flush => {
+            DiskOutput::Written(_) if self.variant.mode == WriteMode::Flush => {
                 let file = FILE;
                 actions.disk.push(DiskOp::Flush { ticket, file });
                 return;
             }
             DiskOutput::Written(count) => assert_eq!(count.0, self.data.len() as u64),
             DiskOutput::Flushed => {}
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
         self.ended += 1;
         let began = self.times.remove(&ticket).expect("it was begun");

@@ -1,6 +1,5 @@
-//! What the real driver costs per event: round trips over loopback, their latency, and the
-//! processor time of the core's thread; the same with a plain blocking thread beside it. And what
-//! an idle core uses.
+//! Measures the real driver's cost per event: latency and CPU time of loopback round trips,
+//! compared with plain blocking threads. Also measures the CPU use of an idle core.
 //!
 //! `cargo bench --bench echo`
 
@@ -26,8 +25,9 @@ fn main() {
         for connections in [1, 16] {
             for bytes in [100, 64 << 10] {
                 let trips = size.runs * 100 / (100 + bytes as u64 / 64) + 1;
-                let driver = with_driver(|address| play(address, connections, bytes, trips));
-                let thread = with_threads(|address| play(address, connections, bytes, trips));
+                let driver = with_driver(|address| run_clients(address, connections, bytes, trips));
+                let thread =
+                    with_threads(|address| run_clients(address, connections, bytes, trips));
                 driver.print("driver ", connections, bytes);
                 thread.print("threads", connections, bytes);
             }
@@ -46,7 +46,7 @@ fn main() {
 }
 
 struct Outcome {
-    /// Of one round trip, sorted.
+    /// Round-trip times, sorted.
     nanos: Vec<u64>,
     took: Duration,
     cpu_us: f64,
@@ -66,7 +66,7 @@ impl Outcome {
     }
 }
 
-fn play(address: SocketAddr, connections: usize, bytes: usize, trips: u64) -> Vec<u64> {
+fn run_clients(address: SocketAddr, connections: usize, bytes: usize, trips: u64) -> Vec<u64> {
     let clients: Vec<_> = (0..connections)
         .map(|_| thread::spawn(move || client(address, bytes, trips)))
         .collect();
@@ -93,12 +93,12 @@ fn client(address: SocketAddr, bytes: usize, trips: u64) -> Vec<u64> {
     nanos
 }
 
-/// Processor time of the threads whose names begin so, in microseconds.
+/// Returns the CPU microseconds of the threads whose names start with `prefix`.
 fn cpu_of(prefix: &str) -> f64 {
     let mut sum = 0.0;
     for task in std::fs::read_dir("/proc/self/task").expect("proc") {
         let path = task.expect("proc").path();
-        // A thread may end while we look.
+        // A thread may exit during the scan.
         let name = std::fs::read_to_string(path.join("comm")).unwrap_or_default();
         let stat = std::fs::read_to_string(path.join("schedstat")).unwrap_or_default();
         if name.starts_with(prefix) {
@@ -164,7 +164,7 @@ fn with_threads(work: impl FnOnce(SocketAddr) -> Vec<u64>) -> Outcome {
                         return;
                     }
                 }
-                // Its processor time is read before it may end.
+                // Stay alive until this thread's CPU time has been read.
                 thread::park_timeout(Duration::from_millis(50));
             };
             let named = thread::Builder::new().name("echo-server".into());
@@ -177,7 +177,7 @@ fn with_threads(work: impl FnOnce(SocketAddr) -> Vec<u64>) -> Outcome {
 
 struct Echo;
 
-fn wish(connection: ConnectionId) -> Receive {
+fn receive_request(connection: ConnectionId) -> Receive {
     Receive {
         connection,
         into: None,
@@ -191,7 +191,7 @@ impl Machine for Echo {
     fn handle(&mut self, _: Now, event: Event<()>, actions: &mut Actions<()>) {
         match event {
             Event::Started => actions.listen = true,
-            Event::Accepted { connection, .. } => actions.receive.push(wish(connection)),
+            Event::Accepted { connection, .. } => actions.receive.push(receive_request(connection)),
             Event::Received {
                 connection,
                 count: 0,
@@ -202,7 +202,7 @@ impl Machine for Echo {
             } => {
                 let pieces = vec![block.freeze()];
                 actions.send.push(Send { connection, pieces });
-                actions.receive.push(wish(connection));
+                actions.receive.push(receive_request(connection));
             }
             Event::Stop => actions.stopped = Some(0),
             Event::Sent { .. }

@@ -1,6 +1,6 @@
-//! How fast the real broker hands out what it holds in memory, over loopback.
+//! Measures fetch throughput from the real broker's cache, over loopback.
 //!
-//! `cargo bench --bench fetch_path`. The set is read once per pass, every pass is judged.
+//! `cargo bench --bench fetch_path`. Each pass reads and verifies the whole data set.
 
 #[path = "support/broker.rs"]
 mod broker;

@@ -1,10 +1,10 @@
-//! How many instructions a shard spends on a batch that is produced, and on one that is fetched:
-//! everything from received bytes to bytes to send, without sockets and disk, counted by callgrind.
+//! Counts a shard's instructions per produced and per fetched batch with callgrind: from received
+//! bytes to bytes to send, excluding sockets and disk.
 //!
-//! `cargo bench --profile trial --bench instructions` counts and compares with what is recorded
-//! in `benches/instructions.txt`: more than 5 % above it fails. `-- --record` at the end records
-//! anew. Needs `valgrind`. Run by `cargo test`, it does the work a few times, counts nothing, and
-//! sees that each count is recorded and that a rise would be noticed.
+//! `cargo bench --profile trial --bench instructions` fails if a count is more than 5 % above the
+//! baseline in `benches/instructions.txt`. Append `-- --record` to update the baseline. Needs
+//! `valgrind`. Under `cargo test` it only runs each workload briefly, and checks that each has a
+//! baseline and that a regression would be detected.
 
 mod support;
 
@@ -27,19 +27,19 @@ use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduc
 use thalweg::wire::messages::{CreateTopicsRequest, FetchRequest, ProduceRequest, TopicName};
 use thalweg::wire::{StrBytes, client};
 
-/// The broker's: what it spends on memory counts, too.
+/// The broker's allocator, so that the cost of allocation is counted too.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TOPIC: &str = "counted";
-/// A count is the difference of these two, so that start and warm-up fall out.
+/// Batches in the short run, which is subtracted from the long one to exclude startup.
 const FEW: u64 = 100;
 const MANY: u64 = 600;
 const RISE_MAX: f64 = 1.05;
 const RECORD: &str = "cargo bench --profile trial --bench instructions -- --record";
 
-/// What is counted: a name, records of 100 bytes in a batch, and whether it is fetched.
-const WORKS: [(&str, usize, bool); 4] = [
+/// The workloads: name, 100-byte records per batch, and whether the batch is fetched.
+const WORKLOADS: [(&str, usize, bool); 4] = [
     ("produce, batches of 64 KiB", 590, false),
     ("produce, batches of 1 KiB", 8, false),
     ("fetch, batches of 64 KiB", 590, true),
@@ -51,12 +51,12 @@ fn main() -> ExitCode {
     if let [work, number, times] = &arguments[..]
         && work == "--work"
     {
-        let (_, records, fetches) = WORKS[number.parse::<usize>().expect("a number of a work")];
+        let (_, records, fetches) = WORKLOADS[number.parse::<usize>().expect("a number of a work")];
         run(records, fetches, times.parse().expect("how often"));
         return ExitCode::SUCCESS;
     }
     if !arguments.iter().any(|it| it == "--bench") {
-        for (name, records, fetches) in WORKS {
+        for (name, records, fetches) in WORKLOADS {
             run(records, fetches, 5);
             assert!(recorded(name).is_some(), "{name}: {RECORD}");
         }
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     support::print_head(0);
-    let counts = (0..WORKS.len()).map(|work| (WORKS[work].0, count(work)));
+    let counts = (0..WORKLOADS.len()).map(|work| (WORKLOADS[work].0, count(work)));
     let counts: Vec<(&str, u64)> = counts.collect();
     match arguments.iter().any(|it| it == "--record") {
         true => record(&counts),
@@ -107,42 +107,44 @@ fn recorded(name: &str) -> Option<u64> {
     lines.find(|it| it.0 == name)?.1.parse().ok()
 }
 
-/// True for a work that was never recorded, too.
+/// Returns true if `count` exceeds the baseline by too much, or the baseline is 0.
 fn has_risen(before: u64, count: u64) -> bool {
     count as f64 / before as f64 > RISE_MAX
 }
 
-/// Instructions of one more batch.
+/// Returns the instructions per additional batch.
 fn count(work: usize) -> u64 {
     (collected(work, MANY) - collected(work, FEW)) / (MANY - FEW)
 }
 
-/// What callgrind collects within `counted_event` and `counted_end`.
+/// Returns callgrind's count within `counted_event` and `counted_end`.
 fn collected(work: usize, times: u64) -> u64 {
-    let own = std::env::current_exe().expect("this program's own file");
+    let executable = std::env::current_exe().expect("this program's own file");
     let output = Command::new("valgrind")
-        // Callgrind counts `rep movsb` once per byte, and a processor does not: with this, the C
-        // library copies and fills with vector instructions.
+        // Callgrind counts `rep movsb` once per byte, unlike a CPU. This makes glibc use vector
+        // instructions instead.
         .env("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-ERMS")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .args([
             "--toggle-collect=*counted_event*",
             "--toggle-collect=*counted_end*",
         ])
-        .arg(own)
+        .arg(executable)
         .args(["--work", &work.to_string(), &times.to_string()])
         .output()
         .expect("valgrind runs: install `valgrind`");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    let collected = said.split_once("Collected : ").map(|it| it.1.trim_start());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
+    let collected = stderr
+        .split_once("Collected : ")
+        .map(|it| it.1.trim_start());
     let number = collected.and_then(|it| it.split_whitespace().next());
     number
         .and_then(|it| it.parse().ok())
         .expect("what callgrind collected")
 }
 
-/// A shard whose decisions, and nothing of the world around it, are counted.
+/// Wraps a shard so that its instructions are counted, but not the simulator's.
 struct Counted(Shard);
 
 #[inline(never)]
@@ -174,7 +176,7 @@ fn run(records: usize, fetches: bool, times: u64) {
         .with_name(topic())
         .with_num_partitions(1)
         .with_replication_factor(-1);
-    bench.ask(
+    bench.call(
         &CreateTopicsRequest::default().with_topics(vec![creation]),
         7,
     );
@@ -185,17 +187,17 @@ fn run(records: usize, fetches: bool, times: u64) {
     let batch = batch.build();
     let produced = if fetches { 10 } else { times };
     for at in 0..produced {
-        let reply = bench.ask(&produce(batch.clone()), 9);
-        let answer = &reply.responses[0].partition_responses[0];
+        let reply = bench.call(&produce(batch.clone()), 9);
+        let partition = &reply.responses[0].partition_responses[0];
         let expected = (0, (at * records as u64) as i64);
-        assert_eq!((answer.error_code, answer.base_offset), expected);
+        assert_eq!((partition.error_code, partition.base_offset), expected);
     }
     for at in 0..if fetches { times } else { 0 } {
         let offset = (at % produced * records as u64) as i64;
-        let reply = bench.ask(&fetch(offset, batch.len()), 12);
-        let answer = &reply.responses[0].partitions[0];
-        let got = answer.records.as_ref().map_or(0, Bytes::len);
-        assert_eq!((answer.error_code, got), (0, batch.len()));
+        let reply = bench.call(&fetch(offset, batch.len()), 12);
+        let partition = &reply.responses[0].partitions[0];
+        let got = partition.records.as_ref().map_or(0, Bytes::len);
+        assert_eq!((partition.error_code, got), (0, batch.len()));
     }
 }
 
@@ -214,7 +216,7 @@ fn produce(batch: Bytes) -> ProduceRequest {
         .with_topic_data(vec![topic])
 }
 
-/// One batch.
+/// Builds a Fetch request for one batch.
 fn fetch(offset: i64, bytes: usize) -> FetchRequest {
     let part = FetchPartition::default()
         .with_fetch_offset(offset)
@@ -230,7 +232,7 @@ fn fetch(offset: i64, bytes: usize) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// A broker of one shard in a world of its own, and one client.
+/// A simulated single-shard broker and one client.
 struct Bench {
     world: World<Counted>,
     socket: SocketId,
@@ -254,7 +256,7 @@ impl Bench {
         }
     }
 
-    fn ask<R: client::Message>(&mut self, request: &R, version: i16) -> R::Response {
+    fn call<R: client::Message>(&mut self, request: &R, version: i16) -> R::Response {
         self.next_id += 1;
         let frame = client::encode(request, version, self.next_id, "bench").expect("a request");
         self.world.send(self.socket, frame);

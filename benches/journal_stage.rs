@@ -1,5 +1,5 @@
-//! What it costs to stage a batch, to seal it, and to take the device's answer; with few streams
-//! and with many, with small batches and with large ones. The device answers at once.
+//! Measures staging, sealing and completing batches in the journal, with few and many streams and
+//! with small and large batches. Disk operations complete immediately.
 //!
 //! `cargo bench --bench journal_stage`
 
@@ -14,10 +14,10 @@ use thalweg::runtime::{
     Block, BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskOutput, FileId,
 };
 
-/// A device that answers at once and keeps nothing.
-struct Nowhere(BlockPool);
+/// A directory that completes every operation immediately and stores nothing.
+struct NullDirectory(BlockPool);
 
-impl Directory for Nowhere {
+impl Directory for NullDirectory {
     fn list(&mut self) -> Result<Vec<Found>, DiskError> {
         Ok(Vec::new())
     }
@@ -43,18 +43,18 @@ impl Directory for Nowhere {
     }
 
     fn space(&mut self) -> Result<DiskSpace, DiskError> {
-        Ok(ROOM)
+        Ok(DISK_SPACE)
     }
 }
 
-const ROOM: DiskSpace = DiskSpace {
+const DISK_SPACE: DiskSpace = DiskSpace {
     usable: ByteCount(1 << 50),
     total: ByteCount(1 << 50),
 };
 
-struct Quiet;
+struct NullOwner;
 
-impl Replay for Quiet {
+impl Replay for NullOwner {
     fn restored(&mut self, _: StreamId, _: Index, _: Index, _: &[u8]) {}
     fn entry(&mut self, _: &EntryHead) {}
     fn trimmed(&mut self, _: StreamId, _: Index) {}
@@ -64,7 +64,7 @@ impl Replay for Quiet {
     fn lost(&mut self, _: StreamId, _: Index) {}
 }
 
-impl Snapshots for Quiet {
+impl Snapshots for NullOwner {
     fn snapshot(&self, _: StreamId, out: &mut Vec<u8>) {
         out.extend_from_slice(&[7; 64]);
     }
@@ -94,8 +94,8 @@ impl Bench {
             wall: WallMs(1),
         };
         let pool = BlockPool::default();
-        let mut directory = Nowhere(pool.clone());
-        let journal = Journal::open(settings, &mut directory, pool, now, &mut Quiet)
+        let mut directory = NullDirectory(pool.clone());
+        let journal = Journal::open(settings, &mut directory, pool, now, &mut NullOwner)
             .expect("a new journal opens");
         Self {
             journal,
@@ -106,7 +106,7 @@ impl Bench {
         }
     }
 
-    /// One turn: `count` batches, each to the next stream, sealed and flushed together.
+    /// Runs one turn: stages `count` batches round-robin, then seals and flushes them together.
     fn turn(&mut self, count: usize, body: &[u8], body_sum: u32) -> u64 {
         for _ in 0..count {
             let entry = Entry {
@@ -129,19 +129,19 @@ impl Bench {
         }
         loop {
             self.journal
-                .end_turn(self.now, &Quiet, &mut self.operations);
+                .end_turn(self.now, &NullOwner, &mut self.operations);
             if self.operations.is_empty() {
                 return self.journal.flushed().0;
             }
             for operation in std::mem::take(&mut self.operations) {
-                let done = answer(operation);
+                let done = complete(operation);
                 self.journal.completed(self.now, done);
             }
         }
     }
 }
 
-fn answer(operation: DiskOp) -> DiskDone {
+fn complete(operation: DiskOp) -> DiskDone {
     let (ticket, output) = match operation {
         DiskOp::Write { ticket, data, .. } => {
             (ticket, DiskOutput::Written(ByteCount(data.len() as u64)))
@@ -153,7 +153,7 @@ fn answer(operation: DiskOp) -> DiskDone {
         }
         DiskOp::Prepare { ticket, .. } => (ticket, DiskOutput::Prepared { written: true }),
         DiskOp::Remove { ticket, .. } => (ticket, DiskOutput::Removed),
-        DiskOp::Space { ticket } => (ticket, DiskOutput::Space(ROOM)),
+        DiskOp::Space { ticket } => (ticket, DiskOutput::Space(DISK_SPACE)),
     };
     DiskDone {
         ticket,

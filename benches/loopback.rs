@@ -1,6 +1,6 @@
-//! What a fetch can reach at best: memory sent over loopback, which is copied into the kernel and
-//! out of it, beside bytes of the page cache sent by sendfile, which are copied once.
-//! Kafka does the latter. Both in one run, because these machines are noisy.
+//! Measures the upper limit of fetch throughput over loopback. Compares sending from memory (two
+//! copies) with sendfile from the page cache (one copy), which Kafka uses. Both are measured in one
+//! run, because machines are noisy.
 //!
 //! `cargo bench --bench loopback`
 
@@ -14,24 +14,24 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Instant;
 
-/// The broker's: `runtime::real::socket` sends up to this much with one call.
+/// The maximum that the broker's `runtime::real::socket` sends in one call.
 const SEND_BYTES: usize = 1 << 20;
 /// The load engine's buffer, and a smaller one that stays in a core's own cache.
 const RECEIVE_BYTES: [usize; 2] = [1 << 20, 128 << 10];
 
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum SendMode {
     Memory,
     Sendfile,
 }
 
-/// One cell of the table.
+/// One combination of parameters to measure.
 #[derive(Clone, Copy)]
 struct Cell {
-    way: Way,
+    mode: SendMode,
     streams: usize,
     receive_bytes: usize,
-    /// Of `SEND_BYTES`, for each stream.
+    /// Number of sends of `SEND_BYTES` per stream.
     pieces: usize,
 }
 
@@ -45,10 +45,10 @@ fn main() {
         println!("round {round}");
         for streams in [1, 3] {
             for receive_bytes in RECEIVE_BYTES {
-                for way in [Way::Memory, Way::Sendfile] {
+                for mode in [SendMode::Memory, SendMode::Sendfile] {
                     let pieces = size.runs as usize / streams;
                     let cell = Cell {
-                        way,
+                        mode,
                         streams,
                         receive_bytes,
                         pieces,
@@ -61,9 +61,9 @@ fn main() {
     fs::remove_file(&path).expect("the file goes");
 }
 
-/// Beside the build, where the file system is a real one; `/tmp` may be memory.
+/// Returns a path in the build directory, since `/tmp` may be a tmpfs.
 fn scratch() -> PathBuf {
-    let binary = std::env::current_exe().expect("a place");
+    let binary = std::env::current_exe().expect("the executable's path");
     binary.with_file_name(format!("loopback-{}.set", std::process::id()))
 }
 
@@ -77,8 +77,8 @@ fn measure(cell: Cell, path: &Path, set: &[u8]) {
         for _ in 0..cell.streams {
             let from = TcpStream::connect(address).expect("a connection");
             let (to, _) = listener.accept().expect("its other end");
-            senders.push(scope.spawn(move || busy(|| send(cell, path, set, from))));
-            receivers.push(scope.spawn(move || busy(|| take(to, cell.receive_bytes))));
+            senders.push(scope.spawn(move || timed(|| send(cell, path, set, from))));
+            receivers.push(scope.spawn(move || timed(|| receive_all(to, cell.receive_bytes))));
         }
         (sum(senders), sum(receivers))
     });
@@ -88,7 +88,7 @@ fn measure(cell: Cell, path: &Path, set: &[u8]) {
     println!(
         "{:?}, {} streams, {} KiB receives: {:.2} GB/s, CPU s/GB of the sender {:.2}, of the \
          receiver {:.2}",
-        cell.way,
+        cell.mode,
         cell.streams,
         cell.receive_bytes >> 10,
         gigabytes / seconds,
@@ -97,7 +97,7 @@ fn measure(cell: Cell, path: &Path, set: &[u8]) {
     );
 }
 
-/// Bytes and nanoseconds of all.
+/// Joins the threads and totals their bytes and CPU nanoseconds.
 fn sum(ends: Vec<ScopedJoinHandle<'_, (u64, u64)>>) -> (u64, u64) {
     let ends = ends.into_iter().map(|end| end.join().expect("no panic"));
     ends.fold((0, 0), |all, end| (all.0 + end.0, all.1 + end.1))
@@ -107,9 +107,9 @@ fn send(cell: Cell, path: &Path, set: &[u8], mut to: TcpStream) -> u64 {
     let file = File::open(path).expect("the file");
     let mut bytes = 0;
     for piece in set.chunks(SEND_BYTES).cycle().take(cell.pieces) {
-        match cell.way {
-            Way::Memory => to.write_all(piece),
-            Way::Sendfile => sendfile(&file, &to, piece.len()),
+        match cell.mode {
+            SendMode::Memory => to.write_all(piece),
+            SendMode::Sendfile => sendfile(&file, &to, piece.len()),
         }
         .expect("the peer takes it");
         bytes += piece.len() as u64;
@@ -117,7 +117,7 @@ fn send(cell: Cell, path: &Path, set: &[u8], mut to: TcpStream) -> u64 {
     bytes
 }
 
-/// The next `count` bytes of the file; from its beginning after its end.
+/// Sends the next `count` bytes of the file, wrapping around at its end.
 fn sendfile(mut file: &File, to: &TcpStream, mut count: usize) -> io::Result<()> {
     while count > 0 {
         let (to, from) = (to.as_raw_fd(), file.as_raw_fd());
@@ -132,7 +132,7 @@ fn sendfile(mut file: &File, to: &TcpStream, mut count: usize) -> io::Result<()>
     Ok(())
 }
 
-fn take(mut from: TcpStream, receive_bytes: usize) -> u64 {
+fn receive_all(mut from: TcpStream, receive_bytes: usize) -> u64 {
     let mut buffer = vec![0; receive_bytes];
     let mut bytes = 0;
     loop {
@@ -143,8 +143,8 @@ fn take(mut from: TcpStream, receive_bytes: usize) -> u64 {
     }
 }
 
-/// What the work gives, and the nanoseconds of processor time of the thread that did it.
-fn busy(work: impl FnOnce() -> u64) -> (u64, u64) {
+/// Returns the result of `work` and the calling thread's CPU nanoseconds.
+fn timed(work: impl FnOnce() -> u64) -> (u64, u64) {
     let count = work();
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = stat.split(' ').next().and_then(|text| text.parse().ok());

@@ -1,10 +1,9 @@
-//! How much of its speed a client keeps whose requests all come by one connection, so that what the
-//! other shard owns goes over the mesh: against the same client with a connection per shard.
+//! Compares a client with one connection, whose requests for the other shard cross the mesh, with a
+//! client that has one connection per shard.
 //!
-//! `cargo bench --bench mesh_hop`; THALWEG_BENCH_DIR names a folder on the device to measure. The
-//! two brokers take turns, and every run's ledger must hold. As much is in flight on the one
-//! connection as on the two together: else a client with two would wait half as long for the same
-//! disk.
+//! `cargo bench --bench mesh_hop`; THALWEG_BENCH_DIR names a directory on the device to measure.
+//! The two brokers alternate, and every run is verified. Both clients have the same total in
+//! flight, or the one with two connections would wait half as long for the same disk.
 
 #[path = "support/broker.rs"]
 mod broker;
@@ -18,7 +17,7 @@ use thalweg::base::ByteCount;
 use thalweg::load::{Length, Plan, Workload};
 
 const SEED: u64 = 1;
-/// What must be kept. It is said whether it was; time fails no bench.
+/// Target fraction of the steered throughput. A miss is reported but does not fail the bench.
 const SHARE_MIN: f64 = 0.6;
 
 /// One kind of traffic.
@@ -32,7 +31,7 @@ struct Case {
 const CASES: [Case; 3] = [
     Case {
         name: "produce, 64 KiB batches, six to a request",
-        // Of the two each sends for its shard's three partitions.
+        // With two connections, each carries its shard's three partitions.
         in_flight: (5, 5),
         change: |_| {},
     },
@@ -72,7 +71,7 @@ fn main() {
         for round in 0..size.runs {
             let (all, half) = case.in_flight;
             let rate = |broker, in_flight| rate(broker, &plan(broker, &case, in_flight, &size));
-            // Who goes first changes, so that neither always finds the device rested.
+            // Alternate the order, so that neither broker always starts on an idle device.
             let (one, each) = if round % 2 == 0 {
                 let one = rate(&shared, all);
                 (one, rate(&steered, half))

@@ -1,14 +1,14 @@
-//! How fast the real broker makes records durable: pre-encoded batches over loopback.
+//! Measures the real broker's durable produce throughput, with pre-encoded batches over loopback.
 //!
-//! `cargo bench --bench produce_path`; THALWEG_BENCH_DIR names a folder on the device to measure.
-//! Every run's ledger must hold. The device is measured before and after; the larger counts.
+//! `cargo bench --bench produce_path`; THALWEG_BENCH_DIR names a directory on the device to
+//! measure. Every run is verified. The device is measured before and after; the higher rate is
+//! used.
 //!
-//! The first run is of a broker that has just started: it takes memory for its cache meanwhile,
-//! which costs processor time. The next ones begin when a cache of 1 GiB is full, as it is for most
-//! of a broker's life.
+//! The first run uses a newly started broker, which spends CPU time growing its cache. The others
+//! start once the 1 GiB cache is full, which is the steady state.
 //!
-//! For one batch in flight the device is measured anew around each of several short runs, because
-//! on a machine that others share its latency changes from one second to the next.
+//! With one batch in flight, the device is measured around each of several short runs, because its
+//! latency changes by the second on a shared machine.
 
 #[path = "support/broker.rs"]
 mod broker;
@@ -57,8 +57,7 @@ fn main() {
     one_in_flight(&broker, &size);
 }
 
-/// One batch of one record in flight, and what the device does with one flushed write in the
-/// same second.
+/// Compares the latency of a single in-flight record with that of a raw flushed write.
 fn one_in_flight(broker: &Broker, size: &Size) {
     let (rounds, seconds) = if size.is_full { (9, 2.0) } else { (1, 0.2) };
     let plan = Plan {

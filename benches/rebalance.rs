@@ -1,5 +1,5 @@
-//! What a rebalance of a large consumer group costs the core that coordinates it (KIP-848): all
-//! members join, then one more does. Each answer comes at once, so that only the work is left.
+//! Measures the coordinator's CPU cost of rebalancing a large consumer group (KIP-848): all members
+//! join, then one more does. Writes complete immediately.
 //!
 //! `cargo bench --bench rebalance`
 
@@ -10,13 +10,13 @@ use std::time::Instant;
 use support::{Size, print_head};
 use thalweg::base::random::Random;
 use thalweg::base::{Now, Ticks, WallMs};
-use thalweg::groups::ask::BeatAsk;
+use thalweg::groups::request::ConsumerHeartbeat;
 use thalweg::groups::topics::Partitions;
-use thalweg::groups::{Answer, Ask, Caller, Effects, GroupConfig, Groups};
+use thalweg::groups::{Caller, Effects, GroupConfig, GroupRequest, GroupResponse, Groups};
 use uuid::Uuid;
 
 const SEED: u64 = 1;
-const SHELF: u32 = 0;
+const OFFSETS_PARTITION: u32 = 0;
 
 struct Member {
     id: String,
@@ -24,12 +24,12 @@ struct Member {
     owned: Partitions,
 }
 
-/// One group, and how long the longest of its answers took.
+/// A consumer group, with statistics of its heartbeats.
 struct Group {
     groups: Groups,
     members: Vec<Member>,
     longest_us: f64,
-    beats: u64,
+    heartbeats: u64,
 }
 
 fn main() {
@@ -62,19 +62,19 @@ impl Group {
         groups
             .topics
             .put(&"t".into(), Uuid::from_u128(1), partitions);
-        groups.open(SHELF);
-        groups.loaded(SHELF, &|_| true, now(), &mut Effects::default());
+        groups.open(OFFSETS_PARTITION);
+        groups.loaded(OFFSETS_PARTITION, &|_| true, now(), &mut Effects::default());
         Self {
             groups,
             members: Vec::new(),
             longest_us: 0.0,
-            beats: 0,
+            heartbeats: 0,
         }
     }
 
-    /// Adds `joining` members, and sends heartbeats until no member is told anything new.
+    /// Adds `joining` members, and sends heartbeats until the group is stable.
     fn timed(&mut self, joining: u64) -> String {
-        (self.longest_us, self.beats) = (0.0, 0);
+        (self.longest_us, self.heartbeats) = (0.0, 0);
         let began = Instant::now();
         for _ in 0..joining {
             self.members.push(Member {
@@ -82,26 +82,26 @@ impl Group {
                 epoch: 0,
                 owned: Partitions::new(),
             });
-            self.beat(self.members.len() - 1);
+            self.heartbeat(self.members.len() - 1);
         }
         let mut is_new = true;
         while std::mem::take(&mut is_new) {
-            for place in 0..self.members.len() {
-                is_new |= self.beat(place);
+            for index in 0..self.members.len() {
+                is_new |= self.heartbeat(index);
             }
         }
         format!(
             "{:.1} ms in {} heartbeats, the longest {:.0} us",
             began.elapsed().as_secs_f64() * 1e3,
-            self.beats,
+            self.heartbeats,
             self.longest_us
         )
     }
 
-    /// True if the member was told something new.
-    fn beat(&mut self, place: usize) -> bool {
-        let member = &self.members[place];
-        let ask = BeatAsk {
+    /// Sends a heartbeat. Returns true if the member's epoch or assignment changed.
+    fn heartbeat(&mut self, index: usize) -> bool {
+        let member = &self.members[index];
+        let request = ConsumerHeartbeat {
             group: "g".into(),
             member: member.id.as_str().into(),
             epoch: member.epoch,
@@ -110,7 +110,7 @@ impl Group {
             owned: Some(member.owned.clone()),
             names_itself: true,
             client_id: "bench".into(),
-            ..BeatAsk::default()
+            ..ConsumerHeartbeat::default()
         };
         let caller = Caller {
             shard: Default::default(),
@@ -119,20 +119,21 @@ impl Group {
         };
         let mut out = Effects::default();
         let began = Instant::now();
-        let ask = Ask::Beat(Box::new(ask));
-        self.groups.ask(caller, SHELF, ask, now(), &mut out);
+        let request = GroupRequest::Beat(Box::new(request));
+        self.groups
+            .handle(caller, OFFSETS_PARTITION, request, now(), &mut out);
         for write in std::mem::take(&mut out.writes) {
             self.groups.written(write.id, Ok(()), now(), &mut out);
         }
         self.longest_us = self.longest_us.max(began.elapsed().as_secs_f64() * 1e6);
-        self.beats += 1;
-        let Some((_, Answer::Beaten(Ok(told)))) = out.answers.pop() else {
-            panic!("no answer to {}", self.members[place].id);
+        self.heartbeats += 1;
+        let Some((_, GroupResponse::Beaten(Ok(response)))) = out.answers.pop() else {
+            panic!("no answer to {}", self.members[index].id);
         };
-        let member = &mut self.members[place];
-        let owned = told.assigned.unwrap_or_else(|| member.owned.clone());
-        let is_new = member.epoch != told.epoch || member.owned != owned;
-        (member.epoch, member.owned) = (told.epoch, owned);
+        let member = &mut self.members[index];
+        let owned = response.assigned.unwrap_or_else(|| member.owned.clone());
+        let is_new = member.epoch != response.epoch || member.owned != owned;
+        (member.epoch, member.owned) = (response.epoch, owned);
         is_new
     }
 }

@@ -134,7 +134,7 @@ impl Server {
         })
     }
 
-    /// Makes the connections, and returns the clients' ends.
+    /// Opens the connections and returns their client ends.
     fn connect(&mut self, count: usize) -> Vec<TcpStream> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -161,7 +161,7 @@ impl Server {
 
     fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: entries refer to static memory only.
-        unsafe { self.ring.submission().push(entry) }.expect("room in the queue");
+        unsafe { self.ring.submission().push(entry) }.expect("space in the queue");
     }
 
     fn serve(&mut self, mut requests: usize) {

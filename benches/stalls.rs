@@ -1,22 +1,20 @@
-//! How long one connection waits for what others do on its core.
+//! Measures how long other clients of the same core can stall a connection.
 //!
-//! `cargo bench --bench stalls`. A broker on one core; an honest client asks a small question
-//! every five milliseconds, in an open loop, so that a stall shows in every question that was due
-//! meanwhile. Beside it, one at a time and then together: a request of 100 MiB, readers that take
-//! 50 MB slowly, a thousand pipelined requests, and Metadata of 140,000 partitions after each
-//! change of it. And alone, batches that the broker has to compress anew, at zstd's level 19. The
-//! clients share the machine's other core. `-- WORD` runs those of that name.
+//! `cargo bench --bench stalls`. The broker has one core. A probe client sends a small request
+//! every 5 ms in an open loop, so a stall shows in every request that was due during it. Background
+//! loads run one at a time and then together: a 100 MiB request, slow readers of 50 MB, 1,000
+//! pipelined requests, and Metadata for 140,000 partitions after each change. Batches that need
+//! recompression to zstd level 19 run only alone. The clients share the other core. `-- WORD`
+//! selects loads by name.
 //!
-//! The honest client is a process of its own: in one with the others it would wait for them, since
-//! a thread that gives 100 MiB back to the kernel holds the address space for as long. Its core is
-//! busy with the others too, and a wait for that core is not the broker's: a question counts from
-//! when it was due, less how late the kernel was given it, until the kernel had received the last
-//! byte of its answer (`SO_TIMESTAMPNS`). Both delays of its own core are told beside it.
+//! The probe client is a separate process, because a thread that unmaps 100 MiB locks the address
+//! space. Waits for its own busy core must not count against the broker: latency runs from when a
+//! request was due until the kernel received the last response byte (`SO_TIMESTAMPNS`), minus the
+//! delay in sending. The client's send and read delays are reported separately.
 //!
-//! A virtual machine's cores may be away for milliseconds, whatever runs on them: one whose host
-//! grants it a share of every 100 ms is paused once that is used up. So every wait is told twice:
-//! as the client saw it, and without the time for which a real-time thread on one of the cores had
-//! to wait as well (`stalls/control.rs`).
+//! A hypervisor may pause a core for milliseconds, for example when its quota per 100 ms is used
+//! up. So each latency is reported twice: as the client saw it, and without the time during which a
+//! real-time thread was delayed too (`stalls/control.rs`).
 
 #[path = "support/broker.rs"]
 mod broker;
@@ -39,26 +37,26 @@ use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
 use broker::Broker;
-use control::{Control, absent_between};
-use honest::Question;
+use control::{PauseDetector, paused_between};
+use honest::Sample;
 use support::{Size, print_head};
 use wire::Wire;
 
-/// The honest client is started with this, the broker's address, and for how long to ask.
-const HONEST: &str = "--honest";
+/// The flag that starts the probe client, followed by the broker's address and a duration.
+const PROBE_FLAG: &str = "--honest";
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
-    if let [_, mark, address, seconds] = &arguments[..]
-        && mark == HONEST
+    if let [_, flag, address, seconds] = &arguments[..]
+        && flag == PROBE_FLAG
     {
         let address = address.parse().expect("an address");
         let seconds = seconds.parse().expect("a number of seconds");
         leave_the_first_core();
-        for asked in honest::ask_at_rate(address, Duration::from_secs(seconds)) {
-            let arrived = asked.arrived.duration_since(UNIX_EPOCH);
+        for sample in honest::probe_at_rate(address, Duration::from_secs(seconds)) {
+            let arrived = sample.arrived.duration_since(UNIX_EPOCH);
             let arrived = arrived.expect("a clock that is set");
-            let parts = [asked.wait, asked.asked_late, asked.read_late, arrived];
+            let parts = [sample.wait, sample.sent_late, sample.read_late, arrived];
             println!("{}", parts.map(|it| it.as_nanos().to_string()).join(" "));
         }
         return;
@@ -70,9 +68,9 @@ fn main() {
     let seconds = if size.is_full { 20 } else { 1 };
     Wire::connect(broker.address).create("large", partitions);
     Wire::connect(broker.address).create("probe", 1);
-    let shape = disturb::Shape::new(broker.address, size.is_full);
+    let shape = disturb::LoadConfig::new(broker.address, size.is_full);
     shape.prepare();
-    // `-- WORD` keeps those whose name has it.
+    // `-- WORD` selects the loads whose name contains WORD.
     let word = std::env::args().skip(1).find(|it| !it.starts_with('-'));
     let wanted = |name: &str| word.as_deref().is_none_or(|word| name.contains(word));
     if wanted("nothing else") {
@@ -87,60 +85,63 @@ fn main() {
     }
 }
 
-/// Questions in an open loop while the disturbers run.
+/// Measures probe latencies while the background loads `kinds` run.
 fn measure(
     broker: &Broker,
     name: &str,
     kinds: &[disturb::Kind],
-    shape: &disturb::Shape,
+    shape: &disturb::LoadConfig,
     seconds: u64,
 ) {
-    let over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let done = Arc::new(AtomicU64::new(0));
     let threads: Vec<_> = kinds
         .iter()
         .map(|kind| {
-            let (over, done, shape, run) = (over.clone(), done.clone(), shape.clone(), kind.run);
+            let (stop, done, shape, run) = (stop.clone(), done.clone(), shape.clone(), kind.run);
             thread::spawn(move || {
-                be_modest();
-                while !over.load(Ordering::Relaxed) {
-                    run(&shape, &over);
+                set_idle_priority();
+                while !stop.load(Ordering::Relaxed) {
+                    run(&shape, &stop);
                     done.fetch_add(1, Ordering::Relaxed);
                 }
             })
         })
         .collect();
-    let control = Control::start();
-    let asked = ask_in_a_process(broker.address, seconds);
-    let absences = control.end();
-    over.store(true, Ordering::Relaxed);
+    let control = PauseDetector::start();
+    let samples = run_probe_process(broker.address, seconds);
+    let pauses = control.end();
+    stop.store(true, Ordering::Relaxed);
     for thread in threads {
         thread.join().expect("a disturber that did its work");
     }
     println!(
-        "beside {name}: {} questions; disturbed {} times",
-        asked.len(),
+        "beside {name}: {} requests; disturbed {} times",
+        samples.len(),
         done.load(Ordering::Relaxed)
     );
-    tell("as the client saw it", asked.iter().map(|it| it.wait));
-    match &absences {
-        Some(absences) => tell(
+    print_latencies("as the client saw it", samples.iter().map(|it| it.wait));
+    match &pauses {
+        Some(pauses) => print_latencies(
             "while the cores ran",
-            asked.iter().map(|it| {
-                let absent = absent_between(absences, it.arrived - it.wait, it.arrived);
-                it.wait.saturating_sub(absent)
+            samples.iter().map(|it| {
+                let paused = paused_between(pauses, it.arrived - it.wait, it.arrived);
+                it.wait.saturating_sub(paused)
             }),
         ),
-        None => println!("  only root can tell how long the cores were away"),
+        None => println!("  measuring CPU pauses needs root"),
     }
-    tell(
-        "the client asked late",
-        asked.iter().map(|it| it.asked_late),
+    print_latencies(
+        "the client sent late",
+        samples.iter().map(|it| it.sent_late),
     );
-    tell("the client read late", asked.iter().map(|it| it.read_late));
+    print_latencies(
+        "the client read late",
+        samples.iter().map(|it| it.read_late),
+    );
 }
 
-fn tell(what: &str, waits: impl Iterator<Item = Duration>) {
+fn print_latencies(what: &str, waits: impl Iterator<Item = Duration>) {
     let mut waits: Vec<Duration> = waits.collect();
     waits.sort_unstable();
     let at = |share: f64| waits[((waits.len() - 1) as f64 * share) as usize].as_secs_f64() * 1e3;
@@ -153,28 +154,28 @@ fn tell(what: &str, waits: impl Iterator<Item = Duration>) {
     );
 }
 
-fn ask_in_a_process(address: SocketAddr, seconds: u64) -> Vec<Question> {
+fn run_probe_process(address: SocketAddr, seconds: u64) -> Vec<Sample> {
     let output = Command::new(std::env::current_exe().expect("this program"))
-        .args([HONEST, &address.to_string(), &seconds.to_string()])
+        .args([PROBE_FLAG, &address.to_string(), &seconds.to_string()])
         .stderr(Stdio::inherit())
         .output()
-        .expect("the honest client starts");
-    assert!(output.status.success(), "the honest client failed");
+        .expect("the probe client starts");
+    assert!(output.status.success(), "the probe client failed");
     let lines = String::from_utf8(output.stdout).expect("numbers");
-    let question = |line: &str| {
+    let sample = |line: &str| {
         let mut parts = line.split(' ').map(|it| it.parse().expect("a number"));
         let mut next = || Duration::from_nanos(parts.next().expect("four numbers"));
-        Question {
+        Sample {
             wait: next(),
-            asked_late: next(),
+            sent_late: next(),
             read_late: next(),
             arrived: UNIX_EPOCH + next(),
         }
     };
-    lines.lines().map(question).collect()
+    lines.lines().map(sample).collect()
 }
 
-/// The clients are to measure the broker's core, not to disturb it or each other.
+/// Keeps the calling thread off the broker's core.
 fn leave_the_first_core() {
     // SAFETY: an all zero set is a valid one, and is only read.
     unsafe {
@@ -182,16 +183,16 @@ fn leave_the_first_core() {
         for core in 1..thread::available_parallelism().map_or(1, usize::from) {
             libc::CPU_SET(core, &mut set);
         }
-        // Refused where there is one core only.
+        // Fails if there is only one core.
         libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &set);
     }
 }
 
-/// The honest client goes first; and since the others' clients stand for other machines, their core
-/// looks idle to the kernel, which may move the broker's helpers there.
-fn be_modest() {
+/// Gives a background client idle priority. The probe client then runs first, and the kernel may
+/// move the broker's helper threads to this core, as if the clients were remote.
+fn set_idle_priority() {
     leave_the_first_core();
-    let manner = libc::sched_param { sched_priority: 0 };
-    // SAFETY: `manner` is valid for reads; 0 is the calling thread.
-    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const manner) };
+    let param = libc::sched_param { sched_priority: 0 };
+    // SAFETY: `param` is valid for reads; 0 is the calling thread.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const param) };
 }

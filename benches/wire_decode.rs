@@ -1,5 +1,4 @@
-//! What it costs to understand a Produce request and to check its batches, and to frame a Fetch
-//! reply.
+//! Measures decoding a Produce request, validating its batches, and encoding a Fetch response.
 //!
 //! `cargo bench --bench wire_decode`
 
@@ -20,7 +19,7 @@ const SEED: u64 = 1;
 const RECORD_BYTES: usize = 100;
 const VERSION: i16 = 12;
 
-/// About `bytes` of records of 100 random bytes.
+/// Builds a batch of about `bytes`, from records of 100 random bytes.
 fn batch_of(bytes: usize, random: &mut Random) -> Bytes {
     let mut value = [0; RECORD_BYTES];
     let mut builder = BatchBuilder::new();
@@ -31,7 +30,7 @@ fn batch_of(bytes: usize, random: &mut Random) -> Bytes {
     builder.build()
 }
 
-/// A frame without its length prefix, one batch for each partition.
+/// Encodes a Produce request with one batch per partition, without the length prefix.
 fn produce_frame(partitions: usize, batch: &Bytes) -> Bytes {
     let data = (0..partitions).map(|index| {
         PartitionProduceData::default()
@@ -80,7 +79,7 @@ fn bench_check(batch_bytes: usize, runs: u64) {
     times.print(&format!("check/batch={batch_bytes}"), Some(batch.len()));
 }
 
-/// The walk over every record that follows the check, for the smallest records that there are, too.
+/// Measures the per-record validation that follows the batch check.
 fn bench_walk(name: &str, batch: Bytes, runs: u64) {
     let size = Size::from_args(20, runs);
     let batch = check_produced(&batch).expect("a good batch");

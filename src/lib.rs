@@ -1,35 +1,35 @@
 //! Thalweg: a commit log that speaks the Kafka protocol.
 //!
-//! One process, one pinned thread per core. A *shard* owns its connections, its partitions, its
-//! journal and its caches; a core is a place to run shards. Shards talk by messages. On the data
-//! path nothing is locked.
+//! One process, one pinned thread per core. A *shard* owns its connections, partitions, journal and
+//! caches; a core runs one or more shards. Shards communicate by messages. The data path takes no
+//! locks.
 //!
-//! Everything a shard decides lives in one plain state machine, [`runtime::Machine`]: events in
-//! (bytes received, disk operations finished, messages from other shards, timers), actions out
-//! (receive, send, disk operations, messages). It never waits and never reads a clock. Three
-//! drivers run it: glommio and io_uring in production, epoll and threads where io_uring is refused,
-//! and a simulator that owns disk, network and time and replays any run from one seed.
+//! All logic of a shard is one state machine, [`runtime::Machine`]: events in (bytes received, disk
+//! completions, messages from other shards, timers), actions out (receive, send, disk operations,
+//! messages). The machine never blocks and never reads a clock. Three drivers run it: glommio and
+//! io_uring in production, epoll and threads where io_uring is unavailable, and a simulator that
+//! controls disk, network and time and replays any run from its seed.
 //!
-//! The rooms, lowest first; a room may use only rooms above it in this list, and
-//! `tests/tidy.rs` checks that:
+//! The modules, lowest layer first. A module may use only those listed before it, which
+//! `tests/tidy.rs` checks:
 //!
 //! - [`base`]: units, ids, limits, checksums, random numbers, histograms.
-//! - [`wire`]: Kafka's bytes to typed requests and back; record batch headers; error codes.
-//! - [`runtime`]: cores, sockets, files, memory, clocks; the only room that touches the system.
-//! - [`journal`]: one append-only log per shard: groups, segments, recovery, cleaning.
+//! - [`wire`]: Kafka protocol encoding and decoding; record batch headers; error codes.
+//! - [`runtime`]: cores, sockets, files, memory, clocks; the only module that calls the OS.
+//! - [`journal`]: one append-only log per shard: write groups, segments, recovery, cleaning.
 //! - [`log`]: a partition over the journal: offsets, producers, high watermark, retention.
 //! - [`cluster`]: the metadata state machine: topics, partitions and their shards.
-//! - [`replication`]: what the leader of a replica set sends to its followers.
+//! - [`replication`]: replication from the leader of a replica set to its followers.
 //! - [`groups`]: consumer groups and committed offsets.
-//! - [`txn`]: transactions of producers, and how each ends.
-//! - [`shares`]: share groups: who may have which record, and for how long.
-//! - [`admin`]: what may be configured, and which changes of it are valid.
-//! - [`shard`]: a core's state: connections, requests, replies; errors become Kafka's here.
-//! - [`load`]: the load engine: stamped records, schedules, the ledger; no room of the broker.
+//! - [`txn`]: the transaction coordinator's state machine.
+//! - [`shares`]: share groups: record acquisition and acknowledgement.
+//! - [`admin`]: config definitions and validation.
+//! - [`shard`]: connections and request handling; maps errors to Kafka error codes.
+//! - [`load`]: the load engine: stamped records, schedules, the ledger; not part of the broker.
 //! - [`console`]: HTTP for metrics and health; reads snapshots only.
-//! - [`cli`]: the command line: `serve`, `demo`, and commands that speak to any Kafka broker.
+//! - [`cli`]: the command line: `serve`, `demo`, and commands that work with any Kafka broker.
 //!
-//! Read `runtime::machine` first, then `shard`.
+//! Start reading at `runtime::machine`, then `shard`.
 
 pub mod admin;
 pub mod base;

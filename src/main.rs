@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// A core mostly frees what it took itself, in small pieces: what this allocator is made for.
+/// The global allocator. mimalloc suits small allocations freed by the thread that made them.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

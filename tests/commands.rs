@@ -1,5 +1,5 @@
-//! What commands that ask a broker do where it shows only from the outside: how they end, what they
-//! wait for, what they change. `tests/clients/commands.py` compares their words with Kafka's.
+//! Black-box tests of the client commands: exit codes, blocking and side effects.
+//! `tests/clients/commands.py` compares their output with that of Kafka's tools.
 
 mod support;
 
@@ -22,25 +22,25 @@ use thalweg::runtime::probe::free_ports;
 use thalweg::wire::StrBytes;
 use thalweg::wire::messages::{DescribeGroupsRequest, GroupId};
 
-/// Of a member that `consume` is.
+/// The session timeout that `consume` uses as a group member.
 const SESSION: Duration = Duration::from_secs(10);
 const FAILED: Option<i32> = Some(1);
 const USAGE: Option<i32> = Some(2);
 const TRY_AGAIN: Option<i32> = Some(75);
 
-/// How a command ended, and what it said.
+/// A command's exit code and output.
 #[derive(Debug)]
-struct Said {
+struct CommandOutput {
     code: Option<i32>,
-    out: String,
-    errors: String,
+    stdout: String,
+    stderr: String,
 }
 
-/// The words of a command, against the broker at `address`.
-fn command(address: &str, words: &str) -> Command {
+/// Builds a `thalweg` command from space-separated `args`, for the broker at `address`.
+fn command(address: &str, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command
-        .args(words.split(' '))
+        .args(args.split(' '))
         .args(["--bootstrap-server", address])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -49,26 +49,26 @@ fn command(address: &str, words: &str) -> Command {
     command
 }
 
-fn said(child: Child) -> Said {
+fn wait_for_output(child: Child) -> CommandOutput {
     let output = child.wait_with_output().expect("ours");
     let text = |bytes| String::from_utf8(bytes).expect("text");
-    Said {
+    CommandOutput {
         code: output.status.code(),
-        out: text(output.stdout),
-        errors: text(output.stderr),
+        stdout: text(output.stdout),
+        stderr: text(output.stderr),
     }
 }
 
-fn run(address: &str, words: &str, input: &str) -> Said {
-    let mut child = command(address, words).spawn().expect("it can be started");
+fn run(address: &str, args: &str, input: &str) -> CommandOutput {
+    let mut child = command(address, args).spawn().expect("spawn failed");
     let mut stdin = child.stdin.take().expect("piped");
-    // One that refuses its flags reads nothing.
+    // A command that rejects its flags exits without reading its input.
     let _ = stdin.write_all(input.as_bytes());
     drop(stdin);
-    said(child)
+    wait_for_output(child)
 }
 
-/// A broker, and where it listens.
+/// Starts a broker and returns it with its address.
 fn start(scratch: &Scratch) -> (Broker, String) {
     start_with(scratch, &[])
 }
@@ -80,27 +80,27 @@ fn start_with(scratch: &Scratch, more: &[&str]) -> (Broker, String) {
     (broker, address)
 }
 
-/// Runs a command that must end well; what it said on standard output.
-fn done(address: &str, words: &str, input: &str) -> String {
-    let said = run(address, words, input);
-    assert_eq!(said.code, Some(0), "{words}: {said:?}");
-    said.out
+/// Runs a command, asserts that it succeeds, and returns its standard output.
+fn run_ok(address: &str, args: &str, input: &str) -> String {
+    let result = run(address, args, input);
+    assert_eq!(result.code, Some(0), "{args}: {result:?}");
+    result.stdout
 }
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// An address at which no process listens.
-fn nobody() -> String {
+/// Returns an address at which no process listens.
+fn unused_address() -> String {
     free_ports(1).expect("one is free")[0].to_string()
 }
 
 #[test]
-fn where_no_broker_answers_every_command_says_so_and_invites_to_try_again() {
-    let address = nobody();
+fn every_command_exits_with_a_retriable_error_if_no_broker_is_reachable() {
+    let address = unused_address();
 
-    for words in [
+    for args in [
         "topic list",
         "topic create t",
         "produce t",
@@ -111,65 +111,73 @@ fn where_no_broker_answers_every_command_says_so_and_invites_to_try_again() {
         "group describe g",
         "transaction list",
     ] {
-        let said = run(&address, words, "");
+        let result = run(&address, args, "");
 
-        assert_eq!(said.code, TRY_AGAIN, "{words}: {said:?}");
+        assert_eq!(result.code, TRY_AGAIN, "{args}: {result:?}");
         let next = "start one with 'thalweg serve', or name another with --bootstrap-server";
-        assert!(said.errors.contains(next), "{words}: {said:?}");
+        assert!(result.stderr.contains(next), "{args}: {result:?}");
     }
 }
 
 #[test]
-fn of_several_brokers_the_first_that_answers_is_asked() {
+fn the_first_reachable_bootstrap_server_is_used() {
     let scratch = Scratch::new("commands-several");
     let (broker, address) = start(&scratch);
 
-    done(&format!("{}, {address}", nobody()), "topic create t", "");
-    let alone = run(&format!("{},{}", nobody(), nobody()), "topic list", "");
+    run_ok(
+        &format!("{}, {address}", unused_address()),
+        "topic create t",
+        "",
+    );
+    let alone = run(
+        &format!("{},{}", unused_address(), unused_address()),
+        "topic list",
+        "",
+    );
 
-    assert_eq!(done(&address, "topic list", ""), "t\n");
+    assert_eq!(run_ok(&address, "topic list", ""), "t\n");
     assert_eq!(alone.code, TRY_AGAIN, "{alone:?}");
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn the_broker_can_be_named_once_for_all_commands() {
+fn the_bootstrap_server_can_be_set_in_the_environment() {
     let scratch = Scratch::new("commands-named");
     let (broker, address) = start(&scratch);
-    let run = |words: &[&str], named: &str| {
+    let run = |args: &[&str], named: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
-        command.args(words).env("THALWEG_BOOTSTRAP_SERVER", named);
-        command.output().expect("it can be started").status.code()
+        command.args(args).env("THALWEG_BOOTSTRAP_SERVER", named);
+        command.output().expect("spawn failed").status.code()
     };
 
     let named = run(&["topic", "create", "t"], &address);
     let before = ["--bootstrap-server", &address, "topic", "describe", "t"];
-    let flag_first = run(&before, &nobody());
+    let flag_first = run(&before, &unused_address());
 
     assert_eq!((named, flag_first), (Some(0), Some(0)));
-    assert_eq!(run(&["topic", "list"], &nobody()), TRY_AGAIN);
+    assert_eq!(run(&["topic", "list"], &unused_address()), TRY_AGAIN);
     assert_eq!(run(&["topic", "list"], " ,"), USAGE);
     assert_eq!(broker.stop().0, Some(0));
 }
 
-/// Keys and values as JSON shows them.
+/// Consumes a topic and returns its keys and values as JSON.
 fn records(address: &str, topic: &str) -> Vec<(Value, Value)> {
-    let words = format!("consume {topic} --from-beginning --until-end --format json");
-    let read = done(address, &words, "");
+    let args = format!("consume {topic} --from-beginning --until-end --format json");
+    let read = run_ok(address, &args, "");
     let records = read.lines().map(json);
     let pairs = records.map(|one| (one["key"].clone(), one["value"].clone()));
     pairs.collect()
 }
 
 #[test]
-fn a_file_as_people_save_it_becomes_the_records_that_it_shows_and_the_rest_is_told() {
+fn produce_handles_and_reports_a_bom_crlf_and_missing_separators() {
     let scratch = Scratch::new("commands-files");
     let (broker, address) = start(&scratch);
     let open_and_closed = [("1", "open"), ("2", "closed")];
     let open_and_closed = open_and_closed.map(|(key, value)| (key.into(), value.into()));
 
-    let words = "produce windows --key-separator ;";
-    let windows = run(&address, words, "\u{feff}1;open\r\n2;closed\r\n");
+    let args = "produce windows --key-separator ;";
+    let windows = run(&address, args, "\u{feff}1;open\r\n2;closed\r\n");
     let tabs = run(
         &address,
         r"produce tabs --key-separator \t",
@@ -182,13 +190,13 @@ fn a_file_as_people_save_it_becomes_the_records_that_it_shows_and_the_rest_is_to
     );
     let raw = run(&address, "produce raw --raw", "open\r\n");
 
-    let told = "the byte-order mark at its start was left out; 2 lines ended with \\r\\n: the \\r \
+    let expected = "the byte-order mark at its start was left out; 2 lines ended with \\r\\n: the \\r \
                 was left out; --raw sends every byte";
-    assert!(windows.errors.contains(told), "{windows:?}");
-    assert_eq!(tabs.errors, "2 records acknowledged.\n");
-    let told = "1 line has no ',', line 1 first: sent as records without a key";
-    assert!(odd.errors.contains(told), "{odd:?}");
-    assert_eq!(raw.errors, "1 record acknowledged.\n");
+    assert!(windows.stderr.contains(expected), "{windows:?}");
+    assert_eq!(tabs.stderr, "2 records acknowledged.\n");
+    let expected = "1 line has no ',', line 1 first: sent as records without a key";
+    assert!(odd.stderr.contains(expected), "{odd:?}");
+    assert_eq!(raw.stderr, "1 record acknowledged.\n");
     assert_eq!(records(&address, "windows"), open_and_closed);
     assert_eq!(records(&address, "tabs"), open_and_closed);
     let without = (Value::Null, "1;open".into());
@@ -201,28 +209,28 @@ fn a_file_as_people_save_it_becomes_the_records_that_it_shows_and_the_rest_is_to
 }
 
 #[test]
-fn a_topic_that_can_not_be_made_beside_another_is_refused_with_its_name() {
+fn a_topic_name_collision_is_rejected_with_the_existing_name() {
     let scratch = Scratch::new("commands-twin");
     let (broker, address) = start(&scratch);
-    done(&address, "produce a.b", "one\n");
+    run_ok(&address, "produce a.b", "one\n");
 
     let twin = run(&address, "produce a_b", "two\n");
 
     assert_eq!(twin.code, FAILED, "{twin:?}");
-    let told = "a_b can not be made beside a.b";
-    assert!(twin.errors.contains(told), "{twin:?}");
-    assert_eq!(done(&address, "topic list", ""), "a.b\n");
+    let expected = "a_b cannot be created because a.b exists";
+    assert!(twin.stderr.contains(expected), "{twin:?}");
+    assert_eq!(run_ok(&address, "topic list", ""), "a.b\n");
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn a_group_is_moved_in_some_partitions_only_and_never_by_a_time_that_may_be_another() {
+fn reset_offsets_accepts_a_partition_list_and_rejects_an_ambiguous_time() {
     let scratch = Scratch::new("commands-reset");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 3", "");
+    run_ok(&address, "topic create t --partitions 3", "");
     let moved = |flags: &str| {
-        let words = format!("group reset-offsets g --execute --output json {flags}");
-        run(&address, &words, "")
+        let args = format!("group reset-offsets g --execute --output json {flags}");
+        run(&address, &args, "")
     };
 
     let without_offsets = moved("--to-latest");
@@ -231,16 +239,19 @@ fn a_group_is_moved_in_some_partitions_only_and_never_by_a_time_that_may_be_anot
     let seconds = moved("--topic t --to-datetime 1797940281");
     let absent = moved("--topic t:0,3 --to-latest");
 
-    assert!(without_offsets.errors.contains("has no offsets"));
-    let some = json(&some.out);
-    assert_eq!(json(&all.out)["offsets"].as_array().map(Vec::len), Some(2));
+    assert!(without_offsets.stderr.contains("has no offsets"));
+    let some = json(&some.stdout);
+    assert_eq!(
+        json(&all.stdout)["offsets"].as_array().map(Vec::len),
+        Some(2)
+    );
     let partitions = some["offsets"].as_array().expect("a list").iter();
     let partitions: Vec<_> = partitions.map(|one| one["partition"].as_i64()).collect();
     assert_eq!(partitions, [Some(0), Some(2)]);
     assert_eq!(seconds.code, USAGE, "{seconds:?}");
-    assert!(seconds.errors.contains("1797940281000"), "{seconds:?}");
+    assert!(seconds.stderr.contains("1797940281000"), "{seconds:?}");
     assert_eq!(absent.code, FAILED, "{absent:?}");
-    assert!(absent.errors.contains("t:3"), "{absent:?}");
+    assert!(absent.stderr.contains("t:3"), "{absent:?}");
     assert_eq!(broker.stop().0, Some(0));
 }
 
@@ -248,49 +259,49 @@ fn a_group_is_moved_in_some_partitions_only_and_never_by_a_time_that_may_be_anot
 const NO_HOST: &str = "broker.invalid";
 
 #[test]
-fn a_name_that_leads_nowhere_is_told_with_what_would_change_it() {
-    let said = run(&format!("{NO_HOST}:9092"), "topic list", "");
-    assert_eq!(said.code, TRY_AGAIN, "{said:?}");
+fn an_unresolvable_host_is_reported_with_the_setting_to_change() {
+    let result = run(&format!("{NO_HOST}:9092"), "topic list", "");
+    assert_eq!(result.code, TRY_AGAIN, "{result:?}");
     let next = "name another with --bootstrap-server";
-    assert!(said.errors.contains(next), "{said:?}");
+    assert!(result.stderr.contains(next), "{result:?}");
 
     let scratch = Scratch::new("commands-told");
     let data_dir = scratch.path("data");
     let mut serve = support::serve(&data_dir, &["--cores", "1", "--allow-buffered"]);
     serve.args(["--advertise", &format!("{NO_HOST}:9092")]);
-    let broker = Broker::start_told(&data_dir, serve, |said| {
-        let (_, listens) = said.split_once("listens on")?;
+    let broker = Broker::start_with_parser(&data_dir, serve, |result| {
+        let (_, listens) = result.split_once("listens on")?;
         let (address, _) = listens.split_once("clients use")?;
         address.trim().parse().ok()
     });
     let address = broker.address.to_string();
-    done(&address, "topic create t --partitions 1", "");
-    for words in [
+    run_ok(&address, "topic create t --partitions 1", "");
+    for args in [
         "produce t",
         "consume t",
         "consume t --group g",
         "group list",
     ] {
-        let said = run(&address, words, "a line\n");
+        let result = run(&address, args, "a line\n");
 
-        assert_eq!(said.code, TRY_AGAIN, "{words}: {said:?}");
+        assert_eq!(result.code, TRY_AGAIN, "{args}: {result:?}");
         let head = format!("no broker at {NO_HOST}:9092: ");
-        assert!(said.errors.contains(&head), "{words}: {said:?}");
+        assert!(result.stderr.contains(&head), "{args}: {result:?}");
         assert!(
-            said.errors.contains("advertised.listeners"),
-            "{words}: {said:?}"
+            result.stderr.contains("advertised.listeners"),
+            "{args}: {result:?}"
         );
     }
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn what_would_fail_again_does_not_invite_to_try_again() {
+fn permanent_errors_do_not_use_the_retriable_exit_code() {
     let scratch = Scratch::new("commands-fail");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 2", "");
+    run_ok(&address, "topic create t --partitions 2", "");
 
-    for (words, code, told) in [
+    for (args, code, expected) in [
         ("topic create t", FAILED, "TOPIC_ALREADY_EXISTS"),
         (
             "consume t --partition 9",
@@ -307,28 +318,28 @@ fn what_would_fail_again_does_not_invite_to_try_again() {
             FAILED,
             "`thalweg consume --from-beginning`",
         ),
-        ("produce t --acks 2", USAGE, "'2' is none of all, 1 and 0"),
+        ("produce t --acks 2", USAGE, "'2' must be all, 1 or 0"),
         ("produce t --key-separator=", USAGE, "--key-separator"),
         ("topic alter t", USAGE, "nothing to alter"),
-        ("topic replicate t", FAILED, "t: one node is there"),
+        ("topic replicate t", FAILED, "t: the cluster has one node"),
         ("topic replicate t --replicas 3", FAILED, "--peers"),
         ("topic replicate t --replicas 0", USAGE, "--replicas"),
     ] {
-        let said = run(&address, words, "a line\n");
+        let result = run(&address, args, "a line\n");
 
-        assert_eq!(said.code, code, "{words}: {said:?}");
-        assert!(said.errors.contains(told), "{words}: {said:?}");
+        assert_eq!(result.code, code, "{args}: {result:?}");
+        assert!(result.stderr.contains(expected), "{args}: {result:?}");
     }
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn a_command_about_a_topic_that_is_not_there_says_how_to_find_or_make_one() {
+fn an_unknown_topic_error_explains_how_to_list_or_create_topics() {
     let scratch = Scratch::new("commands-absent");
     let by_hand = ["--override", "auto.create.topics.enable=false"];
     let (broker, address) = start_with(&scratch, &by_hand);
 
-    for words in [
+    for args in [
         "topic describe absent",
         "topic alter absent --partitions 4",
         "topic replicate absent",
@@ -340,14 +351,14 @@ fn a_command_about_a_topic_that_is_not_there_says_how_to_find_or_make_one() {
         "config set --topic absent retention.ms=1",
         "group reset-offsets g --topic absent --to-earliest",
     ] {
-        let said = run(&address, words, "a line\n");
+        let result = run(&address, args, "a line\n");
 
-        assert_eq!(said.code, FAILED, "{words}: {said:?}");
+        assert_eq!(result.code, FAILED, "{args}: {result:?}");
         let head = "absent: UNKNOWN_TOPIC_OR_PARTITION (3): ";
-        let next = "`thalweg topic list` shows the topics that are there, \
-                    `thalweg topic create NAME` makes one\n";
-        assert!(said.errors.contains(head), "{words}: {said:?}");
-        assert!(said.errors.ends_with(next), "{words}: {said:?}");
+        let next = "`thalweg topic list` shows the existing topics, `thalweg topic create NAME` creates \
+             one\n";
+        assert!(result.stderr.contains(head), "{args}: {result:?}");
+        assert!(result.stderr.ends_with(next), "{args}: {result:?}");
     }
     assert_eq!(broker.stop().0, Some(0));
 }
@@ -356,7 +367,7 @@ fn a_command_about_a_topic_that_is_not_there_says_how_to_find_or_make_one() {
 fn records_sent_without_acknowledgement_arrive_and_are_not_called_acknowledged() {
     let scratch = Scratch::new("commands-acks");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 3", "");
+    run_ok(&address, "topic create t --partitions 3", "");
     // More than one batch, so that several requests follow each other without a reply.
     let lines: Vec<String> = (0..20_000)
         .map(|number| format!("key {number}:{number:040}"))
@@ -367,11 +378,11 @@ fn records_sent_without_acknowledgement_arrive_and_are_not_called_acknowledged()
         "produce t --acks 0 --key-separator :",
         &(lines.join("\n") + "\n"),
     );
-    let counted = done(&address, "produce t --acks 0 --output json", "one more\n");
+    let counted = run_ok(&address, "produce t --acks 0 --output json", "one more\n");
 
     assert_eq!(text.code, Some(0), "{text:?}");
-    let words = "20000 records sent; none was acknowledged, as --acks 0 asks for.";
-    assert!(text.errors.contains(words), "{text:?}");
+    let expected = "20000 records sent; none was acknowledged, as --acks 0 asks for.";
+    assert!(text.stderr.contains(expected), "{text:?}");
     assert_eq!(
         (
             json(&counted)["sent"].as_u64(),
@@ -379,8 +390,8 @@ fn records_sent_without_acknowledgement_arrive_and_are_not_called_acknowledged()
         ),
         (Some(1), Some(0))
     );
-    // Without acknowledgements it is unknown when they are there: this waits for them.
-    let read = done(
+    // With acks=0 the records may not have arrived yet, so wait for all of them.
+    let read = run_ok(
         &address,
         "consume t --from-beginning --max-messages 20001",
         "",
@@ -398,16 +409,16 @@ fn records_sent_without_acknowledgement_arrive_and_are_not_called_acknowledged()
 }
 
 #[test]
-fn a_consumer_that_begins_at_the_end_waits_for_what_comes_and_stops_after_so_many() {
+fn consume_from_the_end_waits_for_new_records_and_stops_at_max_messages() {
     let scratch = Scratch::new("commands-tail");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 1", "");
-    done(&address, "produce t", "old\nolder\n");
+    run_ok(&address, "topic create t --partitions 1", "");
+    run_ok(&address, "produce t", "old\nolder\n");
     let mut reader = command(&address, "consume t --max-messages 5")
         .spawn()
-        .expect("it can be started");
+        .expect("spawn failed");
 
-    // It is unknown where it began to read, so records are sent until it has enough.
+    // The consumer's start offset is unknown, so produce until it exits.
     let mut client = broker.connect();
     let mut sent = 0;
     wait_for("five records", || {
@@ -417,13 +428,13 @@ fn a_consumer_that_begins_at_the_end_waits_for_what_comes_and_stops_after_so_man
         reader.try_wait().expect("ours").map(|_| ())
     });
 
-    let said = said(reader);
-    assert_eq!(said.code, Some(0), "{said:?}");
-    let read: Vec<&str> = said.out.lines().collect();
+    let result = wait_for_output(reader);
+    assert_eq!(result.code, Some(0), "{result:?}");
+    let read: Vec<&str> = result.stdout.lines().collect();
     let first = read[0]
         .strip_prefix("new ")
         .and_then(|it| it.parse::<usize>().ok());
-    let first = first.unwrap_or_else(|| panic!("it began with an old record: {said:?}"));
+    let first = first.unwrap_or_else(|| panic!("it began with an old record: {result:?}"));
     let wanted: Vec<String> = (first..first + 5)
         .map(|number| format!("new {number}"))
         .collect();
@@ -435,13 +446,13 @@ fn a_consumer_that_begins_at_the_end_waits_for_what_comes_and_stops_after_so_man
 fn a_brokers_configs_are_set_shown_and_unset_by_its_id() {
     let scratch = Scratch::new("commands-configs");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 1", "");
-    let topic = json(&done(&address, "topic describe t --output json", ""));
+    run_ok(&address, "topic create t --partitions 1", "");
+    let topic = json(&run_ok(&address, "topic describe t --output json", ""));
     let id = topic[0]["partitions"][0]["leader"].as_i64().expect("an id");
     let key = "log.retention.ms";
     let shown = |flags: &str| {
-        let words = format!("config describe --broker-id {id} --output json{flags}");
-        let all = json(&done(&address, &words, ""));
+        let args = format!("config describe --broker-id {id} --output json{flags}");
+        let all = json(&run_ok(&address, &args, ""));
         let found = all
             .as_array()
             .expect("configs")
@@ -451,18 +462,18 @@ fn a_brokers_configs_are_set_shown_and_unset_by_its_id() {
     };
 
     assert_eq!(shown(""), None, "nobody set it yet");
-    let set = done(
+    let set = run_ok(
         &address,
         &format!("config set --broker-id {id} {key}=77000000"),
         "",
     );
     assert_eq!(set, format!("broker {id}: set {key}.\n"));
     assert_eq!(shown(""), Some(("77000000".into(), "broker".into())));
-    let text = done(&address, &format!("config describe --broker-id {id}"), "");
+    let text = run_ok(&address, &format!("config describe --broker-id {id}"), "");
     let row = text.lines().find(|line| line.contains(key)).expect("a row");
     let row: Vec<&str> = row.split_whitespace().collect();
     assert_eq!(row, [key, "77000000", "broker"]);
-    let unset = done(
+    let unset = run_ok(
         &address,
         &format!("config unset --broker-id {id} {key}"),
         "",
@@ -475,7 +486,7 @@ fn a_brokers_configs_are_set_shown_and_unset_by_its_id() {
     assert_eq!(other.code, FAILED);
     assert!(
         other
-            .errors
+            .stderr
             .contains(&format!("there is no broker 77; there are {id} (node 1)")),
         "{other:?}"
     );
@@ -492,11 +503,11 @@ fn a_brokers_configs_are_set_shown_and_unset_by_its_id() {
 fn the_last_records_or_minutes_of_a_topic_are_shown() {
     let scratch = Scratch::new("commands-last");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 3", "");
-    done(&address, "produce t --partition 1", "a\nb\nc\n");
-    done(&address, "produce t --partition 0", "d\ne\n");
+    run_ok(&address, "topic create t --partitions 3", "");
+    run_ok(&address, "produce t --partition 1", "a\nb\nc\n");
+    run_ok(&address, "produce t --partition 0", "d\ne\n");
     let read = |flags: &str| {
-        let text = done(&address, &format!("consume t --until-end {flags}"), "");
+        let text = run_ok(&address, &format!("consume t --until-end {flags}"), "");
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
         lines.concat()
@@ -507,8 +518,8 @@ fn the_last_records_or_minutes_of_a_topic_are_shown() {
     assert_eq!(read("--last 0"), "");
     assert_eq!(read("--last 99"), "abcde");
     assert_eq!(read("--at -5m"), "abcde");
-    done(&address, "topic create u", "");
-    let deleted = done(&address, "topic delete t u", "");
+    run_ok(&address, "topic create u", "");
+    let deleted = run_ok(&address, "topic delete t u", "");
     assert_eq!(deleted, "Deleted topic t.\nDeleted topic u.\n");
     assert_eq!(broker.stop().0, Some(0));
 }
@@ -519,12 +530,12 @@ fn a_nodes_number_and_each_of_its_ids_name_the_same_broker() {
     let (broker, address) = start(&scratch);
 
     for set_by in [1, 1000, 1001] {
-        let words = format!("config set --broker-id {set_by} log.retention.ms={set_by}000000");
-        done(&address, &words, "");
+        let args = format!("config set --broker-id {set_by} log.retention.ms={set_by}000000");
+        run_ok(&address, &args, "");
 
         for read_by in [1, 1000, 1001] {
-            let words = format!("config describe --broker-id {read_by} --output json");
-            let configs = json(&done(&address, &words, ""));
+            let args = format!("config describe --broker-id {read_by} --output json");
+            let configs = json(&run_ok(&address, &args, ""));
             let mut configs = configs.as_array().expect("a list").iter();
             let set = configs.find(|config| config["name"] == "log.retention.ms");
             let set = set.expect("it was set");
@@ -535,52 +546,56 @@ fn a_nodes_number_and_each_of_its_ids_name_the_same_broker() {
 }
 
 #[test]
-fn a_member_whose_output_is_not_read_for_longer_than_its_session_prints_each_record_once() {
+fn a_member_blocked_on_output_past_its_session_timeout_prints_each_record_once() {
     let scratch = Scratch::new("commands-slow");
     let at_once = ["--override", "group.initial.rebalance.delay.ms=0"];
     let (broker, address) = start_with(&scratch, &at_once);
-    done(&address, "topic create t --partitions 1", "");
-    // More than a pipe holds, and less than a round brings.
+    run_ok(&address, "topic create t --partitions 1", "");
+    // More than a pipe buffer holds, and less than one fetch returns.
     let lines = (0..10_000).map(|number| format!("{number:050}\n"));
     let lines: String = lines.collect();
-    done(&address, "produce t", &lines);
+    run_ok(&address, "produce t", &lines);
 
-    let words = "consume t --group g --from-beginning --until-end";
-    let reader = command(&address, words).spawn();
-    let reader = reader.expect("it can be started");
+    let args = "consume t --group g --from-beginning --until-end";
+    let reader = command(&address, args).spawn();
+    let reader = reader.expect("spawn failed");
     let mut client = broker.connect();
     let mut members = || {
         let group = GroupId(StrBytes::from_static_str("g"));
-        let ask = DescribeGroupsRequest::default().with_groups(vec![group]);
-        client.call(&ask, 0).groups[0].members.len()
+        let request = DescribeGroupsRequest::default().with_groups(vec![group]);
+        client.call(&request, 0).groups[0].members.len()
     };
     let joined = wait_for("a member", || (members() == 1).then(Instant::now));
     wait_for("the end of a session without heartbeats", || {
         assert_eq!(members(), 1, "the group has lost it");
         (joined.elapsed() > SESSION).then_some(())
     });
-    let said = said(reader);
+    let result = wait_for_output(reader);
 
-    assert_eq!(said.code, Some(0), "{}", said.errors);
-    assert!(said.out == lines, "{} bytes were read", said.out.len());
+    assert_eq!(result.code, Some(0), "{}", result.stderr);
+    assert!(
+        result.stdout == lines,
+        "{} bytes were read",
+        result.stdout.len()
+    );
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn groups_are_deleted_also_where_one_among_them_can_not_be() {
+fn group_delete_continues_after_a_group_that_cannot_be_deleted() {
     let scratch = Scratch::new("commands-groups");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 1", "");
+    run_ok(&address, "topic create t --partitions 1", "");
     for group in ["one", "two"] {
-        let words = format!("group reset-offsets {group} --topic t --to-earliest --execute");
-        done(&address, &words, "");
+        let args = format!("group reset-offsets {group} --topic t --to-earliest --execute");
+        run_ok(&address, &args, "");
     }
 
-    let said = run(&address, "group delete one absent two", "");
+    let result = run(&address, "group delete one absent two", "");
 
-    assert_eq!(said.code, FAILED, "{said:?}");
-    assert_eq!(said.out, "Deleted group one.\nDeleted group two.\n");
-    let told = "group absent: GROUP_ID_NOT_FOUND";
-    assert!(said.errors.contains(told), "{said:?}");
+    assert_eq!(result.code, FAILED, "{result:?}");
+    assert_eq!(result.stdout, "Deleted group one.\nDeleted group two.\n");
+    let expected = "group absent: GROUP_ID_NOT_FOUND";
+    assert!(result.stderr.contains(expected), "{result:?}");
     assert_eq!(broker.stop().0, Some(0));
 }

@@ -1,4 +1,4 @@
-//! The demo, from the outside: what programs read of it, and that nothing stays however it ends.
+//! Black-box tests of the demo: its JSON output, and its cleanup however it exits.
 
 mod support;
 
@@ -12,17 +12,17 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 use support::{Scratch, system, wait_for};
 
-fn demo(folder: &Path, flags: &[&str]) -> Child {
-    command(folder, flags).spawn().expect("it can be started")
+fn demo(dir: &Path, flags: &[&str]) -> Child {
+    command(dir, flags).spawn().expect("spawn failed")
 }
 
-/// Ours, in a process group of its own, as a shell would start it.
-fn command(folder: &Path, flags: &[&str]) -> Command {
+/// Builds the demo command, in its own process group as a shell would start it.
+fn command(dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command
         .arg("demo")
         .args(flags)
-        .current_dir(folder)
+        .current_dir(dir)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
@@ -31,20 +31,21 @@ fn command(folder: &Path, flags: &[&str]) -> Command {
     command
 }
 
-/// A demo whose errors can be read, at the line that says `moment`; and the lines that follow.
-fn demo_at(folder: &Path, moment: &str) -> (Child, impl Iterator<Item = String>) {
-    let mut command = command(folder, &[]);
+/// Starts a demo with piped stderr and waits for a line that contains `marker`. Returns the process
+/// and its remaining output lines.
+fn demo_at(dir: &Path, marker: &str) -> (Child, impl Iterator<Item = String>) {
+    let mut command = command(dir, &[]);
     let mut child = command
         .stderr(Stdio::piped())
         .spawn()
-        .expect("it can be started");
+        .expect("spawn failed");
     let stdout = child.stdout.take().expect("piped");
     let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
-    read_until(&mut lines, moment);
+    read_until(&mut lines, marker);
     (child, lines)
 }
 
-/// Reads on until a line says `what`; the lines so far.
+/// Reads until a line contains `what`, and returns all lines read.
 fn read_until(lines: &mut impl Iterator<Item = String>, what: &str) -> Vec<String> {
     let mut seen = Vec::new();
     for line in lines {
@@ -57,42 +58,42 @@ fn read_until(lines: &mut impl Iterator<Item = String>, what: &str) -> Vec<Strin
     panic!("it ended before it said {what:?}: {seen:#?}");
 }
 
-fn left_in(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("it is there");
+fn left_in(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("it is there");
     entries.map(|entry| entry.expect("ours").path()).collect()
 }
 
-/// Starts a demo, strikes when it has said `moment`, and checks that nothing is left of it.
-fn check_end(flags: &[&str], moment: &str, strike: fn(u32)) {
+/// Starts a demo, signals it once it prints `marker`, and checks that it leaves nothing behind.
+fn check_cleanup(flags: &[&str], marker: &str, send_signal: fn(u32)) {
     let scratch = Scratch::new("demo-end");
-    let folder = scratch.path("");
-    // Errors among the lines say why a demo ended too early.
-    let (said, saying) = std::io::pipe().expect("a pipe");
-    let errors = saying.try_clone().expect("a pipe");
-    let mut child = (command(&folder, flags).stdout(saying).stderr(errors))
+    let dir = scratch.path("");
+    // Merge stderr into the output, to show why a demo exited early.
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    let errors = writer.try_clone().expect("a pipe");
+    let mut child = (command(&dir, flags).stdout(writer).stderr(errors))
         .spawn()
-        .expect("it can be started");
-    let mut lines = BufReader::new(said).lines().map_while(Result::ok);
-    let seen = read_until(&mut lines, moment);
+        .expect("spawn failed");
+    let mut lines = BufReader::new(reader).lines().map_while(Result::ok);
+    let seen = read_until(&mut lines, marker);
     let address = seen
         .iter()
         .find_map(|line| line.trim().strip_prefix("listens on"));
     let address = address.map(|it| it.trim().parse::<SocketAddr>().expect("an address"));
     if address.is_some() {
-        assert_eq!(left_in(&folder).len(), 1, "its scratch directory");
+        assert_eq!(left_in(&dir).len(), 1, "its scratch directory");
     }
 
-    strike(child.id());
+    send_signal(child.id());
 
     let status = wait_for("the demo's end", || child.try_wait().expect("ours"));
-    // One that is killed can not wait for its broker.
+    // A killed demo cannot wait for its broker to exit.
     if status.signal() != Some(libc::SIGKILL) {
-        assert_eq!(left_in(&folder), Vec::<PathBuf>::new(), "{status}");
+        assert_eq!(left_in(&dir), Vec::<PathBuf>::new(), "{status}");
     }
     wait_for("the end of its broker", || {
         system::group_is_gone(child.id()).then_some(())
     });
-    assert_eq!(left_in(&folder), Vec::<PathBuf>::new());
+    assert_eq!(left_in(&dir), Vec::<PathBuf>::new());
     if let Some(address) = address {
         let refused = TcpStream::connect(address).err();
         assert!(
@@ -104,32 +105,36 @@ fn check_end(flags: &[&str], moment: &str, strike: fn(u32)) {
 
 #[test]
 fn ctrl_c_in_the_middle_of_the_load_leaves_nothing() {
-    check_end(&[], "seconds of load", system::interrupt_group);
+    check_cleanup(&[], "seconds of load", system::interrupt_group);
 }
 
 #[test]
 fn ctrl_c_before_its_broker_listens_leaves_nothing() {
-    check_end(&[], "$ thalweg serve", system::interrupt_group);
+    check_cleanup(&[], "$ thalweg serve", system::interrupt_group);
 }
 
 #[test]
-fn an_impatient_ctrl_c_leaves_nothing() {
-    check_end(&[], "What the disk does", system::interrupt_group_twice);
+fn a_double_ctrl_c_leaves_nothing() {
+    check_cleanup(
+        &[],
+        "Flushed write performance",
+        system::interrupt_group_twice,
+    );
 }
 
 #[test]
 fn a_signal_to_the_demo_alone_ends_its_broker_too() {
-    check_end(&[], "$ thalweg topic list", system::terminate);
+    check_cleanup(&[], "$ thalweg topic list", system::terminate);
 }
 
 #[test]
 fn a_demo_that_is_killed_leaves_nothing_either() {
-    check_end(&[], "What the disk does", system::kill);
+    check_cleanup(&[], "Flushed write performance", system::kill);
 }
 
 #[test]
 fn ctrl_c_ends_a_demo_that_stays() {
-    check_end(
+    check_cleanup(
         &["--quick", "--stay"],
         "until Ctrl-C",
         system::interrupt_group,
@@ -138,48 +143,48 @@ fn ctrl_c_ends_a_demo_that_stays() {
 
 #[test]
 fn a_signal_ends_a_demo_that_stays() {
-    check_end(&["--quick", "--stay"], "until Ctrl-C", system::terminate);
+    check_cleanup(&["--quick", "--stay"], "until Ctrl-C", system::terminate);
 }
 
 #[test]
 fn ctrl_c_while_three_brokers_start_leaves_nothing() {
-    check_end(&["--nodes", "3"], "--node-id 2", system::interrupt_group);
+    check_cleanup(&["--nodes", "3"], "--node-id 2", system::interrupt_group);
 }
 
 #[test]
 fn ctrl_c_while_one_of_three_brokers_is_killed_leaves_nothing() {
     let flags = ["--nodes", "3", "--quick"];
-    check_end(&flags, "$ kill -9", system::interrupt_group);
+    check_cleanup(&flags, "$ kill -9", system::interrupt_group);
 }
 
 #[test]
 fn a_demo_of_three_brokers_that_is_killed_leaves_nothing_either() {
     let flags = ["--nodes", "3", "--quick"];
-    check_end(&flags, "Reading back", system::kill);
+    check_cleanup(&flags, "Reading back", system::kill);
 }
 
 #[test]
 fn a_signal_ends_what_stays_of_three_brokers() {
     let flags = ["--nodes", "3", "--quick", "--stay"];
-    check_end(&flags, "until Ctrl-C", system::terminate);
+    check_cleanup(&flags, "until Ctrl-C", system::terminate);
 }
 
 #[test]
 fn a_cluster_that_loses_a_broker_goes_on_and_loses_no_record() {
     let scratch = Scratch::new("demo-nodes");
-    let folder = scratch.path("");
+    let dir = scratch.path("");
     let flags = ["--nodes", "3", "--quick", "--output", "json"];
 
-    let mut child = demo(&folder, &flags);
+    let mut child = demo(&dir, &flags);
     let stdout = child.stdout.take().expect("piped");
-    let said: Vec<String> = BufReader::new(stdout)
+    let printed: Vec<String> = BufReader::new(stdout)
         .lines()
         .map_while(Result::ok)
         .collect();
     let status = wait_for("the demo's end", || child.try_wait().expect("ours"));
 
-    assert!(status.success(), "{status}: {said:#?}");
-    let report = said.last().expect("a report");
+    assert!(status.success(), "{status}: {printed:#?}");
+    let report = printed.last().expect("a report");
     let report: Value = serde_json::from_str(report).expect("JSON");
     assert_eq!(
         report["lost_doubled_reordered"],
@@ -198,14 +203,14 @@ fn a_cluster_that_loses_a_broker_goes_on_and_loses_no_record() {
         );
     }
     assert!(system::group_is_gone(child.id()), "a broker still runs");
-    assert_eq!(left_in(&folder), Vec::<PathBuf>::new());
+    assert_eq!(left_in(&dir), Vec::<PathBuf>::new());
 }
 
 #[test]
-fn a_demo_whose_broker_is_killed_says_so_in_words_and_leaves_nothing() {
+fn a_demo_whose_broker_is_killed_prints_a_readable_error_and_leaves_nothing() {
     let scratch = Scratch::new("demo-broker");
-    let folder = scratch.path("");
-    let (child, lines) = demo_at(&folder, "seconds of load");
+    let dir = scratch.path("");
+    let (child, lines) = demo_at(&dir, "seconds of load");
 
     for pid in system::children(child.id()) {
         system::kill(pid);
@@ -214,18 +219,18 @@ fn a_demo_whose_broker_is_killed_says_so_in_words_and_leaves_nothing() {
     let rest: Vec<String> = lines.collect();
     let output = child.wait_with_output().expect("ours");
     let errors = String::from_utf8_lossy(&output.stderr);
-    let told = errors.lines().last().unwrap_or_default();
+    let message = errors.lines().last().unwrap_or_default();
     assert!(!output.status.success(), "{rest:?}");
-    assert!(told.starts_with("thalweg: the load"), "{errors}");
-    assert!(!told.contains(['{', '"']), "a debug print: {told}");
-    assert_eq!(left_in(&folder), Vec::<PathBuf>::new());
+    assert!(message.starts_with("thalweg: the load"), "{errors}");
+    assert!(!message.contains(['{', '"']), "a debug print: {message}");
+    assert_eq!(left_in(&dir), Vec::<PathBuf>::new());
 }
 
 #[test]
-fn a_demo_whose_reader_has_enough_ends_without_a_word() {
+fn the_demo_exits_silently_on_a_broken_pipe() {
     let scratch = Scratch::new("demo-pipe");
-    let folder = scratch.path("");
-    let (child, lines) = demo_at(&folder, "started in");
+    let dir = scratch.path("");
+    let (child, lines) = demo_at(&dir, "started in");
 
     drop(lines);
 
@@ -233,19 +238,19 @@ fn a_demo_whose_reader_has_enough_ends_without_a_word() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(141), "{errors}");
     assert!(!errors.contains("panicked"), "{errors}");
-    assert_eq!(left_in(&folder), Vec::<PathBuf>::new());
+    assert_eq!(left_in(&dir), Vec::<PathBuf>::new());
 }
 
 #[test]
-fn with_json_the_demo_says_one_value_a_line_and_the_report_last() {
+fn with_json_the_demo_prints_one_value_per_line_and_the_report_last() {
     let scratch = Scratch::new("demo-json");
 
     let child = demo(&scratch.path(""), &["--quick", "--output", "json"]);
     let output = child.wait_with_output().expect("ours");
 
     assert!(output.status.success(), "{}", output.status);
-    let said = String::from_utf8(output.stdout).expect("text");
-    let values: Vec<Value> = (said.lines())
+    let printed = String::from_utf8(output.stdout).expect("text");
+    let values: Vec<Value> = (printed.lines())
         .map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{line}: {e}")))
         .collect();
     let report = values.last().expect("a report");

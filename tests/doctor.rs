@@ -1,7 +1,8 @@
-//! `thalweg doctor` on machines made bad on purpose: each finding, and the command that mends it.
+//! Tests each finding of `thalweg doctor`, and its suggested fix, in a misconfigured environment.
 //!
-//! A fix is run as it is printed, but for `sudo`. Limits are lowered for the child alone; mounts
-//! are made in a mount namespace that ends with it. What takes root is said to be skipped.
+//! Fixes are run as printed, without `sudo`. Limits are lowered only for the child process, and
+//! mounts live in its private mount namespace. Tests that need root are otherwise reported as
+//! skipped.
 
 mod support;
 
@@ -20,13 +21,13 @@ use serde_json::Value;
 use support::{Scratch, skip, system};
 use thalweg::runtime::probe::free_ports;
 
-/// What one run of the doctor said.
-pub struct Said {
+/// The exit code and JSON output of one `doctor` run.
+pub struct DoctorReport {
     pub code: Option<i32>,
     pub json: Value,
 }
 
-impl Said {
+impl DoctorReport {
     fn of(output: &Output) -> Self {
         let text = String::from_utf8_lossy(&output.stdout);
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -37,7 +38,7 @@ impl Said {
         }
     }
 
-    /// State and words of a finding, and its fixes.
+    /// Returns the state, description and fixes of the finding named `what`.
     pub fn finding(&self, what: &str) -> (&str, &str, Vec<&str>) {
         let findings = self.json["findings"].as_array().expect("an array");
         let found = findings.iter().find(|finding| finding["what"] == what);
@@ -52,22 +53,23 @@ impl Said {
         self.finding(what).0
     }
 
-    /// It is a problem, says `words`, and makes the run fail; its first fix.
-    pub fn problem(&self, what: &str, words: &str) -> String {
+    /// Asserts that a finding is a problem, contains `needle` and fails the run. Returns its first
+    /// fix.
+    pub fn problem(&self, what: &str, needle: &str) -> String {
         assert_eq!(self.code, Some(1));
-        self.fix(("problem", what), words)
+        self.fix(("problem", what), needle)
     }
 
-    /// It is in this state, and says `words`; its first fix.
-    pub fn fix(&self, (expected, what): (&str, &str), words: &str) -> String {
+    /// Asserts that a finding has the expected state and contains `needle`. Returns its first fix.
+    pub fn fix(&self, (expected, what): (&str, &str), needle: &str) -> String {
         let (state, found, fixes) = self.finding(what);
         assert_eq!(state, expected, "{what}: {found}");
-        assert!(found.contains(words), "no \"{words}\" in: {found}");
+        assert!(found.contains(needle), "no \"{needle}\" in: {found}");
         fixes.first().expect("it has a fix").to_string()
     }
 }
 
-/// `thalweg doctor` on a directory that does not exist yet, and a port that is free.
+/// Builds a `thalweg doctor` command for `data_dir`, by default with a free port.
 pub fn doctor(data_dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command.args(["doctor", "--output", "json", "--data-dir"]);
@@ -79,20 +81,20 @@ pub fn doctor(data_dir: &Path, flags: &[&str]) -> Command {
     command
 }
 
-pub fn ask(mut command: Command) -> Said {
-    Said::of(&command.output().expect("it can be started"))
+pub fn run_doctor(mut command: Command) -> DoctorReport {
+    DoctorReport::of(&command.output().expect("spawn failed"))
 }
 
 pub fn free_port() -> u16 {
     free_ports(1).expect("one is free")[0].port()
 }
 
-pub fn may(test: &str) -> bool {
+pub fn has_root(test: &str) -> bool {
     skip::is_root(test, "do this")
 }
 
-/// `sh` runs `before`, a fix as it was printed, and then the doctor in its place.
-pub fn after(before: &str, data_dir: &Path) -> Command {
+/// Builds a shell command that runs the printed fix `before` and then execs `doctor`.
+pub fn doctor_after(before: &str, data_dir: &Path) -> Command {
     let plain = before.replace("sudo ", "");
     let mut command = Command::new("sh");
     // A fix may end with a comment.
@@ -105,33 +107,33 @@ pub fn after(before: &str, data_dir: &Path) -> Command {
     command
 }
 
-fn check_limit(resource: u32, low: u64, (state, what): (&str, &str), words: &str) {
+fn check_limit(resource: u32, low: u64, (state, what): (&str, &str), needle: &str) {
     let scratch = Scratch::new("doctor-limit");
     let data_dir = scratch.path("data");
     let mut command = doctor(&data_dir, &[]);
     system::limit(&mut command, resource, low);
 
-    let said = ask(command);
+    let report = run_doctor(command);
 
-    let fix = said.fix((state, what), words);
+    let fix = report.fix((state, what), needle);
     assert!(!data_dir.exists(), "nothing is changed");
     if may_raise_limits(what) {
-        let mut command = after(&fix, &data_dir);
+        let mut command = doctor_after(&fix, &data_dir);
         system::limit(&mut command, resource, low);
-        assert_eq!(ask(command).state(what), "ok", "after {fix}");
+        assert_eq!(run_doctor(command).state(what), "ok", "after {fix}");
     }
-    // What the fix asks for, or what this test itself may give a child.
-    let (_, asked) = fix.rsplit_once(':').expect("soft:hard");
-    let given = asked
+    // Use the limit that the fix suggests, capped by this process's hard limit.
+    let (_, suggested) = fix.rsplit_once(':').expect("soft:hard");
+    let given = suggested
         .parse::<u64>()
         .expect("a number")
         .min(system::hard_limit(resource));
     let mut command = doctor(&data_dir, &[]);
     system::limit(&mut command, resource, given);
-    assert_eq!(ask(command).state(what), "ok", "with {given}");
+    assert_eq!(run_doctor(command).state(what), "ok", "with {given}");
 }
 
-/// Root may, unless a container took that from it.
+/// Returns whether this process can raise hard limits. Root can, unless a container forbids it.
 fn may_raise_limits(test: &str) -> bool {
     let mut command = Command::new("sh");
     let line = "prlimit --pid $$ --nofile=64:64 && prlimit --pid $$ --nofile=65:65";
@@ -159,20 +161,20 @@ fn too_few_descriptors_are_found_and_the_fix_raises_them() {
 }
 
 #[test]
-fn without_io_uring_the_doctor_says_how_to_allow_it_and_a_broker_runs_all_the_same() {
+fn missing_io_uring_is_only_advice_and_the_fix_explains_how_to_allow_it() {
     let scratch = Scratch::new("doctor-uring");
     let mut command = doctor(&scratch.path("data"), &[]);
     system::refuse_call(&mut command, libc::SYS_io_uring_setup, libc::EPERM);
 
-    let said = ask(command);
+    let report = run_doctor(command);
 
-    let fix = said.fix(("advice", "io_uring"), "the broker runs without it");
+    let fix = report.fix(("advice", "io_uring"), "the broker runs without io_uring");
     let option = "--security-opt seccomp=tuning/seccomp.json";
     assert!(fix.contains(option), "{fix}");
 }
 
-/// What `lines` of shell make bad, in a mount namespace of its own, is advised against; and the fix
-/// mends it. `$scratch` is an empty folder.
+/// Misconfigures a setting by running the shell `lines` in a private mount namespace. Checks that
+/// `doctor` advises against it and that the fix works. `$scratch` is an empty directory.
 fn check_setting(what: &str, lines: &str) {
     let scratch = Scratch::new("doctor-kernel");
     let data_dir = scratch.path("data");
@@ -185,29 +187,29 @@ fn check_setting(what: &str, lines: &str) {
         unshare
     };
 
-    let said = ask(bad(doctor(&data_dir, &[])));
+    let report = run_doctor(bad(doctor(&data_dir, &[])));
 
-    let (state, found, fixes) = said.finding(what);
+    let (state, found, fixes) = report.finding(what);
     assert_eq!(state, "advice", "{what}: {found}");
-    let mended = ask(bad(after(fixes[0], &data_dir)));
-    assert_eq!(mended.state(what), "ok", "after {}", fixes[0]);
+    let fixed = run_doctor(bad(doctor_after(fixes[0], &data_dir)));
+    assert_eq!(fixed.state(what), "ok", "after {}", fixes[0]);
 }
 
-/// The file of the kernel's, with this text in its place.
-fn instead(file: &str, text: &str) -> String {
+/// Returns shell lines that bind-mount a file containing `text` over a kernel file.
+fn fake_file(file: &str, text: &str) -> String {
     format!("echo '{text}' >\"$scratch/fake\"\nmount --bind \"$scratch/fake\" {file}")
 }
 
 #[test]
-fn settings_of_the_kernel_that_cost_latency_are_found_and_mended() {
-    if !may("settings_of_the_kernel") {
+fn kernel_settings_that_add_latency_are_found_and_fixed() {
+    if !has_root("settings_of_the_kernel") {
         return;
     }
     let pages = "/sys/kernel/mm/transparent_hugepage/enabled";
     let clocks = "/sys/devices/system/clocksource/clocksource0";
     let clock = format!("{clocks}/current_clocksource");
     let fast = fs::read_to_string(format!("{clocks}/available_clocksource"));
-    // Its fix names a clock of this machine.
+    // The fix needs a fast clock source to be available on this machine.
     let has_fast = fast.is_ok_and(|text| text.contains("tsc") || text.contains("kvm-clock"));
     let processor = "/sys/devices/system/cpu/cpu0";
     let governor = format!(
@@ -218,9 +220,9 @@ fn settings_of_the_kernel_that_cost_latency_are_found_and_mended() {
         (
             "huge pages",
             Path::new(pages).exists(),
-            instead(pages, "[always] madvise never"),
+            fake_file(pages, "[always] madvise never"),
         ),
-        ("clock source", has_fast, instead(&clock, "hpet")),
+        ("clock source", has_fast, fake_file(&clock, "hpet")),
         ("cpu governor", Path::new(processor).exists(), governor),
     ] {
         match is_there {
@@ -231,13 +233,13 @@ fn settings_of_the_kernel_that_cost_latency_are_found_and_mended() {
 }
 
 #[test]
-fn a_scheduler_that_sorts_for_a_disk_that_sorts_itself_is_found_and_mended() {
-    if !may("a_scheduler") {
+fn a_reordering_io_scheduler_on_an_ssd_is_found_and_fixed() {
+    if !has_root("a_scheduler") {
         return;
     }
     let scratch = Scratch::new("doctor-scheduler");
-    let said = ask(doctor(&scratch.path("data"), &[]));
-    let all = said.json["findings"].as_array().expect("an array");
+    let report = run_doctor(doctor(&scratch.path("data"), &[]));
+    let all = report.json["findings"].as_array().expect("an array");
     let of_disk = all.iter().find(|finding| finding["what"] == "scheduler");
     let found = of_disk.and_then(|finding| finding["found"].as_str());
     let Some((disk, _)) = found.and_then(|found| found.split_once(": ")) else {
@@ -245,34 +247,34 @@ fn a_scheduler_that_sorts_for_a_disk_that_sorts_itself_is_found_and_mended() {
     };
     let queue = format!("/sys/block/{disk}/queue");
     let is_shown = Path::new(&queue).join("scheduler").exists();
-    let turns = fs::read_to_string(format!("{queue}/rotational"));
-    if !is_shown || turns.is_ok_and(|text| text.trim() == "1" && !disk.starts_with("vd")) {
-        let why = format!("{disk} has no scheduler, or heads");
+    let rotational = fs::read_to_string(format!("{queue}/rotational"));
+    if !is_shown || rotational.is_ok_and(|text| text.trim() == "1" && !disk.starts_with("vd")) {
+        let why = format!("{disk} has no scheduler, or is rotational");
         return skip::skipped("scheduler", &why);
     }
     check_setting(
         "scheduler",
-        &instead(&format!("{queue}/scheduler"), "none [bfq]"),
+        &fake_file(&format!("{queue}/scheduler"), "none [bfq]"),
     );
 }
 
 #[test]
-fn people_get_lines_without_colours_when_they_look_through_a_pipe() {
+fn piped_text_output_has_no_colours() {
     let scratch = Scratch::new("doctor-text");
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command.args(["doctor", "--listen", &format!("127.0.0.1:{}", free_port())]);
     command.arg("--data-dir").arg(scratch.path("data"));
 
-    let output = command.output().expect("it can be started");
+    let output = command.output().expect("spawn failed");
 
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(!text.contains('\x1b'), "{text}");
-    for words in [
+    for needle in [
         "machine\n",
         "data directory\n",
         "addresses\n",
         "Nothing was changed.",
     ] {
-        assert!(text.contains(words), "no \"{words}\" in {text}");
+        assert!(text.contains(needle), "no \"{needle}\" in {text}");
     }
 }

@@ -1,11 +1,11 @@
-//! Golden bytes: what real clients sent, and what Apache Kafka 4.1.1 answered them (4.4.0 for
-//! streams groups and the newer versions of what share groups ask).
+//! Golden tests on recorded requests of real clients and responses of Apache Kafka 4.1.1 (4.4.0 for
+//! streams groups and the newer versions of the share group APIs).
 //!
-//! `tests/golden/frames.txt` has one frame a line, made by `tests/golden/record.sh`: client, API,
-//! version, `request` or `reply`, and the frame without its length prefix. Each is read as a
-//! broker reads it, through the guard, and written again to the same bytes. So neither the layouts
-//! of `wire` nor the crate's can drift from what is really on the wire. Every version that is
-//! advertised is among them, as a request and as a reply.
+//! `tests/golden/record.sh` writes `tests/golden/frames.txt`, one frame per line: client, API,
+//! version, `request` or `reply`, and the frame without its length prefix. Each frame is decoded as
+//! in the broker, through the guard, and must re-encode to the same bytes. This keeps the layouts
+//! of `wire` and `kafka-protocol` true to the real wire format. Every advertised version has a
+//! request and a response.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ struct Frame {
 }
 
 impl Frame {
-    fn about(&self) -> String {
+    fn describe(&self) -> String {
         let (
             Self {
                 client,
@@ -67,7 +67,7 @@ fn frames(requests: bool) -> impl Iterator<Item = Frame> {
     frames.filter(move |frame| frame.is_request == requests)
 }
 
-/// The APIs that this broker decodes, each with its request: what is written again here.
+/// Invokes a macro with every API that the broker decodes, and its request type.
 macro_rules! served {
     ($do:ident, $($arguments:expr),*) => {
         $do!($($arguments,)*
@@ -126,16 +126,16 @@ macro_rules! request_bytes {
     }};
 }
 
-macro_rules! reply_again {
+macro_rules! reencode_reply {
     ($key:expr, $version:expr, $frame:expr, $($api:ident($message:ident))*) => {
         match $key {
-            $(ApiKey::$api => again::<$message>($key, $version, $frame),)*
+            $(ApiKey::$api => reencode::<$message>($key, $version, $frame),)*
             other => panic!("{other:?} is served and not written again here"),
         }
     };
 }
 
-fn again<R: client::Message>(api: ApiKey, version: i16, frame: Bytes) -> Bytes {
+fn reencode<R: client::Message>(api: ApiKey, version: i16, frame: Bytes) -> Bytes {
     let (correlation_id, response) = client::decode::<R>(version, frame).expect("a reply");
     let to = ReplyTo {
         api,
@@ -145,17 +145,17 @@ fn again<R: client::Message>(api: ApiKey, version: i16, frame: Bytes) -> Bytes {
     reply::encode(to, &response).expect("encodes").slice(4..)
 }
 
-/// Those that are decoded here; others are some of Kafka's that this broker does not advertise.
+/// Returns whether the broker accepts the frame's API and version.
 fn known(frame: &Frame) -> bool {
     let api = versions::find(frame.key);
     api.is_some_and(|api| api.accepted.contains(frame.version))
 }
 
 #[test]
-fn what_real_clients_ask_passes_the_guard_and_is_written_to_the_same_bytes() {
+fn real_client_requests_pass_the_guard_and_reencode_to_the_same_bytes() {
     let mut seen = BTreeSet::new();
     for frame in frames(true).filter(known) {
-        let about = frame.about();
+        let about = frame.describe();
         let mut body = frame.bytes.clone();
 
         let header = RequestHeader::parse(&mut body).expect(&about);
@@ -166,7 +166,7 @@ fn what_real_clients_ask_passes_the_guard_and_is_written_to_the_same_bytes() {
             (frame.key, frame.version)
         );
         let again = served!(request_bytes, &decoded, frame.version);
-        // librdkafka's Metadata is longer than what it reads as.
+        // librdkafka's Metadata request has trailing bytes.
         let api = versions::find(frame.key).expect("known");
         let spare = guard::check(api, frame.version, &body, guard::ELEMENTS_MAX).expect(&about);
         assert_eq!(again, body.slice(..body.len() - spare), "{about}");
@@ -176,14 +176,14 @@ fn what_real_clients_ask_passes_the_guard_and_is_written_to_the_same_bytes() {
 }
 
 #[test]
-fn what_kafka_answered_is_written_to_the_same_bytes() {
+fn kafka_responses_reencode_to_the_same_bytes() {
     let mut seen = BTreeSet::new();
     for frame in frames(false).filter(known) {
         let key = ApiKey::try_from(frame.key).expect("known");
 
-        let again = served!(reply_again, key, frame.version, frame.bytes.clone());
+        let again = served!(reencode_reply, key, frame.version, frame.bytes.clone());
 
-        assert_eq!(again, frame.bytes, "{}", frame.about());
+        assert_eq!(again, frame.bytes, "{}", frame.describe());
         seen.insert((frame.key, frame.version));
     }
     assert!(seen.len() > 50, "only {} APIs and versions", seen.len());
@@ -202,16 +202,16 @@ fn our_own_encoder_writes_kafkas_fetch_replies_to_the_same_bytes() {
             correlation_id,
         };
 
-        let pieces = fetch_reply::encode(to, ours(response)).expect("encodes");
+        let pieces = fetch_reply::encode(to, to_fetch_reply(response)).expect("encodes");
 
         let written: Bytes = pieces.concat().into();
-        assert_eq!(written.slice(4..), frame.bytes, "{}", frame.about());
+        assert_eq!(written.slice(4..), frame.bytes, "{}", frame.describe());
         seen.insert(frame.version);
     }
     assert!(seen.len() >= 4, "only versions {seen:?}");
 }
 
-fn ours(response: FetchResponse) -> FetchReply {
+fn to_fetch_reply(response: FetchResponse) -> FetchReply {
     let partition = |part: fetch_response::PartitionData| {
         let aborted = part.aborted_transactions.map(|list| {
             let one = |one: &fetch_response::AbortedTransaction| AbortedTransaction {
@@ -249,20 +249,20 @@ fn ours(response: FetchResponse) -> FetchReply {
     }
 }
 
-/// What a client asks that this broker does not serve must not be among what it advertises.
+/// A recorded request that the broker cannot serve must belong to an API that is not advertised.
 #[test]
-fn every_api_that_was_asked_is_served_or_not_advertised() {
+fn every_recorded_api_is_served_or_not_advertised() {
     let served = ApiSet::ENGINE.advertised();
     for frame in frames(true) {
         let row = served.iter().find(|row| row.api_key == frame.key);
         if let Some(row) = row {
             let range = row.min_version..=row.max_version;
-            assert!(range.contains(&frame.version), "{}", frame.about());
+            assert!(range.contains(&frame.version), "{}", frame.describe());
         }
     }
 }
 
-/// All that is advertised and accepted: an API, a version, and whether it is the request.
+/// Returns (API, version, is request) for every advertised and accepted message.
 fn advertised() -> impl Iterator<Item = (ApiKey, i16, bool)> {
     let served = versions::APIS.iter();
     let served = served.filter(|api| ApiSet::ENGINE.contains(api.key));
@@ -271,7 +271,7 @@ fn advertised() -> impl Iterator<Item = (ApiKey, i16, bool)> {
     accepted.flat_map(|(key, version)| [(key, version, true), (key, version, false)])
 }
 
-/// An API is advertised when its layouts are known from what others put on the wire, not before.
+/// An API may be advertised only once its layouts are verified against recorded traffic.
 #[test]
 fn every_version_that_is_advertised_has_a_request_and_a_reply_among_the_fixtures() {
     let both = frames(true).chain(frames(false));

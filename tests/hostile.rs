@@ -1,8 +1,9 @@
-//! Hostile clients on a real broker, one case for each line of "bad input" in the fault plan, then
-//! mutated frames by the thousand.
+//! Runs hostile clients against a real broker: one case per kind of bad input, then thousands of
+//! mutated frames.
 //!
-//! Throughout, an honest user writes and reads on connections of its own. Afterwards each of its
-//! acknowledged records is there, the broker lives, and what the hostile ones held is free.
+//! An honest client produces and fetches on separate connections throughout. Afterwards all its
+//! acknowledged records must exist, the broker must be running, and the resources of the hostile
+//! clients must be released.
 //!
 //!     cargo test --test hostile -- --nocapture
 //!     THALWEG_HOSTILE_FRAMES=100000 cargo test --test hostile mutated -- --nocapture
@@ -10,7 +11,7 @@
 
 mod support;
 
-// First, because it waits for long, and all others can be run beside it.
+// Listed first because it waits for long timeouts, while the other tests can run.
 #[path = "hostile/absent.rs"]
 mod absent;
 #[path = "hostile/batches.rs"]
@@ -28,46 +29,46 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::client::Heard;
-use support::{Broker, Client, Honest, Scratch, serve, system, wait_for};
+use support::client::Received;
+use support::{Broker, Client, HonestClient, Scratch, serve, system, wait_for};
 use thalweg::wire::versions;
 
 const MIB: u64 = 1 << 20;
-/// The broker's cache, which the honest user fills sooner or later.
+/// The size of the broker's cache, which the honest client eventually fills.
 const CACHE_BYTES: u64 = 64 * MIB;
-/// The honest user never waits longer for a produce and a fetch together, on a busy machine and
-/// with a debug build.
+/// The honest client's maximum latency for a produce plus a fetch. Allows for a busy machine and a
+/// debug build.
 const HONEST_WAIT: Duration = Duration::from_secs(15);
-/// Descriptors besides sockets: segments that were opened meanwhile.
-const FILES_MORE: usize = 16;
+/// The allowance of file descriptors for segments opened during a test.
+const EXTRA_FILES_MAX: usize = 16;
 
-/// A broker under attack, and the honest user beside it.
-struct Siege {
+/// A broker under attack, its honest client, and its resource usage before the attack.
+struct Harness {
     broker: Broker,
-    honest: Honest,
+    honest: HonestClient,
     sockets: usize,
     descriptors: usize,
     resident: u64,
     _scratch: Scratch,
 }
 
-impl Siege {
-    fn begin(name: &str) -> Self {
-        Self::begin_with(name, &[])
+impl Harness {
+    fn start(name: &str) -> Self {
+        Self::start_with(name, &[])
     }
 
-    fn begin_with(name: &str, more: &[&str]) -> Self {
-        Self::begin_as(name, more, |_| {})
+    fn start_with(name: &str, more: &[&str]) -> Self {
+        Self::start_prepared(name, more, |_| {})
     }
 
-    /// With at most `files` open files.
-    fn begin_limited(name: &str, files: u64) -> Self {
-        Self::begin_as(name, &[], |command| {
+    /// Starts a broker that may have at most `files` open files.
+    fn start_limited(name: &str, files: u64) -> Self {
+        Self::start_prepared(name, &[], |command| {
             system::limit(command, libc::RLIMIT_NOFILE, files);
         })
     }
 
-    fn begin_as(name: &str, more: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
+    fn start_prepared(name: &str, more: &[&str], prepare: impl FnOnce(&mut Command)) -> Self {
         let scratch = Scratch::new(name);
         let cache = format!("{}MiB", CACHE_BYTES / MIB);
         let flags = ["--cores", "2", "--cache-bytes", &cache, "--allow-buffered"];
@@ -77,7 +78,7 @@ impl Siege {
         let broker = Broker::start_command(&data_dir, command);
         let pid = broker.pid();
         let sockets = settled_sockets(pid);
-        let honest = Honest::begin(&broker);
+        let honest = HonestClient::start(&broker);
         wait_for("the first acknowledgements", || {
             (honest.acknowledged() > 20).then_some(())
         });
@@ -95,18 +96,18 @@ impl Siege {
         self.broker.connect()
     }
 
-    /// How far resident memory is above that before the attack.
+    /// Returns the growth of the broker's resident memory since before the attack.
     fn growth(&self) -> u64 {
         system::resident(self.broker.pid()).saturating_sub(self.resident)
     }
 
-    /// These bytes, and then no more, end in a closed connection without any reply, and in one
-    /// line of the log that names the peer and says `why`.
+    /// Sends `bytes`, and checks that the broker closes the connection without a response and logs
+    /// one line with the peer's address and `why`.
     fn check_closed(&self, what: &str, bytes: &[u8], why: &str) {
         let mut client = self.connect();
         client.send_raw(bytes);
 
-        assert_eq!(client.hear(), Heard::Closed, "{what}");
+        assert_eq!(client.receive(), Received::Closed, "{what}");
 
         let peer = format!("127.0.0.1:{}", client.port());
         let lines = wait_for("a line of the log", || {
@@ -123,14 +124,14 @@ impl Siege {
         );
     }
 
-    /// The attack is over: the hostile clients are gone, and the honest one was not harmed. Memory
-    /// may have grown by `growth_max`, besides the cache that the honest user fills.
-    fn end(mut self, growth_max: u64) {
+    /// Checks that the hostile connections are closed and the honest client was unaffected. Memory
+    /// may have grown by `growth_max` plus the cache size.
+    fn finish(mut self, growth_max: u64) {
         let served_before = self.honest.acknowledged();
         wait_for("service after the attack", || {
             (self.honest.acknowledged() > served_before + 20).then_some(())
         });
-        let account = self.honest.end();
+        let account = self.honest.finish();
         assert!(
             account.slowest < HONEST_WAIT,
             "the honest user waited {:?}",
@@ -142,7 +143,7 @@ impl Siege {
         });
         let descriptors = system::open_descriptors(pid);
         assert!(
-            descriptors <= self.descriptors + FILES_MORE,
+            descriptors <= self.descriptors + EXTRA_FILES_MAX,
             "{descriptors} descriptors"
         );
         let growth = system::resident(pid).saturating_sub(self.resident);
@@ -156,9 +157,9 @@ impl Siege {
             growth < CACHE_BYTES + growth_max,
             "memory grew by {growth} bytes"
         );
-        // Reading all of it takes memory of its own, the more the faster the honest user was.
+        // Verify only after measuring memory, because reading everything back also uses memory.
         account.verify(&mut self.broker.connect());
-        assert_eq!(self.broker.ended(), None);
+        assert_eq!(self.broker.exit_status(), None);
         assert!(
             !self.broker.log().contains("panicked"),
             "{}",
@@ -168,16 +169,16 @@ impl Siege {
     }
 }
 
-/// Sockets of a broker without clients.
+/// Waits until the broker has no client connections, and returns its socket count.
 fn settled_sockets(pid: u32) -> usize {
-    // Listeners only, one per core: what asked whether it is ready has left.
+    // Once the readiness probe has disconnected, only one listener per core remains.
     wait_for("connections to be closed", || {
         let count = system::open_sockets(pid);
         (count <= 2).then_some(count)
     })
 }
 
-/// A frame of this API and version around `body`.
+/// Builds a request frame for the given API key, version and body.
 fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let api = versions::find(key);
     let mut inner = Vec::new();
@@ -198,10 +199,10 @@ fn framed(inner: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The next reply; the connection is still open.
+/// Receives the next response. Panics if the connection is closed.
 fn reply_on(client: &mut Client, what: &str) -> Bytes {
-    match client.hear() {
-        Heard::Frame(frame) => frame,
-        Heard::Closed => panic!("{what}: closed where a reply was due"),
+    match client.receive() {
+        Received::Frame(frame) => frame,
+        Received::Closed => panic!("{what}: closed where a reply was due"),
     }
 }

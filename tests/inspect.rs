@@ -1,4 +1,4 @@
-//! `thalweg inspect`: what a directory holds, and what of it was spoilt; not one byte changes.
+//! Tests that `thalweg inspect` reports a data directory's contents and damage without changing it.
 
 mod support;
 
@@ -10,7 +10,7 @@ use std::process::Command;
 use bytes::Bytes;
 use serde_json::Value;
 use support::client::records_of;
-use support::{Broker, Scratch, batch_of, refusal, system};
+use support::{Broker, Scratch, batch_of, run_failing, system};
 use thalweg::wire::ErrorCode;
 
 fn inspect(data_dir: &Path, flags: &[&str]) -> Command {
@@ -22,7 +22,7 @@ fn inspect(data_dir: &Path, flags: &[&str]) -> Command {
 
 fn json_of(data_dir: &Path) -> (Option<i32>, Value) {
     let output = inspect(data_dir, &["--verify", "--output", "json"]).output();
-    let output = output.expect("it can be started");
+    let output = output.expect("spawn failed");
     let text = String::from_utf8_lossy(&output.stdout);
     let json = serde_json::from_str(&text);
     (
@@ -31,7 +31,7 @@ fn json_of(data_dir: &Path) -> (Option<i32>, Value) {
     )
 }
 
-/// Every file of a directory, with what is in it.
+/// Reads every file under `path` into a map by file name.
 fn contents(path: &Path, into: &mut BTreeMap<String, Vec<u8>>) {
     for entry in fs::read_dir(path).expect("it is there") {
         let path = entry.expect("readable").path();
@@ -48,7 +48,7 @@ fn contents(path: &Path, into: &mut BTreeMap<String, Vec<u8>>) {
 
 const TWO_SHARDS: &[&str] = &["--cores", "1", "--shards", "2", "--allow-buffered"];
 
-fn filled(data_dir: &Path) -> Broker {
+fn start_with_records(data_dir: &Path) -> Broker {
     let broker = Broker::start(data_dir, TWO_SHARDS);
     let mut client = broker.connect();
     client.create_topic("t", 2);
@@ -70,7 +70,7 @@ fn stream<'a>(json: &'a Value, name: &str) -> &'a Value {
 fn a_directory_after_a_kill_is_shown_whole_and_not_one_byte_of_it_changes() {
     let scratch = Scratch::new("inspect-kill");
     let data_dir = scratch.path("data");
-    filled(&data_dir).kill();
+    start_with_records(&data_dir).kill();
     let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
     contents(&data_dir, &mut before);
 
@@ -85,7 +85,7 @@ fn a_directory_after_a_kill_is_shown_whole_and_not_one_byte_of_it_changes() {
     assert!(stream(&json, "(metadata)")["end"].as_i64() > Some(0));
     let groups = json["shards"][0]["segments"][0]["verified"]["groups"].as_u64();
     assert!(groups > Some(0), "{json}");
-    let text = inspect(&data_dir, &[]).output().expect("it can be started");
+    let text = inspect(&data_dir, &[]).output().expect("spawn failed");
     let text = String::from_utf8_lossy(&text.stdout).into_owned();
     assert!(
         text.contains("t-0") && text.contains("No damage found."),
@@ -93,21 +93,21 @@ fn a_directory_after_a_kill_is_shown_whole_and_not_one_byte_of_it_changes() {
     );
 }
 
-/// Where a value of `filled` lies on the disk.
-struct Place {
+/// The on-disk location of a value written by `start_with_records`.
+struct ValueLocation {
     path: PathBuf,
-    /// The number that the file's name is.
+    /// The segment number, taken from the file name.
     file: u64,
-    /// Somewhere in the value.
+    /// A file position inside the value.
     value: usize,
-    /// Where the group begins that has it.
+    /// The file position of the write group that contains the value.
     group: usize,
 }
 
-impl Place {
-    /// Of the value that was acknowledged with this offset: only its own bytes repeat this often.
+impl ValueLocation {
+    /// Finds the value of the record at `offset` by its unique repeated byte.
     fn of(data_dir: &Path, offset: u8) -> Self {
-        /// Half a value, so that one step lies in it whole.
+        /// Half the length of a value, so that one search step falls entirely inside it.
         const STEP: usize = 10_000;
         let marked = vec![0x5E + offset; STEP];
         let mut files = BTreeMap::new();
@@ -118,7 +118,7 @@ impl Place {
             Some((name, bytes, value))
         });
         let (name, bytes, value) = found.expect("the value lies somewhere");
-        // A group begins with its magic, at a whole unit of the disk.
+        // A write group starts with its magic number, on a 4 KiB boundary.
         let mut units = (0..=value / 4096).rev().map(|unit| unit * 4096);
         let group = units.find(|at| bytes[*at..].starts_with(b"TWG1"));
         let stem = Path::new(name).file_stem().and_then(|stem| stem.to_str());
@@ -130,14 +130,14 @@ impl Place {
         }
     }
 
-    fn spoil(&self, at: usize) {
+    fn flip_bit(&self, at: usize) {
         let mut bytes = fs::read(&self.path).expect("readable");
         bytes[at] ^= 1;
         fs::write(&self.path, bytes).expect("written");
     }
 }
 
-/// The shard that has the stream of this name.
+/// Returns the report of the shard that stores the named stream.
 fn shard_of<'a>(json: &'a Value, name: &str) -> &'a Value {
     let mut shards = json["shards"].as_array().expect("shards").iter();
     let has = |shard: &&Value| {
@@ -147,7 +147,7 @@ fn shard_of<'a>(json: &'a Value, name: &str) -> &'a Value {
     shards.find(has).expect("some shard has it")
 }
 
-/// File and place of all groups that `--verify` found bad in a shard.
+/// Returns the file and position of each corrupt write group that `--verify` found in a shard.
 fn bad_groups(shard: &Value) -> Vec<(u64, u64)> {
     let segments = shard["segments"].as_array().expect("segments").iter();
     let bad = segments.flat_map(|segment| {
@@ -162,48 +162,48 @@ fn bad_groups(shard: &Value) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn spoilt_bytes_of_an_acknowledged_record_are_told_by_topic_partition_offset_and_place() {
+fn a_corrupt_record_is_reported_with_its_partition_offset_and_file_position() {
     let scratch = Scratch::new("inspect-spoilt");
     let data_dir = scratch.path("data");
     // After a clean stop only `--verify` reads records.
-    filled(&data_dir).kill();
-    let place = Place::of(&data_dir, 10);
-    place.spoil(place.value);
+    start_with_records(&data_dir).kill();
+    let location = ValueLocation::of(&data_dir, 10);
+    location.flip_bit(location.value);
 
     let (code, json) = json_of(&data_dir);
 
     assert_eq!(code, Some(1), "{json}");
     assert_eq!(json["damages"], 1, "{json}");
     let shard = shard_of(&json, "t-0");
-    let wanted = (place.file, place.group as u64);
+    let wanted = (location.file, location.group as u64);
     assert_eq!(bad_groups(shard), [wanted], "{json}");
     let noticed = &shard["damage"][0];
     assert_eq!(
         (noticed["file"].as_u64(), noticed["at"].as_u64()),
         (Some(wanted.0), Some(wanted.1))
     );
-    let spoilt = serde_json::json!([{ "partition": "t-0", "from": 10, "until": 11 }]);
+    let corrupt = serde_json::json!([{ "partition": "t-0", "from": 10, "until": 11 }]);
     let verified = &shard["segments"][0]["verified"];
-    assert_eq!(verified["spoilt"], spoilt, "{json}");
+    assert_eq!(verified["spoilt"], corrupt, "{json}");
     let text = inspect(&data_dir, &["--verify"]).output();
-    let text = text.expect("it can be started").stdout;
+    let text = text.expect("spawn failed").stdout;
     let text = String::from_utf8_lossy(&text);
-    let named = "DAMAGE: t-0 offsets 10 to 10 do not match their sums";
+    let named = "DAMAGE: t-0 offsets 10 to 10 do not match their checksums";
     assert!(text.contains(named), "{text}");
-    let name = format!("{:08}.journal", place.file);
+    let name = format!("{:08}.journal", location.file);
     let row = text.lines().find(|line| line.contains(&name));
     let last = row.and_then(|row| row.split_whitespace().last());
-    assert_eq!(last, Some(&*place.group.to_string()), "{text}");
-    assert!(text.contains("1 place can not be read."), "{text}");
+    assert_eq!(last, Some(&*location.group.to_string()), "{text}");
+    assert!(text.contains("1 location cannot be read."), "{text}");
 }
 
 #[test]
 fn damaged_data_that_clients_fetch_is_logged_once_with_the_offset_to_seek_to() {
     let scratch = Scratch::new("inspect-fetched");
     let data_dir = scratch.path("data");
-    assert_eq!(filled(&data_dir).stop().0, Some(0));
-    let place = Place::of(&data_dir, 10);
-    place.spoil(place.value);
+    assert_eq!(start_with_records(&data_dir).stop().0, Some(0));
+    let location = ValueLocation::of(&data_dir, 10);
+    location.flip_bit(location.value);
     let broker = Broker::start(&data_dir, TWO_SHARDS);
     let mut client = broker.connect();
 
@@ -214,14 +214,14 @@ fn damaged_data_that_clients_fetch_is_logged_once_with_the_offset_to_seek_to() {
 
     let next = records_of(client.fetch("t", 0, 11).records);
     assert_eq!(next.first().map(|(offset, _)| *offset), Some(11));
-    // All is logged by the end.
+    // Stop the broker, so that its log is complete.
     assert_eq!(broker.stop().0, Some(0));
     let log = fs::read_to_string(data_dir.with_extension("log")).expect("it logged");
-    let told: Vec<&str> = log
+    let lines: Vec<&str> = log
         .lines()
         .filter(|line| line.contains("damaged"))
         .collect();
-    let [line] = told[..] else {
+    let [line] = lines[..] else {
         panic!("not logged once: {log}");
     };
     for words in ["first=10", "last=10", "seek_to=11"] {
@@ -230,13 +230,16 @@ fn damaged_data_that_clients_fetch_is_logged_once_with_the_offset_to_seek_to() {
 }
 
 #[test]
-fn a_lost_group_is_told_by_topic_partition_and_offset() {
+fn a_lost_write_group_is_reported_with_its_partition_and_offsets() {
     let scratch = Scratch::new("inspect-lost");
     let data_dir = scratch.path("data");
-    filled(&data_dir).kill();
-    let (place, next) = (Place::of(&data_dir, 10), Place::of(&data_dir, 11));
-    // The sum over header and table: nothing of the group can be believed.
-    place.spoil(place.group + 60);
+    start_with_records(&data_dir).kill();
+    let (location, next) = (
+        ValueLocation::of(&data_dir, 10),
+        ValueLocation::of(&data_dir, 11),
+    );
+    // Corrupt the checksum of the header and table, which invalidates the whole write group.
+    location.flip_bit(location.group + 60);
 
     let (code, json) = json_of(&data_dir);
 
@@ -250,12 +253,12 @@ fn a_lost_group_is_told_by_topic_partition_and_offset() {
     let missed = serde_json::json!([{ "partition": "t-0", "from": 10, "until": 11 }]);
     assert_eq!(damage["streams"], missed, "{json}");
     assert_eq!(damage["first_group"], damage["last_group"], "{json}");
-    // It is noticed at the group behind it.
+    // The loss is detected at the next write group.
     assert_eq!(damage["file"].as_u64(), Some(next.file), "{json}");
     assert_eq!(damage["at"].as_u64(), Some(next.group as u64), "{json}");
-    assert_eq!(bad_groups(shard), [(place.file, place.group as u64)]);
+    assert_eq!(bad_groups(shard), [(location.file, location.group as u64)]);
     assert_eq!(stream(&json, "t-0")["end"], 20);
-    let text = inspect(&data_dir, &[]).output().expect("it can be started");
+    let text = inspect(&data_dir, &[]).output().expect("spawn failed");
     let text = String::from_utf8_lossy(&text.stdout).into_owned();
     for words in [
         "DAMAGE: groups ",
@@ -267,7 +270,7 @@ fn a_lost_group_is_told_by_topic_partition_and_offset() {
 }
 
 #[test]
-fn a_segment_whose_file_is_gone_is_counted_and_told_with_what_lay_in_it() {
+fn a_missing_segment_file_is_reported_with_the_offsets_it_held() {
     let scratch = Scratch::new("inspect-gone");
     let data_dir = scratch.path("data");
     let flags = ["--cores", "1", "--shards", "1", "--allow-buffered"];
@@ -308,7 +311,7 @@ fn a_segment_whose_file_is_gone_is_counted_and_told_with_what_lay_in_it() {
     let (from, until) = (from.expect("an offset"), until.expect("an offset"));
     assert_eq!(missed["partition"], "t-0", "{json}");
     assert!(0 < from && from + 100 < until && until < count, "{json}");
-    let text = inspect(&data_dir, &[]).output().expect("it can be started");
+    let text = inspect(&data_dir, &[]).output().expect("spawn failed");
     let text = String::from_utf8_lossy(&text.stdout).into_owned();
     for words in [
         &format!("DAMAGE: {name} is gone, with groups "),
@@ -319,23 +322,23 @@ fn a_segment_whose_file_is_gone_is_counted_and_told_with_what_lay_in_it() {
 }
 
 #[test]
-fn a_directory_in_use_and_what_is_no_data_directory_are_refused() {
+fn a_locked_or_invalid_data_directory_is_rejected() {
     let scratch = Scratch::new("inspect-use");
     let data_dir = scratch.path("data");
-    let broker = filled(&data_dir);
+    let broker = start_with_records(&data_dir);
 
-    let (code, said) = refusal(inspect(&data_dir, &[]));
+    let (code, printed) = run_failing(inspect(&data_dir, &[]));
     assert_eq!(code, Some(73));
-    assert!(said.contains("in use by a broker"), "{said}");
+    assert!(printed.contains("in use by a broker"), "{printed}");
 
     assert_eq!(broker.stop().0, Some(0));
-    let (code, said) = refusal(inspect(&scratch.path("nothing"), &[]));
+    let (code, printed) = run_failing(inspect(&scratch.path("nothing"), &[]));
     assert_eq!(code, Some(73));
-    assert!(said.contains("not a data directory"), "{said}");
+    assert!(printed.contains("not a data directory"), "{printed}");
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_ends_the_command_without_a_word() {
+fn a_command_exits_silently_on_a_broken_pipe() {
     let scratch = Scratch::new("inspect-pipe");
     let mut shell = Command::new("sh");
     let line = "\"$0\" completions bash | head -n 1";
@@ -346,6 +349,6 @@ fn a_reader_that_has_seen_enough_ends_the_command_without_a_word() {
         .expect("a shell");
 
     assert!(output.status.success());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.is_empty(), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.is_empty(), "{printed}");
 }

@@ -1,38 +1,38 @@
-//! Crash states of the journal: a seed drives one journal through several lives; at the end of
-//! each, the disk is copied and crashed in many ways, and each ruin must recover to what was
-//! flushed, and to nothing that was not staged.
+//! Crash tests of the journal. A seed drives one journal through several incarnations. After each,
+//! the disk is copied and crashed in many ways. Every copy must recover all flushed data, and
+//! nothing that was never staged.
 //!
 //!     cargo test --test journal_crash -- --nocapture            a small number of states
 //!     THALWEG_CRASH_STATES=50000 cargo test --profile sim --test journal_crash -- --nocapture
 //!     THALWEG_SIM_SEED=... cargo test --test journal_crash -- --nocapture     replays one seed
 
-#[path = "journal_crash/bench.rs"]
-mod bench;
 #[path = "journal_crash/damage.rs"]
 mod damage;
 #[path = "journal_crash/expected.rs"]
 mod expected;
+#[path = "journal_crash/harness.rs"]
+mod harness;
 #[path = "journal_crash/model.rs"]
 mod model;
 
 use std::collections::BTreeMap;
 
-use bench::{Bench, START, Told, check_head, check_slice, open, settings};
 use expected::panic_of;
-use model::{Model, Seen};
+use harness::{Harness, Replayed, START, check_head, check_slice, open, settings};
+use model::{Model, RecoveredStream};
 use thalweg::base::random::Random;
 use thalweg::base::{Now, Span as Wait, Ticks};
 use thalweg::journal::{Index, Journal, JournalError, Settings, StreamId};
 use thalweg::runtime::sim::{DiskFaults, Plant, SimDisk, Tally};
 use thalweg::runtime::{BlockPool, DiskError};
 
-const LIVES: u64 = 6;
-const RUINS_PER_LIFE: u64 = 12;
+const INCARNATIONS: u64 = 6;
+const CRASHES_PER_INCARNATION: u64 = 12;
 
-/// How the finding begins that something promised is gone.
+/// The start of the failure message for lost durable data.
 const LOST: &str = "no group explains what survived";
 
-/// Over a full run each of these must have happened often enough.
+/// The event kinds that must each occur `KIND_COUNT_MIN` times in a full run.
 const KINDS: &[&str] = &[
     "crash inside recovery",
     "cut",
@@ -43,13 +43,13 @@ const KINDS: &[&str] = &[
     "disk: write error",
     "error inside recovery",
     "kill",
-    "made anew",
+    "rewritten",
     "power cut",
     "torn write",
 ];
 const KIND_COUNT_MIN: u64 = 100;
 const FULL_STATES: u64 = 50_000;
-/// A planted bug must be found in this many histories.
+/// The number of seeds within which a planted bug must be caught.
 const SEEDS_PER_BUG_MAX: u64 = 60;
 
 fn number_from(name: &str) -> Option<u64> {
@@ -60,12 +60,12 @@ fn number_from(name: &str) -> Option<u64> {
     )
 }
 
-/// Prints how to see a failure again.
-struct Replayable {
+/// A guard that prints the command to replay the seed if the test panics.
+struct ReplayHint {
     seed: u64,
 }
 
-impl Drop for Replayable {
+impl Drop for ReplayHint {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
@@ -76,26 +76,26 @@ impl Drop for Replayable {
     }
 }
 
-/// One seed's journal.
+/// The state of one seed's run.
 struct History {
     random: Random,
     settings: Settings,
     tally: Tally,
     states: u64,
-    /// In how many ways each life ends.
-    ruins: u64,
+    /// The number of crash states tested at the end of each incarnation.
+    crashes: u64,
     plant: Option<Plant>,
 }
 
-/// What survived a crash.
-struct Survivor {
+/// The disk, journal and model after recovery from a crash.
+struct Recovered {
     disk: SimDisk,
     journal: Journal,
     model: Model,
 }
 
-/// A journal's last moment.
-struct Moment<'a> {
+/// The journal's state at the time of a crash.
+struct CrashPoint<'a> {
     model: &'a Model,
     flushed: u64,
     written: u64,
@@ -112,7 +112,7 @@ impl History {
             random,
             tally: Tally::default(),
             states: 0,
-            ruins: RUINS_PER_LIFE,
+            crashes: CRASHES_PER_INCARNATION,
             plant: None,
         }
     }
@@ -134,59 +134,60 @@ impl History {
         disk.set_plant(self.plant);
         let opened = open(&mut disk, self.settings, START, None).expect("an empty disk opens");
         let (journal, _) = opened.expect("nothing crashed");
-        let mut survivor = Survivor {
+        let mut recovered = Recovered {
             disk,
             journal,
             model: Model::default(),
         };
-        for life in 0..LIVES {
-            survivor = self.live(survivor, life);
+        for incarnation in 0..INCARNATIONS {
+            recovered = self.run_incarnation(recovered, incarnation);
         }
     }
 
-    /// Works for a while, then crashes in many ways; goes on with the last of them.
-    fn live(&mut self, survivor: Survivor, life: u64) -> Survivor {
-        let Survivor {
+    /// Runs a random workload, crashes it in many ways, and returns the last recovered state.
+    fn run_incarnation(&mut self, recovered: Recovered, incarnation: u64) -> Recovered {
+        let Recovered {
             mut disk,
             journal,
             model,
-        } = survivor;
+        } = recovered;
         disk.set_faults(self.faults());
-        let ticks = Ticks(START.ticks.0 + life * Wait::seconds(100).0);
+        let ticks = Ticks(START.ticks.0 + incarnation * Wait::seconds(100).0);
         let now = Now { ticks, ..START };
-        let mut bench = Bench::new(disk, journal, model, self.random.next_u64(), now);
+        let mut harness = Harness::new(disk, journal, model, self.random.next_u64(), now);
         for _ in 0..self.random.below(1_500) {
-            bench.step();
+            harness.step();
         }
-        self.tally.merge(&bench.disk.tally);
-        bench.disk.tally = Tally::default();
-        bench.disk.set_faults(DiskFaults::NONE);
+        self.tally.merge(&harness.disk.tally);
+        harness.disk.tally = Tally::default();
+        harness.disk.set_faults(DiskFaults::NONE);
         let mut last = None;
-        let flushed = bench.journal.flushed().0;
-        let failure = bench.journal.failure();
-        for _ in 0..self.ruins {
-            let moment = Moment {
-                model: &bench.model,
+        let flushed = harness.journal.flushed().0;
+        let failure = harness.journal.failure();
+        for _ in 0..self.crashes {
+            let point = CrashPoint {
+                model: &harness.model,
                 flushed,
-                // What a failed flush was to make stable, the device may have let go of.
+                // After a failed flush, the device may have dropped the unflushed writes.
                 written: match failure.is_some_and(|error| is_flush(&error)) {
                     true => flushed,
-                    false => bench.journal.written().0,
+                    false => harness.journal.written().0,
                 },
-                staged: bench.journal.staged().0,
-                now: bench.now,
+                staged: harness.journal.staged().0,
+                now: harness.now,
                 power: !self.random.one_in(4),
             };
-            let disk = bench.disk.copy_with_fate(self.random.next_u64());
-            last = Some(self.crash(disk, &moment));
+            let disk = harness.disk.copy_with_crash_seed(self.random.next_u64());
+            last = Some(self.crash(disk, &point));
         }
-        last.expect("at least one ruin")
+        last.expect("at least one crash")
     }
 
-    /// Crashes, recovers (dying in the middle now and then), and checks what there is.
-    fn crash(&mut self, mut disk: SimDisk, moment: &Moment<'_>) -> Survivor {
-        self.end_life(&mut disk, moment.power);
-        let mut power = moment.power;
+    /// Crashes the disk, recovers (sometimes crashing again during recovery), and checks the
+    /// result.
+    fn crash(&mut self, mut disk: SimDisk, point: &CrashPoint<'_>) -> Recovered {
+        self.crash_disk(&mut disk, point.power);
+        let mut power = point.power;
         loop {
             let ops_left = self.random.one_in(2).then(|| self.random.below(60));
             let fails = ops_left.is_some() && self.random.one_in(4);
@@ -199,13 +200,13 @@ impl History {
                     ..DiskFaults::NONE
                 });
             }
-            let opened = open(&mut disk, self.settings, moment.now, ops_left);
+            let opened = open(&mut disk, self.settings, point.now, ops_left);
             disk.set_faults(DiskFaults::NONE);
             match opened {
-                Ok(Some((journal, told))) => {
+                Ok(Some((journal, replayed))) => {
                     self.states += 1;
-                    let model = check(&mut disk, journal, told, moment, power);
-                    return self.reopen_once(disk, moment.now, model);
+                    let model = check(&mut disk, journal, replayed, point, power);
+                    return self.reopen_once(disk, point.now, model);
                 }
                 Ok(None) => self.tally.hit("crash inside recovery"),
                 Err(error) => {
@@ -217,15 +218,15 @@ impl History {
             self.states += 1;
             let cut = self.random.one_in(2);
             power |= cut;
-            self.end_life(&mut disk, cut);
+            self.crash_disk(&mut disk, cut);
         }
     }
 
-    /// What a recovery served must be there after a power cut that follows at once.
-    fn reopen_once(&mut self, mut disk: SimDisk, now: Now, model: Model) -> Survivor {
+    /// Checks that the recovered data survives an immediate power cut.
+    fn reopen_once(&mut self, mut disk: SimDisk, now: Now, model: Model) -> Recovered {
         disk.cut_power();
         self.states += 1;
-        let moment = Moment {
+        let point = CrashPoint {
             model: &model,
             flushed: 0,
             written: 0,
@@ -234,18 +235,18 @@ impl History {
             power: true,
         };
         let opened = open(&mut disk, self.settings, now, None).expect("recovery after recovery");
-        let (journal, told) = opened.expect("nothing crashed");
-        check(&mut disk, journal, told, &moment, true);
+        let (journal, replayed) = opened.expect("nothing crashed");
+        check(&mut disk, journal, replayed, &point, true);
         let opened = open(&mut disk, self.settings, now, None).expect("it opens again");
         let (journal, _) = opened.expect("nothing crashed");
-        Survivor {
+        Recovered {
             disk,
             journal,
             model,
         }
     }
 
-    fn end_life(&mut self, disk: &mut SimDisk, power: bool) {
+    fn crash_disk(&mut self, disk: &mut SimDisk, power: bool) {
         if power {
             self.tally.hit("power cut");
             disk.cut_power();
@@ -264,18 +265,14 @@ fn is_flush(error: &DiskError) -> bool {
 fn check(
     disk: &mut SimDisk,
     mut journal: Journal,
-    told: Told,
-    moment: &Moment<'_>,
+    replayed: Replayed,
+    point: &CrashPoint<'_>,
     power: bool,
 ) -> Model {
-    let promised = if power {
-        moment.flushed
-    } else {
-        moment.written
-    };
+    let promised = if power { point.flushed } else { point.written };
     let mut directory = disk.directory(BlockPool::default(), None);
     let (mut seen, mut kept) = (BTreeMap::new(), BTreeMap::new());
-    for id in moment.model.streams.keys().copied() {
+    for id in point.model.streams.keys().copied() {
         let range = journal.range(id);
         seen.insert(
             id,
@@ -284,19 +281,19 @@ fn check(
                 let slices = slices.expect("it reads");
                 let newest = slices.last().map(|slice| slice.head);
                 kept.insert(id, slices);
-                Seen { first, end, newest }
+                RecoveredStream { first, end, newest }
             }),
         );
     }
-    let groups = promised..=moment.staged;
-    let last = moment.model.last_group(groups, &seen);
+    let groups = promised..=point.staged;
+    let last = point.model.last_group(groups, &seen);
     let last = last.unwrap_or_else(|| {
-        let most = moment.staged;
-        panic!("{LOST}: at least {promised}, at most {most}: {seen:?}")
+        let max = point.staged;
+        panic!("{LOST}: at least {promised}, at most {max}: {seen:?}")
     });
-    let mut model = moment.model.clone();
+    let mut model = point.model.clone();
     model.keep(last);
-    check_told(&told, &model);
+    check_replay(&replayed, &model);
     for (id, stream) in &model.streams {
         let (first, end) = journal.range(*id).expect("a stream that survived");
         assert_eq!(end, Index(stream.end()), "{id:?}");
@@ -320,19 +317,19 @@ fn check(
     model
 }
 
-fn check_told(told: &Told, model: &Model) {
+fn check_replay(replayed: &Replayed, model: &Model) {
     let mut next: BTreeMap<StreamId, Index> = BTreeMap::new();
-    for (id, end, snapshot) in &told.restored {
+    for (id, end, snapshot) in &replayed.restored {
         let Some(stream) = model.streams.get(id) else {
             continue;
         };
         let mut expected = end.0.to_le_bytes().to_vec();
-        expected.extend_from_slice(&stream.sum(end.0).to_le_bytes());
+        expected.extend_from_slice(&stream.checksum(end.0).to_le_bytes());
         let is_as_then = snapshot.is_empty() || *snapshot == expected;
         assert!(is_as_then, "the snapshot of {id:?} at {end:?}");
         next.insert(*id, *end);
     }
-    for head in &told.heads {
+    for head in &replayed.heads {
         let Some(stream) = model.streams.get(&head.stream) else {
             continue;
         };
@@ -349,7 +346,7 @@ fn check_told(told: &Told, model: &Model) {
 }
 
 fn run_seed(seed: u64) -> History {
-    let _replayable = Replayable { seed };
+    let _replayable = ReplayHint { seed };
     let mut history = History::with_seed(seed);
     history.run();
     history
@@ -384,18 +381,18 @@ fn every_crash_recovers_what_was_flushed_and_nothing_else() {
     }
 }
 
-/// Runs seeds until one fails with these words: a planted bug must be found by what it
-/// breaks. Any other failure says nothing of it.
-fn is_caught(bug: &str, words: &str, run: impl Fn(u64)) {
+/// Runs seeds until one fails with a message that contains `expected`. Other failures do not count:
+/// a planted bug must be caught by the invariant it breaks.
+fn is_caught(bug: &str, expected: &str, run: impl Fn(u64)) {
     for seed in 1..=SEEDS_PER_BUG_MAX {
-        let Some(said) = panic_of(|| run(seed)) else {
+        let Some(message) = panic_of(|| run(seed)) else {
             continue;
         };
-        if said.contains(words) {
-            println!("{bug}: caught by seed {seed}: {said}");
+        if message.contains(expected) {
+            println!("{bug}: caught by seed {seed}: {message}");
             return;
         }
-        println!("{bug}: seed {seed} fails otherwise: {said}");
+        println!("{bug}: seed {seed} fails otherwise: {message}");
     }
     panic!("not caught: {bug}");
 }
@@ -418,38 +415,38 @@ fn a_planted_missing_flush_is_caught() {
     is_caught_on_disk(Plant::NoFlush);
 }
 
-/// Bugs where somebody might make them, by the name that the code there asks for.
+/// Tests that enable planted bugs in the journal code by name.
 #[cfg(feature = "faults")]
 mod planted {
-    use super::damage::{self, Harm};
+    use super::damage::{self, Corruption};
     use super::{History, LOST, is_caught};
     use thalweg::base::plant::plant;
 
-    /// How the finding begins that something else is there than what was staged.
+    /// The start of the failure message for an entry that differs from what was staged.
     const CHANGED: &str = "an entry changed";
 
-    fn is_caught_in_a_history(bug: &'static str, words: &str) {
+    fn is_caught_in_a_history(bug: &'static str, expected: &str) {
         let _planted = plant(bug);
-        is_caught(bug, words, |seed| {
+        is_caught(bug, expected, |seed| {
             let mut history = History::with_seed(seed);
-            // What is wrong in a life is wrong in all of its ruins.
-            history.ruins = 2;
+            // These bugs show in every crash state of an incarnation, so two are enough.
+            history.crashes = 2;
             history.run();
         });
     }
 
     #[test]
-    fn a_cut_that_is_not_replayed_is_caught() {
+    fn a_truncation_that_is_not_replayed_is_caught() {
         is_caught_in_a_history("cut not replayed", LOST);
     }
 
     #[test]
-    fn a_run_that_a_cut_does_not_shorten_is_caught() {
+    fn a_run_that_a_truncation_does_not_shorten_is_caught() {
         is_caught_in_a_history("run not shortened", CHANGED);
     }
 
     #[test]
-    fn an_entry_that_is_carried_though_it_was_cut_is_caught() {
+    fn a_truncated_entry_that_is_relocated_is_caught() {
         is_caught_in_a_history("moved row revives a cut entry", CHANGED);
     }
 
@@ -459,11 +456,11 @@ mod planted {
     }
 
     #[test]
-    fn a_lost_cut_that_later_entries_do_not_imply_is_caught() {
+    fn a_lost_truncation_that_is_not_inferred_from_later_entries_is_caught() {
         const BUG: &str = "lost cut not implied";
         let _planted = plant(BUG);
         is_caught(BUG, "another was served", |seed| {
-            damage::run(seed, Harm::CutSpoilt);
+            damage::run(seed, Corruption::LostTruncation);
         });
     }
 }

@@ -8,10 +8,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
 use support::http::get;
-use support::{Broker, Client, Scratch, batch_of, refusal, serve, system, wait_for};
+use support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 use thalweg::runtime::probe::free_ports;
 
-/// A broker of two shards with metrics; it buffers where it must.
+/// Starts a two-shard broker, with buffered I/O if necessary. Also returns its metrics address.
 fn start(scratch: &Scratch) -> (Broker, SocketAddr) {
     let at = free_ports(1).expect("one is free")[0];
     let flags = [
@@ -25,13 +25,13 @@ fn start(scratch: &Scratch) -> (Broker, SocketAddr) {
     (broker, at)
 }
 
-/// The sum over all shards of one metric, by its name and the label it must have.
+/// Sums the samples of metric `name` that have `label`, over all shards.
 fn sum(text: &str, name: &str, label: &str) -> f64 {
-    let own = |line: &&str| {
+    let is_match = |line: &&str| {
         let rest = line.strip_prefix(name);
         rest.is_some_and(|rest| rest.starts_with('{') && rest.contains(label))
     };
-    let values = text.lines().filter(own);
+    let values = text.lines().filter(is_match);
     let values = values.map(|line| line.rsplit(' ').next().unwrap_or(""));
     values
         .map(|text| text.parse::<f64>().expect("a number"))
@@ -39,7 +39,7 @@ fn sum(text: &str, name: &str, label: &str) -> f64 {
 }
 
 #[test]
-fn what_was_asked_is_what_is_counted() {
+fn metrics_count_the_requests_that_were_sent() {
     let scratch = Scratch::new("metrics");
     let (broker, at) = start(&scratch);
     let mut client = Client::try_connect(broker.address).expect("it listens");
@@ -54,7 +54,7 @@ fn what_was_asked_is_what_is_counted() {
     let text = wait_for("the counts", || {
         let (status, text) = get(at, "/metrics").expect("it answers");
         assert_eq!(status, 200);
-        // Each shard tells for itself, and not in the same moment.
+        // Shards publish their metrics independently, at different times.
         let produced = sum(&text, "thalweg_request_seconds_count", "api=\"Produce\"");
         let read = sum(&text, "thalweg_cache_hits_total", "");
         let staged = sum(&text, "thalweg_journal_staged_bytes_total", "");
@@ -64,14 +64,14 @@ fn what_was_asked_is_what_is_counted() {
     assert_eq!(broker.stop().0, Some(0));
 }
 
-/// What `text` must say after five times Produce, one at a time, of 1,000 bytes each.
+/// Checks the metrics after five sequential Produce requests of 1,000 bytes each.
 fn check_counts(text: &str) {
     let produced = sum(text, "thalweg_requests_total", "api=\"Produce\"");
     let created = sum(text, "thalweg_requests_total", "api=\"CreateTopics\"");
     assert_eq!((produced, created), (5.0, 1.0));
     let timed = sum(text, "thalweg_request_seconds_bucket", "le=\"+Inf\"");
     assert_eq!(timed, sum(text, "thalweg_request_seconds_count", "api="));
-    for (name, least) in [
+    for (name, min) in [
         ("received_bytes_total", 5_000.0),
         ("sent_bytes_total", 3_000.0),
         // Every acknowledgement had a durable write of its own.
@@ -83,12 +83,12 @@ fn check_counts(text: &str) {
         ("connections", 1.0),
     ] {
         let found = sum(text, &format!("thalweg_{name}"), "");
-        assert!(found >= least, "{name}: {found}\n{text}");
+        assert!(found >= min, "{name}: {found}\n{text}");
     }
-    let own = sum(text, "thalweg_routed_own_total", "");
+    let local = sum(text, "thalweg_routed_own_total", "");
     let mesh = sum(text, "thalweg_routed_mesh_total", "");
-    // Five times Produce, and what reading took.
-    assert!(own + mesh >= 6.0, "{own} {mesh}");
+    // Five Produce requests and at least one Fetch.
+    assert!(local + mesh >= 6.0, "{local} {mesh}");
     for line in text.lines().filter(|line| line.starts_with("# TYPE")) {
         let name = line.split(' ').nth(2).expect("a name");
         assert!(text.contains(&format!("# HELP {name} ")), "{name}: no help");
@@ -99,7 +99,7 @@ fn check_counts(text: &str) {
 fn readmes_table_of_metrics_equals_what_is_served() {
     let scratch = Scratch::new("metrics-readme");
     let (_broker, at) = start(&scratch);
-    // Counted by API from the first request on, and a page may be 0.1 s old.
+    // Per-API counters appear with the first request, and the page may be 0.1 s stale.
     let page = wait_for("the first request's count", || {
         let (_, page) = get(at, "/metrics").expect("it answers");
         (sum(&page, "thalweg_requests_total", "api=") > 0.0).then_some(page)
@@ -119,9 +119,9 @@ fn readmes_table_of_metrics_equals_what_is_served() {
         .expect("a section");
     let (section, _) = section.split_once("\n## ").expect("its end");
     let code = section.split('`').skip(1).step_by(2);
-    let told = code.filter(|word| word.starts_with("thalweg_"));
-    let told: BTreeSet<String> = told.map(str::to_owned).collect();
-    assert_eq!(told, served.collect());
+    let documented = code.filter(|word| word.starts_with("thalweg_"));
+    let documented: BTreeSet<String> = documented.map(str::to_owned).collect();
+    assert_eq!(documented, served.collect());
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_broker_is_ready_when_it_serves_and_not_while_it_stops() {
     });
     assert_eq!(ready.1, "ready\n");
 
-    // A request that waits holds the stop back for as long as it takes.
+    // A pending fetch delays the shutdown.
     let mut waiting = Client::try_connect(broker.address).expect("it listens");
     waiting.create_topic("t", 1);
     waiting.send_waiting_fetch("t", 3_000);
@@ -149,7 +149,7 @@ fn a_broker_is_ready_when_it_serves_and_not_while_it_stops() {
 }
 
 #[test]
-fn garbage_on_the_port_for_metrics_harms_nobody() {
+fn garbage_on_the_metrics_port_does_not_affect_other_clients() {
     let scratch = Scratch::new("metrics-garbage");
     let (broker, at) = start(&scratch);
     let pieces: [&[u8]; 5] = [
@@ -162,7 +162,7 @@ fn garbage_on_the_port_for_metrics_harms_nobody() {
 
     for piece in pieces {
         let mut stream = TcpStream::connect(at).expect("it listens");
-        // It may close before it has read all of it.
+        // The server may close the connection before it has read everything.
         let _ = stream.write_all(piece);
     }
     let held: Vec<_> = (0..200).map(|_| TcpStream::connect(at)).collect();
@@ -177,21 +177,21 @@ fn garbage_on_the_port_for_metrics_harms_nobody() {
 }
 
 #[test]
-fn an_address_that_others_reach_and_a_port_that_is_taken_are_refused_with_advice() {
+fn a_public_metrics_address_or_a_port_in_use_is_rejected_with_advice() {
     let scratch = Scratch::new("metrics-refused");
     let data_dir: &Path = &scratch.path("data");
     let held = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let taken = held.local_addr().expect("its address").to_string();
 
-    let (code, said) = refusal(serve(data_dir, &["--metrics", "0.0.0.0:0"]));
-    assert_eq!(code, Some(78), "{said}");
-    assert!(said.contains("--metrics-allow-remote"), "{said}");
+    let (code, printed) = run_failing(serve(data_dir, &["--metrics", "0.0.0.0:0"]));
+    assert_eq!(code, Some(78), "{printed}");
+    assert!(printed.contains("--metrics-allow-remote"), "{printed}");
 
-    let (code, said) = refusal(serve(data_dir, &["--metrics", &taken]));
-    assert_eq!(code, Some(69), "{said}");
+    let (code, printed) = run_failing(serve(data_dir, &["--metrics", &taken]));
+    assert_eq!(code, Some(69), "{printed}");
     assert!(
-        said.contains("choose another port with --metrics"),
-        "{said}"
+        printed.contains("choose another port with --metrics"),
+        "{printed}"
     );
     assert!(!data_dir.exists(), "nothing is left behind");
     drop(held);

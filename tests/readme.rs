@@ -1,9 +1,9 @@
-//! README says what is so: every block of it, its transcript, its tables.
+//! Verifies README's code blocks, demo transcript and tables.
 //!
-//! Every block of shell runs, line by line, as it stands there. But for this: programs are those
-//! that were built for the test, ports and directories are free ones, and what takes long takes its
-//! short form. `OTHERWISE` lists the lines that are treated otherwise, and why. A block or a line
-//! that no rule knows fails, so that none is added that was never run.
+//! Every shell block is run line by line as written, except that it uses the test binaries, free
+//! ports, scratch directories and the short form of slow commands. `SPECIAL_CASES` lists the lines
+//! that are handled differently. A block or line that matches no rule fails the test, so nothing
+//! untested can be added.
 
 mod support;
 
@@ -30,10 +30,10 @@ use thalweg::log::TOPIC_CONFIGS;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
-/// Where README's commands find what they have built.
+/// The path by which README's commands invoke the binary.
 const BUILT: &str = "target/release/thalweg ";
-/// Lines that do not run as they stand: how each begins, and what is done instead.
-const OTHERWISE: [(&str, &str); 5] = [
+/// Lines that are not run as written: the prefix of each, and what is done instead.
+const SPECIAL_CASES: [(&str, &str); 5] = [
     (
         "cargo build ",
         "cargo has built what is tested: its flags are read",
@@ -53,7 +53,7 @@ const OTHERWISE: [(&str, &str); 5] = [
     ("loadgen versus ", "the preset's small size, once"),
 ];
 
-/// How a line of README is tried.
+/// The way a README command is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     Build,
@@ -62,7 +62,7 @@ pub enum Rule {
     Docker,
     Loadgen,
     Serve,
-    /// A command of ours that asks a broker.
+    /// A `thalweg` client command.
     Client,
     Doctor,
     Inspect,
@@ -70,7 +70,7 @@ pub enum Rule {
     Apache,
 }
 
-/// None: there is no way to try it.
+/// Returns the rule for testing a command line, or `None` if no rule matches.
 fn rule_of(line: &str) -> Option<Rule> {
     if let Some((_, ours)) = line.split_once(BUILT) {
         return match ours.split(' ').next()? {
@@ -81,60 +81,60 @@ fn rule_of(line: &str) -> Option<Rule> {
             _ => None,
         };
     }
-    let begins = [
+    let prefixes = [
         ("cargo build ", Rule::Build),
         ("cargo run --release -- demo", Rule::Demo),
         ("./tests/run", Rule::TestRun),
         ("docker ", Rule::Docker),
         ("loadgen versus ", Rule::Loadgen),
     ];
-    let begun = begins.iter().find(|(begin, _)| line.starts_with(begin));
-    // What a tool reads may be piped into it.
+    let matched = prefixes.iter().find(|(prefix, _)| line.starts_with(prefix));
+    // The tool may be the last stage of a pipeline.
     let foreign = match line.split("| ").last()?.split(' ').next()? {
         "kcat" => Some(Rule::Kcat),
         name if session::APACHE.iter().any(|(script, _)| *script == name) => Some(Rule::Apache),
         _ => None,
     };
-    begun.map(|(_, rule)| *rule).or(foreign)
+    matched.map(|(_, rule)| *rule).or(foreign)
 }
 
-/// What all blocks come to.
+/// The contents of README's code blocks, by kind.
 #[derive(Default)]
-struct Told {
+struct Examples {
     commands: Vec<(String, Rule)>,
-    /// Of the demo.
+    /// Transcripts of the demo.
     transcripts: Vec<String>,
-    /// Configuration in Kafka's form.
+    /// Configuration files in Kafka's properties format.
     properties: Vec<String>,
-    /// Clients in other languages: which, and the text.
+    /// Client programs, as (language, source).
     programs: Vec<(String, String)>,
 }
 
-/// Fails if there is no way to try a block.
-fn told(blocks: &[Block]) -> Result<Told, String> {
-    let mut told = Told::default();
+/// Sorts code blocks by kind. Fails if a block cannot be tested.
+fn classify(blocks: &[Block]) -> Result<Examples, String> {
+    let mut examples = Examples::default();
     for block in blocks {
         match block.language.as_str() {
             "sh" => {
                 for line in block.commands() {
                     let rule = rule_of(&line);
                     let rule = rule.ok_or(format!("line {}: no rule for {line}", block.line))?;
-                    told.commands.push((line, rule));
+                    examples.commands.push((line, rule));
                 }
             }
             "text" if block.text.starts_with("$ thalweg serve") => {
-                told.transcripts.push(block.text.clone());
+                examples.transcripts.push(block.text.clone());
             }
-            // The notes of a file that can have none; tests/tuning.rs holds them against it.
+            // Notes for a file that cannot contain comments. tests/tuning.rs checks them.
             "text" if block.text.starts_with("# Changes") => {}
-            "properties" => told.properties.push(block.text.clone()),
-            "python" | "java" => told
+            "properties" => examples.properties.push(block.text.clone()),
+            "python" | "java" => examples
                 .programs
                 .push((block.language.clone(), block.text.clone())),
             language => return Err(format!("line {}: a block of {language:?}", block.line)),
         }
     }
-    Ok(told)
+    Ok(examples)
 }
 
 fn docker_lines(commands: &[(String, Rule)]) -> Vec<String> {
@@ -145,19 +145,22 @@ fn docker_lines(commands: &[(String, Rule)]) -> Vec<String> {
 /// The build takes minutes, so `tests/run` gives it a step of its own.
 #[test]
 fn the_image_is_built_serves_and_stops_as_the_readme_says() {
-    let told = told(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
+    let examples = classify(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
     match container::Engine::find(&image::bases()) {
-        Ok(engine) => container::check(&engine, &docker_lines(&told.commands)),
+        Ok(engine) => container::check(&engine, &docker_lines(&examples.commands)),
         Err(why) => support::skip::skipped("the container image", &why),
     }
 }
 
 #[test]
-fn every_block_of_the_readme_is_what_happens() {
-    let told = told(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
-    let commands = told.commands;
-    let [transcript] = &told.transcripts[..] else {
-        panic!("not one transcript of the demo: {}", told.transcripts.len());
+fn every_readme_block_runs_as_documented() {
+    let examples = classify(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
+    let commands = examples.commands;
+    let [transcript] = &examples.transcripts[..] else {
+        panic!(
+            "not one transcript of the demo: {}",
+            examples.transcripts.len()
+        );
     };
     image::check(&docker_lines(&commands));
     let mut session = Session::new("readme", transcript);
@@ -167,20 +170,23 @@ fn every_block_of_the_readme_is_what_happens() {
         session.run(line, *rule);
     }
 
-    let languages = told.programs.iter().map(|(language, _)| language.as_str());
+    let languages = examples
+        .programs
+        .iter()
+        .map(|(language, _)| language.as_str());
     assert_eq!(languages.collect::<Vec<_>>(), ["python", "java"]);
-    for (language, text) in &told.programs {
+    for (language, text) in &examples.programs {
         session.program(language, text);
     }
-    assert_eq!(told.properties.len(), 1, "the one of several listeners");
-    for text in &told.properties {
+    assert_eq!(examples.properties.len(), 1, "the one of several listeners");
+    for text in &examples.properties {
         session.serve_file(text);
     }
 
     assert!(session.ran >= 20, "only {} were run", session.ran);
-    for (begin, _) in OTHERWISE {
-        let stale = !commands.iter().any(|(line, _)| line.starts_with(begin));
-        assert!(!stale, "no line of README begins with {begin:?} any more");
+    for (prefix, _) in SPECIAL_CASES {
+        let stale = !commands.iter().any(|(line, _)| line.starts_with(prefix));
+        assert!(!stale, "no line of README begins with {prefix:?} any more");
     }
 }
 
@@ -191,22 +197,22 @@ fn the_whole_quick_start_works_where_io_uring_is_refused() {
         .split_once("\n## Quick start\n")
         .expect("there is one");
     let (section, _) = rest.split_once("\n## ").expect("more follows");
-    let told = told(&split(section).0).unwrap_or_else(|why| panic!("{why}"));
+    let examples = classify(&split(section).0).unwrap_or_else(|why| panic!("{why}"));
     let mut session = Session::without_uring("quick-start");
 
-    for (line, rule) in &told.commands {
+    for (line, rule) in &examples.commands {
         println!("$ {line}");
         session.run(line, *rule);
     }
 
-    let said = session.introduction();
-    assert!(said.contains("driver       threads"), "{said}");
+    let printed = session.banner();
+    assert!(printed.contains("driver       threads"), "{printed}");
     assert!(session.ran >= 10, "only {} were run", session.ran);
 }
 
 #[test]
-fn a_block_or_a_line_that_nobody_knows_how_to_try_is_refused() {
-    let refused = |readme: &str| told(&split(readme).0).is_err();
+fn a_block_or_line_without_a_rule_is_rejected() {
+    let refused = |readme: &str| classify(&split(readme).0).is_err();
 
     assert!(!refused("```sh\ntarget/release/thalweg topic list\n```\n"));
     assert!(refused("```sh\ntarget/release/thalweg frobnicate\n```\n"));
@@ -216,47 +222,47 @@ fn a_block_or_a_line_that_nobody_knows_how_to_try_is_refused() {
     assert!(refused("```text\nsomething\n```\n"));
 }
 
-/// Ends well if these words are flags and commands of the program; it runs nothing.
-fn check_words(program: &str, words: &[&str]) {
-    // Behind `--` stand other programs' words.
-    let own: Vec<&str> = words
+/// Asserts that `program` accepts `args`. Appends `--help`, so nothing is executed.
+fn check_args(program: &str, args: &[&str]) {
+    // Arguments after `--` belong to another program.
+    let leading: Vec<&str> = args
         .iter()
         .copied()
         .take_while(|word| *word != "--")
         .collect();
     let mut command = Command::new(program);
-    let output = command.args(&own).arg("--help").output();
-    let output = output.expect("it can be started");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let output = command.args(&leading).arg("--help").output();
+    let output = output.expect("spawn failed");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
         output.status.success(),
-        "README's `{}`: {said}",
-        words.join(" ")
+        "README's `{}`: {printed}",
+        args.join(" ")
     );
 }
 
-/// Ends well if what `program` cannot do without is among these words; for a line that is whole,
-/// with another program's words behind `--`.
-fn check_whole(program: &str, words: &[&str]) {
-    let help = Command::new(program).args([words[0], "--help"]).output();
-    let help = String::from_utf8(help.expect("it can be started").stdout).expect("text");
+/// Asserts that `args` has every flag that `program` requires. Used for complete command lines,
+/// recognized by their `--`.
+fn check_required_flags(program: &str, args: &[&str]) {
+    let help = Command::new(program).args([args[0], "--help"]).output();
+    let help = String::from_utf8(help.expect("spawn failed").stdout).expect("text");
     let usage = help.lines().find(|line| line.starts_with("Usage: "));
-    // What may be left out stands in brackets.
+    // The usage line shows optional flags in brackets.
     let needed = usage.expect("a usage").split(' ');
     for flag in needed.filter(|word| word.starts_with("--") && *word != "--") {
-        let line = words.join(" ");
-        assert!(words.contains(&flag), "README's `{line}` lacks {flag}");
+        let line = args.join(" ");
+        assert!(args.contains(&flag), "README's `{line}` lacks {flag}");
     }
 }
 
-/// The word behind each `flag`.
-fn behind<'a>(words: &[&'a str], flag: &str) -> Vec<&'a str> {
-    let pairs = words.windows(2).filter(|pair| pair[0] == flag);
+/// Returns the argument after each occurrence of `flag`.
+fn flag_values<'a>(args: &[&'a str], flag: &str) -> Vec<&'a str> {
+    let pairs = args.windows(2).filter(|pair| pair[0] == flag);
     pairs.map(|pair| pair[1]).collect()
 }
 
 #[test]
-fn commands_between_the_blocks_have_only_words_that_their_programs_know() {
+fn inline_commands_use_only_valid_arguments() {
     let loadgen = loadgen::program();
     let presets = Command::new(&loadgen).arg("presets").output();
     let presets = String::from_utf8(presets.expect("it runs").stdout).expect("text");
@@ -267,23 +273,23 @@ fn commands_between_the_blocks_have_only_words_that_their_programs_know() {
     let mut checked = 0;
 
     for span in spans(&split(&readme()).1) {
-        let words: Vec<&str> = span.split(' ').collect();
-        match words[..] {
-            ["thalweg", _, ..] => check_words(THALWEG, &words[1..]),
-            ["loadgen", _, ..] => check_words(&loadgen, &words[1..]),
+        let args: Vec<&str> = span.split(' ').collect();
+        match args[..] {
+            ["thalweg", _, ..] => check_args(THALWEG, &args[1..]),
+            ["loadgen", _, ..] => check_args(&loadgen, &args[1..]),
             ["cargo", "bench" | "test", ..] => {}
             _ => continue,
         }
-        if words[0] == "loadgen" && words.contains(&"--") {
-            check_whole(&loadgen, &words[1..]);
+        if args[0] == "loadgen" && args.contains(&"--") {
+            check_required_flags(&loadgen, &args[1..]);
         }
-        for name in behind(&words, "--preset") {
+        for name in flag_values(&args, "--preset") {
             let known = name == "NAME" || presets.contains(&name);
             assert!(known, "no preset {name}: `{span}`");
         }
-        for (flag, folder) in [("--bench", "benches"), ("--test", "tests")] {
-            for name in behind(&words, flag) {
-                let file = Path::new(ROOT).join(folder).join(format!("{name}.rs"));
+        for (flag, dir) in [("--bench", "benches"), ("--test", "tests")] {
+            for name in flag_values(&args, flag) {
+                let file = Path::new(ROOT).join(dir).join(format!("{name}.rs"));
                 assert!(file.is_file(), "no {}: `{span}`", file.display());
             }
         }
@@ -295,20 +301,20 @@ fn commands_between_the_blocks_have_only_words_that_their_programs_know() {
 
 #[test]
 fn the_table_of_topic_configs_equals_the_programs() {
-    let told = table(&readme(), "## Topic configs").into_iter();
-    let told: BTreeSet<Vec<String>> = told.map(|cells| cells[..3].to_vec()).collect();
+    let documented = table(&readme(), "## Topic configs").into_iter();
+    let documented: BTreeSet<Vec<String>> = documented.map(|cells| cells[..3].to_vec()).collect();
 
     let code = |text: &str| match text {
         "" => String::new(),
         text => format!("`{text}`"),
     };
-    let own = TOPIC_CONFIGS.iter().map(|key| {
+    let actual = TOPIC_CONFIGS.iter().map(|key| {
         let acts = if key.acts { "yes" } else { "no" };
         vec![code(key.name), code(key.default), acts.to_owned()]
     });
 
-    let own: BTreeSet<Vec<String>> = own.collect();
-    let wrong: Vec<_> = told.symmetric_difference(&own).collect();
+    let actual: BTreeSet<Vec<String>> = actual.collect();
+    let wrong: Vec<_> = documented.symmetric_difference(&actual).collect();
     assert!(wrong.is_empty(), "README or the program only: {wrong:?}");
 }
 

@@ -1,12 +1,12 @@
-//! What `thalweg serve` promises: a clean end, everything there after a restart on any number of
-//! cores, rest without requests, and one sentence with the remedy where it can not run.
+//! Black-box tests of `thalweg serve`: clean shutdown, intact data after a restart on any number of
+//! cores, low CPU use when idle, and actionable startup errors.
 
 mod support;
 
 #[path = "serve/cluster.rs"]
 mod cluster;
-#[path = "serve/cluster_seen.rs"]
-mod cluster_seen;
+#[path = "serve/cluster_status.rs"]
+mod cluster_status;
 #[path = "serve/compaction.rs"]
 mod compaction;
 #[path = "serve/configuration.rs"]
@@ -45,21 +45,21 @@ mod zero_copy;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use support::client::{Heard, fetch_request, produce_request};
+use support::client::{Received, fetch_request, produce_request};
 use support::{Broker, Client, Scratch, batch_of, system, wait_for};
 use thalweg::wire::client::decode;
 use thalweg::wire::messages::{FetchRequest, ProduceRequest};
 
 const CORES_2: &[&str] = &["--cores", "2", "--allow-buffered"];
-/// The longest that an end may take.
-const END_SECONDS: f64 = 10.0;
+/// The maximum duration of a shutdown.
+const SHUTDOWN_SECONDS_MAX: f64 = 10.0;
 
 fn number(number: usize) -> Bytes {
     Bytes::from(format!("record {number}"))
 }
 
 #[test]
-fn sigterm_answers_what_is_owed_ends_with_0_and_a_restart_finds_it_all() {
+fn sigterm_completes_pending_requests_exits_with_0_and_loses_nothing() {
     let scratch = Scratch::new("serve-stop");
     let data_dir = scratch.path("data");
     let broker = Broker::start(&data_dir, CORES_2);
@@ -74,15 +74,15 @@ fn sigterm_answers_what_is_owed_ends_with_0_and_a_restart_finds_it_all() {
         let batch = Some(batch_of(&[&number(at)]));
         writer.send(&produce_request("t", 0, batch), 9);
     }
-    let Heard::Frame(_) = writer.hear() else {
+    let Received::Frame(_) = writer.receive() else {
         panic!("the first produce is answered");
     };
 
     let (code, seconds) = broker.stop();
 
     assert_eq!(code, Some(0));
-    assert!(seconds < END_SECONDS, "{seconds} s");
-    let Heard::Frame(reply) = waiting.hear() else {
+    assert!(seconds < SHUTDOWN_SECONDS_MAX, "{seconds} s");
+    let Received::Frame(reply) = waiting.receive() else {
         panic!("a waiting fetch is answered at the end");
     };
     decode::<FetchRequest>(11, reply).expect("a fetch's reply");
@@ -99,23 +99,23 @@ fn sigterm_answers_what_is_owed_ends_with_0_and_a_restart_finds_it_all() {
     }
 }
 
-/// A client that has asked for much more than any buffer holds, and reads nothing of it. Its topic
-/// `t` has 8 records.
-fn deaf_client(broker: &Broker) -> Client {
+/// Creates topic `t` with 8 records, and returns a client that has fetched far more than the
+/// buffers hold without reading the responses.
+fn stalled_client(broker: &Broker) -> Client {
     let mut writer = broker.connect();
     writer.create_topic("t", 1);
     for at in 0..8_u8 {
         let batch = Some(batch_of(&[&vec![at; 900_000]]));
         assert_eq!(writer.produce("t", 0, batch).0, 0);
     }
-    let mut deaf = broker.connect();
+    let mut stalled = broker.connect();
     for _ in 0..40 {
-        deaf.send(&fetch_request("t", 0, 0), 11);
+        stalled.send(&fetch_request("t", 0, 0), 11);
     }
-    // The broker has its requests once the first reply begins to come.
+    // The first response byte shows that the broker has received the requests.
     let mut first = [0];
-    std::io::Read::read_exact(&mut deaf.stream, &mut first).expect("a reply begins");
-    deaf
+    std::io::Read::read_exact(&mut stalled.stream, &mut first).expect("a reply begins");
+    stalled
 }
 
 #[test]
@@ -123,15 +123,15 @@ fn a_second_signal_ends_a_broker_at_once_that_still_waits_for_a_client() {
     let scratch = Scratch::new("serve-stop-twice");
     let data_dir = scratch.path("data");
     let mut broker = Broker::start(&data_dir, CORES_2);
-    let _deaf = deaf_client(&broker);
+    let _stalled = stalled_client(&broker);
     system::terminate(broker.pid());
     wait_for("the first signal's effect", || {
         Client::try_connect(broker.address).err()
     });
-    assert_eq!(broker.ended(), None, "it waits for the client");
+    assert_eq!(broker.exit_status(), None, "it waits for the client");
 
     system::terminate(broker.pid());
-    let status = wait_for("the end", || broker.ended());
+    let status = wait_for("the end", || broker.exit_status());
 
     // A clean stop exits with 0, after up to ten seconds.
     assert_eq!(status.code(), Some(128 + libc::SIGTERM), "{status}");
@@ -140,26 +140,26 @@ fn a_second_signal_ends_a_broker_at_once_that_still_waits_for_a_client() {
 }
 
 #[test]
-fn clients_that_read_nothing_or_stop_in_a_request_do_not_hold_up_the_end() {
+fn stalled_clients_do_not_block_shutdown() {
     let scratch = Scratch::new("serve-stop-deaf");
     let data_dir = scratch.path("data");
     let broker = Broker::start(&data_dir, CORES_2);
-    let _deaf = deaf_client(&broker);
+    let _stalled = stalled_client(&broker);
     let mut stops = broker.connect();
     stops.send_raw(b"\x00\x10\x00\x00\x00\x00\x00\x09");
 
     let (code, seconds) = broker.stop();
 
     assert_eq!(code, Some(0));
-    assert!(seconds < END_SECONDS, "{seconds} s");
+    assert!(seconds < SHUTDOWN_SECONDS_MAX, "{seconds} s");
     let broker = Broker::start(&data_dir, CORES_2);
     assert_eq!(broker.connect().read_all("t", 0).len(), 8);
 }
 
-/// Reads replies to the end of the connection; each must be an acknowledgement.
+/// Reads Produce responses until the connection closes, asserts success, and returns their count.
 fn acknowledgements(client: &mut Client) -> usize {
     let mut count = 0;
-    while let Heard::Frame(frame) = client.hear() {
+    while let Received::Frame(frame) = client.receive() {
         let (_, reply) = decode::<ProduceRequest>(9, frame).expect("a produce's reply");
         assert_eq!(reply.responses[0].partition_responses[0].error_code, 0);
         count += 1;
@@ -167,7 +167,8 @@ fn acknowledgements(client: &mut Client) -> usize {
     count
 }
 
-/// Each start makes a topic of its own, so that a shard which came with a core gets partitions.
+/// Checks the data across restarts with different core counts. Each run creates a topic, so that
+/// newly added shards also get partitions.
 fn check_intact(name: &str, flags: &[&str]) {
     let scratch = Scratch::new(name);
     let data_dir = scratch.path("data");
@@ -183,15 +184,15 @@ fn check_intact(name: &str, flags: &[&str]) {
             let topic = format!("t{topic}");
             for partition in 0..4 {
                 let found = client.read_all(&topic, partition);
-                let place = format!("{topic}-{partition} on {cores} cores");
-                assert_eq!(found.len(), *written, "{place}");
+                let context = format!("{topic}-{partition} on {cores} cores");
+                assert_eq!(found.len(), *written, "{context}");
                 for (at, (_, value)) in found.iter().enumerate() {
-                    assert_eq!(value, &number(at), "{place}");
+                    assert_eq!(value, &number(at), "{context}");
                 }
                 for at in *written..*written + 5 {
                     let batch = batch_of(&[&number(at)]);
-                    let answer = client.produce(&topic, partition, Some(batch));
-                    assert_eq!(answer, (0, at as i64), "{place}");
+                    let response = client.produce(&topic, partition, Some(batch));
+                    assert_eq!(response, (0, at as i64), "{context}");
                 }
             }
             *written += 5;
@@ -222,16 +223,16 @@ fn what_was_acknowledged_unflushed_is_intact_after_a_kill_too() {
 }
 
 #[test]
-fn a_broker_without_work_rests_on_either_driver() {
+fn an_idle_broker_uses_almost_no_cpu_on_either_driver() {
     for driver in ["uring", "threads"] {
-        check_rest(driver);
+        check_idle(driver);
     }
 }
 
-fn check_rest(driver: &str) {
-    /// Of one processor, in percent, as promised.
-    const MOST: f64 = 1.0;
-    const WATCHED: Duration = Duration::from_secs(5);
+fn check_idle(driver: &str) {
+    /// The documented limit on idle CPU use, in percent of one core.
+    const CPU_PERCENT_MAX: f64 = 1.0;
+    const WINDOW: Duration = Duration::from_secs(5);
     let scratch = Scratch::new("serve-idle");
     let flags = [CORES_2, &["--driver", driver]].concat();
     let broker = Broker::start(&scratch.path("data"), &flags);
@@ -240,25 +241,28 @@ fn check_rest(driver: &str) {
         client.try_metadata().expect("an answer");
     }
 
-    // The first seconds hold what the start left to do: segments are prepared.
+    // The broker is still preparing segments in the first seconds after startup.
     let share = wait_for("a quiet broker", || {
-        let share = busy_share(broker.pid(), WATCHED);
-        (share < MOST).then_some(share)
+        let share = cpu_percent(broker.pid(), WINDOW);
+        (share < CPU_PERCENT_MAX).then_some(share)
     });
-    // One quiet window may be chance: work that comes back every few seconds shows in the next.
-    let next: Vec<f64> = (0..2).map(|_| busy_share(broker.pid(), WATCHED)).collect();
+    // One quiet window could miss periodic work, so measure two more.
+    let next: Vec<f64> = (0..2).map(|_| cpu_percent(broker.pid(), WINDOW)).collect();
 
     println!("{driver}, idle with 100 connections: {share:.2} %, then {next:.2?} % of a processor");
-    assert!(next.iter().all(|share| *share < MOST), "{next:.2?} %");
+    assert!(
+        next.iter().all(|share| *share < CPU_PERCENT_MAX),
+        "{next:.2?} %"
+    );
     for client in &mut idle {
         client.try_metadata().expect("an answer after the rest");
     }
 }
 
-fn busy_share(pid: u32, span: Duration) -> f64 {
-    let (began, before) = (Instant::now(), system::processor_seconds(pid));
-    // The span itself is what is measured.
+fn cpu_percent(pid: u32, span: Duration) -> f64 {
+    let (started, before) = (Instant::now(), system::cpu_seconds(pid));
+    // This sleep is the measurement window.
     std::thread::sleep(span);
-    let used = system::processor_seconds(pid) - before;
-    used * 100.0 / began.elapsed().as_secs_f64()
+    let used = system::cpu_seconds(pid) - before;
+    used * 100.0 / started.elapsed().as_secs_f64()
 }

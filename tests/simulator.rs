@@ -10,11 +10,11 @@ mod sim;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use sim::run::{Hide, Report, has_harm, run_hiding, run_seed};
-use sim::transactions::{self, Trial, told::Fate};
+use sim::run::{Hide, Report, has_damage, run_hiding, run_seed};
+use sim::transactions::{self, Simulation, model::TxnState};
 use thalweg::runtime::sim::{Plant, Tally};
 
-/// All kinds of faults and events. A full run fails if one of them has not happened often enough.
+/// The kinds of faults and events. A full run fails if any of them occurs too rarely.
 const KINDS: &[&str] = &[
     "clock: jump",
     "connection: moved",
@@ -48,7 +48,8 @@ const KINDS: &[&str] = &[
     "torn write",
 ];
 const KIND_COUNT_MIN: u64 = 100;
-/// In half of the seeds connections can move, and there a few do.
+/// The minimum number of connection moves in a full run. Half of the seeds enable moves, and each
+/// has a few.
 const MOVED_COUNT_MIN: u64 = 1_000;
 
 fn number_from(name: &str) -> Option<u64> {
@@ -60,7 +61,7 @@ fn number_from(name: &str) -> Option<u64> {
 }
 
 /// Runs a seed; a panic of the broker is a violation like any other.
-fn judged(seed: u64, plant: Option<Plant>) -> Report {
+fn run_checked(seed: u64, plant: Option<Plant>) -> Report {
     catch_unwind(AssertUnwindSafe(|| run_seed(seed, plant))).unwrap_or_else(|_| Report {
         violations: vec!["the broker panicked".into()],
         ..Report::default()
@@ -72,7 +73,7 @@ fn replay(seed: u64) -> String {
 }
 
 #[test]
-fn brokers_keep_their_promise_whatever_happens() {
+fn brokers_keep_their_guarantees_under_random_faults() {
     if let Some(seed) = number_from("THALWEG_SIM_SEED") {
         let report = run_seed(seed, None);
         println!("{report:#?}");
@@ -86,7 +87,7 @@ fn brokers_keep_their_promise_whatever_happens() {
     let mut failures = Vec::new();
     let mut seed = first;
     while counted < wanted && failures.len() < 10 && seed < first + 4 * wanted + 10 {
-        let report = judged(seed, None);
+        let report = run_checked(seed, None);
         for violation in &report.violations {
             println!("seed {seed}: {violation}\n  replay: {}", replay(seed));
         }
@@ -111,30 +112,35 @@ fn brokers_keep_their_promise_whatever_happens() {
     assert_eq!(counted, wanted, "too few seeds count");
     if wanted >= 2_000 {
         for kind in KINDS {
-            let least = match *kind {
+            let min = match *kind {
                 "connection: moved" => MOVED_COUNT_MIN,
                 _ => KIND_COUNT_MIN,
             };
             let count = tally.count(kind);
-            assert!(count >= least, "{kind} happened only {count} times");
+            assert!(count >= min, "{kind} happened only {count} times");
         }
     }
 }
 
 /// A misdirected write loses a group, and a kill then leaves newer records in the write buffer.
 #[test]
-fn damage_does_not_take_the_records_of_the_write_buffer() {
-    assert_eq!(judged(354, None).violations, [""; 0], "{}", replay(354));
+fn damage_does_not_lose_the_records_in_the_write_buffer() {
+    assert_eq!(
+        run_checked(354, None).violations,
+        [""; 0],
+        "{}",
+        replay(354)
+    );
 }
 
-/// A seed that fails once and not again tells nothing. The clock of the machine, an address in
-/// memory or the order of a hash map must not reach what a broker does.
+/// Failures must be reproducible, so the broker's behaviour must not depend on the real clock,
+/// memory addresses or hash map order.
 #[test]
-fn a_seed_that_runs_twice_comes_out_the_same() {
+fn a_seed_runs_deterministically() {
     for seed in [1, 7, 23, 1_000_003] {
-        let first = judged(seed, None);
+        let first = run_checked(seed, None);
 
-        let second = judged(seed, None);
+        let second = run_checked(seed, None);
 
         assert!(first.operations > 0, "seed {seed} did nothing");
         let hint = replay(seed);
@@ -142,25 +148,25 @@ fn a_seed_that_runs_twice_comes_out_the_same() {
     }
 }
 
-/// Seeds are run until one finds the planted bug, up to a limit. The first finding must contain one
-/// of these words: the bug must be found by what it breaks.
-fn is_caught(plant: Plant, words: &[&str]) {
+/// Runs up to 60 seeds until the planted bug is caught. The first violation must contain one of
+/// `patterns`, so that the bug is caught by the invariant it breaks.
+fn is_caught(plant: Plant, patterns: &[&str]) {
     for seed in 1..=60 {
-        let report = judged(seed, Some(plant));
+        let report = run_checked(seed, Some(plant));
         let Some(violation) = report.violations.first() else {
             continue;
         };
         println!("{plant:?}, seed {seed}: {violation}");
-        if words.iter().any(|word| violation.contains(word)) {
+        if patterns.iter().any(|pattern| violation.contains(pattern)) {
             return;
         }
     }
     panic!("{plant:?} was not caught");
 }
 
-/// The words of a finding when something that was acknowledged or read is gone. They depend on
-/// which client notices first.
-const GONE: &[&str] = &[
+/// Violation messages for the loss of acknowledged or already read data. Which one appears depends
+/// on the client that notices first.
+const DATA_LOSS: &[&str] = &[
     "lost: ",
     "known to be there",
     "was created and is not listed",
@@ -172,12 +178,12 @@ const GONE: &[&str] = &[
 
 #[test]
 fn an_acknowledgement_before_the_flush_is_caught() {
-    is_caught(Plant::AckBeforeFlush, GONE);
+    is_caught(Plant::AckBeforeFlush, DATA_LOSS);
 }
 
 #[test]
 fn a_missing_flush_is_caught() {
-    is_caught(Plant::NoFlush, GONE);
+    is_caught(Plant::NoFlush, DATA_LOSS);
 }
 
 #[test]
@@ -205,48 +211,52 @@ fn corruption_that_is_served_is_caught() {
     is_caught(Plant::CorruptionServed, &["corrupt data"]);
 }
 
-/// Harm that is kept from the judge is like a broker that loses data. It must be found as a loss,
-/// though this judge forgives much because it knows of other harm.
-fn comes_out(hide: Hide) {
+/// Checks that disk damage hidden from the checker is reported as data loss, even though the
+/// checker tolerates losses from the damage it knows about.
+fn check_hidden_damage(hide: Hide) {
     let is_loss = |what: &String| {
-        let mut words = GONE.iter().chain(&["though nothing has harmed it"]);
-        words.any(|word| what.contains(word))
+        let mut patterns = DATA_LOSS.iter().chain(&["though it is not damaged"]);
+        patterns.any(|pattern| what.contains(pattern))
     };
-    for seed in (1..=600).filter(|seed| has_harm(*seed)) {
+    for seed in (1..=600).filter(|seed| has_damage(*seed)) {
         let report = run_hiding(seed, None, Some(hide));
         let Some(violation) = report.violations.iter().find(|what| is_loss(what)) else {
             continue;
         };
         println!("{hide:?}, seed {seed}: {violation}");
-        let told = run_seed(seed, None);
-        assert!(told.violations.is_empty(), "{:#?}", told.violations);
+        let disclosed = run_seed(seed, None);
+        assert!(
+            disclosed.violations.is_empty(),
+            "{:#?}",
+            disclosed.violations
+        );
         return;
     }
-    panic!("harm that was hidden did not come out: {hide:?}");
+    panic!("hidden damage was not detected: {hide:?}");
 }
 
 #[test]
-fn a_loss_beside_harm_on_the_same_shard_is_not_forgiven() {
-    comes_out(Hide::OnTheSameShard);
+fn an_unexplained_loss_on_a_damaged_shard_is_reported() {
+    check_hidden_damage(Hide::OnTheSameShard);
 }
 
 #[test]
-fn a_loss_on_a_healthy_shard_of_a_harmed_world_is_not_forgiven() {
-    comes_out(Hide::OnAHealthyShard);
+fn a_loss_on_a_healthy_shard_is_reported_despite_damage_elsewhere() {
+    check_hidden_damage(Hide::OnAHealthyShard);
 }
 
-/// Runs a seed of the transactions' world; a panic of the broker is a violation like any other.
-fn tried(seed: u64) -> Result<Trial, String> {
+/// Runs one seed of the transaction simulation. A broker panic counts as a violation.
+fn run_transactions(seed: u64) -> Result<Simulation, String> {
     let trial = catch_unwind(|| transactions::run(seed));
     let trial = trial.map_err(|_| "the broker panicked".to_owned())?;
-    match trial.told.violations.first() {
+    match trial.model.violations.first() {
         Some(violation) => Err(violation.clone()),
         None => Ok(trial),
     }
 }
 
 #[test]
-fn transactions_offsets_and_groups_are_as_promised_whenever_the_broker_dies() {
+fn transactions_offsets_and_groups_keep_their_guarantees_across_crashes() {
     const NAME: &str = "transactions_offsets_and_groups";
     let only = number_from("THALWEG_SIM_SEED");
     let wanted = number_from("THALWEG_SIM_SEEDS").unwrap_or(20);
@@ -255,11 +265,11 @@ fn transactions_offsets_and_groups_are_as_promised_whenever_the_broker_dies() {
     let (mut kills, mut committed, mut aborted) = (0, 0, 0);
     let mut failures = Vec::new();
     for seed in seeds.clone() {
-        match tried(seed) {
+        match run_transactions(seed) {
             Ok(trial) => {
                 kills += u64::from(trial.kills);
-                committed += trial.told.count(Fate::Committed) as u64;
-                aborted += trial.told.count(Fate::Aborted) as u64;
+                committed += trial.model.count(TxnState::Committed) as u64;
+                aborted += trial.model.count(TxnState::Aborted) as u64;
             }
             Err(violation) => {
                 println!(
@@ -278,21 +288,21 @@ fn transactions_offsets_and_groups_are_as_promised_whenever_the_broker_dies() {
     assert!(aborted > count, "{aborted} aborted");
 }
 
-/// Bugs in the broker's own code: each is there while a test has planted it by its name.
+/// Tests that enable planted bugs in the broker code by name.
 #[cfg(feature = "faults")]
 mod planted {
-    use super::tried;
+    use super::run_transactions;
     use thalweg::base::plant::plant;
 
-    /// As above, by what the bug breaks.
-    fn is_caught(bug: &'static str, words: &[&str]) {
+    /// Plants `bug` and runs seeds until a violation contains one of `patterns`.
+    fn is_caught(bug: &'static str, patterns: &[&str]) {
         let _planted = plant(bug);
         for seed in 1..=60 {
-            let Err(violation) = tried(seed) else {
+            let Err(violation) = run_transactions(seed) else {
                 continue;
             };
             println!("{bug}, seed {seed}: {violation}");
-            if words.iter().any(|word| violation.contains(word)) {
+            if patterns.iter().any(|pattern| violation.contains(pattern)) {
                 return;
             }
         }
@@ -319,14 +329,14 @@ mod planted {
     }
 
     #[test]
-    fn a_tombstone_that_goes_too_early_is_caught() {
+    fn a_tombstone_that_is_dropped_too_early_is_caught() {
         is_caught("tombstone dropped early", &["lost deletion"]);
     }
 
     #[test]
     fn markers_that_are_taken_for_keyed_records_are_caught() {
-        let words = [TORN, UNCOMMITTED, MOVED, "lost deletion"];
-        is_caught("markers taken for keyed records", &words);
+        let patterns = [TORN, UNCOMMITTED, MOVED, "lost deletion"];
+        is_caught("markers taken for keyed records", &patterns);
     }
 
     #[test]

@@ -22,30 +22,30 @@ use thalweg::wire::batch::BatchBuilder;
 use thalweg::wire::client;
 
 /// Counts the bytes that are allocated and not freed.
-struct Counting;
+struct CountingAllocator;
 
 static LIVE: AtomicU64 = AtomicU64::new(0);
 
-// SAFETY: every call goes to the system's allocator as it came.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every call is forwarded unchanged to the system allocator.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         LIVE.fetch_add(layout.size() as u64, Ordering::Relaxed);
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         LIVE.fetch_sub(layout.size() as u64, Ordering::Relaxed);
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// One test at a time, because the count is for the whole process.
-static ALONE: Mutex<()> = Mutex::new(());
+/// Serializes the tests, because the allocation count is process-wide.
+static SERIAL: Mutex<()> = Mutex::new(());
 
 const TOPIC: &str = "long";
 
@@ -54,19 +54,19 @@ fn number_from(name: &str, otherwise: u64) -> u64 {
     text.map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
-/// A broker and one client that waits for every answer.
-struct Bench {
+/// A simulated broker with one synchronous client.
+struct Harness {
     world: World,
     socket: SocketId,
     inbox: Vec<u8>,
     next_id: i32,
 }
 
-impl Bench {
+impl Harness {
     fn new(segment: ByteCount, cache: ByteCount) -> Self {
         let mut world = World::new(1, 1, DiskFaults::NONE);
         let mut journal = broker::journal(segment, cache);
-        // Blocks of 64 KiB and more come from the kernel itself, and `Counting` misses them.
+        // Blocks of 64 KiB and more are mapped directly, so `CountingAllocator` would miss them.
         journal.chunk_bytes = ByteCount::kib(32);
         let config = broker::config(1, journal);
         broker::boot(&mut world, 1, None, &config).expect("it boots");
@@ -85,11 +85,11 @@ impl Bench {
         }
     }
 
-    fn ask<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
+    fn call<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
         self.next_id += 1;
         let frame = client::encode(request, version, self.next_id, "long").expect("it encodes");
         self.world.send(self.socket, frame);
-        let patience = self.world.now() + Span::seconds(60);
+        let deadline = self.world.now() + Span::seconds(60);
         loop {
             if let Some(length) = self.inbox.first_chunk::<4>() {
                 let length = u32::from_be_bytes(*length) as usize;
@@ -99,7 +99,7 @@ impl Bench {
                     return reply.expect("it decodes").1;
                 }
             }
-            match self.world.next(patience) {
+            match self.world.next(deadline) {
                 Some(Notice::Readable(socket)) => self.inbox.extend(self.world.take(socket)),
                 Some(other) => panic!("waiting for an answer brought {other:?}"),
                 None => panic!("no answer within a minute"),
@@ -121,11 +121,11 @@ impl Bench {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(5_000);
-        let reply = self.ask(&request, 5);
+        let reply = self.call(&request, 5);
         assert_eq!(reply.topics[0].error_code, 0, "{reply:?}");
     }
 
-    /// One batch of `records` to each of these partitions, in one request.
+    /// Produces one batch of `records` records to each of `partitions`, in one request.
     fn produce(&mut self, partitions: std::ops::Range<u64>, records: usize, value: &[u8]) {
         let time = self.world.clocks().wall.0;
         let mut builder = BatchBuilder::new();
@@ -145,32 +145,32 @@ impl Bench {
             .with_acks(-1)
             .with_timeout_ms(5_000)
             .with_topic_data(vec![topic]);
-        let reply = self.ask(&request, 9);
+        let reply = self.call(&request, 9);
         for part in &reply.responses[0].partition_responses {
             assert_eq!(part.error_code, 0, "partition {}", part.index);
         }
     }
 
-    fn rest_until(&mut self, time: thalweg::base::Ticks) {
+    fn idle_until(&mut self, time: thalweg::base::Ticks) {
         while self.world.now() < time {
             self.world.next(time);
         }
     }
 
-    /// What the process holds, less what stands for the disk.
+    /// Returns the allocated bytes of the process, excluding the simulated disks.
     fn memory(&mut self) -> u64 {
         let disk: u64 = self.world.disks().map(|disk| disk.resident_bytes()).sum();
         LIVE.load(Ordering::Relaxed).saturating_sub(disk)
     }
 }
 
-/// A round takes two minutes: a batch of 1 KiB to every partition.
+/// The duration of a round, which produces a 1 KiB batch to every partition.
 const ROUND: Span = Span::seconds(120);
 const RETENTION: Span = Span::seconds(1_800);
-/// After twice the retention as much is deleted as is written, but by whole segments: medians even
-/// out the steps.
+/// The first steady-state round. After twice the retention time, deletion keeps pace with writing.
+/// Whole segments are deleted, so medians are used to smooth the steps.
 const STEADY_FROM: u64 = 2 * RETENTION.0 / ROUND.0;
-/// With fewer than 15 samples a third of them may be chance.
+/// The minimum number of samples for the median of a third of them to be meaningful.
 const SAMPLES_MIN: u64 = 15;
 
 fn median(samples: &[u64]) -> u64 {
@@ -181,23 +181,23 @@ fn median(samples: &[u64]) -> u64 {
 
 #[test]
 fn memory_is_flat_over_hours_of_small_batches_to_many_partitions() {
-    let _alone = ALONE.lock();
+    let _serial = SERIAL.lock();
     let partitions = number_from("THALWEG_SIM_PARTITIONS", 300);
     let rounds = number_from("THALWEG_SIM_ROUNDS", 90);
-    let mut bench = Bench::new(ByteCount::mib(4), ByteCount::mib(2));
-    let least = STEADY_FROM + SAMPLES_MIN;
-    assert!(rounds >= least, "{rounds} rounds, at least {least}");
-    bench.create(partitions, RETENTION);
+    let mut harness = Harness::new(ByteCount::mib(4), ByteCount::mib(2));
+    let min = STEADY_FROM + SAMPLES_MIN;
+    assert!(rounds >= min, "{rounds} rounds, at least {min}");
+    harness.create(partitions, RETENTION);
     let mut samples = Vec::new();
 
     for round in 0..rounds {
-        let end = bench.world.now() + ROUND;
+        let end = harness.world.now() + ROUND;
         for first in (0..partitions).step_by(100) {
-            bench.produce(first..(first + 100).min(partitions), 1, &[7; 930]);
+            harness.produce(first..(first + 100).min(partitions), 1, &[7; 930]);
         }
-        bench.rest_until(end);
+        harness.idle_until(end);
         if round >= STEADY_FROM {
-            samples.push(bench.memory());
+            samples.push(harness.memory());
         }
     }
 
@@ -216,16 +216,16 @@ fn memory_is_flat_over_hours_of_small_batches_to_many_partitions() {
 
 #[test]
 fn a_shard_serves_15_000_connections_and_closes_the_next_one() {
-    let _alone = ALONE.lock();
-    let mut bench = Bench::new(ByteCount::mib(4), ByteCount::mib(2));
-    let connect = |_| bench.world.connect().expect("it listens");
-    // With the bench's own that is one too many.
+    let _serial = SERIAL.lock();
+    let mut harness = Harness::new(ByteCount::mib(4), ByteCount::mib(2));
+    let connect = |_| harness.world.connect().expect("it listens");
+    // Together with the harness's connection, this is one over the limit.
     let sockets: Vec<SocketId> = (0..15_000).map(connect).collect();
 
     // Less than the time after which a connection without a request is closed.
-    let end = bench.world.now() + Span::seconds(5);
+    let end = harness.world.now() + Span::seconds(5);
     let mut closed = Vec::new();
-    while let Some(notice) = bench.world.next(end) {
+    while let Some(notice) = harness.world.next(end) {
         match notice {
             Notice::Closed(socket) => closed.push(socket),
             other => panic!("{other:?} of a connection that asked nothing"),
@@ -233,38 +233,38 @@ fn a_shard_serves_15_000_connections_and_closes_the_next_one() {
     }
 
     assert_eq!(closed, sockets[14_999..], "closed");
-    bench.create(1, RETENTION);
+    harness.create(1, RETENTION);
 }
 
 #[test]
 fn a_trickle_keeps_the_disk_within_twice_the_data_and_four_segments() {
-    let _alone = ALONE.lock();
-    // The bound is promised for an hour of retention. With segments of 2 MiB it is too tight to
-    // judge by: 1,200 s take eight or nine of them, depending on the seed, and 8.4 are allowed.
+    let _serial = SERIAL.lock();
+    // The limit is guaranteed for one hour of retention. With 2 MiB segments it is too tight to
+    // test: 1,200 s need eight or nine segments, depending on the seed, and 8.4 are allowed.
     let seconds = number_from("THALWEG_SIM_SECONDS", 10_800);
-    // A third of the run; for the full three hours, the hour that is promised.
+    // A third of the run, which is the guaranteed hour in a full three-hour run.
     let retention = seconds / 3;
     let segment = ByteCount((2 << 20).max(retention * (16 << 20) / 3_600));
     let segment = ByteCount(segment.0.next_multiple_of(1 << 20));
-    let mut bench = Bench::new(segment, ByteCount::mib(2));
-    bench.create(6, Span::seconds(retention));
-    let start = bench.world.now();
-    let mut most = 0;
+    let mut harness = Harness::new(segment, ByteCount::mib(2));
+    harness.create(6, Span::seconds(retention));
+    let start = harness.world.now();
+    let mut max = 0;
 
     // A hundred records a second, ten at a time.
     for request in 0..seconds * 10 {
-        bench.rest_until(start + Span::millis(request * 100));
+        harness.idle_until(start + Span::millis(request * 100));
         let partition = request % 6;
-        bench.produce(partition..partition + 1, 10, &[7; 100]);
-        most = most.max(bench.world.disks().map(|disk| disk.used().0).sum());
+        harness.produce(partition..partition + 1, 10, &[7; 100]);
+        max = max.max(harness.world.disks().map(|disk| disk.used().0).sum());
     }
 
-    // A record of 100 bytes takes 110; a batch's header 61. Retention works by segments and in
-    // rounds of minutes, so that up to a segment more than an hour's data is alive.
+    // A 100-byte record takes 110 bytes, a batch header 61. Retention deletes whole segments every
+    // few minutes, so up to one extra segment is retained.
     let batch = 10 * 110 + 61;
     let data = retention * 10 * batch;
     let allowed = 2 * data + 4 * segment.0;
     println!("{seconds} s, retention {retention} s: {data} bytes of data, segments of {segment},");
-    println!("at most {most} bytes on disk, {allowed} allowed");
-    assert!(most <= allowed, "{most} bytes on disk, {allowed} allowed");
+    println!("at most {max} bytes on disk, {allowed} allowed");
+    assert!(max <= allowed, "{max} bytes on disk, {allowed} allowed");
 }

@@ -1,4 +1,4 @@
-//! What people see on a terminal and programs do not: colours, and the demo's progress bar.
+//! Tests of output that appears only on a terminal: colours, hints and the demo's progress bar.
 
 mod support;
 
@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use support::terminal::{END, INTERRUPT, Terminal, run_on_terminal};
 use support::{Broker, Scratch, system};
 
-/// Ours, with this folder and nothing of the outer terminal's settings.
-fn thalweg(folder: &Path, arguments: &[&str]) -> Command {
+/// Builds a `thalweg` command that runs in `dir` without the caller's terminal settings.
+fn thalweg(dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
-    command.args(arguments).current_dir(folder);
+    command.args(arguments).current_dir(dir);
     for name in [
         "NO_COLOR",
         "CLICOLOR",
@@ -25,21 +25,21 @@ fn thalweg(folder: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// What it says where both its outputs are pipes.
+/// Runs a command with piped output, and returns its stdout followed by its stderr.
 fn piped(mut command: Command) -> String {
     command.env("TERM", "xterm-256color").stdin(Stdio::null());
-    let output = command.output().expect("it can be started");
+    let output = command.output().expect("spawn failed");
     let both = [output.stdout, output.stderr].concat();
     String::from_utf8(both).expect("text")
 }
 
 const ESCAPE: char = '\u{1b}';
 
-/// Says `word`, in colours on a terminal and only there, and not even there with NO_COLOR.
+/// Checks that a command prints `word`, and uses colours only on a terminal without NO_COLOR.
 fn check_colours(arguments: &[&str], word: &str) {
     let scratch = Scratch::new("terminal");
-    let folder = scratch.path("");
-    let command = || thalweg(&folder, arguments);
+    let dir = scratch.path("");
+    let command = || thalweg(&dir, arguments);
     let mut without = command();
     without.env("NO_COLOR", "1");
 
@@ -50,8 +50,8 @@ fn check_colours(arguments: &[&str], word: &str) {
     assert!(shown.contains("\u{1b}["), "{arguments:?}: {shown:?}");
     assert!(!plain.contains(ESCAPE), "{arguments:?}: {plain:?}");
     assert!(!piped.contains(ESCAPE), "{arguments:?}: {piped:?}");
-    for said in [shown, plain, piped] {
-        assert!(said.contains(word), "{arguments:?}: {said}");
+    for printed in [shown, plain, piped] {
+        assert!(printed.contains(word), "{arguments:?}: {printed}");
     }
 }
 
@@ -62,7 +62,7 @@ fn the_doctors_findings_have_colours_on_a_terminal_only() {
 
 #[test]
 fn the_brokers_log_has_colours_on_a_terminal_only() {
-    // It warns of addresses that others can reach, and ends at once, because there is no input.
+    // The broker warns about the public address, then exits because its input is closed.
     let flags = ["serve", "--listen", "0.0.0.0:0", "--data-dir", "data"];
     let more = ["--cores", "1", "--allow-buffered", "--until-input-ends"];
     check_colours(&[&flags[..], &more].concat(), "WARN");
@@ -81,32 +81,32 @@ fn broker(scratch: &Scratch) -> (Broker, String) {
 }
 
 #[test]
-fn who_types_records_is_told_how_to_end_what_was_made_and_when_the_broker_is_gone() {
+fn interactive_produce_reports_how_to_quit_topic_creation_and_a_lost_broker() {
     let scratch = Scratch::new("terminal-produce");
     let (broker, address) = broker(&scratch);
     let words = ["produce", "fresh", "--bootstrap-server", &address];
     let mut producer = Terminal::start(thalweg(&scratch.path(""), &words));
 
-    producer.await_words("Ctrl-D ends it");
+    producer.await_text("Ctrl-D ends it");
     producer.press("hello\n");
     let consume = ["consume", "fresh", "--bootstrap-server", &address];
     let more = ["--from-beginning", "--max-messages", "1"];
     let read = piped(thalweg(&scratch.path(""), &[&consume[..], &more].concat()));
     assert_eq!(broker.stop().0, Some(0));
-    producer.await_words("waiting for it");
+    producer.await_text("waiting for it");
     producer.press(END);
     let (status, shown) = producer.end();
 
     assert!(status.success(), "{shown}");
     assert_eq!(read, "hello\n");
-    let made = "fresh was not there: the broker made it, with 1 partition.";
-    for told in [made, "1 record acknowledged"] {
-        assert!(shown.contains(told), "no {told:?} in {shown}");
+    let made = "fresh did not exist: the broker created it with 1 partition.";
+    for expected in [made, "1 record acknowledged"] {
+        assert!(shown.contains(expected), "no {expected:?} in {shown}");
     }
 }
 
 #[test]
-fn who_waits_for_records_is_told_so_and_when_the_broker_is_gone() {
+fn interactive_consume_reports_waiting_and_a_lost_broker() {
     let scratch = Scratch::new("terminal-consume");
     let (broker, address) = broker(&scratch);
     let run = |words: &[&str]| {
@@ -116,34 +116,34 @@ fn who_waits_for_records_is_told_so_and_when_the_broker_is_gone() {
     piped(run(&["topic", "create", "t"]));
 
     let consumer = Terminal::start(run(&["consume", "t"]));
-    consumer.await_words("Waiting for new records of t; --from-beginning shows");
+    consumer.await_text("Waiting for new records of t; --from-beginning shows");
     let mut member = Terminal::start(run(&["consume", "t", "--group", "g"]));
-    member.await_words("t has nothing new for g: waiting for records. Ctrl-C ends it.");
+    member.await_text("t has nothing new for g: waiting for records. Ctrl-C ends it.");
     member.press(INTERRUPT);
     let (status, _) = member.end();
     assert_eq!(status.code(), None, "it ends by its signal");
 
     assert_eq!(broker.stop().0, Some(0));
     let mut consumer = consumer;
-    consumer.await_words("waiting for it");
+    consumer.await_text("waiting for it");
     consumer.press(INTERRUPT);
     consumer.end();
 }
 
 #[test]
-fn a_broker_on_a_terminal_ends_its_introduction_with_a_command_that_works() {
+fn the_startup_banner_on_a_terminal_ends_with_a_working_command() {
     let scratch = Scratch::new("terminal-serve");
     let flags = ["serve", "--listen", "127.0.0.1:0", "--data-dir", "data"];
     let more = ["--cores", "1", "--allow-buffered"];
-    let folder = scratch.path("");
-    let mut broker = Terminal::start(thalweg(&folder, &[&flags[..], &more].concat()));
+    let dir = scratch.path("");
+    let mut broker = Terminal::start(thalweg(&dir, &[&flags[..], &more].concat()));
 
-    let shown = broker.await_words("--bootstrap-server 127.0.0.1:");
+    let shown = broker.await_text("--bootstrap-server 127.0.0.1:");
     let next = shown
         .lines()
         .find_map(|line| line.strip_prefix("In another terminal: "));
     let next: Vec<&str> = next.expect("a command").split_whitespace().collect();
-    let made = piped(thalweg(&folder, &next[1..]));
+    let made = piped(thalweg(&dir, &next[1..]));
     broker.press(INTERRUPT);
     let (status, shown) = broker.end();
 
@@ -161,16 +161,16 @@ fn the_demo_shows_its_progress_on_a_terminal_only_and_its_table_everywhere() {
     let piped = piped(command());
 
     assert!(status.success(), "{shown}");
-    let told = "M records/s";
-    assert!(shown.contains(told) && shown.contains('█'), "{shown:?}");
+    let expected = "M records/s";
+    assert!(shown.contains(expected) && shown.contains('█'), "{shown:?}");
     assert!(!piped.contains('█') && !piped.contains(ESCAPE), "{piped:?}");
-    for said in [&shown, &piped] {
+    for printed in [&shown, &piped] {
         for row in [
             "records/s",
             "share of the disk",
             "From nothing to the first message",
         ] {
-            assert!(said.contains(row), "no {row:?} in {said}");
+            assert!(printed.contains(row), "no {row:?} in {printed}");
         }
     }
 }

@@ -1,25 +1,26 @@
-//! Everything about the source tree that a machine can hold: lengths, names, and who may use whom.
+//! Style checks on the source tree: lengths, names and module dependencies.
 //!
-//! Each test reads the tree as text and lists every offence with its place, so that one run is
-//! enough to mend them all. Comments and literals are blanked before code is judged.
+//! Each test reads the tree as text and lists every violation with its location, so that one run is
+//! enough to fix them all. Comments and literals are blanked before code is checked.
 
 #[path = "tidy/source.rs"]
 mod source;
-#[path = "tidy/sub_rooms.rs"]
-mod sub_rooms;
+#[path = "tidy/submodules.rs"]
+mod submodules;
 
-use source::{all_rust_files, files, folders, names, root, rust_files, says};
+use source::{all_rust_files, files, has_word, names, root, rust_files, subdirs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 const FILE_LINES_MAX: usize = 600;
 const LINE_CHARS_MAX: usize = 100;
 const FUNCTION_LINES_MAX: usize = 60;
-/// Of the loop that drives the shards, from its first `impl` on: it decides nothing.
-const PUMP_LINES_MAX: usize = 99;
+/// The line limit of the event loop file, from its first `impl`. The loop must contain no logic.
+const EVENT_LOOP_LINES_MAX: usize = 99;
 
-/// The rooms, top first, and the rooms that each may use. A new arrow is a design decision.
-const ROOMS: &[(&str, &str)] = &[
+/// The top-level modules, lowest layer first, and the modules each may use. Adding a dependency is
+/// a design decision.
+const MODULES: &[(&str, &str)] = &[
     ("base", ""),
     ("wire", "base"),
     ("runtime", "base"),
@@ -43,9 +44,9 @@ const ROOMS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Words that only `runtime` may say.
+/// Identifiers that only `runtime` may use.
 const SYSTEM_WORDS: &[&str] = &["unsafe", "glommio", "io_uring", "libc"];
-/// Words of the standard library that only `runtime` and the rooms without shards may say.
+/// Standard library items that only `runtime` and modules that run outside shards may use.
 const STD_WORDS: &[&str] = &[
     "RefCell",
     "UnsafeCell",
@@ -59,9 +60,9 @@ const STD_WORDS: &[&str] = &[
     "SystemTime",
     "Instant::now",
 ];
-const STD_ROOMS: &[&str] = &["runtime", "load", "console", "cli"];
+const STD_MODULES: &[&str] = &["runtime", "load", "console", "cli"];
 
-/// What may stand at the top of the tree, besides hidden files and what .gitignore names.
+/// The entries allowed in the repository root, besides hidden and git-ignored files.
 const TOP: &[&str] = &[
     "Cargo.toml",
     "Cargo.lock",
@@ -75,37 +76,39 @@ const TOP: &[&str] = &[
 ];
 
 #[test]
-fn rooms_use_only_the_rooms_above_them() {
-    let mut offences = Vec::new();
+fn modules_use_only_their_allowed_dependencies() {
+    let mut violations = Vec::new();
     for source in rust_files("src") {
-        let Some(room) = source.room() else { continue };
-        let Some((_, allowed)) = ROOMS.iter().find(|(name, _)| *name == room) else {
-            offences.push(format!(
-                "{}: {room} is not a room of src/lib.rs",
+        let Some(module) = source.module() else {
+            continue;
+        };
+        let Some((_, allowed)) = MODULES.iter().find(|(name, _)| *name == module) else {
+            violations.push(format!(
+                "{}: {module} is not a module of src/lib.rs",
                 source.path
             ));
             continue;
         };
         for (line, used) in source.names_after("crate::") {
-            let is_room = ROOMS.iter().any(|(name, _)| *name == used);
-            if is_room && used != room && !allowed.split(' ').any(|name| name == used) {
-                offences.push(format!("{}:{line}: {room} may not use {used}", source.path));
+            let is_module = MODULES.iter().any(|(name, _)| *name == used);
+            if is_module && used != module && !allowed.split(' ').any(|name| name == used) {
+                violations.push(format!(
+                    "{}:{line}: {module} may not use {used}",
+                    source.path
+                ));
             }
         }
     }
-    check(
-        "an arrow between rooms that src/lib.rs does not draw",
-        offences,
-    );
+    check("a module dependency that is not allowed", violations);
 }
 
 #[test]
 fn files_lines_and_functions_stay_short() {
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for source in all_rust_files() {
         let lines = source.text.lines().count();
         if lines > FILE_LINES_MAX {
-            offences.push(format!(
+            violations.push(format!(
                 "{}: {lines} lines, at most {FILE_LINES_MAX}",
                 source.path
             ));
@@ -113,7 +116,7 @@ fn files_lines_and_functions_stay_short() {
         for (index, line) in source.text.lines().enumerate() {
             let chars = line.chars().count();
             if chars > LINE_CHARS_MAX {
-                offences.push(format!(
+                violations.push(format!(
                     "{}:{}: a line of {chars} characters",
                     source.path,
                     index + 1
@@ -122,109 +125,110 @@ fn files_lines_and_functions_stay_short() {
         }
         for (line, name, length) in source.functions() {
             if length > FUNCTION_LINES_MAX {
-                offences.push(format!(
+                violations.push(format!(
                     "{}:{line}: fn {name} has {length} lines",
                     source.path
                 ));
             }
         }
     }
-    check("something too long to read at 03:00", offences);
+    check("a file, line or function is too long", violations);
 }
 
 #[test]
-fn the_pump_stays_under_a_hundred_lines() {
-    let pumps = rust_files("src/runtime/real");
-    let pump = pumps
+fn the_event_loop_stays_under_a_hundred_lines() {
+    let sources = rust_files("src/runtime/real");
+    let event_loop = sources
         .iter()
-        .find(|source| source.path.ends_with("/pump.rs"))
-        .expect("the loop is in pump.rs");
+        .find(|source| source.path.ends_with("/event_loop.rs"))
+        .expect("the loop is in event_loop.rs");
 
-    let lines = pump.code.lines();
+    let lines = event_loop.code.lines();
     let of_impls: Vec<&str> = lines.skip_while(|line| !line.starts_with("impl")).collect();
 
     let length = of_impls.len();
-    assert!(of_impls.iter().any(|line| says(line, "fn run")), "no loop");
     assert!(
-        length <= PUMP_LINES_MAX,
-        "{}: {length} lines from its first impl on, at most {PUMP_LINES_MAX}",
-        pump.path
+        of_impls.iter().any(|line| has_word(line, "fn run")),
+        "no loop"
+    );
+    assert!(
+        length <= EVENT_LOOP_LINES_MAX,
+        "{}: {length} lines from its first impl on, at most {EVENT_LOOP_LINES_MAX}",
+        event_loop.path
     );
 }
 
 #[test]
-fn every_room_has_a_door() {
-    let mut offences = Vec::new();
-    for room in folders("src") {
-        check_door(&format!("src/{room}"), &mut offences);
+fn every_module_has_a_header() {
+    let mut violations = Vec::new();
+    for module in subdirs("src") {
+        check_header(&format!("src/{module}"), &mut violations);
     }
-    check("a room without a door", offences);
+    check("a module without a header", violations);
 }
 
 #[test]
-fn every_door_names_the_rooms_that_may_be_used_behind_it() {
-    let mut offences = Vec::new();
-    for (room, allowed) in ROOMS {
-        let door = root().join("src").join(room).join("mod.rs");
-        let door = fs::read_to_string(door).expect("every room has a door");
-        let (_, said) = door.split_once("May use:").expect("it says so");
-        let said = said.split('.').next().unwrap_or_default();
-        let named: BTreeSet<&str> = said.split('`').skip(1).step_by(2).collect();
+fn every_module_header_lists_its_allowed_dependencies() {
+    let mut violations = Vec::new();
+    for (module, allowed) in MODULES {
+        let header = root().join("src").join(module).join("mod.rs");
+        let header = fs::read_to_string(header).expect("every module has a mod.rs");
+        let (_, declared) = header.split_once("May use:").expect("it says so");
+        let declared = declared.split('.').next().unwrap_or_default();
+        let named: BTreeSet<&str> = declared.split('`').skip(1).step_by(2).collect();
         let allowed: BTreeSet<&str> = allowed.split_whitespace().collect();
-        if named != allowed && !said.contains("every room") {
-            offences.push(format!("src/{room}/mod.rs: {named:?}, not {allowed:?}"));
+        if named != allowed && !declared.contains("every module") {
+            violations.push(format!("src/{module}/mod.rs: {named:?}, not {allowed:?}"));
         }
     }
-    check("a door that names other rooms than ROOMS", offences);
+    check("a module header that disagrees with MODULES", violations);
 }
 
-/// A door tells what is behind it, and what is not.
-fn check_door(folder: &str, offences: &mut Vec<String>) {
-    let door = root().join(folder).join("mod.rs");
-    let text = fs::read_to_string(&door).unwrap_or_default();
+/// Checks that a module header has its "Knows:", "Must not know:" and "May use:" lines.
+fn check_header(dir: &str, violations: &mut Vec<String>) {
+    let header = root().join(dir).join("mod.rs");
+    let text = fs::read_to_string(&header).unwrap_or_default();
     let comment: String = text
         .lines()
         .take_while(|line| line.starts_with("//!"))
         .collect();
     for wanted in ["Knows:", "Must not know:", "May use:"] {
         if !comment.contains(wanted) {
-            offences.push(format!(
-                "{folder}/mod.rs: the door does not say \"{wanted}\""
-            ));
+            violations.push(format!("{dir}/mod.rs: the header lacks \"{wanted}\""));
         }
     }
 }
 
 #[test]
 fn only_runtime_touches_the_system() {
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for source in rust_files("src") {
-        let room = source.room().unwrap_or_default();
+        let module = source.module().unwrap_or_default();
         let mut words = Vec::new();
-        if room != "runtime" {
+        if module != "runtime" {
             words.extend_from_slice(SYSTEM_WORDS);
         }
-        if !STD_ROOMS.contains(&room.as_str()) {
+        if !STD_MODULES.contains(&module.as_str()) {
             words.extend_from_slice(STD_WORDS);
         }
         for (index, line) in source.code.lines().enumerate() {
-            for word in words.iter().filter(|word| says(line, word)) {
-                offences.push(format!("{}:{}: {word}", source.path, index + 1));
+            for word in words.iter().filter(|word| has_word(line, word)) {
+                violations.push(format!("{}:{}: {word}", source.path, index + 1));
             }
         }
     }
-    check("a word that belongs to `runtime`", offences);
+    check("a word that belongs to `runtime`", violations);
 }
 
 #[test]
-fn every_module_that_logs_is_a_logger_and_so_is_what_is_above_it() {
-    let says_something = |source: &&source::Source| {
+fn every_module_that_logs_and_its_ancestors_are_listed_as_loggers() {
+    let has_logging = |source: &&source::Source| {
         let mut lines = source.code.lines();
         let is_test = source.path.contains("/tests/");
-        !is_test && lines.any(|line| says(line, "tracing") && line.contains('!'))
+        !is_test && lines.any(|line| has_word(line, "tracing") && line.contains('!'))
     };
     let mut expected = BTreeSet::new();
-    for source in rust_files("src").iter().filter(says_something) {
+    for source in rust_files("src").iter().filter(has_logging) {
         let module = source.path.trim_start_matches("src/");
         let module = module.trim_end_matches(".rs").trim_end_matches("/mod");
         let mut name = "thalweg".to_owned();
@@ -242,7 +246,7 @@ fn every_module_that_logs_is_a_logger_and_so_is_what_is_above_it() {
 }
 
 #[test]
-fn nothing_is_left_open() {
+fn no_unfinished_work_is_marked_in_the_tree() {
     let marks = [
         concat!("#[ign", "ore"),
         concat!("to", "do!"),
@@ -254,7 +258,7 @@ fn nothing_is_left_open() {
 }
 
 #[test]
-fn no_path_of_one_machine_stands_in_the_tree() {
+fn the_tree_has_no_machine_specific_paths() {
     let paths = [
         concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),
@@ -264,8 +268,8 @@ fn no_path_of_one_machine_stands_in_the_tree() {
 }
 
 #[test]
-fn the_top_of_the_tree_holds_only_what_it_may() {
-    let offences = names(&root())
+fn the_repository_root_has_only_allowed_entries() {
+    let violations = names(&root())
         .into_iter()
         .filter(|name| !name.starts_with('.') && !TOP.contains(&name.as_str()))
         .filter(|name| name != "target" && name != "thalweg-data")
@@ -273,34 +277,34 @@ fn the_top_of_the_tree_holds_only_what_it_may() {
         .collect();
     check(
         "a name that does not belong at the top of the tree",
-        offences,
+        violations,
     );
 }
 
 #[test]
-fn the_readmes_map_of_rooms_equals_the_folders() {
+fn the_readme_module_map_matches_the_directories() {
     let readme = fs::read_to_string(root().join("src/README.md")).expect("it is there");
-    let map = map_of(&readme).expect("it has a map of the rooms");
+    let map = map_of(&readme).expect("it has a map of the modules");
 
-    let rooms: BTreeSet<String> = folders("src").into_iter().collect();
+    let modules: BTreeSet<String> = subdirs("src").into_iter().collect();
 
-    let missing = rooms
+    let missing = modules
         .difference(&map)
-        .map(|room| format!("{room}: not on the map"));
+        .map(|module| format!("{module}: not on the map"));
     let stale = map
-        .difference(&rooms)
-        .map(|room| format!("{room}: on the map, not in src/"));
+        .difference(&modules)
+        .map(|module| format!("{module}: on the map, not in src/"));
     check(
         "README's map differs from src/",
         missing.chain(stale).collect(),
     );
 }
 
-/// The first `code` word of each row or item below the heading that says "map" or "rooms".
+/// Returns the first code span of each row or item under the heading of the module map.
 fn map_of(readme: &str) -> Option<BTreeSet<String>> {
     let is_map = |line: &str| {
         let line = line.to_lowercase();
-        line.starts_with('#') && (line.contains("map") || line.contains("rooms"))
+        line.starts_with('#') && (line.contains("map") || line.contains("modules"))
     };
     let mut lines = readme.lines().skip_while(|line| !is_map(line));
     lines.next()?;
@@ -316,24 +320,28 @@ fn map_of(readme: &str) -> Option<BTreeSet<String>> {
     Some(rows.collect())
 }
 
-fn check(what: &str, offences: Vec<String>) {
-    assert!(offences.is_empty(), "{what}:\n  {}", offences.join("\n  "));
+fn check(what: &str, violations: Vec<String>) {
+    assert!(
+        violations.is_empty(),
+        "{what}:\n  {}",
+        violations.join("\n  ")
+    );
 }
 
-/// Every place where a text file of the tree has one of these marks.
+/// Returns the location of every occurrence of `marks` in the tree's text files.
 fn find_in_tree(marks: &[&str]) -> Vec<String> {
-    let mut offences = BTreeMap::new();
+    let mut violations = BTreeMap::new();
     for path in files("").into_iter().filter(|path| path != "Cargo.lock") {
         let Ok(text) = fs::read_to_string(root().join(&path)) else {
             continue;
         };
         for (index, line) in text.lines().enumerate() {
-            for mark in marks.iter().filter(|mark| says(line, mark)) {
-                offences.insert((path.clone(), index + 1), mark.to_string());
+            for mark in marks.iter().filter(|mark| has_word(line, mark)) {
+                violations.insert((path.clone(), index + 1), mark.to_string());
             }
         }
     }
-    offences
+    violations
         .iter()
         .map(|((path, line), mark)| format!("{path}:{line}: {mark}"))
         .collect()
@@ -341,7 +349,8 @@ fn find_in_tree(marks: &[&str]) -> Vec<String> {
 
 #[test]
 fn the_map_is_read_from_rows_and_items() {
-    let readme = "# T\n## Map\n| room | job |\n| `base` | units |\n- `src/wire/`: bytes\n## Next\n";
+    let readme =
+        "# T\n## Map\n| module | job |\n| `base` | units |\n- `src/wire/`: bytes\n## Next\n";
     let map = map_of(readme).expect("there is a map");
     assert_eq!(map.into_iter().collect::<Vec<_>>(), ["base", "wire"]);
     assert!(map_of("# T\nno such heading").is_none());

@@ -1,4 +1,4 @@
-//! The files of `tuning/`: each parses, and claims nothing that is not so.
+//! Checks that the files in `tuning/` parse and work as documented.
 
 mod support;
 
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use support::{Broker, Scratch, batch_of, refusal, serve, skip, system};
+use support::{Broker, Scratch, batch_of, run_failing, serve, skip, system};
 use thalweg::admin::{BrokerKey, Named};
 
 fn tuning(name: &str) -> PathBuf {
@@ -25,9 +25,9 @@ fn read(name: &str) -> String {
     fs::read_to_string(tuning(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// The files of a folder of `tuning`, by name, without the pages of the manual.
-fn names(folder: &str) -> Vec<String> {
-    let list = fs::read_dir(tuning(folder)).expect("it is there");
+/// Lists the file names in a subdirectory of `tuning`, excluding Markdown pages.
+fn names(dir: &str) -> Vec<String> {
+    let list = fs::read_dir(tuning(dir)).expect("it is there");
     let names = list.map(|entry| entry.expect("readable").file_name());
     let names = names.filter_map(|name| name.into_string().ok());
     names.filter(|name| !name.ends_with(".md")).collect()
@@ -40,7 +40,7 @@ fn every_file_says_what_it_changes_why_how_to_undo_it_and_what_it_gained() {
         .map(|name| format!("profiles/{name}"));
     let files = names("").into_iter().filter(|name| tuning(name).is_file());
     for name in files.chain(profiles) {
-        // JSON has no comments; the README speaks for the profile.
+        // JSON has no comments, so the profile is documented in the README.
         let text = match name.as_str() {
             "seccomp.json" => read("README.md"),
             _ => read(&name),
@@ -55,17 +55,17 @@ fn every_file_says_what_it_changes_why_how_to_undo_it_and_what_it_gained() {
 fn the_readme_names_every_file_and_no_other() {
     let readme = read("README.md");
     let rows = readme.lines().filter(|line| line.starts_with("| `"));
-    let told: BTreeSet<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+    let documented: BTreeSet<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
 
     let mut there: BTreeSet<String> = names("").into_iter().collect();
     assert!(there.remove("profiles"));
     there.insert("profiles/*.toml".to_owned());
 
-    assert_eq!(told, there.iter().map(String::as_str).collect());
+    assert_eq!(documented, there.iter().map(String::as_str).collect());
 }
 
 #[test]
-fn every_script_is_shell_and_refuses_what_it_does_not_know() {
+fn every_script_parses_and_rejects_unknown_arguments() {
     let scripts = names("").into_iter().filter(|name| name.ends_with(".sh"));
     let scripts: Vec<String> = scripts.collect();
     assert!(!scripts.is_empty());
@@ -76,13 +76,13 @@ fn every_script_is_shell_and_refuses_what_it_does_not_know() {
 
         let mut command = Command::new("sh");
         command.arg(tuning(&name)).arg("no-such-word-or-device");
-        let (code, said) = refusal(command);
-        assert_eq!(code, Some(2), "{name}: {said}");
-        assert!(said.contains("usage:"), "{name}: {said}");
+        let (code, printed) = run_failing(command);
+        assert_eq!(code, Some(2), "{name}: {printed}");
+        assert!(printed.contains("usage:"), "{name}: {printed}");
     }
 }
 
-/// Keys that systemd has, by systemd.directives(7).
+/// Valid unit file keys, from systemd.directives(7).
 const UNIT_KEYS: &str = "
     After Description Documentation RequiresMountsFor Wants
     ExecStart ExecStartPre Group KillSignal LimitMEMLOCK LimitNOFILE NoNewPrivileges OOMScoreAdjust
@@ -127,9 +127,9 @@ fn path_with_thalweg() -> String {
     format!("{}:/usr/bin:/bin", bin.expect("a folder").display())
 }
 
-/// `tests/run testcontainers` starts it with all that the modules of Testcontainers set.
+/// `tests/run testcontainers` also runs the script with the full settings of Testcontainers.
 #[test]
-fn the_images_start_file_runs_a_broker_that_reads_the_environment_and_speaks_as_kafka() {
+fn the_image_start_script_reads_the_environment_and_prints_kafkas_ready_lines() {
     let scratch = Scratch::new("tuning-image");
     let data = scratch.path("data");
     let mut start = Command::new(tuning("image/kafka/docker/run"));
@@ -149,9 +149,7 @@ fn the_images_start_file_runs_a_broker_that_reads_the_environment_and_speaks_as_
         "Transitioning from RECOVERY to RUNNING",
         "Kafka Server started",
     ] {
-        support::wait_for(words, || {
-            broker.introduction().contains(words).then_some(())
-        });
+        support::wait_for(words, || broker.banner().contains(words).then_some(()));
     }
     let manifest = fs::read_to_string(data.join("manifest.toml")).expect("it has one");
     let manifest: Value = serde_json::from_str(&manifest).expect("JSON");
@@ -161,7 +159,7 @@ fn the_images_start_file_runs_a_broker_that_reads_the_environment_and_speaks_as_
 }
 
 #[test]
-fn the_images_start_file_keeps_the_data_where_a_mounted_file_says() {
+fn the_image_start_script_uses_log_dirs_from_a_mounted_file() {
     let scratch = Scratch::new("tuning-mounted");
     let (default, named) = (scratch.path("default"), scratch.path("named"));
     let mounted = scratch.path("server.properties");
@@ -189,7 +187,7 @@ fn the_images_start_file_keeps_the_data_where_a_mounted_file_says() {
 }
 
 #[test]
-fn systemd_takes_every_line_of_the_unit() {
+fn systemd_accepts_every_line_of_the_unit() {
     let unit = read("thalweg.service");
     let Some(refused) = refused_lines(&unit) else {
         return skip::lacks("the systemd unit", "there is no systemd-analyze");
@@ -205,20 +203,20 @@ fn systemd_takes_every_line_of_the_unit() {
     );
 }
 
-/// What systemd says of single lines of a unit. None: there is no systemd to ask.
+/// Returns systemd's errors for individual lines of a unit, or `None` without `systemd-analyze`.
 fn refused_lines(unit: &str) -> Option<Vec<String>> {
     let scratch = Scratch::new("tuning-unit");
     let file = scratch.path("thalweg.service");
     fs::write(&file, unit).expect("a file");
     let mut verify = Command::new("systemd-analyze");
     let output = verify.arg("verify").arg(&file).output().ok()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    // It also says that the binary is not installed, without the number of a line.
+    let printed = String::from_utf8_lossy(&output.stderr);
+    // Ignore the error that the binary is not installed, which has no line number.
     let has_number = |line: &&str| {
         let (_, rest) = line.split_once("thalweg.service:").unwrap_or_default();
         rest.starts_with(|it: char| it.is_ascii_digit())
     };
-    let lines = said.lines().filter(has_number);
+    let lines = printed.lines().filter(has_number);
     Some(lines.map(str::to_owned).collect())
 }
 
@@ -284,7 +282,7 @@ fn the_image_copies_what_it_builds_and_its_command_is_one_of_ours() {
     // Everything below /etc comes from the folder `image`.
     let file = command[0].strip_prefix("/etc/").expect("a start file");
     let file = fs::metadata(tuning("image").join(file)).expect("it is there");
-    assert_ne!(file.permissions().mode() & 0o111, 0, "it can not be run");
+    assert_ne!(file.permissions().mode() & 0o111, 0, "not executable");
     let copied = "COPY --chown=thalweg:thalweg tuning/image/kafka /etc/kafka";
     assert!(lines.contains(&copied), "no {copied}");
     // The user of Apache Kafka's image.
@@ -314,8 +312,8 @@ fn the_images_user_owns_its_volume_and_the_folders_where_kafkas_user_can_write()
     let owned = commands.find_map(|command| command.trim().strip_prefix(install));
 
     let owned: Vec<&str> = owned.expect(install).split_whitespace().collect();
-    for folder in folders.split_whitespace() {
-        assert!(owned.contains(&folder), "{folder} is not in {owned:?}");
+    for dir in folders.split_whitespace() {
+        assert!(owned.contains(&dir), "{dir} is not in {owned:?}");
     }
 }
 
@@ -335,7 +333,7 @@ fn the_unit_allows_reading_whether_the_clock_is_synchronised() {
 
 const RING: [&str; 3] = ["io_uring_enter", "io_uring_register", "io_uring_setup"];
 
-/// The calls that the profile always allows, whatever their arguments.
+/// Returns the system calls that the profile allows unconditionally.
 fn allowed(profile: &Value) -> BTreeSet<&str> {
     let rules = profile["syscalls"].as_array().expect("rules");
     let plain = rules
@@ -349,7 +347,7 @@ fn profile() -> Value {
     serde_json::from_str(&read("seccomp.json")).expect("JSON")
 }
 
-/// What Docker's default profile gives only to containers with a capability, or to none.
+/// System calls that Docker's default profile denies, or allows only with a capability.
 const PRIVILEGED: &str = "
     acct add_key bpf chroot clock_settime delete_module fanotify_init finit_module fsconfig fsmount
     fsopen fspick init_module ioperm iopl kcmp kexec_load keyctl lookup_dcookie mbind mount
@@ -370,7 +368,7 @@ fn the_container_profile_allows_io_uring_and_nothing_that_needs_a_capability() {
     for call in PRIVILEGED.split_whitespace() {
         assert!(!allowed.contains(call), "{call}");
     }
-    // New namespaces stay refused: clone is allowed without any of their flags only.
+    // Creating namespaces stays denied: clone is allowed only without namespace flags.
     let rules = profile["syscalls"].as_array().expect("rules");
     let clone = rules
         .iter()
@@ -381,13 +379,13 @@ fn the_container_profile_allows_io_uring_and_nothing_that_needs_a_capability() {
     assert!(!allowed.contains("clone") && !allowed.contains("clone3"));
 }
 
-/// System calls of this machine by name, as the kernel's own header numbers them.
-fn numbers() -> Option<BTreeMap<String, i64>> {
+/// Reads the system call numbers, by name, from the kernel headers.
+fn syscall_numbers() -> Option<BTreeMap<String, i64>> {
     let header = "asm/unistd_64.h";
     let folders = ["/usr/include/x86_64-linux-gnu", "/usr/include"];
     let text = folders
         .iter()
-        .find_map(|folder| fs::read_to_string(Path::new(folder).join(header)).ok())?;
+        .find_map(|dir| fs::read_to_string(Path::new(dir).join(header)).ok())?;
     let numbered = text.lines().filter_map(|line| {
         let mut words = line.strip_prefix("#define __NR_")?.split_whitespace();
         Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
@@ -395,9 +393,9 @@ fn numbers() -> Option<BTreeMap<String, i64>> {
     Some(numbered.collect())
 }
 
-/// The profile as a filter for `command`, without the calls of `but`. Arguments are passed over:
-/// what the profile allows on a condition is allowed here.
-fn confine(command: &mut Command, numbers: &BTreeMap<String, i64>, but: &[&str]) {
+/// Applies the seccomp profile to `command`, also denying the calls in `except`. Conditions on
+/// arguments are ignored, so conditionally allowed calls are always allowed.
+fn confine(command: &mut Command, numbers: &BTreeMap<String, i64>, except: &[&str]) {
     const REFUSED: u32 = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
     let profile = profile();
     let mut calls = Vec::new();
@@ -409,18 +407,18 @@ fn confine(command: &mut Command, numbers: &BTreeMap<String, i64>, but: &[&str])
         let names = rule["names"].as_array().expect("names").iter();
         let names = names
             .filter_map(Value::as_str)
-            .filter(|name| !but.contains(name));
+            .filter(|name| !except.contains(name));
         calls.extend(names.filter_map(|name| Some((*numbers.get(name)?, outcome))));
     }
     system::filter_calls(command, &calls, REFUSED);
 }
 
-/// A broker under the profile without the calls of `but`: it serves, and names its driver.
-fn check_confined(numbers: &BTreeMap<String, i64>, but: &[&str], driver: &str) {
+/// Checks that a broker works and reports `driver` under the profile minus the calls in `except`.
+fn check_confined(numbers: &BTreeMap<String, i64>, except: &[&str], driver: &str) {
     let scratch = Scratch::new("tuning-seccomp");
     let data_dir = scratch.path("data");
     let mut command = serve(&data_dir, &["--cores", "2", "--allow-buffered"]);
-    confine(&mut command, numbers, but);
+    confine(&mut command, numbers, except);
 
     let broker = Broker::start_command(&data_dir, command);
 
@@ -429,16 +427,19 @@ fn check_confined(numbers: &BTreeMap<String, i64>, but: &[&str], driver: &str) {
     let value = bytes::Bytes::from_static(b"under a filter");
     assert_eq!(client.produce("t", 1, Some(batch_of(&[&value]))), (0, 0));
     assert_eq!(client.read_all("t", 1), [(0, value)]);
-    let said = broker.introduction();
-    assert!(said.contains(&format!("driver       {driver}")), "{said}");
+    let printed = broker.banner();
+    assert!(
+        printed.contains(&format!("driver       {driver}")),
+        "{printed}"
+    );
     let option = "--security-opt seccomp=tuning/seccomp.json";
-    assert_eq!(broker.log().contains(option), !but.is_empty());
+    assert_eq!(broker.log().contains(option), !except.is_empty());
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn a_broker_works_under_the_container_profile_and_without_its_ring_says_what_to_do() {
-    let Some(numbers) = numbers() else {
+fn a_broker_works_under_the_seccomp_profile_and_logs_advice_without_io_uring() {
+    let Some(numbers) = syscall_numbers() else {
         return skip::skipped(
             "the container profile",
             "there are no kernel headers of x86-64",

@@ -1,5 +1,5 @@
-//! `loadgen versus`, `scale`, `results` and `limits` against brokers that run already: who is asked
-//! when, and what is told.
+//! Tests the run order and reports of `loadgen versus`, `scale`, `results` and `limits` against
+//! running brokers.
 
 mod support;
 
@@ -19,15 +19,16 @@ use thalweg::wire::messages::MetadataRequest;
 
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 
-/// Larger than any reply but one that carries records.
+/// A size that only responses with records exceed.
 const RECORDS_BYTES: usize = 20_000;
 
-/// With one broker id, so that clients stay connected where they asked. It buffers where it must.
+/// Starts a broker with a single broker id, so that clients stay on their bootstrap address. Allows
+/// buffered I/O.
 fn start(scratch: &Scratch, name: &str) -> Broker {
     Broker::start(&scratch.path(name), &["--cores", "1", "--allow-buffered"])
 }
 
-fn versus(scratch: &Scratch, own: &str, against: &str) -> Output {
+fn versus(scratch: &Scratch, thalweg: &str, against: &str) -> Output {
     let file = |name: &str| scratch.path(name).display().to_string();
     let mut command = Command::new(loadgen::program());
     command
@@ -43,7 +44,7 @@ fn versus(scratch: &Scratch, own: &str, against: &str) -> Output {
             "--kafka-warm-up",
             "0.1",
             "--self",
-            own,
+            thalweg,
             "--against",
             against,
         ])
@@ -67,45 +68,46 @@ fn topics(at: SocketAddr) -> usize {
     client.call(&of_all, 9).topics.len()
 }
 
-/// The lines of a figure in the summary.
-fn of_figure<'a>(said: &'a str, name: &str) -> Vec<&'a str> {
-    let (_, rest) = said.split_once(&format!("\n{name}\n")).unwrap_or_default();
+/// Returns the summary lines of the figure `name`.
+fn figure_lines<'a>(printed: &'a str, name: &str) -> Vec<&'a str> {
+    let (_, rest) = printed
+        .split_once(&format!("\n{name}\n"))
+        .unwrap_or_default();
     rest.lines().take_while(|it| it.starts_with("  ")).collect()
 }
 
-/// Passes everything on to `broker`, but for one bit of the first reply that carries records on
-/// each connection.
-fn lying_link(broker: SocketAddr) -> SocketAddr {
+/// Starts a proxy to `broker` that flips one bit in each connection's first response with records.
+fn corrupting_proxy(broker: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address");
     thread::spawn(move || {
         for near in listener.incoming().flatten() {
             let far = TcpStream::connect(broker).expect("it runs");
-            let (mut asks, mut asked) = (
+            let (mut source, mut sink) = (
                 near.try_clone().expect("a socket"),
                 far.try_clone().expect("a socket"),
             );
             thread::spawn(move || {
-                let _ = std::io::copy(&mut asks, &mut asked);
-                let _ = asked.shutdown(std::net::Shutdown::Write);
+                let _ = std::io::copy(&mut source, &mut sink);
+                let _ = sink.shutdown(std::net::Shutdown::Write);
             });
-            thread::spawn(move || replies(far, near));
+            thread::spawn(move || relay_responses(far, near));
         }
     });
     address
 }
 
-fn replies(mut far: TcpStream, mut near: TcpStream) -> Option<()> {
-    let mut has_lied = false;
+fn relay_responses(mut far: TcpStream, mut near: TcpStream) -> Option<()> {
+    let mut has_corrupted = false;
     loop {
         let mut length = [0; 4];
         far.read_exact(&mut length).ok()?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         far.read_exact(&mut frame).ok()?;
-        if frame.len() > RECORDS_BYTES && !has_lied {
+        if frame.len() > RECORDS_BYTES && !has_corrupted {
             let middle = frame.len() / 2;
             frame[middle] ^= 1;
-            has_lied = true;
+            has_corrupted = true;
         }
         near.write_all(&length).ok()?;
         near.write_all(&frame).ok()?;
@@ -115,13 +117,13 @@ fn replies(mut far: TcpStream, mut near: TcpStream) -> Option<()> {
 #[test]
 fn two_brokers_that_run_already_take_turns_and_nothing_is_left_on_them() {
     let scratch = Scratch::new("versus");
-    let (own, other) = (start(&scratch, "own"), start(&scratch, "other"));
-    let local = format!("{},pid={}", own.address, own.pid());
+    let (thalweg, other) = (start(&scratch, "own"), start(&scratch, "other"));
+    let local = format!("{},pid={}", thalweg.address, thalweg.pid());
 
     let output = versus(&scratch, &local, &format!("other={}", other.address));
 
-    let (said, errors) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{said}\n{errors}");
+    let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+    assert!(output.status.success(), "{printed}\n{errors}");
     let turns: Vec<&str> = errors
         .lines()
         .filter(|it| it.starts_with("round "))
@@ -137,17 +139,17 @@ fn two_brokers_that_run_already_take_turns_and_nothing_is_left_on_them() {
         errors.contains("topics named loadgen-* are made there and deleted"),
         "{errors}"
     );
-    let rates = of_figure(&said, "records/s");
-    assert_eq!(rates.len(), 3, "both, and their ratio: {said}");
+    let rates = figure_lines(&printed, "records/s");
+    assert_eq!(rates.len(), 3, "both, and their ratio: {printed}");
     assert!(
         rates[2].contains("thalweg / other") && rates[2].contains(" x ["),
-        "{said}"
+        "{printed}"
     );
-    // The other one's process was not named.
+    // No pid was given for the other broker.
     for figure in ["broker CPU s/GB", "broker MiB resident"] {
-        let lines = of_figure(&said, figure);
-        assert_eq!(lines.len(), 1, "{figure}: {said}");
-        assert!(lines[0].starts_with("  thalweg "), "{figure}: {said}");
+        let lines = figure_lines(&printed, figure);
+        assert_eq!(lines.len(), 1, "{figure}: {printed}");
+        assert!(lines[0].starts_with("  thalweg "), "{figure}: {printed}");
     }
     for run in ["thalweg-1", "thalweg-2", "other-1", "other-2"] {
         let percentiles = fs::read_to_string(scratch.path(&format!("run-{run}.hgrm")));
@@ -157,17 +159,17 @@ fn two_brokers_that_run_already_take_turns_and_nothing_is_left_on_them() {
         );
     }
     assert!(scratch.path("run-latency.svg").exists());
-    assert_eq!((topics(own.address), topics(other.address)), (0, 0));
+    assert_eq!((topics(thalweg.address), topics(other.address)), (0, 0));
 }
 
-/// Broker and partitions of each point, in order, of a report that says where it comes from.
+/// Checks a report's provenance fields, and returns each point's broker name and partition count.
 fn points(file: &Path, command: &str) -> Vec<(String, u64)> {
     let report = fs::read_to_string(file).expect("it was written");
     let report: Value = serde_json::from_str(&report).expect("JSON");
     assert!(report["machine"]["cores"].as_u64() > Some(0), "{report}");
     let date = report["date"].as_str();
     assert!(date.is_some_and(|it| it.ends_with(" UTC")), "{report}");
-    // Null where no git is.
+    // The commit is null if git is unavailable.
     assert!(report.get("commit").is_some(), "{report}");
     assert_eq!(report["command"][0], command);
     let points = report["points"].as_array().expect("a list");
@@ -188,22 +190,22 @@ fn points(file: &Path, command: &str) -> Vec<(String, u64)> {
 }
 
 #[test]
-fn a_scaling_run_writes_its_points_with_where_they_come_from() {
+fn a_scaling_run_writes_its_points_and_their_provenance() {
     let scratch = Scratch::new("scale");
-    let (own, other) = (start(&scratch, "own"), start(&scratch, "other"));
+    let (thalweg, other) = (start(&scratch, "own"), start(&scratch, "other"));
     let check = |words: &[&str], file: &str, expected: &[(&str, u64)]| {
         let run = Command::new(loadgen::program())
             .args(words)
             .args(["--smoke", "--steps", "1,10", "--kafka-warm-up", "0.1"])
-            .args(["--self", &own.address.to_string()])
+            .args(["--self", &thalweg.address.to_string()])
             .args(["--against", &format!("kafka={}", other.address)])
             .output();
         let output = run.expect("it was built");
-        let said = text(&output.stdout) + &text(&output.stderr);
-        assert!(output.status.success(), "{said}");
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(output.status.success(), "{printed}");
         let found = points(&scratch.path(file), words[0]);
         let found: Vec<_> = found.iter().map(|it| (it.0.as_str(), it.1)).collect();
-        assert_eq!(found, expected, "{said}");
+        assert_eq!(found, expected, "{printed}");
     };
     let file = scratch.path("scale.json").display().to_string();
     let page = scratch.path("page").display().to_string();
@@ -231,13 +233,13 @@ fn a_scaling_run_writes_its_points_with_where_they_come_from() {
         chart.contains("thalweg") && chart.contains("kafka"),
         "{chart}"
     );
-    assert_eq!((topics(own.address), topics(other.address)), (0, 0));
+    assert_eq!((topics(thalweg.address), topics(other.address)), (0, 0));
 }
 
 #[test]
-fn one_preset_renews_its_charts_its_rows_and_those_of_the_readme_alone() {
+fn one_preset_updates_only_its_charts_and_table_rows() {
     let scratch = Scratch::new("versus-out");
-    let (own, other) = (start(&scratch, "own"), start(&scratch, "other"));
+    let (thalweg, other) = (start(&scratch, "own"), start(&scratch, "other"));
     let tree = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (page, readme) = (scratch.path("page"), scratch.path("README.md"));
     fs::create_dir(&page).expect("a new folder");
@@ -255,7 +257,7 @@ fn one_preset_renews_its_charts_its_rows_and_those_of_the_readme_alone() {
     let output = Command::new(loadgen::program())
         .args(["versus", "--preset", "two-million", "--smoke"])
         .args(["--repeats", "1", "--kafka-warm-up", "0.1"])
-        .args(["--self", &own.address.to_string()])
+        .args(["--self", &thalweg.address.to_string()])
         .args(["--against", &format!("kafka={}", other.address)])
         .arg("--out")
         .arg(&page)
@@ -264,8 +266,8 @@ fn one_preset_renews_its_charts_its_rows_and_those_of_the_readme_alone() {
         .output();
 
     let output = output.expect("it was built");
-    let said = text(&output.stdout) + &text(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    assert!(output.status.success(), "{printed}");
     let after = fs::read_to_string(&readme).expect("text");
     let lines = after.lines().zip(before.lines());
     let renewed: Vec<&str> = lines.filter(|it| it.0 != it.1).map(|it| it.0).collect();
@@ -277,49 +279,53 @@ fn one_preset_renews_its_charts_its_rows_and_those_of_the_readme_alone() {
 }
 
 #[test]
-fn a_broker_is_held_against_the_limits_that_were_measured() {
+fn a_broker_is_compared_with_the_measured_limits() {
     let scratch = Scratch::new("limits");
-    let own = start(&scratch, "own");
+    let thalweg = start(&scratch, "own");
     let device = scratch.path("device");
     fs::create_dir(&device).expect("a new folder");
 
     let output = Command::new(loadgen::program())
         .args(["limits", "--seconds-each", "0.002", "--smoke"])
-        .args(["--broker", &own.address.to_string(), "--dir"])
+        .args(["--broker", &thalweg.address.to_string(), "--dir"])
         .arg(device)
         .output();
 
     let output = output.expect("it was built");
-    let (said, errors) = (text(&output.stdout), text(&output.stderr));
+    let (printed, errors) = (text(&output.stdout), text(&output.stderr));
     if errors.contains("measuring in") {
         let why = "the scratch directory has no direct I/O";
         return support::skip::skipped("loadgen limits", why);
     }
-    assert!(output.status.success(), "{said}\n{errors}");
+    assert!(output.status.success(), "{printed}\n{errors}");
     for share in ["% of the device's flushed rate", "% of one loopback"] {
-        assert!(said.contains(share), "{share}: {said}");
+        assert!(printed.contains(share), "{share}: {printed}");
     }
 }
 
 #[test]
-fn where_one_side_loses_what_it_was_given_there_is_no_ratio_and_no_chart() {
+fn a_broker_that_corrupts_data_gets_no_ratio_and_no_chart() {
     let scratch = Scratch::new("versus");
-    let (own, other) = (start(&scratch, "own"), start(&scratch, "other"));
-    let liar = lying_link(other.address);
+    let (thalweg, other) = (start(&scratch, "own"), start(&scratch, "other"));
+    let liar = corrupting_proxy(other.address);
 
-    let output = versus(&scratch, &own.address.to_string(), &format!("liar={liar}"));
-
-    let (said, errors) = (text(&output.stdout), text(&output.stderr));
-    assert!(!output.status.success(), "{said}");
-    assert!(
-        said.contains("liar: 2 of 2 runs do not hold: no figures of it, and no ratio"),
-        "{said}"
+    let output = versus(
+        &scratch,
+        &thalweg.address.to_string(),
+        &format!("liar={liar}"),
     );
-    assert!(!said.contains(" x ["), "{said}");
+
+    let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+    assert!(!output.status.success(), "{printed}");
+    assert!(
+        printed.contains("liar: 2 of 2 runs do not hold: no figures of it, and no ratio"),
+        "{printed}"
+    );
+    assert!(!printed.contains(" x ["), "{printed}");
     assert_eq!(
-        of_figure(&said, "records/s").len(),
+        figure_lines(&printed, "records/s").len(),
         1,
-        "the own side's: {said}"
+        "the own side's: {printed}"
     );
     assert!(
         errors.contains("2 of 4 runs do not hold: no ratio with them, and no chart"),
@@ -328,5 +334,5 @@ fn where_one_side_loses_what_it_was_given_there_is_no_ratio_and_no_chart() {
     assert!(!scratch.path("run-latency.svg").exists());
     assert!(scratch.path("run-thalweg-1.hgrm").exists());
     assert!(!scratch.path("run-liar-1.hgrm").exists());
-    assert_eq!((topics(own.address), topics(other.address)), (0, 0));
+    assert_eq!((topics(thalweg.address), topics(other.address)), (0, 0));
 }

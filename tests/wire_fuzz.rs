@@ -1,10 +1,9 @@
-//! Seeded fuzzing of everything in `wire` that reads what a peer sent, of what a group's members
-//! send each other through the broker, and of the records that keep groups.
+//! Seeded fuzzing of the `wire` decoders, consumer protocol payloads and group records.
 //!
-//! Whatever the bytes: no panic, and no more memory than 64 times their length. Whole requests,
-//! made from the guard's layouts, must mean the same to the crate's decoder, byte for byte.
+//! No input may cause a panic or use more memory than 64 times its length. Valid requests generated
+//! from the guard's layouts must round-trip through `kafka-protocol` byte for byte.
 //!
-//! `THALWEG_FUZZ_SEED` repeats a run, `THALWEG_FUZZ_RUNS` sets the executions of each test.
+//! `THALWEG_FUZZ_SEED` repeats a run, and `THALWEG_FUZZ_RUNS` sets the iterations per test.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -28,15 +27,15 @@ thread_local! {
     static PEAK: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts what each thread holds, and the most that it held.
-struct Counting;
+/// An allocator that tracks each thread's live and peak bytes.
+struct CountingAllocator;
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 // SAFETY: every call goes to the system's allocator unchanged; the counters are plain cells
 // that allocate nothing.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let _ = LIVE.try_with(|live| {
             live.set(live.get().wrapping_add(layout.size()));
@@ -51,8 +50,8 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Runs `work` and says how far memory rose meanwhile.
-fn rise<T>(work: impl FnOnce() -> T) -> (T, usize) {
+/// Runs `work` and returns its result and its peak memory growth.
+fn peak_growth<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = LIVE.with(Cell::get);
     PEAK.with(|peak| peak.set(before));
     let result = work();
@@ -115,21 +114,21 @@ fn encoded(request: &Request, version: i16) -> BytesMut {
     )
 }
 
-/// Decodes; whatever the outcome, memory must follow the bytes.
+/// Decodes a request, asserting that memory use is proportional to its size even on failure.
 fn decode_bounded(api: &Api, version: i16, body: &Bytes) -> Result<Request, WireError> {
     let header = header(api, version);
-    let bound = guard::MEMORY_FLOOR_BYTES.max(body.len() * guard::MEMORY_PER_BYTE_MAX);
+    let limit = guard::MEMORY_FLOOR_BYTES.max(body.len() * guard::MEMORY_PER_BYTE_MAX);
     let frame = body.clone();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        rise(|| request::decode(&header, frame))
+        peak_growth(|| request::decode(&header, frame))
     }));
-    let Ok((decoded, rise)) = outcome else {
+    let Ok((decoded, growth)) = outcome else {
         panic!("{:?} {version} panicked on {:02x?}", api.key, &body[..]);
     };
     let key = api.key;
     assert!(
-        rise <= bound,
-        "{key:?} {version}: {rise} bytes for {:02x?}",
+        growth <= limit,
+        "{key:?} {version}: {growth} bytes for {:02x?}",
         &body[..]
     );
     decoded
@@ -152,7 +151,7 @@ fn guard_and_decoder_agree_on_every_api_and_version_to_the_last_byte() {
 }
 
 #[test]
-fn bytes_behind_a_request_change_nothing() {
+fn trailing_bytes_after_a_request_are_ignored() {
     let mut random = seeded("spare");
     for (api, version) in every_version() {
         let body = guard::sample(api, version, &mut random);
@@ -180,8 +179,8 @@ fn truncated_requests_are_refused_at_every_length() {
     }
 }
 
-/// Flips, overwrites, inserts, removes and repeats, a few times over.
-fn spoil(bytes: &mut Vec<u8>, random: &mut Random) {
+/// Applies a few random mutations: bit flip, overwrite, insertion, truncation or repetition.
+fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
     const NASTY: [&[u8]; 6] = [
         b"\x7f\xff\xff\xff",
         b"\xff\xff\xff\xff\x0f",
@@ -209,17 +208,17 @@ fn spoil(bytes: &mut Vec<u8>, random: &mut Random) {
 }
 
 #[test]
-fn spoiled_requests_never_panic_and_never_take_more_memory_than_allowed() {
+fn mutated_requests_never_panic_or_exceed_the_memory_limit() {
     let mut random = seeded("mutation");
     let (mut accepted, mut total) = (0u64, 0u64);
     for (api, version) in every_version() {
         for _ in 0..runs(150) {
             let mut body = guard::sample(api, version, &mut random);
-            spoil(&mut body, &mut random);
+            mutate(&mut body, &mut random);
 
             let decoded = decode_bounded(api, version, &body.into());
 
-            // What the guard lets through, the decoder understands.
+            // Every request that passes the guard must decode.
             assert_ne!(
                 decoded.as_ref().err(),
                 Some(&WireError::Undecodable),
@@ -235,41 +234,41 @@ fn spoiled_requests_never_panic_and_never_take_more_memory_than_allowed() {
 }
 
 #[test]
-fn spoiled_headers_never_panic() {
+fn mutated_headers_never_panic() {
     let mut random = seeded("headers");
     for (api, version) in every_version() {
         for _ in 0..runs(20) {
             let mut frame = (api.key as i16).to_be_bytes().to_vec();
             frame.extend(version.to_be_bytes());
             frame.extend(b"\x00\x00\x00\x01\x00\x03abc\x00");
-            spoil(&mut frame, &mut random);
+            mutate(&mut frame, &mut random);
             let mut frame = Bytes::from(frame);
 
-            let (_, rise) = rise(|| RequestHeader::parse(&mut frame));
+            let (_, growth) = peak_growth(|| RequestHeader::parse(&mut frame));
 
-            assert!(rise <= 64, "{rise}");
+            assert!(growth <= 64, "{growth}");
         }
     }
 }
 
 #[test]
-fn spoiled_old_produce_requests_never_panic_and_get_replies_of_bounded_size() {
+fn mutated_old_produce_requests_never_panic_and_get_bounded_responses() {
     let mut random = seeded("old produce");
     for _ in 0..runs(3_000) {
         let mut frame = b"\0\0\0\x01\0\0\0\x05\0\x01c\0\x01\0\0\0\x09".to_vec();
         frame.extend(b"\0\0\0\x01\0\x01t\0\0\0\x02");
         frame.extend(b"\0\0\0\x03\0\0\0\x02xy\0\0\0\x04\xff\xff\xff\xff");
         let mut tail = frame.split_off(4);
-        spoil(&mut tail, &mut random);
+        mutate(&mut tail, &mut random);
         frame.extend(tail);
 
-        let (_, rise) = rise(|| old_produce::refusal(&frame));
+        let (_, growth) = peak_growth(|| old_produce::refusal(&frame));
 
-        assert!(rise <= 256 + 8 * frame.len(), "{rise} for {frame:02x?}");
+        assert!(growth <= 256 + 8 * frame.len(), "{growth} for {frame:02x?}");
     }
 }
 
-/// Key, version and a whole frame of each request that only old administration tools send.
+/// Returns the key, version and frame of each request that only old admin tools send.
 fn old_admin_requests() -> [(i16, i16, Vec<u8>); 4] {
     let head = |key: i16, version: i16, body: &[u8]| {
         let mut frame = [key.to_be_bytes(), version.to_be_bytes()].concat();
@@ -287,7 +286,7 @@ fn old_admin_requests() -> [(i16, i16, Vec<u8>); 4] {
     ]
 }
 
-/// As the broker takes it: carried over to a version that is decoded, then decoded.
+/// Upgrades an old request to a supported version and decodes it, as the broker does.
 fn decode_old(frame: &[u8]) -> Result<Request, WireError> {
     let mut newer = old_admin::newer(frame)?;
     let header = RequestHeader::parse(&mut newer)?;
@@ -296,20 +295,20 @@ fn decode_old(frame: &[u8]) -> Result<Request, WireError> {
 }
 
 #[test]
-fn spoiled_requests_of_old_administration_tools_never_panic() {
+fn mutated_old_admin_requests_never_panic() {
     let mut random = seeded("old admin");
     for (key, version, frame) in old_admin_requests() {
         assert!(old_admin::is_served(key, version));
         decode_old(&frame).unwrap_or_else(|error| panic!("{key} {version}: {error:?}"));
         let mut refused = 0;
         for _ in 0..runs(1_000) {
-            let mut spoiled = frame[4..].to_vec();
-            spoil(&mut spoiled, &mut random);
-            let spoiled = [&frame[..4], &spoiled].concat();
+            let mut mutated = frame[4..].to_vec();
+            mutate(&mut mutated, &mut random);
+            let mutated = [&frame[..4], &mutated].concat();
 
-            refused += u64::from(decode_old(&spoiled).is_err());
+            refused += u64::from(decode_old(&mutated).is_err());
         }
-        assert!(refused > 0, "{key} {version}: whatever comes is taken");
+        assert!(refused > 0, "{key} {version}: no mutation was rejected");
     }
 }
 
@@ -326,32 +325,33 @@ fn large_arrays_of_small_elements_stay_within_64_times_their_size() {
     }
 }
 
-/// Spoils `whole` time and again; `read` says whether it takes it, within a bound of memory.
+/// Feeds mutations of `whole` to `read`, which returns whether it accepts them, and checks its
+/// memory use.
 fn check_member_bytes(purpose: &str, whole: &[u8], read: impl Fn(&Bytes) -> bool) {
-    // The dearest byte is a quarter of a partition: its topic's name of up to 249 bytes is copied
-    // for it, and the list doubles. The floor is the first node of a set.
-    let bound = |length: usize| 1_024 + 128 * length;
+    // Worst case: each 4-byte partition copies a topic name of up to 249 bytes, and the list
+    // doubles. The constant covers the first node of a set.
+    let limit = |length: usize| 1_024 + 128 * length;
     let mut random = seeded(purpose);
     assert!(read(&Bytes::copy_from_slice(whole)), "{purpose}: sound");
     let mut refused = 0;
     for _ in 0..runs(3_000) {
         let mut bytes = whole.to_vec();
-        spoil(&mut bytes, &mut random);
+        mutate(&mut bytes, &mut random);
         let bytes = Bytes::from(bytes);
 
-        let (taken, rise) = rise(|| read(&bytes));
+        let (taken, growth) = peak_growth(|| read(&bytes));
 
         refused += u64::from(!taken);
         assert!(
-            rise <= bound(bytes.len()),
-            "{purpose}: {rise} bytes of memory for {bytes:02x?}"
+            growth <= limit(bytes.len()),
+            "{purpose}: {growth} bytes of memory for {bytes:02x?}"
         );
     }
-    assert!(refused > 0, "{purpose}: whatever comes is taken");
+    assert!(refused > 0, "{purpose}: no mutation was rejected");
 }
 
 #[test]
-fn spoiled_subscriptions_never_panic_and_are_read_in_bounded_memory() {
+fn mutated_subscriptions_never_panic_and_are_read_in_bounded_memory() {
     let whole = membership::subscription(&["a", "bb", "orders"]).expect("it encodes");
 
     check_member_bytes("subscription, by a member", &whole, |bytes| {
@@ -363,7 +363,7 @@ fn spoiled_subscriptions_never_panic_and_are_read_in_bounded_memory() {
 }
 
 #[test]
-fn spoiled_assignments_never_panic_and_are_read_in_bounded_memory() {
+fn mutated_assignments_never_panic_and_are_read_in_bounded_memory() {
     let long = "n".repeat(249);
     let given = [("a".to_string(), vec![0, 2]), (long, (0..64).collect())];
     let note = Some(Bytes::from_static(b"hm"));
@@ -376,7 +376,7 @@ fn spoiled_assignments_never_panic_and_are_read_in_bounded_memory() {
 }
 
 #[test]
-fn spoiled_records_of_groups_never_panic_and_are_read_in_bounded_memory() {
+fn mutated_group_records_never_panic_and_are_read_in_bounded_memory() {
     let member = |name: &str| MemberRecord {
         member: name.into(),
         instance: Some("one".into()),
@@ -418,49 +418,49 @@ fn spoiled_records_of_groups_never_panic_and_are_read_in_bounded_memory() {
 }
 
 #[test]
-fn spoiled_batches_never_panic_and_are_read_in_bounded_memory() {
+fn mutated_batches_never_panic_and_are_read_in_bounded_memory() {
     const RECORDS_BYTES_MAX: usize = 1 << 20;
-    // What is inflated, doubled by growth, and small tables.
+    // The decompressed data, doubled by buffer growth, plus small tables.
     const PLAIN_CODEC_BYTES_MAX: usize = 3 << 20;
-    // Besides, three lz4 blocks of 4 MiB, or a zstd window of 8 MiB and its tables.
+    // Additionally three 4 MiB lz4 blocks, or an 8 MiB zstd window and its tables.
     const CODEC_BYTES_MAX: usize = 16 << 20;
-    // What a walk of odd records reads from.
+    // The read buffer used to validate unusual records.
     const WALK_BYTES: usize = 20 << 10;
-    // Without a codec the dearest byte is half a record's header, which takes 64 once it is read.
-    let bound = |bytes: &Bytes| match BatchHeader::parse(bytes).map(|header| header.codec()) {
+    // Worst case without compression: a 2-byte record header takes 64 bytes when decoded.
+    let limit = |bytes: &Bytes| match BatchHeader::parse(bytes).map(|header| header.codec()) {
         Ok(Some(Codec::Gzip | Codec::Snappy)) => PLAIN_CODEC_BYTES_MAX,
         Ok(Some(Codec::Lz4 | Codec::Zstd)) => CODEC_BYTES_MAX,
         Ok(Some(Codec::None) | None) | Err(_) => 1_024 + 32 * bytes.len(),
     };
     let mut random = seeded("batches");
     for run in 0..runs(2_000) {
-        let bytes = spoiled_batch(Codec::ALL[run as usize % 5], &mut random);
+        let bytes = mutated_batch(Codec::ALL[run as usize % 5], &mut random);
 
-        let (_, checked) = rise(|| batch::check_produced(&bytes).map(drop));
-        let (_, read) = rise(|| {
+        let (_, checked) = peak_growth(|| batch::check_produced(&bytes).map(drop));
+        let (_, read) = peak_growth(|| {
             let records = batch::records(&bytes, RECORDS_BYTES_MAX)?;
             records
                 .take(100_000)
                 .try_for_each(|record| record.map(drop))
         });
         let step = 1 + random.below(5_000) as usize;
-        let (_, marked) = rise(|| walk_marks(&bytes, RECORDS_BYTES_MAX, step));
+        let (_, marked) = peak_growth(|| walk_marks(&bytes, RECORDS_BYTES_MAX, step));
 
-        let (_, walked) = rise(|| walk(&bytes, RECORDS_BYTES_MAX, step));
+        let (_, walked) = peak_growth(|| walk(&bytes, RECORDS_BYTES_MAX, step));
 
         assert!(
-            read.max(checked).max(marked) <= bound(&bytes),
+            read.max(checked).max(marked) <= limit(&bytes),
             "{read}, {checked} and {marked} bytes of memory for {bytes:?}"
         );
         assert!(
-            walked <= WALK_BYTES + bound(&bytes),
+            walked <= WALK_BYTES + limit(&bytes),
             "{walked} for {bytes:?}"
         );
     }
 }
 
-/// A batch of up to 19 records, spoiled anywhere or in its records alone.
-fn spoiled_batch(codec: Codec, random: &mut Random) -> Bytes {
+/// Builds a batch of up to 19 records, mutated anywhere or only in its records.
+fn mutated_batch(codec: Codec, random: &mut Random) -> Bytes {
     let mut builder = BatchBuilder::new().codec(codec);
     for _ in 0..random.below(20) {
         let value = vec![random.below(3) as u8; random.below(300) as usize];
@@ -472,17 +472,17 @@ fn spoiled_batch(codec: Codec, random: &mut Random) -> Bytes {
     let mut bytes = builder.build().to_vec();
     if random.one_in(2) {
         let mut tail = bytes.split_off(61);
-        spoil(&mut tail, random);
+        mutate(&mut tail, random);
         bytes.extend(tail);
         let length = (bytes.len() as i32 - 12).to_be_bytes();
         bytes[8..12].copy_from_slice(&length);
     } else {
-        spoil(&mut bytes, random);
+        mutate(&mut bytes, random);
     }
     Bytes::from(bytes)
 }
 
-/// The walk before an append, as if the header had passed its checks.
+/// Runs the record validation that precedes an append, skipping the header checks.
 fn walk(bytes: &Bytes, bytes_max: usize, step: usize) -> Result<(), batch::BatchError> {
     let header = BatchHeader::parse(bytes)?;
     let codec = header.codec().ok_or(batch::BatchError::Decompression)?;
@@ -500,7 +500,7 @@ fn walk(bytes: &Bytes, bytes_max: usize, step: usize) -> Result<(), batch::Batch
     Ok(())
 }
 
-/// Passes over records as the broker does, `step` bytes a turn.
+/// Scans records as the broker does, `step` bytes per turn.
 fn walk_marks(bytes: &Bytes, bytes_max: usize, step: usize) -> Result<(), batch::BatchError> {
     let mut marks = batch::marks(bytes, bytes_max)?;
     let mut until = step;
@@ -517,7 +517,7 @@ fn walk_marks(bytes: &Bytes, bytes_max: usize, step: usize) -> Result<(), batch:
 
 /// A record of 8 MiB that is nothing but headers of two bytes each.
 #[test]
-fn a_record_of_headers_only_takes_no_memory_to_be_passed_over_and_is_not_read_whole() {
+fn a_huge_record_of_headers_is_skipped_cheaply_and_never_fully_decoded() {
     let count = 4 << 20;
     let mut record = vec![0, 0, 0, 1, 1];
     push_varint(&mut record, count);
@@ -529,11 +529,11 @@ fn a_record_of_headers_only_takes_no_memory_to_be_passed_over_and_is_not_read_wh
     std::io::Write::write_all(&mut packed, &body).expect("packed");
     let batch = packed_batch(Codec::Gzip, &packed.finish().expect("packed"));
 
-    let (mark, grown) = rise(|| batch::marks(&batch, 64 << 20).expect("a batch").last());
+    let (mark, grown) = peak_growth(|| batch::marks(&batch, 64 << 20).expect("a batch").last());
     assert!(matches!(mark, Some(Ok(_))), "{mark:?}");
     assert!(grown < 1 << 20, "{grown} bytes");
 
-    let (record, grown) = rise(|| batch::records(&batch, 64 << 20).expect("a batch").next());
+    let (record, grown) = peak_growth(|| batch::records(&batch, 64 << 20).expect("a batch").next());
     let limit = 64 << 20;
     assert_eq!(record, Some(Err(batch::BatchError::TooLarge { limit })));
     assert!(grown < 64 << 20, "{grown} bytes");
@@ -541,10 +541,10 @@ fn a_record_of_headers_only_takes_no_memory_to_be_passed_over_and_is_not_read_wh
 
 #[test]
 fn a_block_that_claims_far_more_than_allowed_is_refused_in_the_memory_of_a_window() {
-    // It states 4 GiB.
+    // The Snappy header declares 4 GiB.
     let snappy = [&b"\xff\xff\xff\xff\x0f"[..], &[0; 1 << 20][..]].concat();
-    // 10,000 matches of 64 KiB in one block: no literals, one code each for the lengths and places
-    // of all, and 16 bits more for each length. Before it 64 zeros; the window is 8 MiB.
+    // One block with 10,000 matches of 64 KiB: no literals, one shared code each for lengths and
+    // offsets, and 16 extra bits per length. 64 zeros precede it; the window is 8 MiB.
     let matches = [&b"\0\xa7\x10\x54\0\0\x34"[..], &[0; 20_000][..], b"\x01"].concat();
     let header = (matches.len() as u32 * 8 + 0b101).to_le_bytes();
     let begin = &b"\x28\xb5\x2f\xfd\0\x68\x02\x02\0\0"[..];
@@ -553,7 +553,7 @@ fn a_block_that_claims_far_more_than_allowed_is_refused_in_the_memory_of_a_windo
     for (codec, packed) in [(Codec::Snappy, snappy), (Codec::Zstd, zstd)] {
         let batch = packed_batch(codec, &packed);
 
-        let (mark, grown) = rise(|| batch::marks(&batch, 1 << 20).expect("a batch").next());
+        let (mark, grown) = peak_growth(|| batch::marks(&batch, 1 << 20).expect("a batch").next());
 
         let refused = Some(Err(batch::BatchError::Decompression));
         assert_eq!(mark, refused, "{codec:?}");
@@ -561,7 +561,7 @@ fn a_block_that_claims_far_more_than_allowed_is_refused_in_the_memory_of_a_windo
     }
 }
 
-/// A batch that claims one record, with these bytes of a codec in its place.
+/// Builds a batch that declares one record and has `packed` as its compressed payload.
 fn packed_batch(codec: Codec, packed: &[u8]) -> Bytes {
     let mut batch = BatchBuilder::new().value(1, b"x").build().to_vec();
     batch.truncate(61);

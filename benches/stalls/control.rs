@@ -1,8 +1,7 @@
-//! What the cores themselves do meanwhile: a real-time thread on each, as `cyclictest` has.
+//! Detects CPU pauses with a real-time thread on each core, like `cyclictest`.
 //!
-//! It asks for its core once a millisecond, for a microsecond, and goes before everything else
-//! there. What it still waits for is nothing that a broker could do better: a hypervisor that does
-//! not run this machine, or one uninterrupted stretch of the kernel.
+//! Each thread wakes once a millisecond and preempts everything else. A broker could not avoid the
+//! delays that it still sees: hypervisor pauses and non-preemptible kernel code.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,74 +10,76 @@ use std::time::{Duration, SystemTime};
 
 const PERIOD: Duration = Duration::from_millis(1);
 
-/// To be woken takes tens of microseconds: that is no absence.
+/// Minimum delay that counts as a pause. A normal wake-up takes tens of microseconds.
 const LATE_MIN: Duration = Duration::from_micros(200);
 
-/// When a core did not run its most urgent thread: from when that was due until it ran.
-pub type Absence = (SystemTime, SystemTime);
+/// A CPU pause: from when the real-time thread was due until it ran.
+pub type Pause = (SystemTime, SystemTime);
 
-pub struct Control {
-    over: Arc<AtomicBool>,
-    threads: Vec<thread::JoinHandle<Option<Vec<Absence>>>>,
+pub struct PauseDetector {
+    stop: Arc<AtomicBool>,
+    threads: Vec<thread::JoinHandle<Option<Vec<Pause>>>>,
 }
 
-impl Control {
+impl PauseDetector {
     pub fn start() -> Self {
-        let over = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(AtomicBool::new(false));
         let cores = 0..thread::available_parallelism().map_or(1, usize::from);
         let watcher = |core| {
-            let until = over.clone();
-            thread::spawn(move || take(core).then(|| watch(&until)))
+            let until = stop.clone();
+            thread::spawn(move || pin_real_time(core).then(|| watch(&until)))
         };
         let threads = cores.map(watcher).collect();
-        Self { over, threads }
+        Self { stop, threads }
     }
 
-    /// When at least one core was away, in order. None: this user may not have real-time threads.
-    pub fn end(self) -> Option<Vec<Absence>> {
-        self.over.store(true, Ordering::Relaxed);
+    /// Stops and returns the merged pauses in order, or `None` if real-time threads are denied.
+    pub fn end(self) -> Option<Vec<Pause>> {
+        self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
         for thread in self.threads {
             all.extend(thread.join().expect("a control thread does not panic")?);
         }
         all.sort_unstable();
-        let mut merged: Vec<Absence> = Vec::new();
-        for (gone, back) in all {
+        let mut merged: Vec<Pause> = Vec::new();
+        for (paused, resumed) in all {
             match merged.last_mut() {
-                Some(last) if gone <= last.1 => last.1 = last.1.max(back),
-                Some(_) | None => merged.push((gone, back)),
+                Some(last) if paused <= last.1 => last.1 = last.1.max(resumed),
+                Some(_) | None => merged.push((paused, resumed)),
             }
         }
         Some(merged)
     }
 }
 
-fn watch(over: &AtomicBool) -> Vec<Absence> {
-    let mut absences = Vec::new();
-    while !over.load(Ordering::Relaxed) {
+fn watch(stop: &AtomicBool) -> Vec<Pause> {
+    let mut pauses = Vec::new();
+    while !stop.load(Ordering::Relaxed) {
         let due = SystemTime::now() + PERIOD;
         thread::sleep(PERIOD);
         let woken = SystemTime::now();
         if woken.duration_since(due).unwrap_or_default() > LATE_MIN {
-            absences.push((due, woken));
+            pauses.push((due, woken));
         }
     }
-    absences
+    pauses
 }
 
-/// How much of the time from `begin` to `end` is in `absences`, which are in order.
-pub fn absent_between(absences: &[Absence], begin: SystemTime, end: SystemTime) -> Duration {
-    let first = absences.partition_point(|(_, back)| *back <= begin);
-    let during = absences[first..].iter().take_while(|(gone, _)| *gone < end);
+/// Returns how much of the time from `begin` to `end` overlaps the sorted `pauses`.
+pub fn paused_between(pauses: &[Pause], begin: SystemTime, end: SystemTime) -> Duration {
+    let first = pauses.partition_point(|(_, resumed)| *resumed <= begin);
+    let during = pauses[first..]
+        .iter()
+        .take_while(|(paused, _)| *paused < end);
     during
-        .map(|(gone, back)| {
-            let overlap = (*back).min(end).duration_since((*gone).max(begin));
+        .map(|(paused, resumed)| {
+            let overlap = (*resumed).min(end).duration_since((*paused).max(begin));
             overlap.unwrap_or_default()
         })
         .sum()
 }
 
-fn take(core: usize) -> bool {
+fn pin_real_time(core: usize) -> bool {
     // SAFETY: an all zero set is a valid one; both calls only read what they are given, and 0 is
     // the calling thread.
     unsafe {

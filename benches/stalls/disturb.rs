@@ -1,4 +1,4 @@
-//! What others do on the core: each once, start to end.
+//! Background loads that may stall the broker's core. Each function runs one iteration.
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ const LARGE_VERSION: i16 = 9;
 #[derive(Clone, Copy)]
 pub struct Kind {
     pub name: &'static str,
-    pub run: fn(&Shape, &AtomicBool),
+    pub run: fn(&LoadConfig, &AtomicBool),
 }
 
 pub const KINDS: &[Kind] = &[
@@ -46,23 +46,22 @@ pub const KINDS: &[Kind] = &[
     },
 ];
 
-/// Not among the others: what it does together with them would be another figure than the one that
-/// is told of them.
+/// The recompression load. It is not in `KINDS`, since it would distort their combined result.
 pub const RECODED: Kind = Kind {
     name: "batches recompressed from lz4 to zstd 19",
     run: recoded,
 };
 
-/// How large everything is, and where it is sent.
+/// The broker's address and the sizes of the background loads.
 #[derive(Clone)]
-pub struct Shape {
+pub struct LoadConfig {
     address: SocketAddr,
     partitions: i32,
     batch_bytes: usize,
     pipelined: usize,
 }
 
-impl Shape {
+impl LoadConfig {
     pub fn new(address: SocketAddr, is_full: bool) -> Self {
         Self {
             address,
@@ -73,7 +72,7 @@ impl Shape {
         }
     }
 
-    /// The topic that the large request writes and the slow reader reads.
+    /// Creates the topics, and fills the one that the slow reader fetches.
     pub fn prepare(&self) {
         let mut wire = Wire::connect(self.address);
         let zstd = [
@@ -91,17 +90,17 @@ impl Shape {
     }
 }
 
-/// Its bytes are made once: making and freeing 100 MiB again and again would hold up all threads on
-/// this core, the honest client's among them.
-fn large_request(shape: &Shape, _over: &AtomicBool) {
+/// Sends the large Produce. It is encoded only once: repeatedly allocating and freeing 100 MiB
+/// would delay all threads on this core, including the probe client.
+fn large_request(config: &LoadConfig, _stop: &AtomicBool) {
     static FRAME: OnceLock<Bytes> = OnceLock::new();
-    let mut wire = Wire::connect(shape.address);
+    let mut wire = Wire::connect(config.address);
     let frame = FRAME.get_or_init(|| {
-        let request = produce("bulk", &shape.batch(), 0..shape.partitions);
+        let request = produce("bulk", &config.batch(), 0..config.partitions);
         wire.frame(&request, LARGE_VERSION)
     });
     wire.send_bytes(frame);
-    let reply = wire.hear();
+    let reply = wire.receive();
     let reply = client::decode::<ProduceRequest>(LARGE_VERSION, reply);
     let (_, reply) = reply.expect("its reply");
     for part in &reply.responses[0].partition_responses {
@@ -109,7 +108,7 @@ fn large_request(shape: &Shape, _over: &AtomicBool) {
     }
 }
 
-/// The batch, for each of these partitions.
+/// Builds a request that produces `batch` to each of `partitions`.
 fn produce(topic: &str, batch: &Bytes, partitions: Range<i32>) -> ProduceRequest {
     let part = |index| {
         PartitionProduceData::default()
@@ -125,8 +124,8 @@ fn produce(topic: &str, batch: &Bytes, partitions: Range<i32>) -> ProduceRequest
         .with_topic_data(vec![topic])
 }
 
-/// Asks for 50 MB and takes 2 MB every 20 ms.
-fn slow_reader(shape: &Shape, over: &AtomicBool) {
+/// Fetches 50 MB and reads 2 MB of the response every 20 ms.
+fn slow_reader(config: &LoadConfig, stop: &AtomicBool) {
     let part = |partition| {
         FetchPartition::default()
             .with_partition(partition)
@@ -135,32 +134,32 @@ fn slow_reader(shape: &Shape, over: &AtomicBool) {
     };
     let topic = FetchTopic::default()
         .with_topic(topic_name("bulk"))
-        .with_partitions((0..shape.partitions).map(part).collect());
+        .with_partitions((0..config.partitions).map(part).collect());
     let request = FetchRequest::default()
         .with_replica_id((-1).into())
         .with_max_wait_ms(500)
         .with_min_bytes(1)
         .with_max_bytes(50_000_000)
         .with_topics(vec![topic]);
-    let mut wire = Wire::connect(shape.address);
+    let mut wire = Wire::connect(config.address);
     wire.send(&request, 11);
     let mut length = [0; 4];
     wire.stream.read_exact(&mut length).expect("a reply");
     let mut left = u32::from_be_bytes(length) as usize;
     let mut piece = vec![0; 2 << 20];
     while left > 0 {
-        let most = left.min(piece.len());
-        let got = wire.stream.read(&mut piece[..most]).expect("more of it");
+        let limit = left.min(piece.len());
+        let got = wire.stream.read(&mut piece[..limit]).expect("more of it");
         assert!(got > 0, "the reply ended {left} bytes early");
         left -= got;
-        if !over.load(Ordering::Relaxed) {
+        if !stop.load(Ordering::Relaxed) {
             thread::sleep(Duration::from_millis(20));
         }
     }
 }
 
-fn pipelined(shape: &Shape, _over: &AtomicBool) {
-    let mut wire = Wire::connect(shape.address);
+fn pipelined(config: &LoadConfig, _stop: &AtomicBool) {
+    let mut wire = Wire::connect(config.address);
     let part = PartitionProduceData::default()
         .with_index(0)
         .with_records(Some(
@@ -174,38 +173,38 @@ fn pipelined(shape: &Shape, _over: &AtomicBool) {
         .with_timeout_ms(60_000)
         .with_topic_data(vec![topic]);
     let mut all = Vec::new();
-    for _ in 0..shape.pipelined {
+    for _ in 0..config.pipelined {
         all.extend_from_slice(&wire.frame(&request, 9));
     }
     wire.send_bytes(&all);
-    for _ in 0..shape.pipelined {
-        wire.hear();
+    for _ in 0..config.pipelined {
+        wire.receive();
     }
 }
 
-/// Sends a batch as lz4 to a topic that keeps zstd of a level that takes far longer.
-fn recoded(shape: &Shape, _over: &AtomicBool) {
+/// Sends an lz4 batch to a topic that recompresses it with a slow zstd level.
+fn recoded(config: &LoadConfig, _stop: &AtomicBool) {
     static BATCH: OnceLock<Bytes> = OnceLock::new();
     let batch = BATCH.get_or_init(|| {
-        // Words from a small dictionary, as lines of a log have them.
+        // Words from a small dictionary, as in log lines.
         let mut random = Random::with_seed(7);
-        let mut text = Vec::with_capacity(shape.batch_bytes);
-        while text.len() < shape.batch_bytes {
+        let mut text = Vec::with_capacity(config.batch_bytes);
+        while text.len() < config.batch_bytes {
             text.extend_from_slice(format!("word-{} ", random.below(5_000)).as_bytes());
         }
         let batch = BatchBuilder::new().codec(Codec::Lz4);
         batch.value(1_760_000_000_000, &text).build()
     });
-    let reply = Wire::connect(shape.address).ask(&produce("squeezed", batch, 0..1), 9);
+    let reply = Wire::connect(config.address).call(&produce("squeezed", batch, 0..1), 9);
     let part = &reply.responses[0].partition_responses[0];
     assert_eq!(part.error_code, 0, "{part:?}");
 }
 
-/// A topic comes and goes, so that no kept reply will do.
-fn metadata(shape: &Shape, _over: &AtomicBool) {
-    let mut wire = Wire::connect(shape.address);
+/// Requests all metadata, after creating a topic to invalidate the cached response.
+fn metadata(config: &LoadConfig, _stop: &AtomicBool) {
+    let mut wire = Wire::connect(config.address);
     wire.create("passing", 1);
-    let reply = wire.ask(&MetadataRequest::default().with_topics(None), 9);
+    let reply = wire.call(&MetadataRequest::default().with_topics(None), 9);
     assert!(reply.topics.len() >= 3, "{}", reply.topics.len());
     wire.delete("passing");
 }

@@ -1,4 +1,4 @@
-//! The honest client: small questions in an open loop, each with what the broker owes of its wait.
+//! The probe client: sends small requests in an open loop and measures the broker's latency.
 
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
@@ -9,61 +9,59 @@ use bytes::Bytes;
 
 use super::wire::Wire;
 
-/// Questions a second.
+/// Requests per second.
 const RATE: u32 = 200;
 
-/// The kernel must have begun to report arrivals within this number of questions.
-const QUESTIONS_UNTOLD_MAX: usize = 10_000;
+/// Maximum number of requests before the kernel must provide receive timestamps.
+const WARM_UP_REQUESTS_MAX: usize = 10_000;
 
-/// One question, as its client saw it.
-pub struct Question {
-    /// From when it was due until the kernel had its answer, less `asked_late`: the broker's part,
-    /// and its core's.
+/// The timings of one probe request.
+pub struct Sample {
+    /// Time from when the request was due until its response arrived, minus `sent_late`.
     pub wait: Duration,
-    /// How late the kernel had it after it was due and the answer before it was there.
-    pub asked_late: Duration,
-    /// How long the answer lay in the kernel before it was read.
+    /// Delay in sending, after the request was due and the previous response had arrived.
+    pub sent_late: Duration,
+    /// Time that the response waited in the socket buffer.
     pub read_late: Duration,
-    /// When the kernel had the answer.
+    /// When the kernel received the response.
     pub arrived: SystemTime,
 }
 
-/// Asks one question after the other for `length`.
-pub fn ask_at_rate(address: SocketAddr, length: Duration) -> Vec<Question> {
+/// Sends one request at a time for `length`.
+pub fn probe_at_rate(address: SocketAddr, length: Duration) -> Vec<Sample> {
     let mut wire = Wire::connect(address);
-    tell_arrivals(&mut wire);
+    enable_timestamps(&mut wire);
     let step = Duration::from_secs(1) / RATE;
     let begun = SystemTime::now();
     let (mut due, mut answered) = (begun, begun);
-    let mut questions = Vec::new();
-    // The clock of the day, because the kernel tells arrivals by it.
+    let mut samples = Vec::new();
+    // Use the wall clock, as the kernel's receive timestamps do.
     let between = |from: SystemTime, to: SystemTime| to.duration_since(from).unwrap_or_default();
     while between(begun, due) < length {
         thread::sleep(between(SystemTime::now(), due));
         wire.send_small("probe");
-        // When the kernel had the question, not before: this core may be taken away in between.
-        let asked_late = between(due.max(answered), SystemTime::now());
-        let (frame, arrived) = hear(&wire.stream);
-        let arrived = arrived.expect("the kernel tells when an answer arrived");
+        // Read the clock after sending, since this thread may be preempted before.
+        let sent_late = between(due.max(answered), SystemTime::now());
+        let (frame, arrived) = receive_frame(&wire.stream);
+        let arrived = arrived.expect("a receive timestamp");
         let read_late = between(arrived, SystemTime::now());
         Wire::check_small(frame);
         answered = arrived;
-        questions.push(Question {
-            wait: between(due, arrived).saturating_sub(asked_late),
-            asked_late,
+        samples.push(Sample {
+            wait: between(due, arrived).saturating_sub(sent_late),
+            sent_late,
             read_late,
             arrived,
         });
         due += step;
     }
-    questions
+    samples
 }
 
-/// From now on the kernel tells of all that is received when its last byte came. It begins to look
-/// at the clock a while after the first socket has asked it to: questions are asked until it does.
-fn tell_arrivals(wire: &mut Wire) {
+/// Enables receive timestamps. They take effect with a delay, so sends requests until they do.
+fn enable_timestamps(wire: &mut Wire) {
     let on: libc::c_int = 1;
-    // SAFETY: an open socket, and an option of the size that is told.
+    // SAFETY: the socket is open, and the option has the given size.
     let result = unsafe {
         libc::setsockopt(
             wire.stream.as_raw_fd(),
@@ -74,21 +72,21 @@ fn tell_arrivals(wire: &mut Wire) {
         )
     };
     assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
-    let told = (0..QUESTIONS_UNTOLD_MAX).any(|_| {
+    let is_enabled = (0..WARM_UP_REQUESTS_MAX).any(|_| {
         wire.send_small("probe");
-        hear(&wire.stream).1.is_some()
+        receive_frame(&wire.stream).1.is_some()
     });
-    assert!(told, "the kernel tells no arrival");
+    assert!(is_enabled, "the kernel provides no receive timestamps");
 }
 
-/// The next reply, without its length, and when its last byte came, if the kernel tells.
-fn hear(stream: &TcpStream) -> (Bytes, Option<SystemTime>) {
+/// Returns the next response without its length prefix, and its receive timestamp if any.
+fn receive_frame(stream: &TcpStream) -> (Bytes, Option<SystemTime>) {
     let (mut frame, mut arrived) = (Vec::new(), None);
     loop {
         if let Some(length) = frame.first_chunk() {
             let whole = size_of::<u32>() + u32::from_be_bytes(*length) as usize;
             if frame.len() >= whole {
-                assert_eq!(frame.len(), whole, "an answer to one question");
+                assert_eq!(frame.len(), whole, "exactly one response");
                 return (Bytes::from(frame).slice(size_of::<u32>()..), arrived);
             }
         }
@@ -100,7 +98,7 @@ fn hear(stream: &TcpStream) -> (Bytes, Option<SystemTime>) {
     }
 }
 
-/// What is there, at most `into`, and when the last of it came.
+/// Reads the available bytes, and returns their count and receive timestamp.
 fn receive(stream: &TcpStream, into: &mut [u8]) -> (usize, Option<SystemTime>) {
     #[repr(align(8))]
     struct Control([u8; 64]);
@@ -109,8 +107,8 @@ fn receive(stream: &TcpStream, into: &mut [u8]) -> (usize, Option<SystemTime>) {
         iov_base: into.as_mut_ptr().cast(),
         iov_len: into.len(),
     };
-    // SAFETY: all zero is a message of nothing; its pointers are set to what outlives the call. The
-    // kernel writes the control part, whose walk stays within the length that it tells.
+    // SAFETY: a zeroed `msghdr` is valid, and its pointers are set to memory that outlives the
+    // call. Control messages are read only within the length that the kernel reports.
     unsafe {
         let mut message: libc::msghdr = std::mem::zeroed();
         message.msg_iov = &raw mut part;

@@ -1,4 +1,4 @@
-//! One blocking connection that speaks the frames this bench needs.
+//! A minimal blocking Kafka client for the benchmarks.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,7 +13,7 @@ use thalweg::wire::messages::*;
 
 const WAIT: Duration = Duration::from_secs(60);
 
-/// The version of the small question.
+/// The version of the probe's Metadata request.
 const SMALL_VERSION: i16 = 9;
 
 const PIECE: usize = 64 << 10;
@@ -40,9 +40,8 @@ impl Wire {
         client::encode(request, version, self.sent, "stalls").expect("it encodes")
     }
 
-    /// In pieces: a kernel that is built not to preempt system calls (`PREEMPT_NONE`) would keep
-    /// the core of this process, on which the honest client runs too, for the 50 ms that 100 MiB
-    /// take.
+    /// Sends `bytes` in chunks. With `PREEMPT_NONE`, one call for 100 MiB would occupy the probe
+    /// client's core for 50 ms.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         for piece in bytes.chunks(PIECE) {
             self.stream.write_all(piece).expect("the broker reads");
@@ -54,8 +53,8 @@ impl Wire {
         self.stream.write_all(&frame).expect("the broker reads");
     }
 
-    /// The next reply, without its length.
-    pub fn hear(&mut self) -> Bytes {
+    /// Reads the next response, without its length prefix.
+    pub fn receive(&mut self) -> Bytes {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).expect("a reply");
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
@@ -63,9 +62,9 @@ impl Wire {
         Bytes::from(frame)
     }
 
-    pub fn ask<R: Message>(&mut self, request: &R, version: i16) -> R::Response {
+    pub fn call<R: Message>(&mut self, request: &R, version: i16) -> R::Response {
         self.send(request, version);
-        let frame = self.hear();
+        let frame = self.receive();
         client::decode::<R>(version, frame).expect("its reply").1
     }
 
@@ -87,7 +86,7 @@ impl Wire {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(60_000);
-        let reply = self.ask(&request, 7);
+        let reply = self.call(&request, 7);
         assert_eq!(reply.topics[0].error_code, 0, "{reply:?}");
     }
 
@@ -95,11 +94,11 @@ impl Wire {
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![topic_name(name)])
             .with_timeout_ms(60_000);
-        let reply = self.ask(&request, 5);
+        let reply = self.call(&request, 5);
         assert_eq!(reply.responses[0].error_code, 0, "{reply:?}");
     }
 
-    /// A question with a small answer.
+    /// Sends a Metadata request for one topic.
     pub fn send_small(&mut self, topic: &str) {
         let topic = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default()
@@ -108,7 +107,7 @@ impl Wire {
         self.send(&request, SMALL_VERSION);
     }
 
-    /// Its answer tells of one partition.
+    /// Asserts that the response to `send_small` lists one partition.
     pub fn check_small(frame: Bytes) {
         let reply = client::decode::<MetadataRequest>(SMALL_VERSION, frame);
         let (_, reply) = reply.expect("its reply");

@@ -1,4 +1,4 @@
-//! The real broker as a child process, and what the kernel says it used.
+//! Runs the real broker as a child process and samples its resource usage.
 
 #![allow(
     dead_code,
@@ -24,44 +24,46 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 
 const FILLING_RUNS_MAX: usize = 20;
 
-/// A broker on a free port, over a folder of its own. Both are gone when this is dropped.
+/// A broker on a free port with a temporary directory. Dropping it removes both.
 pub struct Broker {
     pub address: SocketAddr,
     child: Child,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Broker {
-    /// Starts the binary of this build. `THALWEG_BENCH_DIR` names a folder on the device to
-    /// measure; otherwise it is cargo's own for such files.
+    /// Starts this build's broker in `THALWEG_BENCH_DIR`, or else in cargo's temporary directory.
     pub fn start(name: &str) -> Broker {
         Self::start_on(name, CORES)
     }
 
-    /// On `cores` cores.
+    /// Starts a broker on `cores` cores.
     pub fn start_on(name: &str, cores: &str) -> Broker {
         Self::start_as(name, cores, "")
     }
 
-    /// With these lines of a configuration file, and those of `THALWEG_BENCH_CONFIG`.
+    /// Starts a broker whose configuration file is `config` plus `THALWEG_BENCH_CONFIG`.
     pub fn start_as(name: &str, cores: &str, config: &str) -> Broker {
         let parent = std::env::var_os("THALWEG_BENCH_DIR")
             .map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
-        let folder = parent.join(format!("{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).expect("a folder for the broker");
+        let directory = parent.join(format!("{name}-{}", std::process::id()));
+        fs::create_dir_all(&directory).expect("a folder for the broker");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("its address");
         drop(listener);
         let more = std::env::var("THALWEG_BENCH_CONFIG").unwrap_or_default();
-        fs::write(folder.join("thalweg.toml"), format!("{config}\n{more}\n"))
-            .expect("a configuration file");
-        let log = File::create(folder.join("log")).expect("a log file");
+        fs::write(
+            directory.join("thalweg.toml"),
+            format!("{config}\n{more}\n"),
+        )
+        .expect("a configuration file");
+        let log = File::create(directory.join("log")).expect("a log file");
         let child = Command::new(env!("CARGO_BIN_EXE_thalweg"))
             .args(["serve", "--cores", cores, "--listen", &address.to_string()])
             .arg("--data-dir")
-            .arg(folder.join("data"))
+            .arg(directory.join("data"))
             .arg("--config")
-            .arg(folder.join("thalweg.toml"))
+            .arg(directory.join("thalweg.toml"))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))
             .stderr(log)
@@ -70,7 +72,7 @@ impl Broker {
         let broker = Broker {
             address,
             child,
-            folder,
+            directory,
         };
         broker.await_ready();
         broker
@@ -82,7 +84,7 @@ impl Broker {
             .and_then(|mut it| it.brokers())
             .is_err()
         {
-            let log = || fs::read_to_string(self.folder.join("log")).unwrap_or_default();
+            let log = || fs::read_to_string(self.directory.join("log")).unwrap_or_default();
             assert!(
                 started.elapsed() < READY_WITHIN,
                 "the broker is not ready: {}",
@@ -92,14 +94,14 @@ impl Broker {
         }
     }
 
-    /// What the device below its data does now.
+    /// Measures the device that holds the broker's data.
     pub fn device(&self, is_full: bool) -> DeviceFinding {
         let each = Span::millis(if is_full { 300 } else { 5 });
         let probe = DeviceProbe {
             each,
             ..DeviceProbe::default()
         };
-        measure(&self.folder, probe).expect("the device can be measured")
+        measure(&self.directory, probe).expect("the device can be measured")
     }
 
     /// Runs `plan` until the broker's memory has ceased to grow.
@@ -115,9 +117,9 @@ impl Broker {
         panic!("the broker's memory grows on and on: {} bytes", resident());
     }
 
-    /// Runs `plan`, which must hold, and says what CPU time the broker used in its measured part.
+    /// Runs and verifies `plan`. Also returns the broker's CPU seconds in the measured phase.
     pub fn run(&self, plan: &Plan) -> (Outcome, f64) {
-        let mut watch = Watch {
+        let mut watch = CpuObserver {
             pid: self.child.id(),
             before: 0.0,
             after: 0.0,
@@ -137,23 +139,23 @@ impl Drop for Broker {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
-struct Watch {
+struct CpuObserver {
     pid: u32,
     before: f64,
     after: f64,
 }
 
-impl Watch {
+impl CpuObserver {
     fn cpu_seconds(&self) -> f64 {
         ProcessSample::of(self.pid).map_or(0.0, |it| it.cpu_seconds)
     }
 }
 
-impl Observer for Watch {
+impl Observer for CpuObserver {
     fn measuring_begins(&mut self) {
         self.before = self.cpu_seconds();
     }

@@ -1,6 +1,7 @@
-//! What every bench shares: two sizes, samples, one line of result.
+//! Shared benchmark support: sizes, sampling and output.
 //!
-//! `cargo bench` runs the full size; run by `cargo test`, without `--bench`, it is the small one.
+//! `cargo bench` runs the full size; `cargo test`, which does not pass `--bench`, runs the small
+//! one.
 #![allow(
     dead_code,
     reason = "each bench is a crate of its own and uses what it needs"
@@ -8,7 +9,7 @@
 
 use std::time::Instant;
 
-/// How often a bench does its work: small proves that it runs, full is for the truth.
+/// A benchmark's iteration count: small for a smoke test, full for measuring.
 pub struct Size {
     pub runs: u64,
     pub is_full: bool,
@@ -24,7 +25,7 @@ impl Size {
     }
 }
 
-/// Machine, kernel and seed: the head of every bench's output.
+/// Prints the CPU, kernel version and seed.
 pub fn print_head(seed: u64) {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");
@@ -37,14 +38,14 @@ pub fn print_head(seed: u64) {
     println!("{cores} x {model}, Linux {}, seed {seed}", kernel.trim());
 }
 
-/// The times of one piece of work, in nanoseconds per run.
+/// Timing samples, in nanoseconds per run.
 pub struct Times {
     sorted: Vec<f64>,
     checksum: u64,
 }
 
-/// Runs `work` `size.runs` times in at most 1,000 samples; `work` gives a number that depends on
-/// what it did, so that nothing of it can be left out.
+/// Runs `work` `size.runs` times in at most 1,000 samples. `work` returns a number derived from its
+/// result, so that it cannot be optimized away.
 pub fn time(size: &Size, mut work: impl FnMut() -> u64) -> Times {
     let samples = size.runs.min(1_000);
     let per_sample = (size.runs / samples).max(1);
@@ -72,7 +73,7 @@ impl Times {
         self.sorted[((self.sorted.len() - 1) as f64 * share) as usize]
     }
 
-    /// One line; `bytes` of work per run add a rate.
+    /// Prints one result line, with the throughput if `bytes` per run is given.
     pub fn print(&self, name: &str, bytes: Option<usize>) {
         let median = self.median_ns();
         let rate = bytes.map(|bytes| format!(", {:.2} GB/s", bytes as f64 / median));

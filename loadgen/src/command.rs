@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::{CommandFactory, Parser, Subcommand};
 use thalweg::cli::manual::{Shell, print_completions, write_pages};
 
+use crate::brokers;
 use crate::failure::Failure;
 use crate::limits::LimitsArguments;
 #[cfg(feature = "pull-the-plug")]
 use crate::plug::{PlugArguments, VolatileDisk};
 use crate::results::ResultsArguments;
-use crate::rivals;
 use crate::runs::{RunArguments, list_presets};
 use crate::scale::ScaleArguments;
 use crate::settings::Kind;
@@ -18,7 +18,7 @@ use crate::smoke::SmokeArguments;
 use crate::sweep::SweepArguments;
 use crate::versus::VersusArguments;
 
-/// Drives any Kafka-protocol broker and tells the truth about what it did.
+/// Benchmarks any Kafka-protocol broker and verifies every record.
 #[derive(Parser)]
 #[command(name = "loadgen", version = thalweg::cli::VERSION, arg_required_else_help = true)]
 pub struct Arguments {
@@ -30,41 +30,41 @@ pub struct Arguments {
 enum Command {
     /// Produces, and reads everything back
     Produce(RunArguments),
-    /// Fills a topic and reads it over and over
+    /// Fills a topic and reads it repeatedly
     Consume(RunArguments),
-    /// One record at a time: sent, acknowledged, received
+    /// Measures end-to-end latency, one record at a time
     E2e(RunArguments),
-    /// A preset or a workload file
+    /// Runs a preset or a workload file
     Run(RunArguments),
     /// Lists the presets
     Presets,
-    /// Runs every preset at its small size, each of which must hold
+    /// Runs and verifies every preset at its small size
     Smoke(SmokeArguments),
-    /// One preset against several brokers in alternation; starts those that do not run already
+    /// Runs one preset against several brokers in alternation, starting them if needed
     Versus(Box<VersusArguments>),
-    /// The same load over more and more partitions, all brokers on one chart
+    /// Runs the same load over more and more partitions, with all brokers on one chart
     Scale(Box<ScaleArguments>),
-    /// Latency by offered rate up to saturation: Thalweg and Kafka, each flushed and not
+    /// Measures latency by offered rate up to saturation: Thalweg and Kafka, flushed and not
     Sweep(Box<SweepArguments>),
-    /// Writes the tables and charts of loadgen/results anew, everything in one session
+    /// Regenerates the tables and charts of loadgen/results in one session
     Results(Box<ResultsArguments>),
     /// Cuts the power of brokers under load and counts the acknowledged records lost (root)
     #[cfg(feature = "pull-the-plug")]
     PullThePlug(PlugArguments),
-    /// The disk that forgets, of pull-the-plug
+    /// Serves pull-the-plug's disk, which loses unflushed writes
     #[cfg(feature = "pull-the-plug")]
     #[command(hide = true)]
     VolatileDisk(VolatileDisk),
-    /// What this machine's disk, loopback and cores can do
+    /// Measures this machine's disk, loopback and cores
     Limits(LimitsArguments),
     /// Prints completions for a shell
     Completions { shell: Shell },
-    /// Writes the manual's pages into a folder, for `man`
+    /// Writes the man pages into a directory
     Manual { folder: PathBuf },
     /// Fetches and starts Apache Kafka, to compare with
     Kafka {
         #[command(subcommand)]
-        command: rivals::KafkaCommand,
+        command: brokers::KafkaCommand,
     },
 }
 
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_take_what_people_type() {
+    fn flags_accept_units_and_aliases() {
         let line = "loadgen run --acks all --rate 1k --duration 2m --replication-factor 3 \
                     --linger-ms 5ms --output json";
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commands_of_the_committed_results_are_whole() {
+    fn the_commands_of_the_committed_results_parse() {
         let results = concat!(env!("CARGO_MANIFEST_DIR"), "/results");
         let files = std::fs::read_dir(results).unwrap().flatten();
         let texts = files.filter(|it| it.path().extension().is_some_and(|it| it == "txt"));

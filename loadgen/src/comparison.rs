@@ -3,36 +3,36 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use crate::entrants::{RELAXED, Rival};
-use crate::limits::Bounds;
+use crate::broker_spec::{BrokerKind, RELAXED};
+use crate::limits::Baseline;
 use crate::report::{Report, grouped, with_shared_cores};
 
 /// One broker's runs.
-pub struct Lane {
+pub struct BrokerRuns {
     pub name: String,
-    /// In order. None: a run that could not be made.
+    /// One report per round, or `None` if the run could not be executed.
     pub rounds: Vec<Option<Report>>,
 }
 
-/// The first lane against each of the others.
+/// A comparison of the first broker with each of the others.
 pub struct Comparison {
-    lanes: Vec<Lane>,
-    machine: Bounds,
+    brokers: Vec<BrokerRuns>,
+    machine: Baseline,
 }
 
-/// A figure of a report.
+/// A named metric and the function that extracts it from a report.
 #[derive(Clone, Copy)]
 pub struct Figure {
     pub name: &'static str,
     of: fn(&Report) -> Option<f64>,
 }
 
-/// Least, median and most.
+/// Minimum, median and maximum.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    pub least: f64,
+    pub min: f64,
     pub median: f64,
-    pub most: f64,
+    pub max: f64,
 }
 
 pub const RECORDS: Figure = Figure {
@@ -82,7 +82,7 @@ pub const BROKER_CPU: Figure = Figure {
     name: "broker CPU s/GB",
     of: |it| it.broker.cpu_seconds_per_gb,
 };
-pub const OWN_CPU: Figure = Figure {
+pub const CLIENT_CPU: Figure = Figure {
     name: "load generator CPU s/GB",
     of: |it| it.own_cpu_seconds_per_gb,
 };
@@ -125,7 +125,7 @@ const ALL: [Figure; 17] = [
     SHARD_STALL,
     STEERED,
     BROKER_CPU,
-    OWN_CPU,
+    CLIENT_CPU,
     RESIDENT,
     FLUSHES,
     DISK_BYTES,
@@ -135,20 +135,20 @@ const ALL: [Figure; 17] = [
     P99_OF_FLUSH,
 ];
 
-/// A run that does not hold has no latency either.
+/// Returns a latency percentile, or `None` if the run failed verification.
 fn latency(report: &Report, of: fn(&crate::report::Percentiles) -> f64) -> Option<f64> {
     report.latency().map(of)
 }
 
-impl Lane {
-    /// Runs that were made and do not hold.
+impl BrokerRuns {
+    /// Counts the runs that failed verification.
     fn failed(&self) -> usize {
-        let made = self.rounds.iter().flatten();
-        made.filter(|it| !it.holds()).count()
+        let completed = self.rounds.iter().flatten();
+        completed.filter(|it| !it.is_valid()).count()
     }
 
-    /// None in a round without a figure. A broker that lost a record in one round has no figures
-    /// at all: what it does in the others is not what it promises.
+    /// Returns the metric for each round. Returns `None` if any round failed verification: the
+    /// speed of a broker that loses records is meaningless.
     fn figures(&self, figure: Figure) -> Option<Vec<Option<f64>>> {
         let of = |it: &Option<Report>| it.as_ref().and_then(figure.of);
         (self.failed() == 0).then(|| self.rounds.iter().map(of).collect())
@@ -156,23 +156,23 @@ impl Lane {
 }
 
 impl Comparison {
-    pub fn new(lanes: Vec<Lane>, machine: Bounds) -> Self {
-        Self { lanes, machine }
+    pub fn new(brokers: Vec<BrokerRuns>, machine: Baseline) -> Self {
+        Self { brokers, machine }
     }
 
-    fn lane(&self, name: &str) -> Option<&Lane> {
-        self.lanes.iter().find(|it| it.name == name)
+    fn broker(&self, name: &str) -> Option<&BrokerRuns> {
+        self.brokers.iter().find(|it| it.name == name)
     }
 
-    pub fn values(&self, lane: &str, figure: Figure) -> Option<Spread> {
-        let figures = self.lane(lane)?.figures(figure)?;
+    pub fn values(&self, broker: &str, figure: Figure) -> Option<Spread> {
+        let figures = self.broker(broker)?.figures(figure)?;
         Spread::of(figures.into_iter().flatten().collect())
     }
 
-    /// One lane's figure over another's, round by round.
-    pub fn ratio(&self, [own, rival]: [&str; 2], figure: Figure) -> Option<Spread> {
-        let ours = self.lane(own)?.figures(figure)?;
-        let theirs = self.lane(rival)?.figures(figure)?;
+    /// Returns the spread of the per-round ratios of two brokers' metrics.
+    pub fn ratio(&self, [first, second]: [&str; 2], figure: Figure) -> Option<Spread> {
+        let ours = self.broker(first)?.figures(figure)?;
+        let theirs = self.broker(second)?.figures(figure)?;
         let pairs = ours.into_iter().zip(theirs);
         let ratios = pairs.filter_map(|(ours, theirs)| {
             let (ours, theirs) = (ours?, theirs?);
@@ -184,12 +184,12 @@ impl Comparison {
     pub fn summary(&self) -> String {
         let mut out = self.guarantees();
         out.push_str("\nmedian of all rounds; in brackets least and most\n");
-        for lane in self.lanes.iter().filter(|it| it.failed() > 0) {
-            let (failed, all) = (lane.failed(), lane.rounds.len());
+        for broker in self.brokers.iter().filter(|it| it.failed() > 0) {
+            let (failed, all) = (broker.failed(), broker.rounds.len());
             let _ = writeln!(
                 out,
                 "{}: {failed} of {all} runs do not hold: no figures of it, and no ratio",
-                lane.name
+                broker.name
             );
         }
         for figure in ALL {
@@ -199,18 +199,18 @@ impl Comparison {
         out
     }
 
-    /// Each broker's replicas, acks and durability, and a warning if the replicas differ.
+    /// Formats each broker's replicas, acks and durability, and warns if the replicas differ.
     fn guarantees(&self) -> String {
         let mut out = String::new();
         let mut factors = BTreeSet::new();
-        for lane in &self.lanes {
-            let reports = lane.rounds.iter().flatten();
+        for broker in &self.brokers {
+            let reports = broker.rounds.iter().flatten();
             let mut all: Vec<_> = reports.filter_map(|it| it.guarantees.as_ref()).collect();
             all.dedup();
             for guarantees in all {
                 factors.insert(guarantees.replicas);
-                let line = format!("\n{}: {guarantees}", lane.name);
-                out.push_str(&with_shared_cores(&line, lane.rounds.iter().flatten()));
+                let line = format!("\n{}: {guarantees}", broker.name);
+                out.push_str(&with_shared_cores(&line, broker.rounds.iter().flatten()));
             }
         }
         if factors.len() > 1 {
@@ -222,35 +222,29 @@ impl Comparison {
         out
     }
 
-    /// Writes nothing if no broker has this figure.
+    /// Writes one metric's values and ratios, if any broker has it.
     fn write(&self, figure: Figure, out: &mut String) {
-        let lanes = self.lanes.iter();
-        let values = lanes.filter_map(|it| Some((it, self.values(&it.name, figure)?)));
-        for (at, (lane, values)) in values.enumerate() {
+        let brokers = self.brokers.iter();
+        let values = brokers.filter_map(|it| Some((it, self.values(&it.name, figure)?)));
+        for (at, (broker, values)) in values.enumerate() {
             if at == 0 {
                 let _ = writeln!(out, "{}", figure.name);
             }
-            let (least, median, most) = values.short();
-            let _ = writeln!(out, "  {:<14} {median:>14}  [{least} .. {most}]", lane.name);
+            let (min, median, max) = values.short();
+            let _ = writeln!(out, "  {:<14} {median:>14}  [{min} .. {max}]", broker.name);
         }
-        let rivals = self.lanes.iter().skip(1);
-        let mut pairs: Vec<[&str; 2]> = rivals.map(|it| [&*self.lanes[0].name, &it.name]).collect();
-        let unflushed = [RELAXED, Rival::Kafka.name()];
+        let others = self.brokers.iter().skip(1);
+        let mut pairs: Vec<[&str; 2]> = others
+            .map(|it| [&*self.brokers[0].name, &it.name])
+            .collect();
+        let unflushed = [RELAXED, BrokerKind::Kafka.name()];
         if !pairs.contains(&unflushed) {
             pairs.push(unflushed);
         }
         for pair in pairs {
-            if let Some(Spread {
-                least,
-                median,
-                most,
-            }) = self.ratio(pair, figure)
-            {
+            if let Some(Spread { min, median, max }) = self.ratio(pair, figure) {
                 let pair = pair.join(" / ");
-                let _ = writeln!(
-                    out,
-                    "  {pair:<29} {median:>7.2} x [{least:.2} .. {most:.2}]"
-                );
+                let _ = writeln!(out, "  {pair:<29} {median:>7.2} x [{min:.2} .. {max:.2}]");
             }
         }
     }
@@ -262,19 +256,19 @@ impl Spread {
         let (half, odd) = (values.len() / 2, values.len() % 2 == 1);
         let above = *values.get(half)?;
         Some(Self {
-            least: *values.first()?,
-            // Of two values the mean: the larger would flatter the side that is being divided.
+            min: *values.first()?,
+            // Average the two middle values: taking the larger would favour the numerator.
             median: if odd {
                 above
             } else {
                 (values[half - 1] + above) / 2.0
             },
-            most: *values.last()?,
+            max: *values.last()?,
         })
     }
 
     fn short(self) -> (String, String, String) {
-        (short(self.least), short(self.median), short(self.most))
+        (short(self.min), short(self.median), short(self.max))
     }
 }
 
@@ -289,11 +283,11 @@ pub fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::Marks;
+    use crate::limits::MachineLimits;
     use crate::report::SideReport;
 
-    /// A round without a rate could not be made.
-    fn lane(name: &str, rates: &[Option<f64>]) -> Lane {
+    /// Builds a broker's runs from rates, where `None` is a run that could not be executed.
+    fn broker(name: &str, rates: &[Option<f64>]) -> BrokerRuns {
         let report = |rate: f64| {
             let mut report = Report {
                 produced: Some(SideReport {
@@ -305,7 +299,7 @@ mod tests {
             report.ledger.holds = true;
             report
         };
-        Lane {
+        BrokerRuns {
             name: name.to_string(),
             rounds: rates.iter().map(|it| it.map(report)).collect(),
         }
@@ -315,24 +309,20 @@ mod tests {
         rates.map(Some).to_vec()
     }
 
-    fn compared(lanes: Vec<Lane>) -> Comparison {
-        Comparison::new(lanes, Bounds::default())
+    fn compared(brokers: Vec<BrokerRuns>) -> Comparison {
+        Comparison::new(brokers, Baseline::default())
     }
 
-    fn spread(least: f64, median: f64, most: f64) -> Option<Spread> {
-        Some(Spread {
-            least,
-            median,
-            most,
-        })
+    fn spread(min: f64, median: f64, max: f64) -> Option<Spread> {
+        Some(Spread { min, median, max })
     }
 
     #[test]
     fn ratios_are_taken_within_a_round() {
         // A machine that slows down by half in every round: the ratio stays.
         let comparison = compared(vec![
-            lane("a", &rates([400.0, 200.0, 100.0])),
-            lane("b", &rates([100.0, 50.0, 25.0])),
+            broker("a", &rates([400.0, 200.0, 100.0])),
+            broker("b", &rates([100.0, 50.0, 25.0])),
         ]);
 
         assert_eq!(comparison.ratio(["a", "b"], RECORDS), spread(4.0, 4.0, 4.0));
@@ -342,10 +332,10 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_could_not_be_made_does_not_shift_the_others() {
+    fn a_missing_round_does_not_shift_the_others() {
         let comparison = compared(vec![
-            lane("a", &[None, Some(200.0), Some(100.0)]),
-            lane("b", &rates([100.0, 50.0, 50.0])),
+            broker("a", &[None, Some(200.0), Some(100.0)]),
+            broker("b", &rates([100.0, 50.0, 50.0])),
         ]);
 
         assert_eq!(comparison.ratio(["a", "b"], RECORDS), spread(2.0, 3.0, 4.0));
@@ -353,66 +343,70 @@ mod tests {
     }
 
     #[test]
-    fn one_run_that_does_not_hold_leaves_its_broker_without_figures_and_ratios() {
-        for liar in ["a", "b"] {
-            let mut lanes = vec![
-                lane("a", &rates([400.0, 200.0, 100.0])),
-                lane("b", &rates([100.0, 50.0, 25.0])),
+    fn one_failed_verification_removes_a_brokers_figures_and_ratios() {
+        for failing in ["a", "b"] {
+            let mut brokers = vec![
+                broker("a", &rates([400.0, 200.0, 100.0])),
+                broker("b", &rates([100.0, 50.0, 25.0])),
             ];
-            let lies = lanes.iter_mut().find(|it| it.name == liar).unwrap();
-            lies.rounds[1].as_mut().unwrap().ledger.holds = false;
-            let comparison = compared(lanes);
+            let runs = brokers.iter_mut().find(|it| it.name == failing).unwrap();
+            runs.rounds[1].as_mut().unwrap().ledger.holds = false;
+            let comparison = compared(brokers);
 
-            let said = comparison.summary();
+            let summary = comparison.summary();
 
-            let told = format!("{liar}: 1 of 3 runs do not hold: no figures of it, and no ratio");
-            assert!(said.contains(&told), "{said}");
-            assert!(!said.contains(" x ["), "{said}");
-            assert!(!said.contains(&format!("\n  {liar} ")), "{said}");
-            assert_eq!(comparison.values(liar, RECORDS), None);
-            let other = if liar == "a" { "b" } else { "a" };
+            let expected =
+                format!("{failing}: 1 of 3 runs do not hold: no figures of it, and no ratio");
+            assert!(summary.contains(&expected), "{summary}");
+            assert!(!summary.contains(" x ["), "{summary}");
+            assert!(!summary.contains(&format!("\n  {failing} ")), "{summary}");
+            assert_eq!(comparison.values(failing, RECORDS), None);
+            let other = if failing == "a" { "b" } else { "a" };
             assert!(comparison.values(other, RECORDS).is_some());
         }
     }
 
     #[test]
-    fn a_broker_elsewhere_has_no_line_of_cpu_and_memory_and_no_ratio_of_them() {
-        let mut lanes = vec![
-            lane("near", &rates([4.0, 4.0, 4.0])),
-            lane("far", &rates([1.0, 1.0, 1.0])),
+    fn a_remote_broker_has_no_cpu_or_memory_figures() {
+        let mut brokers = vec![
+            broker("near", &rates([4.0, 4.0, 4.0])),
+            broker("far", &rates([1.0, 1.0, 1.0])),
         ];
-        for report in lanes[0].rounds.iter_mut().flatten() {
+        for report in brokers[0].rounds.iter_mut().flatten() {
             report.broker.cpu_seconds_per_gb = Some(0.5);
             report.broker.resident_mib = Some(600.0);
         }
 
-        let said = compared(lanes).summary();
+        let summary = compared(brokers).summary();
 
-        let (_, of_broker) = said.split_once("broker CPU s/GB\n").unwrap();
+        let (_, of_broker) = summary.split_once("broker CPU s/GB\n").unwrap();
         assert!(
             of_broker.contains("near") && of_broker.contains("600"),
-            "{said}"
+            "{summary}"
         );
-        assert!(!of_broker.contains("far"), "{said}");
+        assert!(!of_broker.contains("far"), "{summary}");
     }
 
     #[test]
-    fn what_the_machine_can_do_is_told_if_it_was_measured() {
-        let marks = Marks {
+    fn machine_limits_are_reported_if_measured() {
+        let marks = MachineLimits {
             flushed_mb_s: 2_180.0,
-            ..Marks::default()
+            ..MachineLimits::default()
         };
 
-        let said = Comparison::new(Vec::new(), marks.into()).summary();
+        let summary = Comparison::new(Vec::new(), marks.into()).summary();
 
-        assert!(said.contains("the machine: flushed 2180 MB/s"), "{said}");
+        assert!(
+            summary.contains("the machine: flushed 2180 MB/s"),
+            "{summary}"
+        );
         let unknown = compared(Vec::new()).summary();
         assert!(!unknown.contains("the machine"), "{unknown}");
     }
 
     #[test]
     fn a_summary_names_each_brokers_replicas_and_warns_if_they_differ() {
-        let lane = |(name, replicas): (&str, u16)| Lane {
+        let broker = |(name, replicas): (&str, u16)| BrokerRuns {
             name: name.to_string(),
             rounds: vec![Some(Report {
                 guarantees: Some(thalweg::load::Guarantees {
@@ -423,22 +417,22 @@ mod tests {
             })],
         };
         for other in [1, 3] {
-            let lanes = [("a", 3), ("b", other)].map(lane);
+            let brokers = [("a", 3), ("b", other)].map(broker);
 
-            let said = Comparison::new(lanes.into(), Bounds::default()).summary();
+            let summary = Comparison::new(brokers.into(), Baseline::default()).summary();
 
-            assert!(said.contains("a: 3 replicas"), "{said}");
-            assert_eq!(said.contains("factors differ"), other == 1, "{said}");
+            assert!(summary.contains("a: 3 replicas"), "{summary}");
+            assert_eq!(summary.contains("factors differ"), other == 1, "{summary}");
         }
     }
 
     #[test]
     fn relaxed_topics_are_compared_with_kafkas_default_too() {
-        let lanes = [("thalweg", 1.0), (RELAXED, 6.0), ("kafka", 2.0)];
+        let brokers = [("thalweg", 1.0), (RELAXED, 6.0), ("kafka", 2.0)];
 
-        let said = compared(lanes.map(|it| lane(it.0, &[Some(it.1)])).into()).summary();
+        let summary = compared(brokers.map(|it| broker(it.0, &[Some(it.1)])).into()).summary();
 
-        let line = said.lines().find(|it| it.contains("relaxed / kafka"));
-        assert!(line.unwrap().contains("3.00 x"), "{said}");
+        let line = summary.lines().find(|it| it.contains("relaxed / kafka"));
+        assert!(line.unwrap().contains("3.00 x"), "{summary}");
     }
 }

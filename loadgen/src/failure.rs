@@ -1,8 +1,8 @@
 //! Why a command failed, and the exit code for it. Code 2 is that of a wrong command line.
 
-/// The run holds, but its producers did not keep the rate that was asked for.
+/// Exit code of a run that passed verification but missed the target rate.
 const MISSED_RATE: u8 = 3;
-/// Any other failure, a run that does not hold included.
+/// Exit code of any other failure, including failed verification.
 const FAILED: u8 = 1;
 
 #[derive(Debug)]

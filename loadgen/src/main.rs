@@ -1,39 +1,39 @@
-//! The load generator: drives any Kafka-protocol broker and tells the truth about what it did.
+//! The load generator: benchmarks any Kafka-protocol broker and verifies every record.
 //!
-//! The engine is the room `load` of the library; this package adds presets, rivals, reports and
-//! plots. Begin at `command`.
+//! The engine is the library's `load` module; this package adds presets, broker launchers, reports
+//! and plots. Start reading at `command`.
 
+mod broker_spec;
 mod command;
 mod comparison;
-mod contenders;
-mod entrants;
 mod failure;
+mod latency_step;
 mod limits;
 mod metrics;
 mod numbers;
 mod output;
-mod pace;
 mod perf_tools;
 mod plot;
 #[cfg(feature = "pull-the-plug")]
 mod plug;
 mod presets;
+mod targets;
 use thalweg::load::process;
+mod brokers;
+mod external;
+mod kills;
+mod observer;
 mod report;
 mod results;
-mod rivals;
-mod running;
 mod runs;
 mod scale;
 mod settings;
 mod settle;
 mod setup;
 mod smoke;
-mod strikes;
 mod sweep;
 mod values;
 mod versus;
-mod watch;
 
 use std::process::ExitCode;
 

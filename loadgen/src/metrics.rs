@@ -1,4 +1,4 @@
-//! What a local Thalweg says of itself on its `/metrics`, at both ends of the measured part.
+//! Scrapes a local Thalweg's `/metrics` at the start and end of the measured phase.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the metrics are: http://HOST:PORT/PATH.
+/// The metrics endpoint: http://HOST:PORT/PATH.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetricsUrl {
     address: SocketAddr,
@@ -21,7 +21,7 @@ pub struct MetricsUrl {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetricsSample(BTreeMap<u16, Shard>);
 
-/// Of one shard, since its start.
+/// One shard's cumulative metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shard {
     longest_stall: f64,
@@ -35,31 +35,31 @@ struct Shard {
     group_bytes: f64,
 }
 
-/// One shard's longest turn of a measured part: nothing else of it was served meanwhile.
+/// A shard's longest turn in the measured phase, during which it served nothing else.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Stall {
     pub shard: u16,
     pub ms: f64,
-    /// True if it is only known that it was no longer: it was not the process's longest.
+    /// Whether `ms` is only an upper bound, because an earlier stall was longer.
     pub is_bound: bool,
 }
 
-/// What the shards did in the measured part.
+/// Shard metrics for the measured phase.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct ShardsReport {
     pub longest_stalls: Vec<Stall>,
-    /// Of all requests for a leader or coordinator, those that came to its own shard.
+    /// Fraction of leader and coordinator requests that arrived directly at the owning shard.
     pub steered_share: Option<f64>,
     pub connections_moved: u64,
-    /// Of the broker alone, unlike what its disk counts.
+    /// Flushes per acknowledgement as counted by the broker, not by the device.
     pub flushes_per_acknowledgement: Option<f64>,
-    /// What went to the disk in one write, padding included. None: nothing was written.
+    /// Mean size of a write group including padding, or `None` if nothing was written.
     #[serde(default)]
     pub mean_group_bytes: Option<f64>,
 }
 
 impl MetricsUrl {
-    /// Reads an address as people write it; what is not said is `http` and `/metrics`.
+    /// Parses a URL in which `http://` and `/metrics` are optional.
     pub fn parse(text: &str) -> Result<Self, String> {
         let rest = text.strip_prefix("http://").unwrap_or(text);
         let (host, path) = rest.split_once('/').unwrap_or((rest, "metrics"));
@@ -81,8 +81,10 @@ impl MetricsUrl {
         }
     }
 
+    /// Scrapes the endpoint.
+    ///
     /// # Errors
-    /// In words: nothing answers, not with 200, or not as a Thalweg does.
+    /// The request fails, the status is not 200, or the metrics are not Thalweg's.
     pub fn read(&self) -> Result<MetricsSample, String> {
         let fail = |why: String| format!("http://{}/{}: {why}", self.address, self.path);
         let text = self.get().map_err(|error| fail(error.to_string()))?;
@@ -99,10 +101,10 @@ impl MetricsUrl {
     }
 
     fn get(&self) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.address, ANSWER_WITHIN)?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-        stream.set_write_timeout(Some(ANSWER_WITHIN))?;
-        // 1.0, so that the answer comes in one piece and the connection ends with it.
+        let mut stream = TcpStream::connect_timeout(&self.address, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
+        // With HTTP/1.0 the response is not chunked, and the connection closes after it.
         let request = format!(
             "GET /{} HTTP/1.0\r\nHost: {}\r\n\r\n",
             self.path, self.address
@@ -115,7 +117,7 @@ impl MetricsUrl {
 }
 
 impl MetricsSample {
-    /// From Prometheus' text; what is not of a shard is passed over.
+    /// Parses the Prometheus text format, skipping samples without a shard label.
     fn parse(text: &str) -> Self {
         let mut shards: BTreeMap<u16, Shard> = BTreeMap::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -145,7 +147,7 @@ impl MetricsSample {
     }
 }
 
-/// Name, labels and value of a sample.
+/// Splits a sample into name, labels and value.
 fn parts(line: &str) -> Option<(&str, &str, f64)> {
     let (name, rest) = line.split_once('{')?;
     let (labels, value) = rest.rsplit_once("} ")?;
@@ -154,30 +156,35 @@ fn parts(line: &str) -> Option<(&str, &str, f64)> {
 
 fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
-    let found = pairs.find(|(own, _)| *own == name);
+    let found = pairs.find(|(key, _)| *key == name);
     found.map(|(_, value)| value.trim_matches('"'))
 }
 
 impl ShardsReport {
-    /// Between two samples of one process.
+    /// Computes the report from two samples of the same process.
     pub fn between(before: &MetricsSample, after: &MetricsSample, acknowledgements: f64) -> Self {
         let none = Shard::default();
         let pairs = || {
             let earlier = |id| before.0.get(id).unwrap_or(&none);
-            after.0.iter().map(move |(id, own)| (*id, earlier(id), own))
+            after
+                .0
+                .iter()
+                .map(move |(id, value)| (*id, earlier(id), value))
         };
         let grown = |of: fn(&Shard) -> f64| -> f64 {
-            pairs().map(|(_, earlier, own)| of(own) - of(earlier)).sum()
+            pairs()
+                .map(|(_, earlier, value)| of(value) - of(earlier))
+                .sum()
         };
-        let (own, mesh) = (grown(|it| it.routed_own), grown(|it| it.routed_mesh));
-        let routed = own + mesh;
+        let (value, mesh) = (grown(|it| it.routed_own), grown(|it| it.routed_mesh));
+        let routed = value + mesh;
         let flushes = grown(|it| it.flushes);
         let groups = grown(|it| it.groups);
         Self {
             longest_stalls: pairs()
-                .map(|(shard, earlier, own)| Stall::between(shard, earlier, own))
+                .map(|(shard, earlier, value)| Stall::between(shard, earlier, value))
                 .collect(),
-            steered_share: (routed > 0.0).then(|| own / routed),
+            steered_share: (routed > 0.0).then(|| value / routed),
             connections_moved: grown(|it| it.moved) as u64,
             flushes_per_acknowledgement: (acknowledgements > 0.0)
                 .then(|| flushes / acknowledgements),
@@ -185,15 +192,15 @@ impl ShardsReport {
         }
     }
 
-    /// The worst of them.
+    /// Returns the longest stall of any shard.
     pub fn longest_stall_ms(&self) -> Option<f64> {
         self.longest_stalls.iter().map(|it| it.ms).reduce(f64::max)
     }
 
     pub fn write(&self, out: &mut String) {
         let stalls = self.longest_stalls.iter().map(|it| {
-            let most = if it.is_bound { "<= " } else { "" };
-            format!("{most}{:.2} ms on shard {}", it.ms, it.shard)
+            let prefix = if it.is_bound { "<= " } else { "" };
+            format!("{prefix}{:.2} ms on shard {}", it.ms, it.shard)
         });
         let stalls: Vec<String> = stalls.collect();
         let _ = writeln!(out, "  its shards     longest stall {}", stalls.join(", "));
@@ -216,8 +223,8 @@ impl ShardsReport {
 }
 
 impl Stall {
-    /// The process's longest, if it is of this part; otherwise the bound of the longest turns that
-    /// were counted meanwhile, or the process's longest if that is less.
+    /// Returns the longest stall between two samples. It is exact if it set a new maximum;
+    /// otherwise it is the bound of the highest histogram bucket that grew, capped at that maximum.
     fn between(shard: u16, before: &Shard, after: &Shard) -> Self {
         let ms = after.longest_stall * 1e3;
         if after.longest_stall > before.longest_stall {
@@ -231,14 +238,14 @@ impl Stall {
         let mut bound = 0.0;
         let mut below = 0.0;
         let earlier = before.turns.iter().map(|(_, count)| *count);
-        for ((most, count), earlier) in after
+        for ((upper, count), earlier) in after
             .turns
             .iter()
             .zip(earlier.chain(std::iter::repeat(0.0)))
         {
             let grown = count - earlier;
             if grown > below {
-                (bound, below) = (*most, grown);
+                (bound, below) = (*upper, grown);
             }
         }
         Self {
@@ -255,31 +262,31 @@ mod tests {
     use std::io::{BufRead, BufReader};
     use std::net::TcpListener;
 
-    /// Two shards after `load` seconds of load. Shard 0 stalled for 7 ms before the load began,
-    /// shard 1 for 3 ms during it.
+    /// Returns the metrics of two shards after `load` seconds of load. Shard 0 stalled for 7 ms
+    /// before the load, shard 1 for 3 ms during it.
     fn page(load: u64) -> String {
-        let (own, mesh) = (90 * load, 10 * load);
+        let (local, mesh) = (90 * load, 10 * load);
         let late = if load > 0 { 0.003 } else { 0.0002 };
         format!(
             "# HELP thalweg_longest_stall_seconds The longest.\n\
              # TYPE thalweg_longest_stall_seconds gauge\n\
              thalweg_longest_stall_seconds{{shard=\"0\"}} 0.007\n\
              thalweg_longest_stall_seconds{{shard=\"1\"}} {late}\n\
-             thalweg_turn_seconds_bucket{{shard=\"0\",le=\"0.00005\"}} {own}\n\
+             thalweg_turn_seconds_bucket{{shard=\"0\",le=\"0.00005\"}} {local}\n\
              thalweg_turn_seconds_bucket{{shard=\"0\",le=\"0.001\"}} {}\n\
              thalweg_turn_seconds_bucket{{shard=\"0\",le=\"0.01\"}} {}\n\
              thalweg_turn_seconds_bucket{{shard=\"0\",le=\"+Inf\"}} {}\n\
              thalweg_requests_total{{shard=\"0\",api=\"Fetch\"}} 3\n\
-             thalweg_routed_own_total{{shard=\"0\"}} {own}\n\
+             thalweg_routed_own_total{{shard=\"0\"}} {local}\n\
              thalweg_routed_mesh_total{{shard=\"1\"}} {mesh}\n\
              thalweg_connections_moved_total{{shard=\"1\"}} {}\n\
              thalweg_journal_flushes_total{{shard=\"0\"}} {}\n\
              thalweg_journal_groups_total{{shard=\"0\"}} {}\n\
              thalweg_journal_written_bytes_total{{shard=\"0\"}} {}\n\
              process_cpu_seconds_total 12\n",
-            own + load,
-            own + load + 1,
-            own + load + 1,
+            local + load,
+            local + load + 1,
+            local + load + 1,
             2 + load,
             5 + 20 * load,
             3 + 10 * load,
@@ -287,18 +294,18 @@ mod tests {
         )
     }
 
-    /// Answers one request after the other with these, and returns where.
-    fn stub(answers: Vec<String>) -> MetricsUrl {
+    /// Starts an HTTP server that sends `responses` in order, and returns its URL.
+    fn stub(responses: Vec<String>) -> MetricsUrl {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = MetricsUrl::at(listener.local_addr().unwrap());
         std::thread::spawn(move || {
-            for answer in answers {
+            for response in responses {
                 let (mut stream, _) = listener.accept().unwrap();
                 let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
                 assert_eq!(lines.next().unwrap(), "GET /metrics HTTP/1.0");
-                // To the end: what is left unread would reset the connection.
+                // Read the whole request, since unread bytes would reset the connection.
                 assert!(lines.any(|line| line.is_empty()));
-                stream.write_all(answer.as_bytes()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
             }
         });
         url
@@ -309,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn stalls_and_the_steered_share_are_those_of_the_part_between_two_samples() {
+    fn stalls_and_the_steered_share_cover_the_interval_between_two_samples() {
         let url = stub(vec![ok(&page(0)), ok(&page(4))]);
 
         let (before, after) = (url.read().unwrap(), url.read().unwrap());
@@ -320,7 +327,7 @@ mod tests {
             ms,
             is_bound,
         };
-        // Of the part itself it is known only that no turn of shard 0 took over a millisecond.
+        // For shard 0, the histogram only shows that no turn took over a millisecond.
         let expected = [stall(0, 1.0, true), stall(1, 3.0, false)];
         assert_eq!(report.longest_stalls, expected);
         assert_eq!(report.longest_stall_ms(), Some(3.0));
@@ -341,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_thalweg_is_refused_in_words() {
+    fn an_endpoint_that_is_not_thalweg_gives_a_clear_error() {
         let refused = "HTTP/1.0 404 Not Found\r\n\r\n".to_owned();
         let url = stub(vec![refused, ok("process_cpu_seconds_total 12\n")]);
 

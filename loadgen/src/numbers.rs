@@ -1,11 +1,11 @@
-//! Counts, durations, percentages and `acks`, as people type them.
+//! Parsers for counts, durations, percentages and `acks`.
 
 use std::time::Duration;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-/// Each suffix and its factor. One that ends with another comes before it.
+/// Unit suffixes and their factors. Longer suffixes come first: `ms` before `s`.
 type Units = [(&'static str, f64)];
 
 const COUNT_UNITS: &Units = &[("k", 1e3), ("m", 1e6), ("g", 1e9)];
@@ -17,10 +17,10 @@ const TIME_UNITS: &Units = &[
     ("h", 3_600.0),
     ("d", 86_400.0),
 ];
-/// Times are added up in 64-bit nanoseconds, which hold 584 years.
+/// The maximum duration. Times are summed in 64-bit nanoseconds, which hold 584 years.
 const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// A number of records: `5000`, `5_000` or `5k`. The suffixes k, m and g are decimal.
+/// Parses a count: `5000`, `5_000` or `5k`. The suffixes k, m and g are decimal.
 pub fn parse_count(text: &str) -> Result<u64, String> {
     if let Ok(exact) = text.parse() {
         return Ok(exact);
@@ -32,30 +32,30 @@ pub fn parse_count(text: &str) -> Result<u64, String> {
     Ok(count.round() as u64)
 }
 
-/// Records per second: a count, with or without `/s`.
+/// Parses records per second: a count, with or without `/s`.
 pub fn parse_rate(text: &str) -> Result<u64, String> {
     parse_count(text.strip_suffix("/s").unwrap_or(text))
 }
 
-/// A duration in seconds: `10`, `0.5`, `500ms`, `10s`, `5m`, `2h` or `1d`.
+/// Parses a duration into seconds: `10`, `0.5`, `500ms`, `10s`, `5m`, `2h` or `1d`.
 pub fn parse_seconds(text: &str) -> Result<f64, String> {
     let seconds = with_unit(text, TIME_UNITS).filter(|it| *it <= TIME_MAX.as_secs_f64());
     seconds.ok_or_else(|| "expected seconds, or a duration such as 500ms, 30s, 5m or 2h".into())
 }
 
-/// A duration in milliseconds: `5`, `0.5` or `5ms`.
+/// Parses milliseconds: `5`, `0.5` or `5ms`.
 pub fn parse_milliseconds(text: &str) -> Result<f64, String> {
     let ms = with_unit(text, &[("ms", 1.0)]).filter(|it| *it <= TIME_MAX.as_secs_f64() * 1e3);
     ms.ok_or_else(|| "expected milliseconds, such as 5 or 0.5".into())
 }
 
-/// From 0 to 100, with or without `%`.
+/// Parses a percentage from 0 to 100, with or without `%`.
 pub fn parse_percent(text: &str) -> Result<f64, String> {
     let percent = with_unit(text, &[("%", 1.0)]).filter(|it| *it <= 100.0);
     percent.ok_or_else(|| "expected a percentage from 0 to 100".into())
 }
 
-/// Kafka's `acks`, where `all` is -1. The plan refuses the numbers that it cannot run with.
+/// Parses Kafka's `acks`, where `all` is -1. The plan rejects unsupported values later.
 pub fn parse_acks(text: &str) -> Result<i16, String> {
     match text.eq_ignore_ascii_case("all") {
         true => Ok(-1),
@@ -102,7 +102,7 @@ fn in_toml<'de, D: Deserializer<'de>, T>(
     parse(&text).map(Some).map_err(D::Error::custom)
 }
 
-/// A finite number that is not negative, times its unit if it has one.
+/// Parses a finite, non-negative number and multiplies it by its optional unit.
 fn with_unit(text: &str, units: &Units) -> Option<f64> {
     let text = text.trim().to_ascii_lowercase().replace('_', "");
     let split = |(suffix, factor): &(&str, f64)| Some((text.strip_suffix(suffix)?, *factor));

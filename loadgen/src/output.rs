@@ -18,8 +18,8 @@ pub struct Output {
     /// Write the report as JSON
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Write the latencies as HdrHistogram percentiles; of several runs each to a file of its own,
-    /// with broker and round in its name
+    /// Write the latencies as HdrHistogram percentiles; with several runs, one file per broker and
+    /// round
     #[arg(long)]
     pub hgrm: Option<PathBuf>,
     /// Write latency and throughput charts, SVG and PNG, with this name
@@ -43,7 +43,7 @@ impl Output {
         self.format == Some(Format::Json)
     }
 
-    /// Prints text for people, where it does not get into the JSON.
+    /// Prints human-readable text, to standard error if standard output carries JSON.
     pub fn show(&self, text: &str) {
         match self.prints_json() {
             true => eprint!("{text}"),
@@ -51,7 +51,7 @@ impl Output {
         }
     }
 
-    /// Fails if one of the files could not be written after the run.
+    /// Checks before the run that all output files are writable.
     pub fn check(&self) -> Result<(), String> {
         let chart = self.plot.as_ref().map(|it| with_suffix(it, "-latency.svg"));
         check_writable("--json", self.json.as_deref())?;
@@ -80,9 +80,9 @@ fn try_writing(file: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a folder that the run would create anyway, so that output files in it can be checked.
-pub fn create_folder(folder: &Path) -> Result<(), String> {
-    fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))
+/// Creates a directory ahead of the run, so that output files in it can be checked.
+pub fn create_directory(directory: &Path) -> Result<(), String> {
+    fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))
 }
 
 #[cfg(test)]
@@ -91,16 +91,16 @@ mod tests {
 
     #[test]
     fn the_check_of_a_file_changes_nothing_and_refuses_what_cannot_be_written() {
-        let folder = std::env::temp_dir().join(format!("loadgen-output-{}", std::process::id()));
-        create_folder(&folder).unwrap();
-        fs::write(folder.join("old"), "kept").unwrap();
+        let directory = std::env::temp_dir().join(format!("loadgen-output-{}", std::process::id()));
+        create_directory(&directory).unwrap();
+        fs::write(directory.join("old"), "kept").unwrap();
 
-        let is_writable = |name| check_writable("--json", Some(&folder.join(name))).is_ok();
+        let is_writable = |name| check_writable("--json", Some(&directory.join(name))).is_ok();
         let writable = ["old", "new", "missing/new", "."].map(is_writable);
 
         assert_eq!(writable, [true, true, false, false]);
-        assert_eq!(fs::read_to_string(folder.join("old")).unwrap(), "kept");
-        assert!(!folder.join("new").exists());
-        fs::remove_dir_all(folder).unwrap();
+        assert_eq!(fs::read_to_string(directory.join("old")).unwrap(), "kept");
+        assert!(!directory.join("new").exists());
+        fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -9,8 +9,8 @@ use std::process::Stdio;
 use thalweg::load::Plan;
 use thalweg::load::admin::Admin;
 
+use crate::brokers::{child_command, tool_jars};
 use crate::report::{Report, SideReport};
-use crate::rivals::{dies_with_us, tool_jars};
 use crate::runs::fresh_topic;
 use crate::settings::Settings;
 
@@ -19,7 +19,7 @@ pub const APACHE_TOOLS: &str = "apache-tools";
 
 pub struct PerfTools {
     jars: PathBuf,
-    /// Only those of the topic are used.
+    /// The run's settings, of which only the topic settings are used.
     settings: Settings,
     records: u64,
 }
@@ -34,8 +34,8 @@ impl PerfTools {
         })
     }
 
-    /// The producer's arguments but for broker and topic. The first half of the records warms up
-    /// its JVM.
+    /// Returns the producer's arguments, except broker and topic. Half of the records warm up its
+    /// JVM.
     pub fn producer_arguments(&self) -> String {
         format!(
             "--num-records {} --warmup-records {} --record-size 100 --throughput -1 \
@@ -45,7 +45,7 @@ impl PerfTools {
         )
     }
 
-    /// The same of the consumer. It commits nothing, so that no group is left behind.
+    /// Returns the consumer's arguments. It commits no offsets, so that no group is left behind.
     pub fn consumer_arguments(&self) -> String {
         format!(
             "--num-records {} --command-property enable.auto.commit=false",
@@ -78,7 +78,7 @@ impl PerfTools {
     }
 
     fn java(&self, class: &str, arguments: &str, plan: &Plan) -> Result<String, String> {
-        let output = dies_with_us("java")
+        let output = child_command("java")
             .args(["-Xmx512m", "-cp"])
             .arg(self.jars.join("*"))
             .arg(format!("org.apache.kafka.tools.{class}"))
@@ -124,7 +124,7 @@ fn parse(produced: &str, consumed: &str, records: u64) -> Option<(Report, String
         ..Report::default()
     };
     report.ledger.holds = column("data.consumed.in.nMsg")?.parse() == Ok(records);
-    report.holds().then(|| (report, summary.to_owned()))
+    report.is_valid().then(|| (report, summary.to_owned()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Pulls the plug on brokers under load: what "acknowledged" is worth, as a table.
+//! Simulates power cuts of brokers under load, and tabulates the acknowledged records lost.
 
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -11,18 +11,18 @@ use rig::broker::Recipe;
 use rig::plug::{Plug, Toll};
 use rig::power;
 
+use crate::brokers::sibling_binary;
 use crate::output::check_writable;
 use crate::report::grouped;
-use crate::rivals::beside_us;
 use crate::runs::origin;
 
-/// What a Java program ends with after SIGTERM.
+/// The JVM's exit code after SIGTERM.
 const JAVA_STOPPED: i32 = 143;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Subject {
     Thalweg,
-    /// Kafka as it comes: acknowledged from the page cache
+    /// Kafka with its defaults, which acknowledges from the page cache
     Kafka,
     /// Kafka with flush.messages=1
     KafkaFlushed,
@@ -30,7 +30,7 @@ enum Subject {
 
 #[derive(Args)]
 pub struct PlugArguments {
-    /// Whose power to cut; none of them if a command line is given
+    /// The brokers to test; ignored if a command line is given
     #[arg(
         long,
         value_enum,
@@ -38,16 +38,16 @@ pub struct PlugArguments {
         default_value = "thalweg,kafka,kafka-flushed"
     )]
     brokers: Vec<Subject>,
-    /// How often, for each of them
+    /// Power cuts per broker
     #[arg(long, default_value_t = 3)]
     cuts: u64,
     /// Seconds under load before each cut
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// A folder for disk images and logs, empty or not there yet; it is deleted afterwards
+    /// An empty or new directory for disk images and logs; it is deleted afterwards
     #[arg(long)]
     scratch: PathBuf,
-    /// Thalweg's binary; the one beside this if not given
+    /// Thalweg's binary; by default the one next to loadgen
     #[arg(long)]
     thalweg_bin: Option<PathBuf>,
     /// Kafka's heap
@@ -66,7 +66,7 @@ pub struct PlugArguments {
     command: Vec<String>,
 }
 
-/// The daemon that serves a disk which forgets what was not flushed.
+/// The daemon that serves a disk which loses unflushed writes.
 #[derive(Args)]
 pub struct VolatileDisk {
     image: PathBuf,
@@ -76,7 +76,7 @@ pub struct VolatileDisk {
 impl VolatileDisk {
     pub fn serve(self) -> Result<(), String> {
         let served = power::serve(&self.image, &self.mount).map_err(|e| e.to_string());
-        // The session's threads are of no use without their mount, and would be waited for.
+        // Exit without joining the FUSE session's threads, which are useless after the unmount.
         served.map(|()| std::process::exit(0))
     }
 }
@@ -93,31 +93,31 @@ impl PlugArguments {
                 "{shown} is not empty, and would be deleted: name another folder"
             ));
         }
-        let tolls = self.tolls();
-        // The contents of the daemons' disks are of no further use.
+        let losses = self.losses();
+        // The disk images are no longer needed.
         drop(fs::remove_dir_all(&self.scratch));
-        let tolls = tolls?;
+        let losses = losses?;
         drop(fs::remove_file(self.log()));
-        let table = table(&tolls);
+        let table = table(&losses);
         print!("{table}");
         if let Some(file) = &self.summary {
             fs::write(file, format!("pull-the-plug\n{}\n{table}", origin()))
                 .map_err(|e| format!("{}: {e}", file.display()))?;
         }
-        self.judge(&tolls)
+        self.check(&losses)
     }
 
-    fn tolls(&self) -> Result<Vec<(String, Toll)>, String> {
+    fn losses(&self) -> Result<Vec<(String, Toll)>, String> {
         let recipes = self.recipes()?.into_iter();
-        let tolls = recipes.map(|(name, recipe)| {
-            let toll = self.toll(&name, recipe)?;
-            Ok((name, toll))
+        let losses = recipes.map(|(name, recipe)| {
+            let loss = self.loss(&name, recipe)?;
+            Ok((name, loss))
         });
-        tolls.collect()
+        losses.collect()
     }
 
-    /// Of the brokers: not in the folder that is emptied before every cut. Left behind where a cut
-    /// could not be made.
+    /// Returns the path of the brokers' log, outside the directory that is emptied before each
+    /// power cut. The log is kept if a cut fails.
     fn log(&self) -> PathBuf {
         self.scratch.with_extension("log")
     }
@@ -153,62 +153,62 @@ impl PlugArguments {
     fn thalweg(&self) -> Result<Vec<String>, String> {
         let binary = match &self.thalweg_bin {
             Some(binary) => binary.clone(),
-            None => beside_us()?,
+            None => sibling_binary()?,
         };
         let serve = "serve --data-dir {dir} --listen {address} --cores {cores}";
-        let words = serve.split(' ').map(str::to_string);
+        let arguments = serve.split(' ').map(str::to_string);
         Ok([binary.display().to_string()]
             .into_iter()
-            .chain(words)
+            .chain(arguments)
             .collect())
     }
 
-    /// This program, which fetches, formats and starts Kafka, and takes it down with itself.
+    /// Returns the loadgen command that downloads, formats and runs Kafka as its child.
     fn kafka(&self, flush: bool) -> Result<Vec<String>, String> {
-        let own = std::env::current_exe().map_err(|e| format!("own path: {e}"))?;
+        let executable = std::env::current_exe().map_err(|e| format!("own path: {e}"))?;
         let start = "kafka start --data-dir {dir} --port {port} --heap";
-        let mut words = vec![own.display().to_string()];
-        words.extend(start.split(' ').map(str::to_string));
-        words.push(self.heap.clone());
+        let mut arguments = vec![executable.display().to_string()];
+        arguments.extend(start.split(' ').map(str::to_string));
+        arguments.push(self.heap.clone());
         if flush {
-            words.push("--flush".to_string());
+            arguments.push("--flush".to_string());
         }
-        Ok(words)
+        Ok(arguments)
     }
 
-    fn toll(&self, name: &str, recipe: Recipe) -> Result<Toll, String> {
-        let own = std::env::current_exe().map_err(|e| format!("own path: {e}"))?;
+    fn loss(&self, name: &str, recipe: Recipe) -> Result<Toll, String> {
+        let executable = std::env::current_exe().map_err(|e| format!("own path: {e}"))?;
         let plug = Plug {
             recipe,
             folder: self.scratch.clone(),
-            daemon: vec![own.into(), OsString::from("volatile-disk")],
+            daemon: vec![executable.into(), OsString::from("volatile-disk")],
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             load: Duration::from_secs_f64(self.seconds),
             seed: self.seed,
         };
         let mut all = Toll::default();
         for number in 1..=self.cuts {
-            let toll = plug
+            let loss = plug
                 .pull(number)
                 .map_err(|e| format!("{name}: the cut could not be made: {e}"))?;
-            let (lost, acknowledged) = (toll.lost as f64, toll.acknowledged as f64);
+            let (lost, acknowledged) = (loss.lost as f64, loss.acknowledged as f64);
             eprintln!(
                 "{name}: cut {number} of {}: {} of {} acknowledged records lost",
                 self.cuts,
                 grouped(lost),
                 grouped(acknowledged)
             );
-            all.add(toll);
+            all.add(loss);
         }
         Ok(all)
     }
 
-    fn judge(&self, tolls: &[(String, Toll)]) -> Result<(), String> {
+    fn check(&self, losses: &[(String, Toll)]) -> Result<(), String> {
         for subject in &self.must_keep {
             let known = |it: &&(String, Toll)| !self.command.is_empty() || it.0 == subject.name();
-            for (name, toll) in tolls.iter().filter(known) {
-                if toll.acknowledged == 0 || toll.lost + toll.wrong > 0 {
-                    let example = toll.example.as_deref().unwrap_or("nothing acknowledged");
+            for (name, loss) in losses.iter().filter(known) {
+                if loss.acknowledged == 0 || loss.lost + loss.wrong > 0 {
+                    let example = loss.example.as_deref().unwrap_or("nothing acknowledged");
                     return Err(format!("{name} did not keep its promises: {example}"));
                 }
             }
@@ -227,28 +227,28 @@ impl Subject {
     }
 }
 
-/// In Markdown, so that README can have it as it is.
-fn table(tolls: &[(String, Toll)]) -> String {
+/// Formats the results as a Markdown table for the README.
+fn table(losses: &[(String, Toll)]) -> String {
     let mut out = String::from(
         "| broker | power cuts | records acknowledged | of them lost | cuts with other harm |\n\
          |---|---|---|---|---|\n",
     );
-    for (name, toll) in tolls {
-        let share = 100.0 * toll.lost as f64 / (toll.acknowledged.max(1)) as f64;
-        let lost = match toll.lost {
+    for (name, loss) in losses {
+        let share = 100.0 * loss.lost as f64 / (loss.acknowledged.max(1)) as f64;
+        let lost = match loss.lost {
             0 => "none".to_string(),
             lost => format!("{} ({share:.0} %)", grouped(lost as f64)),
         };
-        let harm = match (toll.wrong, toll.unavailable) {
+        let damage = match (loss.wrong, loss.unavailable) {
             (0, 0) => "none".to_string(),
             (wrong, 0) => format!("{wrong}"),
             (wrong, gone) => format!("{}, {gone} of them did not start again", wrong + gone),
         };
-        let acknowledged = grouped(toll.acknowledged as f64);
+        let acknowledged = grouped(loss.acknowledged as f64);
         let _ = writeln!(
             out,
-            "| {name} | {} | {acknowledged} | {lost} | {harm} |",
-            toll.cuts
+            "| {name} | {} | {acknowledged} | {lost} | {damage} |",
+            loss.cuts
         );
     }
     out
@@ -274,9 +274,9 @@ mod tests {
         let table = table(&[("a".into(), kept), ("b".into(), lost)]);
 
         assert!(table.contains("| a | 3 | 1,000 | none | none |"), "{table}");
-        let harm = "1, 1 of them did not start again";
+        let damage = "1, 1 of them did not start again";
         assert!(
-            table.contains(&format!("| b | 3 | 1,000 | 250 (25 %) | {harm} |")),
+            table.contains(&format!("| b | 3 | 1,000 | 250 (25 %) | {damage} |")),
             "{table}"
         );
     }

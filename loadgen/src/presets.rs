@@ -1,4 +1,4 @@
-//! The scenarios by name, each in full size and in a smoke size that tests run.
+//! Named scenarios, each in a full size and in a smoke size for tests.
 
 mod shapes;
 
@@ -16,11 +16,11 @@ pub struct Preset {
     full: Full,
 }
 
-/// What a preset is at full size.
+/// A preset's full-size settings.
 #[derive(Clone, Copy)]
 pub enum Full {
     Run(fn() -> Settings),
-    /// The same of brokers with one core and with two: for who starts them.
+    /// A load that compares a one-core and a two-core broker, both started by loadgen.
     Cores(fn() -> Settings),
 }
 
@@ -40,7 +40,7 @@ impl Preset {
         }
     }
 
-    /// The cores of the brokers that it compares; none if that is not what it is about.
+    /// Returns the core counts to compare, which is empty for most presets.
     pub fn cores(&self) -> &'static [usize] {
         match self.full {
             Full::Run(_) => &[],
@@ -48,7 +48,7 @@ impl Preset {
         }
     }
 
-    /// For a broker that runs already, whose cores are not its client's to choose.
+    /// Returns the settings for one running broker. Fails if the preset compares core counts.
     pub fn settings_for_one(&self, smoke: bool) -> Result<Settings, String> {
         match self.cores() {
             [] => Ok(self.settings(smoke)),
@@ -293,7 +293,7 @@ pub const PRESETS: &[Preset] = &[
             rate: Some(200_000),
             backlog: Some(20 << 30),
             lead: Some(5.0),
-            // At most: it ends when the group has caught up.
+            // An upper limit: the run ends when the group has caught up.
             seconds: Some(120.0),
             ..two_million()
         }),

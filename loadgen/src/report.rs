@@ -1,6 +1,6 @@
-//! What a run came to: as a table, and as JSON.
+//! The report of a run, as a table and as JSON.
 
-mod judgement;
+mod check;
 mod ledger;
 #[cfg(test)]
 mod tests;
@@ -14,10 +14,10 @@ use thalweg::runtime::probe::share_reached;
 
 pub use ledger::{GroupReport, LedgerReport};
 
-use crate::limits::{Marks, Shares};
+use crate::latency_step::Step;
+use crate::limits::{LimitRatios, MachineLimits};
 use crate::metrics::ShardsReport;
-use crate::pace::Step;
-use crate::watch::Samples;
+use crate::observer::Samples;
 
 /// Percentiles in microseconds.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -30,44 +30,44 @@ pub struct Percentiles {
     pub max: f64,
 }
 
-/// Of a run that does not hold only the counts are told: it has no speed and no latency.
+/// Results of the producers or the consumers. A run that failed verification has only counts.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct SideReport {
     pub records: u64,
     pub requests: u64,
     pub records_per_second: Option<f64>,
-    /// Whole batches, 10^6 bytes.
+    /// Throughput including batch headers, in 10^6 bytes per second.
     pub megabytes_per_second: Option<f64>,
     pub latency_us: Option<Percentiles>,
-    /// How late sends left against their schedule. Open loops only.
+    /// Delay of sends behind their schedule, in an open loop.
     pub slip_us: Option<Percentiles>,
     /// The longest time without a reply on any connection.
     pub silence_ms_max: Option<f64>,
-    /// Batches that were sent again, as a leader had not answered or led no more.
+    /// Batches retried after a timeout or a leader change.
     #[serde(default)]
     pub repeated: u64,
     /// Records that had been due for over 0.1 s, and were not acknowledged, when the run ended.
     #[serde(default)]
     pub overdue: u64,
-    /// Of the producers alone, before groups began to read a backlog.
+    /// Produce latency before the groups started to read a backlog.
     pub before_us: Option<Percentiles>,
 }
 
-/// What the broker's process and disk did in the measured part of a run that holds.
+/// The broker's CPU, memory and disk usage in the measured phase of a verified run.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct BrokerReport {
-    /// Brokers that were killed on purpose. What they had used counts.
+    /// Number of brokers killed on purpose. Their resource usage is included.
     #[serde(default)]
     pub kills: u32,
     pub cpu_seconds_per_gb: Option<f64>,
     pub cpu_cores: Option<f64>,
     pub resident_mib: Option<f64>,
     pub context_switches_per_second: Option<f64>,
-    /// Of all programs that use the broker's disk.
+    /// Bytes written to the broker's disk, by all programs, per byte produced.
     pub disk_bytes_per_byte: Option<f64>,
     pub flushes_per_second: Option<f64>,
     pub flushes_per_acknowledgement: Option<f64>,
-    /// A Thalweg that tells of its shards.
+    /// Shard metrics, if the broker is a Thalweg whose metrics were scraped.
     #[serde(default)]
     pub shards: Option<ShardsReport>,
 }
@@ -76,45 +76,45 @@ pub struct BrokerReport {
 pub struct Report {
     pub name: String,
     pub broker_name: String,
-    /// Of a comparison, from 1; 0 of a run by itself.
+    /// The round of a comparison, starting at 1, or 0 for a standalone run.
     #[serde(default)]
     pub round: usize,
     /// Replicas, acks and durability. Reports of earlier versions lack them.
     #[serde(default)]
     pub guarantees: Option<Guarantees>,
-    /// Says that the brokers of a cluster ran on this machine, if they did.
+    /// A note that the cluster's brokers shared this machine's cores, if they did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_cores: Option<String>,
     pub seconds: f64,
     pub batch_records: u32,
     pub batch_bytes: u64,
-    /// Until all partitions of all topics had leaders.
+    /// Time from topic creation until all partitions had leaders.
     pub topics_made_in_seconds: f64,
-    /// Metadata of every topic that the broker has, right after.
+    /// Duration of a Metadata request for all topics, right after their creation.
     #[serde(default)]
     pub topics_described_in_ms: Option<f64>,
     pub produced: Option<SideReport>,
     pub consumed: Option<SideReport>,
     pub own_cpu_seconds_per_gb: Option<f64>,
     pub broker: BrokerReport,
-    /// What part of the machine's own limits this was, if they were measured.
-    pub shares: Option<Shares>,
+    /// The results relative to the machine's limits, if those were measured.
+    pub shares: Option<LimitRatios>,
     pub ledger: LedgerReport,
     pub groups: Vec<GroupReport>,
-    /// Records per second that were asked for. Open loops only.
+    /// The target rate of an open loop, in records per second.
     pub rate_wanted: Option<f64>,
-    /// The share of that rate, from 0 to 1, that the producers kept by their schedule.
+    /// The fraction of the target rate that the producers achieved.
     #[serde(default)]
     pub rate_kept: Option<f64>,
-    /// Consumers followed producers that had no rate: the latency is the producers'.
+    /// Whether consumers tailed closed-loop producers, so that produce latency is reported.
     #[serde(default)]
     pub is_chase: bool,
-    /// The largest step of the p99 from second to second, in a run of some length.
+    /// The largest step change of the per-second p99, if the run was long enough.
     pub step: Option<Step>,
-    /// Kafka error codes, and how many batches each answered.
+    /// Number of rejected batches by Kafka error code.
     pub errors: BTreeMap<i16, u64>,
     pub failure: Option<String>,
-    /// Seconds since the run began, records produced, records consumed. None if it does not hold.
+    /// Progress as (seconds, records produced, records consumed). Empty if verification failed.
     pub samples: Vec<(f64, u64, u64)>,
 }
 
@@ -128,13 +128,13 @@ impl Report {
         let seconds = outcome.elapsed.as_secs_f64().max(1e-9);
         let holds = outcome.holds();
         let side = |it: &Side| (it.requests > 0).then(|| SideReport::new(it, seconds, holds));
-        // Both ways of a 1:1 run are one GB: what was produced, or else what was consumed.
+        // Count data only once: the bytes produced, or else the bytes consumed.
         let moved = match outcome.produced.bytes {
             0 => outcome.consumed.bytes,
             bytes => bytes,
         };
         let gigabytes = (moved as f64 / 1e9).max(1e-9);
-        let own = used(samples.0.own, samples.1.own, |it| it.cpu_seconds);
+        let client_cpu = used(samples.0.client, samples.1.client, |it| it.cpu_seconds);
         let seen = &outcome.samples;
         Self {
             name: name.to_string(),
@@ -149,7 +149,7 @@ impl Report {
             topics_described_in_ms: Some(outcome.described_in.as_secs_f64() * 1e3),
             produced: side(&outcome.produced),
             consumed: side(&outcome.consumed),
-            own_cpu_seconds_per_gb: own.map(|it| it / gigabytes).filter(|_| holds),
+            own_cpu_seconds_per_gb: client_cpu.map(|it| it / gigabytes).filter(|_| holds),
             broker: match holds {
                 true => BrokerReport::new(outcome, samples, seconds, gigabytes),
                 false => BrokerReport::default(),
@@ -160,7 +160,7 @@ impl Report {
             rate_wanted: outcome.rate_wanted.map(|it| it as f64),
             rate_kept: outcome.rate_kept.filter(|_| holds),
             is_chase: outcome.is_chase,
-            step: Step::largest(&pace(outcome)).filter(|_| holds),
+            step: Step::largest(&p99_series(outcome)).filter(|_| holds),
             errors: outcome.errors(),
             failure: outcome.failure.as_ref().map(ToString::to_string),
             samples: seen
@@ -171,13 +171,13 @@ impl Report {
         }
     }
 
-    /// Whether it may be called a result.
-    pub fn holds(&self) -> bool {
+    /// Returns true if the run passed verification and had no errors.
+    pub fn is_valid(&self) -> bool {
         self.ledger.holds && self.failure.is_none() && self.errors.is_empty()
     }
 
-    /// Held against the machine's own limits.
-    pub fn against(mut self, marks: Marks) -> Self {
+    /// Adds the results relative to the machine's limits.
+    pub fn with_limits(mut self, limits: MachineLimits) -> Self {
         let speed = |side: &Option<SideReport>| side.as_ref()?.megabytes_per_second;
         let produced = speed(&self.produced);
         let latencies = self
@@ -186,8 +186,8 @@ impl Report {
             .filter(|_| produced.is_some())
             .and(self.latency())
             .map(|it| (it.p50, it.p99));
-        self.shares = Some(Shares::of(
-            marks,
+        self.shares = Some(LimitRatios::of(
+            limits,
             produced,
             speed(&self.consumed),
             latencies,
@@ -195,18 +195,18 @@ impl Report {
         self
     }
 
-    /// Records per second, if the run may say any.
+    /// Returns the records produced per second, or an error if the run is not valid.
     pub fn produced_rate(&self) -> Result<f64, String> {
         let rate = self.produced.as_ref().and_then(|it| it.records_per_second);
         rate.ok_or_else(|| format!("a run that does not hold:\n{}", self.table()))
     }
 
-    /// The side that the workload is about.
+    /// Returns the consumers' results if there are any, or else the producers'.
     pub fn main_side(&self) -> Option<&SideReport> {
         self.consumed.as_ref().or(self.produced.as_ref())
     }
 
-    /// Of the side that it is about.
+    /// Returns the latency that characterizes the workload.
     pub fn latency(&self) -> Option<&Percentiles> {
         let side = match self.is_chase {
             true => self.produced.as_ref(),
@@ -243,7 +243,7 @@ impl Report {
                 step.at_seconds,
                 time(step.before_us),
                 time(step.after_us),
-                step.fold()
+                step.factor()
             );
         }
         self.broker.write(&mut out);
@@ -262,7 +262,7 @@ impl Report {
         if let Some(failure) = &self.failure {
             let _ = writeln!(out, "  BROKE OFF      {failure}");
         }
-        if !self.holds() {
+        if !self.is_valid() {
             out.push_str("  No speed is reported: the run does not hold.\n");
         }
         out
@@ -337,9 +337,9 @@ impl SideReport {
             );
         }
         if let (Some(latency), Some(before)) = (&self.latency_us, &self.before_us) {
-            let fold = latency.p99 / before.p99.max(1.0);
+            let factor = latency.p99 / before.p99.max(1.0);
             let _ = writeln!(out, "    alone before {}", before.line());
-            let _ = writeln!(out, "    p99 is {fold:.2} times that of before");
+            let _ = writeln!(out, "    p99 is {factor:.2} times that of before");
         }
         if let Some(latency) = &self.latency_us {
             let _ = writeln!(out, "    latency      {}", latency.line());
@@ -405,14 +405,14 @@ impl BrokerReport {
         gigabytes: f64,
     ) -> Self {
         let cpu = used(before.broker, after.broker, |it| it.cpu_seconds);
-        // Less than none: threads have ended and taken their counts with them.
+        // The difference is negative if threads exited, since their counts are lost.
         let switches = used(before.broker, after.broker, |it| it.context_switches as f64)
             .filter(|it| *it >= 0.0);
         let written = used(before.disk, after.disk, |it| it.written_bytes as f64);
         let flushes = used(before.disk, after.disk, |it| it.flushes as f64);
         let produced = outcome.produced.bytes as f64;
         let acknowledgements = outcome.produced.requests as f64;
-        let told = before.metrics.as_ref().zip(after.metrics.as_ref());
+        let metrics = before.metrics.as_ref().zip(after.metrics.as_ref());
         Self {
             kills: after.kills,
             cpu_seconds_per_gb: cpu.map(|it| it / gigabytes),
@@ -426,7 +426,7 @@ impl BrokerReport {
             flushes_per_acknowledgement: flushes
                 .filter(|_| acknowledgements > 0.0)
                 .map(|it| it / acknowledgements),
-            shards: told
+            shards: metrics
                 .map(|(before, after)| ShardsReport::between(before, after, acknowledgements)),
         }
     }
@@ -453,7 +453,7 @@ impl BrokerReport {
             );
         }
         if let Some(flushes) = self.flushes_per_second {
-            // A run that only reads has neither.
+            // A consume-only run has no per-byte or per-acknowledgement figures.
             let bytes = self.disk_bytes_per_byte;
             let bytes = bytes.map_or(String::new(), |it| {
                 format!("{it:.2} bytes written per byte, ")
@@ -471,8 +471,8 @@ impl BrokerReport {
     }
 }
 
-/// (seconds since the run began, p99 of the second before in microseconds)
-fn pace(outcome: &Outcome) -> Vec<(f64, f64)> {
+/// Returns (seconds since the start, p99 of the preceding second in microseconds).
+fn p99_series(outcome: &Outcome) -> Vec<(f64, f64)> {
     let pace = outcome.pace.iter();
     pace.map(|it| (it.0.as_secs_f64(), it.1.as_secs_f64() * 1e6))
         .collect()
@@ -490,7 +490,7 @@ fn time(microseconds: f64) -> String {
     }
 }
 
-/// A whole number with its thousands apart.
+/// Formats an integer with thousands separators.
 pub fn grouped(number: f64) -> String {
     let digits = format!("{:.0}", number);
     let mut out = String::new();

@@ -1,7 +1,6 @@
-//! Everything under `loadgen/results`, made anew in one go of about half an hour.
+//! Regenerates everything under `loadgen/results`, in about half an hour.
 //!
-//! All brokers run side by side from beginning to end and take turns, so that each figure of one
-//! has its rival's from the same minute.
+//! All brokers stay up throughout and alternate, so that compared figures are from the same minute.
 
 mod page;
 mod scaling;
@@ -15,106 +14,103 @@ use std::time::Instant;
 use clap::Args;
 use thalweg::load::Outcome;
 
+use crate::broker_spec::{BrokerSpec, RELAXED, THALWEG};
 use crate::comparison::Comparison;
-use crate::contenders::{Contender, Field};
-use crate::entrants::{Entrant, OWN, RELAXED};
 use crate::numbers::parse_rate;
-use crate::output::{Output, check_writable, create_folder};
+use crate::output::{Output, check_writable, create_directory};
 use crate::perf_tools::APACHE_TOOLS;
 use crate::presets::Preset;
 use crate::report::Report;
 use crate::runs::{self, origin};
 use crate::settings::{Kind, Settings};
 use crate::sweep::RATES;
-use crate::versus::in_turn;
+use crate::targets::{BrokerArguments, Target};
+use crate::versus::run_rounds;
 
-/// For each of the cells of a measurement of the device, before every preset, and
-/// after it.
+/// Seconds per configuration when the device is measured before and after each preset.
 const SECONDS_EACH: f64 = 0.12;
 
-/// Of each run, measured and before.
+/// Default duration of a run's measured phase.
 pub const SECONDS: f64 = 3.0;
 pub const WARM_UP_SECONDS: f64 = 1.0;
 
-/// Who takes part in a preset.
+/// The brokers that run a preset.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Party {
-    Everybody,
-    /// Each broker with its default durability: where that does not matter, or all would take too
-    /// long.
+enum Participants {
+    All,
+    /// Only brokers with their default durability, where it is irrelevant or time is short.
     Defaults,
-    /// Where no other broker can follow.
-    Alone,
+    /// Only Thalweg, for loads that no other broker sustains.
+    ThalwegOnly,
 }
 
-/// The presets, and who runs them. Partitions have a chart of their own, cores a table.
-const PROGRAMME: [(&str, Party); 24] = [
-    ("two-million", Party::Everybody),
-    ("two-million-3", Party::Everybody),
-    ("batch-16k", Party::Everybody),
-    ("batch-1k", Party::Everybody),
-    ("fetch-1", Party::Defaults),
-    ("fetch-3", Party::Defaults),
-    ("one-in-flight", Party::Everybody),
-    ("end-to-end", Party::Everybody),
-    ("open-50k", Party::Everybody),
-    ("open-50k-batched", Party::Everybody),
-    ("bulk", Party::Defaults),
-    ("both", Party::Defaults),
-    ("groups", Party::Defaults),
-    ("backlog", Party::Defaults),
-    ("small-batches", Party::Everybody),
-    ("unbatched-1", Party::Everybody),
-    ("unbatched", Party::Everybody),
-    ("unbatched-4k", Party::Everybody),
-    ("connections-1k", Party::Defaults),
-    ("connections-10k", Party::Defaults),
-    ("soak", Party::Defaults),
-    ("topics-8k", Party::Alone),
-    ("partitions-140k", Party::Alone),
-    ("linkedin-peak", Party::Alone),
+/// The presets and their participants. Partition and core scaling are run separately.
+const SCHEDULE: [(&str, Participants); 24] = [
+    ("two-million", Participants::All),
+    ("two-million-3", Participants::All),
+    ("batch-16k", Participants::All),
+    ("batch-1k", Participants::All),
+    ("fetch-1", Participants::Defaults),
+    ("fetch-3", Participants::Defaults),
+    ("one-in-flight", Participants::All),
+    ("end-to-end", Participants::All),
+    ("open-50k", Participants::All),
+    ("open-50k-batched", Participants::All),
+    ("bulk", Participants::Defaults),
+    ("both", Participants::Defaults),
+    ("groups", Participants::Defaults),
+    ("backlog", Participants::Defaults),
+    ("small-batches", Participants::All),
+    ("unbatched-1", Participants::All),
+    ("unbatched", Participants::All),
+    ("unbatched-4k", Participants::All),
+    ("connections-1k", Participants::Defaults),
+    ("connections-10k", Participants::Defaults),
+    ("soak", Participants::Defaults),
+    ("topics-8k", Participants::ThalwegOnly),
+    ("partitions-140k", Participants::ThalwegOnly),
+    ("linkedin-peak", Participants::ThalwegOnly),
 ];
 
 const CORES: &str = "cores";
-/// The chart of partitions, and its figures.
+/// Base name of the partition scaling results.
 const SCALING: &str = "partitions-scaling";
-/// The chart of latency by offered rate, and its figures.
+/// Base name of the latency sweep's results.
 const SWEEP: &str = "latency-sweep";
 
-/// How a preset is made smaller than it is meant to be.
-struct Smaller {
+/// Overrides that shorten a long preset for the results page.
+struct Reduction {
     preset: &'static str,
-    how: fn(Settings) -> Settings,
-    words: &'static str,
+    apply: fn(Settings) -> Settings,
+    note: &'static str,
 }
 
-const SMALLER: [Smaller; 2] = [
-    Smaller {
+const REDUCTIONS: [Reduction; 2] = [
+    Reduction {
         preset: "backlog",
-        how: |it| Settings {
+        apply: |it| Settings {
             backlog: Some(2 << 30),
             seconds: Some(60.0),
             ..it
         },
-        words: "2 GiB here",
+        note: "2 GiB here",
     },
-    Smaller {
+    Reduction {
         preset: "soak",
-        how: |it| Settings {
+        apply: |it| Settings {
             seconds: Some(60.0),
             ..it
         },
-        words: "60 seconds here",
+        note: "60 seconds here",
     },
 ];
 
-fn smaller(name: &str) -> Option<&'static Smaller> {
-    SMALLER.iter().find(|it| it.preset == name)
+fn reduction(name: &str) -> Option<&'static Reduction> {
+    REDUCTIONS.iter().find(|it| it.preset == name)
 }
 
-/// Whether the table shows how long, and not how much: where a rate is kept up, or one thing is
-/// done at a time. Readers beside a rate are there to keep up or to catch up with it, and what
-/// counts is how much they read.
+/// Returns true if the table shows latency instead of throughput: for a fixed rate or a single
+/// request in flight. With consumers running too, their throughput is what matters.
 fn is_about_latency(settings: &Settings) -> bool {
     match settings.workload {
         Some(Kind::EndToEnd) => true,
@@ -135,10 +131,10 @@ pub struct ResultsArguments {
     /// Apache's performance tools as the client
     #[arg(long, value_delimiter = ',')]
     pub presets: Vec<String>,
-    /// Run nothing: write the page anew from the JSON that is there
+    /// Only regenerate the page from the existing JSON files
     #[arg(long)]
     pub page_only: bool,
-    /// Write the first table of this file anew, too
+    /// Also regenerate the first table of this file
     #[arg(long, value_name = "FILE")]
     pub readme: Option<PathBuf>,
     /// How often each broker runs each preset
@@ -167,63 +163,63 @@ pub struct ResultsArguments {
     #[arg(long)]
     pub smoke: bool,
     #[command(flatten)]
-    pub field: Field,
-    /// What beats the presets: `versus` has flags for it.
+    pub field: BrokerArguments,
+    /// Overrides for the presets, set from the flags of `versus`.
     #[arg(skip)]
     pub settings: Settings,
 }
 
 impl ResultsArguments {
     pub fn run(mut self) -> Result<(), String> {
-        self.field.replicate(&mut self.settings);
+        self.field.default_replicas(&mut self.settings);
         if self.page_only {
             return self.write_page();
         }
         let begun = Instant::now();
-        // Before anything is written.
+        // Determine the commit before any output makes the tree dirty.
         eprint!("{}", origin());
         self.check()?;
-        create_folder(&self.out)?;
+        create_directory(&self.out)?;
         check_writable("--out", Some(&self.out.join("README.md")))?;
         if let Some(readme) = &self.readme {
             fs::metadata(readme).map_err(|e| format!("--readme: {}: {e}", readme.display()))?;
             check_writable("--readme", Some(readme))?;
         }
-        let mut contenders = self.field.start(&self.warm_up_loads()?)?;
-        // Those that take part in everything come first.
-        contenders.sort_by_key(|it| !Party::Defaults.has(&it.name));
-        let mut troubles = 0;
-        for (name, party) in PROGRAMME {
+        let mut targets = self.field.start(&self.warm_up_loads()?)?;
+        // Brokers with default durability come first; `scaling` relies on that.
+        targets.sort_by_key(|it| !Participants::Defaults.has(&it.name));
+        let mut failures = 0;
+        for (name, participants) in SCHEDULE {
             if self.presets.is_empty() || self.presets.iter().any(|it| it == name) {
-                troubles += self.chapter(name, party, &mut contenders)?;
+                failures += self.run_preset(name, participants, &mut targets)?;
             }
         }
         if self.presets.is_empty() || self.presets.iter().any(|it| it == SCALING) {
-            troubles += self.scaling(&mut contenders)?;
+            failures += self.scaling(&mut targets)?;
         }
-        // An error in these must not cost the presets their page.
-        let extras = self.extras(contenders);
+        // Write the page even if the extra benchmarks fail.
+        let extras = self.extras(targets);
         self.write_page()?;
         eprintln!("{:.0} s in all", begun.elapsed().as_secs_f64());
-        match troubles + extras? {
+        match failures + extras? {
             0 => Ok(()),
-            count => Err(format!("{count} runs came to nothing; the page says which")),
+            count => Err(format!("{count} runs failed; the page says which")),
         }
     }
 
     fn check(&self) -> Result<(), String> {
-        let own = PROGRAMME
+        let known = SCHEDULE
             .iter()
             .map(|it| it.0)
             .chain([CORES, SCALING, SWEEP, APACHE_TOOLS]);
-        let own: Vec<&str> = own.collect();
+        let known: Vec<&str> = known.collect();
         let mut wanted = self.presets.iter();
-        if let Some(other) = wanted.find(|it| !own.contains(&it.as_str())) {
-            let own = own.join(", ");
-            return Err(format!("the page has no {other}; it has {own}"));
+        if let Some(other) = wanted.find(|it| !known.contains(&it.as_str())) {
+            let known = known.join(", ");
+            return Err(format!("the page has no {other}; it has {known}"));
         }
-        let mut entrants = self.field.entrants()?.into_iter();
-        match entrants.find(|it| !page::COLUMNS.contains(&it.name())) {
+        let mut specs = self.field.specs()?.into_iter();
+        match specs.find(|it| !page::COLUMNS.contains(&it.name())) {
             Some(other) => Err(format!(
                 "the page has no column for {}, only for {}",
                 other.name(),
@@ -233,26 +229,26 @@ impl ResultsArguments {
         }
     }
 
-    /// Runs what is not in `PROGRAMME`, and returns how many runs do not hold.
-    fn extras(&self, mut contenders: Vec<Contender>) -> Result<usize, String> {
-        let mut troubles = 0;
+    /// Runs the benchmarks outside `SCHEDULE`, and returns the number of failed runs.
+    fn extras(&self, mut targets: Vec<Target>) -> Result<usize, String> {
+        let mut failures = 0;
         if self.wants_extra(SWEEP)? {
-            troubles += self.sweep(&mut contenders)?;
+            failures += self.sweep(&mut targets)?;
         }
         if self.wants_extra(APACHE_TOOLS)? {
-            self.apache_tools(&contenders)?;
+            self.apache_tools(&targets)?;
         }
-        drop(contenders);
+        drop(targets);
         if self.wants_extra(CORES)? {
-            troubles += self.cores()?;
+            failures += self.cores()?;
         }
-        Ok(troubles)
+        Ok(failures)
     }
 
-    /// With a broker that runs already, an extra is run only if it is named.
+    /// Returns whether to run an extra benchmark. With an external broker, it must be named.
     fn wants_extra(&self, name: &str) -> Result<bool, String> {
-        let is_started = |it: &Entrant| matches!(it, Entrant::Started(_));
-        let starts_all = self.field.entrants()?.iter().all(is_started);
+        let is_started = |it: &BrokerSpec| matches!(it, BrokerSpec::Started(_));
+        let starts_all = self.field.specs()?.iter().all(is_started);
         let is_named = self.presets.iter().any(|it| it == name);
         Ok(is_named || (self.presets.is_empty() && starts_all))
     }
@@ -266,10 +262,10 @@ impl ResultsArguments {
         };
         let before =
             fs::read_to_string(readme).map_err(|e| format!("{}: {e}", readme.display()))?;
-        write_text(readme, &page::renew(&before, &self.out)?)
+        write_text(readme, &page::update_readme(&before, &self.out)?)
     }
 
-    /// Large requests alone are too few for a JVM to compile the paths of Produce and Fetch.
+    /// Returns a load of small and one of large requests: large ones alone are too few for the JIT.
     fn warm_up_loads(&self) -> Result<[Settings; 2], String> {
         let replicas = Settings {
             replicas: self.settings.replicas,
@@ -290,70 +286,70 @@ impl ResultsArguments {
     fn settings(&self, name: &str) -> Result<Settings, String> {
         let preset = Preset::named(name)?.settings(self.smoke);
         let short = self.durations();
-        let settings = match (self.smoke, smaller(name)) {
+        let settings = match (self.smoke, reduction(name)) {
             (true, _) => preset,
-            (false, Some(smaller)) => (smaller.how)(short.or(preset)),
+            (false, Some(reduction)) => (reduction.apply)(short.or(preset)),
             (false, None) => short.or(preset),
         };
         Ok(self.settings.clone().or(settings))
     }
 
-    /// Thalweg with two cores and with one, in turn.
+    /// Compares Thalweg on two cores and on one. Returns the number of failed runs.
     fn cores(&self) -> Result<usize, String> {
         let cores = Preset::named(CORES)?.cores();
-        let mut contenders = self.field.start_with_cores(cores)?;
-        self.chapter(CORES, Party::Everybody, &mut contenders)
+        let mut targets = self.field.start_with_cores(cores)?;
+        self.run_preset(CORES, Participants::All, &mut targets)
     }
 
-    /// How many runs could not be made, or do not hold.
-    fn chapter(
+    /// Runs a preset and writes its files. Returns the number of failed runs.
+    fn run_preset(
         &self,
         name: &str,
-        party: Party,
-        contenders: &mut [Contender],
+        participants: Participants,
+        targets: &mut [Target],
     ) -> Result<usize, String> {
         let preset = Preset::named(name)?;
         let settings = self.settings(name)?;
         let before = self.field.measure(SECONDS_EACH)?;
-        let mut troubles = Vec::new();
-        let mut some: Vec<&mut Contender> = contenders
+        let mut failures = Vec::new();
+        let mut selected: Vec<&mut Target> = targets
             .iter_mut()
-            .filter(|it| party.has(&it.name))
+            .filter(|it| participants.has(&it.name))
             .collect();
-        in_turn(self.repeats, &mut some, |round, contender| {
+        run_rounds(self.repeats, &mut selected, |round, target| {
             let of = self.repeats;
-            eprintln!("{name}, round {round} of {of}: {}", contender.name);
-            match contender.run(name, &settings) {
+            eprintln!("{name}, round {round} of {of}: {}", target.name);
+            match target.run(name, &settings) {
                 Ok(report) => print!("{}", report.table()),
-                Err(error) => troubles.push(error),
+                Err(error) => failures.push(error),
             }
             Ok(())
         })?;
         let bare_servers = self.field.bare_servers(name, &settings)?;
-        let measured = some.iter_mut().map(|it| &mut **it);
+        let measured = selected.iter_mut().map(|it| &mut **it);
         let mut machine = self.field.measure_after(before, SECONDS_EACH, measured)?;
         machine.bare_servers = bare_servers;
-        let lanes = some.iter().map(|it| it.lane()).collect();
-        let comparison = Comparison::new(lanes, machine.clone());
-        let rounds = some.iter_mut().map(|it| std::mem::take(&mut it.rounds));
+        let brokers = selected.iter().map(|it| it.broker_runs()).collect();
+        let comparison = Comparison::new(brokers, machine.clone());
+        let rounds = selected.iter_mut().map(|it| std::mem::take(&mut it.rounds));
         let runs: Vec<(Report, Outcome)> = rounds.flatten().flatten().collect();
         let outcomes: Vec<&Outcome> = runs.iter().map(|it| &it.1).collect();
         let reports: Vec<Report> = runs.iter().map(|it| it.0.clone()).collect();
         let session = runs::Session {
-            kafka_version: some.iter().find_map(|it| it.version.as_deref()),
+            kafka_version: selected.iter().find_map(|it| it.version.as_deref()),
             settings: &settings,
             reports: &reports,
             outcomes: &outcomes,
             machine: Some(&machine),
             points: &[],
-            troubles: &troubles,
+            failures: &failures,
         };
-        self.write_chapter(preset, &session, &comparison)?;
-        let failed = reports.iter().filter(|it| !it.holds()).count();
-        Ok(troubles.len() + failed)
+        self.write_preset(preset, &session, &comparison)?;
+        let failed = reports.iter().filter(|it| !it.is_valid()).count();
+        Ok(failures.len() + failed)
     }
 
-    fn write_chapter(
+    fn write_preset(
         &self,
         preset: &Preset,
         session: &runs::Session<'_>,
@@ -366,7 +362,7 @@ impl ResultsArguments {
         };
         runs::write(&charts, session)?;
         self.write_figures(preset.name, session)?;
-        // Remarks in that file were about the runs before.
+        // Hand-written notes on the previous runs are now stale.
         let _ = fs::remove_file(self.out.join(format!("{}.md", preset.name)));
         let head = format!("{} ({})\n{}", preset.name, preset.about, origin());
         write_text(
@@ -380,22 +376,22 @@ impl ResultsArguments {
         &self,
         name: &str,
         settings: &Settings,
-        contenders: &[Contender],
+        targets: &[Target],
         reports: &[Report],
     ) -> Result<(), String> {
         let session = runs::Session {
-            kafka_version: contenders.iter().find_map(|it| it.version.as_deref()),
+            kafka_version: targets.iter().find_map(|it| it.version.as_deref()),
             settings,
             reports,
             outcomes: &[],
             machine: None,
             points: &[],
-            troubles: &[],
+            failures: &[],
         };
         self.write_figures(name, &session)
     }
 
-    /// NAME.json. What happened ten times a second is in the chart.
+    /// Writes NAME.json without the progress samples, which are in the chart.
     fn write_figures(&self, name: &str, session: &runs::Session<'_>) -> Result<(), String> {
         let reports: Vec<Report> = session
             .reports
@@ -419,12 +415,12 @@ impl ResultsArguments {
     }
 }
 
-impl Party {
+impl Participants {
     fn has(self, name: &str) -> bool {
         match self {
-            Self::Everybody => true,
+            Self::All => true,
             Self::Defaults => name != "kafka-flushed" && name != RELAXED,
-            Self::Alone => name == OWN,
+            Self::ThalwegOnly => name == THALWEG,
         }
     }
 }
@@ -441,14 +437,14 @@ mod tests {
     #[test]
     fn every_preset_is_on_the_page_those_of_partitions_in_their_chart() {
         for name in PRESETS.iter().map(|it| it.name) {
-            let is_run = PROGRAMME.iter().any(|it| it.0 == name) || name == CORES;
+            let is_run = SCHEDULE.iter().any(|it| it.0 == name) || name == CORES;
             assert!(is_run || name.starts_with("partitions-"), "{name}");
         }
     }
 
     #[test]
     fn the_table_shows_latency_of_the_presets_that_are_about_it() {
-        let names = PROGRAMME.iter().map(|it| it.0);
+        let names = SCHEDULE.iter().map(|it| it.0);
         let is_timed = |name: &&str| {
             let preset = Preset::named(name).expect("a preset");
             is_about_latency(&preset.settings(false))

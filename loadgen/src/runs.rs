@@ -18,9 +18,10 @@ use thalweg::load::in_turn::first_answer;
 use thalweg::load::{Latencies, Outcome, Plan, WindowScope, run_with_scope};
 
 use crate::failure::Failure;
-use crate::limits::{Bounds, Marks, Measured};
+use crate::limits::{Baseline, MachineLimits, Measured};
 use crate::metrics::MetricsUrl;
 use crate::numbers::parse_percent;
+use crate::observer::{LocalBroker, RunObserver};
 use crate::output::Output;
 use crate::plot::draw;
 use crate::presets::{PRESETS, Preset};
@@ -28,15 +29,14 @@ use crate::process::Machine;
 use crate::report::Report;
 use crate::scale::Point;
 use crate::settings::{Kind, Settings, parse_address};
-use crate::watch::{Local, Watch};
 
-/// For each of the cells of a measurement of the device before a run, and after it.
+/// Seconds per configuration when the device is measured before and after a run.
 const SECONDS_EACH: f64 = 0.12;
 
-/// What every command that drives a broker takes.
+/// Flags shared by the commands that run a load against one broker.
 #[derive(Args, Clone, Debug)]
 pub struct RunArguments {
-    /// The broker; of a cluster several, with commas: the first that answers tells of the others
+    /// Bootstrap brokers, separated by commas; the first that responds is used
     #[arg(
         long,
         visible_alias = "bootstrap-server",
@@ -59,27 +59,27 @@ pub struct RunArguments {
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub settings: Settings,
-    /// Topic to make; a new name if not given
+    /// Topic to create; a unique name by default
     #[arg(long)]
     pub topic: Option<String>,
-    /// Leave the topic behind
+    /// Do not delete the topic after the run
     #[arg(long)]
     pub keep_topic: bool,
-    /// The broker's process, if it is local: its CPU, its memory and its disk's flushes are
-    /// reported; of a cluster all processes, with commas: the sum is reported
+    /// A local broker's process id, to report its CPU, memory and disk flushes; for a cluster, a
+    /// comma-separated list, whose sum is reported
     #[arg(long, value_delimiter = ',')]
     pub broker_pid: Vec<u32>,
-    /// The broker's data directory, if it is local: its disk is measured, and need not be found by
-    /// the files that the process has open
+    /// A local broker's data directory, whose disk is measured; by default the disk is found from
+    /// the open files of the process
     #[arg(long)]
     pub broker_data: Option<PathBuf>,
     /// Where a local Thalweg serves metrics, such as http://127.0.0.1:9644/metrics: the longest
     /// stall of each shard and the share of steered requests are reported
     #[arg(long, value_name = "URL", value_parser = MetricsUrl::parse)]
     pub broker_metrics: Option<MetricsUrl>,
-    /// What `loadgen limits --json` wrote: figures are printed as a share of it. Without it, and
-    /// with --broker-data, the device is measured for two seconds before the run and after it, and
-    /// the larger counts
+    /// Output of `loadgen limits --json`, to print results relative to those limits. Otherwise,
+    /// with --broker-data, the device is measured for two seconds before and after the run, and the
+    /// better result is used
     #[arg(long)]
     pub limits: Option<PathBuf>,
     /// Do not measure the device
@@ -92,20 +92,20 @@ pub struct RunArguments {
     pub output: Output,
 }
 
-/// Everything a report needs to be read years later.
+/// The JSON output: reports, with the context needed to reproduce them.
 #[derive(Serialize)]
 struct Document<'a> {
     machine: Machine,
-    /// UTC.
+    /// Date and time in UTC.
     date: String,
-    /// What git calls the tree that this was run in; the binary is believed to be built from it.
+    /// `git describe` of the working directory, from which the binary is assumed to be built.
     commit: Option<String>,
     command: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_version: Option<&'a str>,
     settings: &'a Settings,
     #[serde(skip_serializing_if = "Option::is_none")]
-    limits: Option<&'a Bounds>,
+    limits: Option<&'a Baseline>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     points: &'a [Point],
     reports: &'a [Report],
@@ -113,24 +113,24 @@ struct Document<'a> {
     troubles: &'a [String],
 }
 
-/// What is to be written down.
+/// The results of a series of runs, ready to be written.
 pub struct Session<'a> {
-    /// Of the Kafka that took part, if one was started.
+    /// The Kafka version, if loadgen started one.
     pub kafka_version: Option<&'a str>,
     pub settings: &'a Settings,
     pub reports: &'a [Report],
-    /// They belong to the reports.
+    /// The raw outcomes, in the same order as `reports`.
     pub outcomes: &'a [&'a Outcome],
-    /// If it was measured before the runs and after them.
-    pub machine: Option<&'a Bounds>,
-    /// Of the brokers' curves, if the runs are steps of one.
+    /// The machine's limits, if they were measured.
+    pub machine: Option<&'a Baseline>,
+    /// The points of the partition scaling curves, if any.
     pub points: &'a [Point],
-    /// Runs that could not be made, in words.
-    pub troubles: &'a [String],
+    /// Error messages of the runs that could not be executed.
+    pub failures: &'a [String],
 }
 
 impl RunArguments {
-    /// One record at a time, as the preset for it has it if none is named.
+    /// Runs the end-to-end workload, by default with the `end-to-end` preset.
     pub fn run_end_to_end(mut self) -> Result<(), Failure> {
         self.preset.get_or_insert_with(|| "end-to-end".to_string());
         self.run(Some(Kind::EndToEnd))
@@ -139,23 +139,26 @@ impl RunArguments {
     pub fn run(self, workload: Option<Kind>) -> Result<(), Failure> {
         let (name, settings) = self.settings(workload)?;
         self.output.check()?;
-        let local = Local {
+        let local = LocalBroker {
             pids: self.broker_pid.clone(),
             data: self.broker_data.clone(),
             metrics: self.broker_metrics.clone(),
         };
-        // Asked once before the run: an address that is wrong is told at once.
+        // Scrape once before the run, so that a wrong URL fails early.
         local.metrics.as_ref().map(MetricsUrl::read).transpose()?;
-        let address = first_that_answers(&self.broker)?;
+        let address = first_responsive(&self.broker)?;
         let before = self.machine()?;
-        // For the probe, too: a part of what other cores reach would be another load.
+        // Pin before the probe, so that it measures the maximum rate on the same cores.
         let pinned = pin(settings.pin.as_deref())?;
         let topic = self.topic.clone().unwrap_or_else(|| fresh_topic(&name));
-        let settings = settings.on_cluster(address, &topic)?.at_its_load(|probe| {
-            let plan = probe.plan(address, &fresh_topic("probe"));
-            let (report, _) = measure("probe", &address.to_string(), &plan, Local::default())?;
-            report.produced_rate()
-        })?;
+        let settings = settings
+            .on_cluster(address, &topic)?
+            .resolve_load(|probe| {
+                let plan = probe.plan(address, &fresh_topic("probe"));
+                let (report, _) =
+                    measure("probe", &address.to_string(), &plan, LocalBroker::default())?;
+                report.produced_rate()
+            })?;
         let mut plan = settings.plan(address, &topic);
         plan.keep_topic = self.keep_topic;
         self.announce_defaults(&settings);
@@ -164,12 +167,12 @@ impl RunArguments {
         let (mut report, outcome) = measure(&name, &broker, &plan, local)?;
         drop(pinned);
         let machine = match before {
-            // A file says the same after the run.
-            Some(before) => Some(Bounds::of(before, self.machine()?.unwrap_or_default())),
+            // A limits file gives the same values again.
+            Some(before) => Some(Baseline::of(before, self.machine()?.unwrap_or_default())),
             None => None,
         };
         if let Some(machine) = &machine {
-            report = report.against(machine.marks);
+            report = report.with_limits(machine.marks);
         }
         self.output.show(&report.table());
         let session = Session {
@@ -179,15 +182,15 @@ impl RunArguments {
             outcomes: &[&outcome],
             machine: machine.as_ref(),
             points: &[],
-            troubles: &[],
+            failures: &[],
         };
         write(&self.output, &session)?;
         // The figures of a preset's small size mean nothing, and neither does its rate.
         let tolerance = (!self.smoke).then_some(self.rate_tolerance);
-        report.judge(&plan, tolerance)
+        report.check(&plan, tolerance)
     }
 
-    /// A bare command loads the broker as hard as it can, which its user may not expect.
+    /// Warns that without load flags the run saturates the broker.
     fn announce_defaults(&self, settings: &Settings) {
         let has_load = self.preset.is_some() || self.file.is_some() || settings.rate.is_some();
         if !has_load && settings.seconds.is_none() && settings.records.is_none() {
@@ -200,7 +203,7 @@ impl RunArguments {
 
     fn machine(&self) -> Result<Option<Measured>, String> {
         match (&self.limits, &self.broker_data) {
-            (Some(file), _) => Ok(Some(Marks::from_file(file)?.into())),
+            (Some(file), _) => Ok(Some(MachineLimits::from_file(file)?.into())),
             (None, Some(folder)) if !self.no_limits => {
                 Measured::now(folder, SECONDS_EACH).map(Some)
             }
@@ -208,7 +211,7 @@ impl RunArguments {
         }
     }
 
-    /// Flags before the file before the preset, and a name for the whole.
+    /// Returns the run's name and settings. Flags override the file, which overrides the preset.
     fn settings(&self, workload: Option<Kind>) -> Result<(String, Settings), String> {
         let mut settings = Settings {
             workload,
@@ -232,9 +235,9 @@ impl RunArguments {
     }
 }
 
-/// Of one broker its address, whether it answers or not: the run says why.
-pub fn first_that_answers(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
-    // A frozen broker takes connections, too: only its answer counts.
+/// Returns the first bootstrap broker that responds. A single address is returned unchecked.
+pub fn first_responsive(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
+    // A frozen broker still accepts connections, so wait for a response.
     let greet = |broker| Admin::connect(broker).map(|_| broker);
     let found = match brokers {
         [only] => Some(*only),
@@ -243,29 +246,29 @@ pub fn first_that_answers(brokers: &[SocketAddr]) -> Result<SocketAddr, String> 
     found.ok_or_else(|| format!("none of {brokers:?} answers"))
 }
 
-/// Runs a plan and says what it came to.
+/// Runs a plan and returns its report and raw outcome.
 pub fn measure(
     name: &str,
     broker: &str,
     plan: &Plan,
-    local: Local,
+    local: LocalBroker,
 ) -> Result<(Report, Outcome), String> {
     measure_with(
         name,
         broker,
         plan,
         WindowScope::Leader,
-        Watch::new(local, None),
+        RunObserver::new(local, None),
     )
 }
 
-/// The same, where brokers may be killed meanwhile.
+/// Runs a plan with the given in-flight scope and observer, which may kill brokers.
 pub fn measure_with(
     name: &str,
     broker: &str,
     plan: &Plan,
     scope: WindowScope,
-    mut watch: Watch<'_>,
+    mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
     let outcome = run_with_scope(plan, scope, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {
@@ -280,45 +283,44 @@ pub fn measure_with(
     Ok((report, outcome))
 }
 
-/// One preset against a broker that runs; of those that compare brokers with several cores and with
-/// one, with as many cores as it has.
+/// Runs a preset against a running broker, ignoring the preset's core counts.
 pub fn run_preset(preset: &Preset, broker: SocketAddr, smoke: bool) -> Result<Report, String> {
     let name = broker.to_string();
     let run = |settings: &Settings| {
         let plan = settings.plan(broker, &fresh_topic(preset.name));
-        let (report, _) = measure(preset.name, &name, &plan, Local::default())?;
+        let (report, _) = measure(preset.name, &name, &plan, LocalBroker::default())?;
         Ok::<_, String>(report)
     };
     let settings = preset.settings(smoke);
     let settings = settings.on_cluster(broker, &fresh_topic(preset.name))?;
-    run(&settings.at_its_load(|probe| run(probe)?.produced_rate())?)
+    run(&settings.resolve_load(|probe| run(probe)?.produced_rate())?)
 }
 
-/// This thread's cores, which it gets back when this is dropped.
+/// A guard that restores the thread's previous CPU affinity when dropped.
 pub struct Pinned(CpuSet);
 
 impl Drop for Pinned {
     fn drop(&mut self) {
-        // They were its own before: nothing can refuse them.
+        // Restoring the previous affinity cannot fail.
         let _ = sched_setaffinity(Pid::from_raw(0), &self.0);
     }
 }
 
-/// Keeps the threads that are started until the answer is dropped to these cores.
+/// Pins this thread, and the threads that it starts, to `cores` until the guard is dropped.
 pub fn pin(cores: Option<&[usize]>) -> Result<Option<Pinned>, String> {
     let Some(cores) = cores else {
         return Ok(None);
     };
-    let own = sched_getaffinity(Pid::from_raw(0)).map_err(|e| format!("own cores: {e}"))?;
+    let previous = sched_getaffinity(Pid::from_raw(0)).map_err(|e| format!("CPU affinity: {e}"))?;
     let mut set = CpuSet::new();
     for core in cores {
         set.set(*core).map_err(|e| format!("core {core}: {e}"))?;
     }
     sched_setaffinity(Pid::from_raw(0), &set).map_err(|e| format!("cores {cores:?}: {e}"))?;
-    Ok(Some(Pinned(own)))
+    Ok(Some(Pinned(previous)))
 }
 
-/// A topic that is not there yet: by name, time and process.
+/// Returns a unique topic name made of `name`, the time and the process id.
 pub fn fresh_topic(name: &str) -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -336,7 +338,7 @@ pub fn list_presets() {
     println!("\nPresets with the same scenario number are variants of one benchmark.");
 }
 
-/// Writes what was asked for. A run that does not hold has no percentiles to write.
+/// Writes the requested output files. Runs that failed verification get no percentile file.
 pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
     let (reports, outcomes) = (session.reports, session.outcomes);
     if output.json.is_some() || output.prints_json() {
@@ -351,7 +353,7 @@ pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
             limits: session.machine,
             points: session.points,
             reports,
-            troubles: session.troubles,
+            troubles: session.failures,
         };
         let text = serde_json::to_string_pretty(&document).map_err(|e| e.to_string())?;
         if output.prints_json() {
@@ -374,8 +376,8 @@ pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Where each run's percentiles go: of one run to the file that was named, of several to
-/// FILE-BROKER-ROUND.hgrm, or FILE-RUN-BROKER-ROUND.hgrm where the runs have several names.
+/// Returns each run's percentile file: `file` for a single run, or else FILE-BROKER-ROUND.hgrm, or
+/// FILE-RUN-BROKER-ROUND.hgrm if the runs have different names.
 fn percentile_files(file: &Path, reports: &[Report]) -> Vec<PathBuf> {
     if reports.len() <= 1 {
         return vec![file.to_path_buf()];
@@ -385,21 +387,22 @@ fn percentile_files(file: &Path, reports: &[Report]) -> Vec<PathBuf> {
         .extension()
         .map_or("hgrm".into(), |it| it.to_string_lossy());
     let has_names = reports.iter().any(|it| it.name != reports[0].name);
-    let place = |(at, own): (usize, &Report)| {
-        let is_alike = |it: &&Report| (&it.name, &it.broker_name) == (&own.name, &own.broker_name);
+    let path_of = |(at, report): (usize, &Report)| {
+        let is_alike =
+            |it: &&Report| (&it.name, &it.broker_name) == (&report.name, &report.broker_name);
         let round = reports[..=at].iter().filter(is_alike).count();
         let name = if has_names {
-            format!("-{}", own.name)
+            format!("-{}", report.name)
         } else {
             String::new()
         };
-        let broker = &own.broker_name;
+        let broker = &report.broker_name;
         file.with_file_name(format!("{stem}{name}-{broker}-{round}.{extension}"))
     };
-    reports.iter().enumerate().map(place).collect()
+    reports.iter().enumerate().map(path_of).collect()
 }
 
-/// For a chart: what was measured on, and when.
+/// Describes the machine and the date, for a chart's footer.
 pub fn machine_and_date() -> String {
     format!("{}, {}", machine(), date())
 }
@@ -415,7 +418,7 @@ fn machine() -> String {
     )
 }
 
-/// Where a result comes from, for people: machine, date, commit, command.
+/// Formats a result's provenance: machine, date, commit and command.
 pub fn origin() -> String {
     let command: Vec<String> = std::env::args().skip(1).collect();
     format!(
@@ -427,21 +430,21 @@ pub fn origin() -> String {
     )
 }
 
-/// As the tree was when this was first asked: what is written into it since changes nothing.
+/// Returns `git describe`, cached so that later output does not mark the tree as dirty.
 fn commit() -> Option<String> {
     static COMMIT: OnceLock<Option<String>> = OnceLock::new();
-    let ask = || {
+    let describe = || {
         let output = Command::new("git")
             .args(["describe", "--always", "--dirty"])
             .output()
             .ok()?;
-        let said = String::from_utf8(output.stdout).ok()?;
-        (output.status.success()).then(|| said.trim().to_string())
+        let stdout = String::from_utf8(output.stdout).ok()?;
+        (output.status.success()).then(|| stdout.trim().to_string())
     };
-    COMMIT.get_or_init(ask).clone()
+    COMMIT.get_or_init(describe).clone()
 }
 
-/// Now, as year-month-day and hour:minute, UTC.
+/// Formats the current UTC time as year-month-day hour:minute.
 fn date() -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -451,7 +454,7 @@ fn date() -> String {
     format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02} UTC")
 }
 
-/// Days since 1970 in the Gregorian calendar.
+/// Converts days since 1970 to a Gregorian (year, month, day).
 fn civil(days: u64) -> (u64, u64, u64) {
     let is_leap =
         |year: u64| year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400);
@@ -478,7 +481,7 @@ fn civil(days: u64) -> (u64, u64, u64) {
     (year, month, left + 1)
 }
 
-/// HdrHistogram's own text format, in milliseconds, as its plotter reads it.
+/// Writes HdrHistogram's percentile text format, in milliseconds.
 fn write_percentiles(file: &Path, latencies: &Latencies) -> std::io::Result<()> {
     let mut out = std::io::BufWriter::new(fs::File::create(file)?);
     writeln!(
@@ -522,13 +525,13 @@ mod tests {
         let [_frozen, good] = listeners;
         std::thread::spawn(move || {
             let (mut stream, _) = good.accept().unwrap();
-            // ApiVersions 3 to request 0: no error, no requests, no throttle, no tags.
-            let answer = [0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
-            stream.write_all(&answer).unwrap();
+            // An empty ApiVersions v3 response with correlation id 0.
+            let response = [0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
+            stream.write_all(&response).unwrap();
             stream.read_to_end(&mut Vec::new())
         });
 
-        assert_eq!(first_that_answers(&brokers), Ok(brokers[1]));
+        assert_eq!(first_responsive(&brokers), Ok(brokers[1]));
     }
 
     #[test]
@@ -549,16 +552,16 @@ mod tests {
         let all = allowed();
         let last = *all.last().unwrap();
         // In a thread of its own, so that the other tests keep all cores.
-        let own = std::thread::spawn(move || {
+        let worker = std::thread::spawn(move || {
             let pinned = pin(Some(&[last])).unwrap();
             let started = std::thread::spawn(allowed).join().unwrap();
             drop(pinned);
             (started, allowed())
         });
 
-        assert_eq!(own.join().unwrap(), (vec![last], all));
-        let said = pin(Some(&[CpuSet::count()])).err().unwrap_or_default();
-        assert!(said.starts_with("core "), "{said}");
+        assert_eq!(worker.join().unwrap(), (vec![last], all));
+        let error = pin(Some(&[CpuSet::count()])).err().unwrap_or_default();
+        assert!(error.starts_with("core "), "{error}");
     }
 
     #[test]

@@ -1,22 +1,22 @@
-//! How a broker's rate changes with its partitions: scenario 7, all brokers on one chart.
+//! `loadgen scale`: throughput by partition count (scenario 7), with all brokers on one chart.
 
 use std::fmt::Write;
 
 use clap::Args;
 use serde::Serialize;
 
-use crate::contenders::Contender;
-use crate::entrants::OWN;
+use crate::broker_spec::THALWEG;
 use crate::output::Output;
 use crate::plot::{Curve, draw_scaling};
 use crate::presets::Preset;
 use crate::report::{Report, grouped};
 use crate::settings::Settings;
 use crate::setup::Setup;
+use crate::targets::Target;
 use crate::versus::{SECONDS_EACH, finish};
 
-/// The preset whose shape every step has.
-pub const SHAPE: &str = "partitions-1";
+/// The preset that supplies all settings but the partition count.
+pub const BASE_PRESET: &str = "partitions-1";
 
 #[derive(Args)]
 pub struct ScaleArguments {
@@ -27,7 +27,7 @@ pub struct ScaleArguments {
         default_value = "1,10,100,1000,10000,70000,140000"
     )]
     steps: Vec<u32>,
-    /// Rivals leave the race after this many: Kafka is made for about 4,000 a broker
+    /// Maximum partitions for the other brokers; Kafka is designed for about 4,000 per broker
     #[arg(long, default_value_t = 4_000)]
     rivals_up_to: u32,
     /// Half a second for each run
@@ -41,23 +41,23 @@ impl ScaleArguments {
     pub fn run(mut self) -> Result<(), String> {
         let base = self
             .setup
-            .prepare(Preset::named(SHAPE)?.settings(self.smoke))?;
+            .prepare(Preset::named(BASE_PRESET)?.settings(self.smoke))?;
         let Setup { field, output, .. } = &self.setup;
         let before = field.measure(SECONDS_EACH)?;
-        let mut contenders = field.start(&[Settings {
+        let mut targets = field.start(&[Settings {
             partitions: Some(10),
             ..base.clone()
         }])?;
-        let race = Race {
+        let scaling = ScalingRun {
             steps: &self.steps,
             rivals_up_to: self.rivals_up_to,
             base: &base,
         };
-        let curves = race.run(&mut contenders, output)?;
-        let machine = field.measure_after(before, SECONDS_EACH, &mut contenders)?;
+        let curves = scaling.run(&mut targets, output)?;
+        let machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         output.show(&describe(&curves));
-        let reports = || contenders.iter().flat_map(Contender::reports);
-        let holds = reports().all(Report::holds);
+        let reports = || targets.iter().flat_map(Target::reports);
+        let holds = reports().all(Report::is_valid);
         let points = Point::of(&curves);
         if let Some(file) = output.plot.as_ref().filter(|_| holds) {
             draw_scaling(file, output.formats(), curves, reports())?;
@@ -66,23 +66,23 @@ impl ScaleArguments {
             plot: None,
             ..output.clone()
         };
-        finish(&contenders, &base, &machine, &points, &output)
+        finish(&targets, &base, &machine, &points, &output)
     }
 }
 
-/// Every contender over more and more partitions, in turn.
-pub struct Race<'a> {
+/// A series of runs of each broker at increasing partition counts.
+pub struct ScalingRun<'a> {
     pub steps: &'a [u32],
     pub rivals_up_to: u32,
     pub base: &'a Settings,
 }
 
-impl Race<'_> {
-    pub fn run(&self, contenders: &mut [Contender], output: &Output) -> Result<Vec<Curve>, String> {
-        let mut curves = vec![Vec::new(); contenders.len()];
+impl ScalingRun<'_> {
+    pub fn run(&self, targets: &mut [Target], output: &Output) -> Result<Vec<Curve>, String> {
+        let mut curves = vec![Vec::new(); targets.len()];
         for partitions in self.steps {
-            for (contender, curve) in contenders.iter_mut().zip(&mut curves) {
-                if contender.name != OWN && *partitions > self.rivals_up_to {
+            for (target, curve) in targets.iter_mut().zip(&mut curves) {
+                if target.name != THALWEG && *partitions > self.rivals_up_to {
                     continue;
                 }
                 let settings = Settings {
@@ -90,31 +90,30 @@ impl Race<'_> {
                     ..self.base.clone()
                 };
                 let name = format!("partitions-{partitions}");
-                let report = contender.run(&name, &settings)?;
+                let report = target.run(&name, &settings)?;
                 output.show(&report.table());
                 if let Some(rate) = report.main_side().and_then(|it| it.records_per_second) {
                     curve.push((*partitions, rate));
                 }
             }
         }
-        let names = contenders.iter().map(|it| it.name.clone());
+        let names = targets.iter().map(|it| it.name.clone());
         Ok(names.zip(curves).collect())
     }
 }
 
-/// A step of one broker's curve, for programs that read a report.
+/// One point of a broker's scaling curve in the JSON output.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Point {
     pub broker_name: String,
     pub partitions: u32,
     pub records_per_second: f64,
-    /// A part of the broker's own best step, which has 1.
+    /// The rate as a fraction of this broker's best rate.
     pub of_best: f64,
 }
 
 impl Point {
-    /// Of all brokers, in the order in which they took part; of each by its steps. A run that does
-    /// not hold has no rate, and so no point.
+    /// Flattens the curves into points, by broker and step. Failed runs have no point.
     pub fn of(curves: &[Curve]) -> Vec<Self> {
         let of_one = |(name, curve): &Curve| {
             let best = best(curve);
@@ -134,7 +133,7 @@ fn best(curve: &[(u32, f64)]) -> f64 {
     curve.iter().map(|it| it.1).fold(0.0, f64::max)
 }
 
-/// Rates, and each as a share of the broker's best.
+/// Formats each rate, also as a percentage of the broker's best.
 pub fn describe(curves: &[Curve]) -> String {
     let mut out = String::new();
     for (name, curve) in curves {
@@ -157,22 +156,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_curve_is_told_in_shares_of_its_best_point() {
+    fn a_curve_is_reported_relative_to_its_best_point() {
         let curves = [
             ("a".to_string(), vec![(1, 50.0), (1_000, 200.0)]),
             ("none of whose runs held".to_string(), Vec::new()),
         ];
 
-        let said = describe(&curves);
+        let text = describe(&curves);
         let points = Point::of(&curves);
 
         assert!(
-            said.contains("1 partitions           50 records/s   25.0 %"),
-            "{said}"
+            text.contains("1 partitions           50 records/s   25.0 %"),
+            "{text}"
         );
         assert!(
-            said.contains("1,000 partitions          200 records/s  100.0 %"),
-            "{said}"
+            text.contains("1,000 partitions          200 records/s  100.0 %"),
+            "{text}"
         );
         let shares = points
             .iter()

@@ -1,5 +1,4 @@
-//! What a run may be told: by a flag, by a workload file, by a preset. The first that says it
-//! decides.
+//! A run's settings. Flags override a workload file, which overrides a preset.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -20,14 +19,14 @@ use crate::numbers::{
 use crate::runs::fresh_topic;
 use crate::values::{Compression, KeyChoice, Lengths, bytes_in_toml, parse_bytes};
 
-/// How long a probe for the full load takes at most.
+/// Maximum duration of the probe that finds the peak rate.
 const PROBE_SECONDS: f64 = 5.0;
-/// A healthy cluster creates a topic sooner.
+/// Time after which slow topic creation is reported. A healthy cluster is faster.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 /// The topic config that says how many replicas must have a record before it is acknowledged.
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// What to do.
+/// The kind of workload.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -48,14 +47,14 @@ impl Kind {
     }
 }
 
-/// Everything about a run that can be left open. As a workload file these are TOML keys.
+/// The optional settings of a run, as flags and as TOML keys of a workload file.
 #[derive(clap::Args, Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Settings {
-    /// What to do
+    /// The kind of workload
     #[arg(long, value_enum)]
     pub workload: Option<Kind>,
-    /// Topics to make
+    /// Topics to create
     #[arg(long)]
     pub topics: Option<u32>,
     /// Partitions of each topic
@@ -68,21 +67,22 @@ pub struct Settings {
     /// Topic configs, such as retention.bytes=1000000
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     pub configs: Option<Vec<String>>,
-    /// Bytes of a record's value, at least 20: `100`, evenly `100..1k`, by weight `100:9,1k:1`
+    /// Bytes of a record's value, at least 20: fixed `100`, uniform `100..1k`, weighted
+    /// `100:9,1k:1`
     #[arg(long)]
     pub record_bytes: Option<Lengths>,
     /// none, uniform:COUNT or zipf:COUNT; keyed records go to the partition of their key
     #[arg(long)]
     pub keys: Option<KeyChoice>,
-    /// Batches are compressed ahead, and values are then words and not noise
+    /// Compression codec; batches are compressed in advance, and values are text, not random bytes
     #[arg(long, value_enum)]
     pub compression: Option<Compression>,
-    /// Bytes of a batch as it travels, filled with as many records as fit; k and m are binary
+    /// Batch size on the wire, filled with as many records as fit; k and m are binary
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub batch_bytes: Option<u64>,
-    /// Only with a rate or a load: milliseconds after which a batch is sent, full or not; 5 if not
-    /// given. Without, every batch is full
+    /// With --rate or --load: milliseconds after which a partial batch is sent; 5 by default.
+    /// Otherwise every batch is full
     #[arg(long, value_parser = parse_milliseconds)]
     pub linger_ms: Option<f64>,
     /// Batches in one request, each for another partition
@@ -94,28 +94,27 @@ pub struct Settings {
     /// Consuming connections of each group
     #[arg(long)]
     pub consumers: Option<u32>,
-    /// Consumer groups, each of which reads everything; their members join them
+    /// Consumer groups, each of which reads all records
     #[arg(long)]
     pub groups: Option<u32>,
-    /// Consumers join no group: each takes its share of the partitions unasked
+    /// Assign partitions to consumers manually instead of joining a group
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub assign: Option<bool>,
     /// How often everything is read, such as 3.5, by consumers that join no group
     #[arg(long, conflicts_with = "groups")]
     pub fan_out: Option<f64>,
-    /// Seconds after which the first member of each group goes without a word, and comes back
+    /// Interval in seconds at which each group's first member disconnects abruptly and rejoins
     #[arg(long, value_parser = parse_seconds)]
     #[serde(deserialize_with = "seconds_in_toml")]
     pub rejoin_every: Option<f64>,
-    /// Connections that are opened before and do nothing
+    /// Idle connections to open before the run
     #[arg(long)]
     pub idle: Option<u32>,
     /// Cores that the load generator's threads may run on; all if not given
     #[arg(long, value_delimiter = ',')]
     pub pin: Option<Vec<usize>>,
-    /// Requests in flight on each connection. Not with a rate: there a request is sent when its
-    /// records are due. If not given, a comparison divides the preset's among the connections of a
-    /// producer
+    /// Requests in flight on each connection; not with --rate, which sends on schedule. By default
+    /// a comparison divides the preset's value among a producer's connections
     #[arg(long)]
     pub in_flight: Option<u32>,
     /// `in_flight` comes from a preset, which chose it for one leader.
@@ -130,17 +129,17 @@ pub struct Settings {
     #[arg(skip)]
     #[serde(skip)]
     pub is_preset_acks: bool,
-    /// Producers ask for an id and number their batches, as Java's does by default
+    /// Use idempotent producers, as the Java client does by default
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub idempotent: Option<bool>,
     /// Records per second, all producers together, such as 5000 or 5k: an open loop
     #[arg(long, value_parser = parse_rate)]
     #[serde(deserialize_with = "rate_in_toml")]
     pub rate: Option<u64>,
-    /// Instead of a rate: an open loop at this part of what a closed loop reaches just before
+    /// Instead of --rate: an open loop at this fraction of the peak rate, which is measured first
     #[arg(long, conflicts_with = "rate")]
     pub load: Option<f64>,
-    /// What groups find in the topic when they begin to read; the run ends when they caught up
+    /// Bytes in the topic when the groups start to read; the run ends when they have caught up
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub backlog: Option<u64>,
@@ -160,26 +159,26 @@ pub struct Settings {
     #[arg(long, value_parser = parse_count)]
     #[serde(deserialize_with = "count_in_toml")]
     pub records: Option<u64>,
-    /// What a topic is filled with before it is consumed
+    /// Bytes to produce before a consume-only run
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub fill: Option<u64>,
-    /// Most bytes of one fetch reply
+    /// Maximum bytes of a Fetch response
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub fetch_bytes: Option<u64>,
-    /// Most bytes of one partition in a fetch reply
+    /// Maximum bytes per partition in a Fetch response
     #[arg(long, value_parser = parse_bytes)]
     #[serde(deserialize_with = "bytes_in_toml")]
     pub fetch_partition_bytes: Option<u64>,
-    /// For the noise in records
+    /// Seed for the random record contents
     #[arg(long)]
     pub seed: Option<u64>,
 }
 
 impl Settings {
-    /// What this says, and where it says nothing what `other` says. Of two that exclude each other,
-    /// such as records and seconds, a flag for one beats a preset's other.
+    /// Fills unset values from `other`. A value set here also suppresses a conflicting one in
+    /// `other`, such as `records` and `seconds`.
     pub fn or(self, other: Self) -> Self {
         Self {
             workload: self.workload.or(other.workload),
@@ -232,13 +231,13 @@ impl Settings {
         }
     }
 
-    /// Refuses a flag that the run would not heed. `whole` is all that is said of it, also by its
-    /// preset and its file, which may say more than is needed.
-    pub fn check_flags(&self, whole: &Self) -> Result<(), String> {
-        let is_open = whole.rate.is_some() || whole.load.is_some();
-        // Groups read a backlog with this window, and the probe for a load sends with it.
-        let has_window = whole.rate.is_none() || whole.backlog.is_some();
-        let only_produces = matches!(whole.workload, None | Some(Kind::Produce));
+    /// Rejects flags that would have no effect. `merged` includes the preset and the workload file,
+    /// whose unused settings are allowed.
+    pub fn check_flags(&self, merged: &Self) -> Result<(), String> {
+        let is_open = merged.rate.is_some() || merged.load.is_some();
+        // Backlog consumers and the probe for `--load` do use the in-flight limit.
+        let has_window = merged.rate.is_none() || merged.backlog.is_some();
+        let only_produces = matches!(merged.workload, None | Some(Kind::Produce));
         let has_readers = self.consumers.or(self.groups).is_some_and(|it| it > 0);
         if only_produces && (has_readers || self.fan_out.is_some()) {
             eprintln!("loadgen: this run only produces; for consumers, add --workload both");
@@ -255,7 +254,8 @@ impl Settings {
         Err(why.to_string())
     }
 
-    /// A comparison gives all brokers the same load, unless `--in-flight` sets each connection's.
+    /// Returns the scope of the in-flight limit: per producer, so that all brokers get the same
+    /// load, unless `--in-flight` sets it per connection.
     pub fn scope_in_comparison(&self) -> WindowScope {
         match self.is_preset_in_flight {
             true => WindowScope::Producer,
@@ -268,18 +268,17 @@ impl Settings {
         toml::from_str(&text).map_err(|e| format!("{}: {e}", file.display()))
     }
 
-    /// With the replication factor of `topic` if it exists, or else the cluster's default, unless a
-    /// factor was given.
+    /// Defaults the replication factor to that of `topic`, or else to the cluster's default.
     pub fn on_cluster(self, address: SocketAddr, topic: &str) -> Result<Self, String> {
         if self.replicas.is_some() {
             return Ok(self);
         }
         let plan = self.plan(address, topic);
-        // A wrong plan is refused before the broker is asked, or anything is created there.
+        // Reject an invalid plan before contacting the broker.
         let connected = plan.check().and_then(|()| Admin::connect(address));
         let probe = fresh_topic("replicas");
-        let ask = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
-        let replicas = connected.and_then(ask);
+        let query = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
+        let replicas = connected.and_then(query);
         Ok(self.with_replicas(replicas.map_err(|error| error.to_string())?))
     }
 
@@ -291,9 +290,8 @@ impl Settings {
         }
     }
 
-    /// With the rate that a part of the full load is. `rate_of` runs a probe and says how many
-    /// records per second it produced.
-    pub fn at_its_load(
+    /// Converts `--load` into a rate. `rate_of` runs a probe and returns its records per second.
+    pub fn resolve_load(
         mut self,
         rate_of: impl FnOnce(&Self) -> Result<f64, String>,
     ) -> Result<Self, String> {
@@ -311,14 +309,14 @@ impl Settings {
         Ok(self)
     }
 
-    /// How many groups, and the share that the last one reads: what is left of the last time.
+    /// Returns the number of groups and the fraction of the data that the last one reads.
     fn groups(&self, base: &Plan) -> (u32, f64) {
         let groups = f64::from(self.groups.unwrap_or(base.groups));
         let fan_out = self.fan_out.unwrap_or(groups).max(f64::MIN_POSITIVE);
         (fan_out.ceil() as u32, fan_out + 1.0 - fan_out.ceil())
     }
 
-    /// Those that were given, and what replicated topics need beside them.
+    /// Returns the topic configs, with `min.insync.replicas=2` by default from three replicas on.
     fn topic_configs(&self, replicas: u16) -> Vec<(String, String)> {
         let pair = |it: &String| {
             let (key, value) = it.split_once('=').unwrap_or((it, ""));
@@ -331,7 +329,7 @@ impl Settings {
         configs
     }
 
-    /// The plan against one broker; settings that are not given have the engine's defaults.
+    /// Builds the plan for one broker, with the engine's defaults for unset values.
     pub fn plan(&self, address: SocketAddr, topic: &str) -> Plan {
         let base = Plan::new(address, topic);
         let bytes = |value: Option<u64>, base: ByteCount| value.map_or(base, ByteCount);
@@ -341,8 +339,7 @@ impl Settings {
         let seconds = Duration::from_secs_f64(self.seconds.unwrap_or(10.0));
         let topics = self.topics.unwrap_or(base.topics);
         let keys = self.keys.map_or(base.keys, |it| it.0);
-        // What is keyed travels one batch to a request, and so does what comes at a rate: several
-        // would take longer to fill.
+        // Keyed and fixed-rate loads send one batch per request; several would take longer to fill.
         let request_batches = match keys {
             Keys::None if self.rate.is_none() => {
                 base.request_batches.min(partitions.saturating_mul(topics))
@@ -393,7 +390,7 @@ impl Settings {
     }
 }
 
-/// Runs `create`, and says what it waits for if that takes seconds.
+/// Runs `create`, and prints a notice if it is slow.
 fn with_notice<T>(create: impl FnOnce() -> T) -> T {
     let (running, ended) = mpsc::channel::<()>();
     thread::spawn(move || {
@@ -409,7 +406,7 @@ fn with_notice<T>(create: impl FnOnce() -> T) -> T {
     result
 }
 
-/// An address by number or by name; the first that a name stands for.
+/// Resolves HOST:PORT to its first address.
 pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
     let mut found = text.to_socket_addrs().map_err(|e| format!("{text}: {e}"))?;
     found.next().ok_or_else(|| format!("{text}: no such host"))
@@ -420,11 +417,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_workload_file_says_what_flags_say_and_refuses_unknown_keys() {
-        let said: Settings = toml::from_str("workload = \"both\"\nbatch-bytes = \"64k\"").unwrap();
+    fn a_workload_file_accepts_flag_names_and_rejects_unknown_keys() {
+        let settings: Settings =
+            toml::from_str("workload = \"both\"\nbatch-bytes = \"64k\"").unwrap();
 
         assert_eq!(
-            (said.workload, said.batch_bytes),
+            (settings.workload, settings.batch_bytes),
             (Some(Kind::Both), Some(65_536))
         );
         assert!(toml::from_str::<Settings>("partition = 3").is_err());
@@ -439,15 +437,15 @@ mod tests {
                 ..Settings::default()
             };
             let preset = crate::presets::Preset::named("two-million").unwrap();
-            let whole = flags.or(preset.settings(false));
-            whole.plan(([127, 0, 0, 1], 9092).into(), "t")
+            let merged = flags.or(preset.settings(false));
+            merged.plan(([127, 0, 0, 1], 9092).into(), "t")
         };
 
-        let said = |it: &Plan| (it.replicas, it.acks, it.idempotent);
-        assert_eq!(said(&plan(None)), (3, -1, true));
-        assert_eq!(said(&plan(Some(1))), (3, 1, true));
-        let least = ("min.insync.replicas".to_string(), "2".to_string());
-        assert!(plan(None).configs.contains(&least));
+        let summary = |it: &Plan| (it.replicas, it.acks, it.idempotent);
+        assert_eq!(summary(&plan(None)), (3, -1, true));
+        assert_eq!(summary(&plan(Some(1))), (3, 1, true));
+        let min_isr = ("min.insync.replicas".to_string(), "2".to_string());
+        assert!(plan(None).configs.contains(&min_isr));
     }
 
     #[test]
@@ -455,9 +453,9 @@ mod tests {
         let acks = |file: &str, replicas| {
             let preset = crate::presets::Preset::named("two-million").unwrap();
             let file: Settings = toml::from_str(file).unwrap();
-            let whole = Settings::default().or(file).or(preset.settings(false));
-            let whole = whole.with_replicas(replicas);
-            whole.plan(([127, 0, 0, 1], 9092).into(), "t").acks
+            let merged = Settings::default().or(file).or(preset.settings(false));
+            let merged = merged.with_replicas(replicas);
+            merged.plan(([127, 0, 0, 1], 9092).into(), "t").acks
         };
 
         assert_eq!((acks("", 1), acks("", 3)), (1, -1));
@@ -465,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_for_records_beats_a_presets_seconds() {
+    fn the_records_flag_overrides_a_presets_seconds() {
         let flag = Settings {
             records: Some(5),
             ..Settings::default()
@@ -481,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_beats_what_a_preset_says_instead_of_it() {
+    fn a_flag_overrides_a_conflicting_preset_setting() {
         let preset = |name| crate::presets::Preset::named(name).unwrap().settings(false);
         let load = Settings {
             load: Some(0.5),
@@ -500,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_that_the_run_would_not_heed_is_refused_and_a_presets_is_not() {
+    fn an_ineffective_setting_is_rejected_in_a_flag_but_not_in_a_preset() {
         let preset = |name| crate::presets::Preset::named(name).unwrap().settings(false);
         let linger = Settings {
             linger_ms: Some(2.0),
@@ -519,28 +517,28 @@ mod tests {
             (&in_flight, "two-million", ""),
             (&in_flight, "soak", ""),
             (&in_flight, "backlog", ""),
-            // It says both, and a rate.
+            // The preset's own unused settings are allowed.
             (&Settings::default(), "open-50k", ""),
         ] {
-            let whole = flags.clone().or(preset(name));
+            let merged = flags.clone().or(preset(name));
 
-            let said = flags.check_flags(&whole).err().unwrap_or_default();
+            let error = flags.check_flags(&merged).err().unwrap_or_default();
 
-            assert!(said.starts_with(why), "{name}: {said}");
-            assert_eq!(said.is_empty(), why.is_empty(), "{name}: {said}");
+            assert!(error.starts_with(why), "{name}: {error}");
+            assert_eq!(error.is_empty(), why.is_empty(), "{name}: {error}");
         }
     }
 
     #[test]
-    fn a_fan_out_is_so_many_readings_of_which_the_last_may_be_of_a_part() {
+    fn a_fractional_fan_out_makes_the_last_group_read_a_part() {
         let check = |fan_out: Option<f64>, groups: Option<u32>, expected: (u32, f64)| {
-            let said = Settings {
+            let settings = Settings {
                 workload: Some(Kind::Both),
                 fan_out,
                 groups,
                 ..Settings::default()
             };
-            let plan = said.plan(([127, 0, 0, 1], 9092).into(), "t");
+            let plan = settings.plan(([127, 0, 0, 1], 9092).into(), "t");
             assert_eq!((plan.groups, plan.last_group_share), expected);
             assert_eq!(plan.joins, groups.is_some());
         };
@@ -556,9 +554,9 @@ mod tests {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("workloads");
         let files = std::fs::read_dir(folder).unwrap();
         for file in files {
-            let said = Settings::from_file(&file.unwrap().path()).unwrap();
+            let settings = Settings::from_file(&file.unwrap().path()).unwrap();
 
-            let plan = said.plan(([127, 0, 0, 1], 9092).into(), "t");
+            let plan = settings.plan(([127, 0, 0, 1], 9092).into(), "t");
 
             assert!(plan.check().is_ok(), "{plan:?}");
         }

@@ -1,11 +1,9 @@
-//! A disk that has come to rest, before it is measured on.
+//! Waits for the disk to become idle between runs.
 //!
-//! What the run before left in the page cache would be written back under this one's flushes, and
-//! what it deleted is still being given back to the device: a file system that is mounted with
-//! `discard` tells the device of every freed block, and each flush waits for that. Kafka deletes
-//! late, too, so that its data went in the middle of another broker's run: of the soak's three
-//! rounds (2026-11-30, half a minute of Kafka's data) two had a p99 of 20 ms from that moment on,
-//! and 2 to 4 ms before it.
+//! Otherwise the previous run's dirty pages and deletions delay this run's flushes: with the
+//! `discard` mount option, each flush waits for freed blocks to be discarded. Kafka also deletes
+//! late. Discarding half a minute of its data during another broker's soak run raised the p99 from
+//! 2-4 ms to 20 ms in two of three rounds.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,13 +12,12 @@ use std::time::Duration;
 
 use thalweg::load::process::DiskSample;
 
-/// How long one look takes, how many in a row must find the disk at rest, and when to give up: a
-/// disk that other programs use never rests.
-const LOOK: Duration = Duration::from_millis(500);
-const QUIET_LOOKS: u32 = 5;
-const LOOKS_MAX: u32 = 120;
+/// The polling interval. Polls are limited, since a disk shared with other programs is never idle.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const QUIET_POLLS: u32 = 5;
+const POLLS_MAX: u32 = 120;
 
-/// A disk at rest does no more than this within a look: an idle system's own notes.
+/// Maximum I/O per poll for the disk to count as idle.
 const QUIET_BYTES: u64 = 2 << 20;
 
 /// A topic up to this size is deleted too quickly to disturb the next run.
@@ -29,24 +26,24 @@ const SMALL_TOPIC_BYTES: u64 = 64 << 20;
 /// Waits until the disk under `data` is idle, for a minute at the most. `deleted_bytes` is the size
 /// of the topics that were just deleted there: a broker may remove their files a second later.
 pub fn settle(data: &Path, deleted_bytes: u64) {
-    // Without the tool the runs are only noisier.
+    // If `sync` is missing, the runs are merely noisier.
     let _ = Command::new("sync").arg("-f").arg(data).status();
-    let looks = std::iter::from_fn(|| {
+    let polls = std::iter::from_fn(|| {
         let before = DiskSample::under(data)?;
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
         Some(DiskSample::under(data)?.work_since(before))
     });
-    wait_for_quiet(looks, deleted_bytes);
+    wait_for_quiet(polls, deleted_bytes);
 }
 
-/// Takes looks, each the bytes that the disk had to do with, until enough in a row are quiet.
-fn wait_for_quiet(looks: impl Iterator<Item = u64>, deleted_bytes: u64) {
+/// Consumes `polls`, the bytes of I/O per interval, until enough in a row are quiet.
+fn wait_for_quiet(polls: impl Iterator<Item = u64>, deleted_bytes: u64) {
     let needed = match deleted_bytes {
         0..=SMALL_TOPIC_BYTES => 1,
-        _ => QUIET_LOOKS,
+        _ => QUIET_POLLS,
     };
     let mut quiet = 0;
-    for bytes in looks.take(LOOKS_MAX as usize) {
+    for bytes in polls.take(POLLS_MAX as usize) {
         quiet = if bytes <= QUIET_BYTES { quiet + 1 } else { 0 };
         if quiet == needed {
             break;
@@ -58,32 +55,32 @@ fn wait_for_quiet(looks: impl Iterator<Item = u64>, deleted_bytes: u64) {
 mod tests {
     use super::*;
 
-    /// How many looks are taken of a disk that does this, and then nothing.
-    fn looks_taken(busy: &[u64], then: u64) -> u32 {
+    /// Counts the polls of a disk whose I/O per interval is `busy`, followed by `then` forever.
+    fn polls_taken(busy: &[u64], then: u64) -> u32 {
         let mut taken = 0;
         let after = std::iter::repeat(then);
-        let looks = busy.iter().copied().chain(after).inspect(|_| taken += 1);
-        wait_for_quiet(looks, u64::MAX);
+        let polls = busy.iter().copied().chain(after).inspect(|_| taken += 1);
+        wait_for_quiet(polls, u64::MAX);
         taken
     }
 
     #[test]
-    fn a_disk_rests_once_several_looks_in_a_row_were_quiet() {
-        assert_eq!(looks_taken(&[], 0), QUIET_LOOKS);
-        assert_eq!(looks_taken(&[0, 0, 64 << 20], 4096), 3 + QUIET_LOOKS);
+    fn a_disk_is_idle_after_several_quiet_polls_in_a_row() {
+        assert_eq!(polls_taken(&[], 0), QUIET_POLLS);
+        assert_eq!(polls_taken(&[0, 0, 64 << 20], 4096), 3 + QUIET_POLLS);
     }
 
     #[test]
-    fn a_disk_that_never_rests_is_not_waited_for_for_ever() {
-        assert_eq!(looks_taken(&[], 64 << 20), LOOKS_MAX);
+    fn waiting_for_a_busy_disk_is_limited() {
+        assert_eq!(polls_taken(&[], 64 << 20), POLLS_MAX);
     }
 
     #[test]
-    fn one_quiet_look_is_enough_after_a_small_topic() {
-        let mut looks = [64 << 20, 0, 7].into_iter();
+    fn one_quiet_poll_is_enough_after_a_small_topic() {
+        let mut polls = [64 << 20, 0, 7].into_iter();
 
-        wait_for_quiet(&mut looks, SMALL_TOPIC_BYTES);
+        wait_for_quiet(&mut polls, SMALL_TOPIC_BYTES);
 
-        assert_eq!(looks.next(), Some(7));
+        assert_eq!(polls.next(), Some(7));
     }
 }

@@ -2,14 +2,14 @@
 
 use clap::Args;
 
-use crate::contenders::Field;
 use crate::output::Output;
 use crate::settings::Settings;
+use crate::targets::BrokerArguments;
 
 #[derive(Args)]
 pub struct Setup {
     #[command(flatten)]
-    pub field: Field,
+    pub field: BrokerArguments,
     #[command(flatten)]
     pub settings: Settings,
     #[command(flatten)]
@@ -19,7 +19,7 @@ pub struct Setup {
 impl Setup {
     /// Checks the flags before a broker is started, and returns them completed by `preset`.
     pub fn prepare(&mut self, preset: Settings) -> Result<Settings, String> {
-        self.field.replicate(&mut self.settings);
+        self.field.default_replicas(&mut self.settings);
         let whole = self.settings.clone().or(preset);
         self.settings.check_flags(&whole)?;
         self.field.check()?;

@@ -1,25 +1,25 @@
-//! Every preset at its small size against one broker: whether all of them run and hold.
+//! Runs and verifies every preset at its small size against one broker.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::brokers::Thalweg;
 use crate::presets::PRESETS;
 use crate::report::grouped;
-use crate::rivals::Thalweg;
 use crate::runs::run_preset;
 use crate::settings::parse_address;
 
 #[derive(Args)]
 pub struct SmokeArguments {
-    /// A broker that runs already; otherwise Thalweg is started
+    /// A running broker; by default Thalweg is started
     #[arg(long, value_parser = parse_address, conflicts_with_all = ["data_dir", "thalweg_bin"])]
     broker: Option<SocketAddr>,
-    /// A folder for Thalweg's data
+    /// Thalweg's data directory
     #[arg(long, required_unless_present = "broker")]
     data_dir: Option<PathBuf>,
-    /// Thalweg's binary; the one beside this if not given
+    /// Thalweg's binary; by default the one next to loadgen
     #[arg(long)]
     thalweg_bin: Option<PathBuf>,
 }
@@ -39,7 +39,7 @@ impl SmokeArguments {
                         cache_bytes: None,
                         layout: None,
                         is_relaxed: false,
-                        seat: None,
+                        membership: None,
                     }
                     .start()?,
                 )
@@ -52,7 +52,7 @@ impl SmokeArguments {
         let mut shown = None;
         for preset in PRESETS {
             match run_preset(preset, address, true) {
-                Ok(report) if report.holds() => {
+                Ok(report) if report.is_valid() => {
                     let guarantees = report.guarantees.as_ref().map(ToString::to_string);
                     if guarantees != shown {
                         println!("{}", guarantees.as_deref().unwrap_or_default());

@@ -11,7 +11,6 @@ use clap::Args;
 use thalweg::load::Durability;
 
 use crate::comparison::Spread;
-use crate::contenders::Contender;
 use crate::numbers::parse_rate;
 use crate::output::Output;
 use crate::plot::draw_sweep;
@@ -19,7 +18,8 @@ use crate::presets::Preset;
 use crate::report::{Percentiles, Report, grouped, with_shared_cores};
 use crate::settings::Settings;
 use crate::setup::Setup;
-use crate::versus::{SECONDS_EACH, finish, in_turn};
+use crate::targets::Target;
+use crate::versus::{SECONDS_EACH, finish, run_rounds};
 
 /// The preset that gives all other settings.
 const PRESET: &str = "open-50k";
@@ -53,7 +53,7 @@ pub struct LatencyCurve {
     pub broker: String,
     /// Kafka's version, if it was started here.
     pub version: Option<String>,
-    /// As the broker describes its topics.
+    /// The durability according to the broker's topic configs.
     pub durability: Durability,
     pub steps: Vec<Step>,
     /// Why the broker was not run at higher rates.
@@ -87,20 +87,20 @@ impl SweepArguments {
         } = self.setup;
         let before = field.measure(SECONDS_EACH)?;
         // The preset's small batches make enough requests for a JVM to compile their path.
-        let mut contenders = field.start(&[settings.or(Preset::named(PRESET)?.settings(false))])?;
+        let mut targets = field.start(&[settings.or(Preset::named(PRESET)?.settings(false))])?;
         let sweep = Sweep {
             rates: &self.rates,
             repeats: self.repeats.into(),
             base: &base,
         };
-        let curves = sweep.run(&mut contenders, &output)?;
-        let machine = field.measure_after(before, SECONDS_EACH, &mut contenders)?;
-        let caption = sweep.caption(&contenders);
+        let curves = sweep.run(&mut targets, &output)?;
+        let machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
+        let caption = sweep.caption(&targets);
         let mut summary = format!("\n{caption}{}", describe(&curves));
         machine.write(&mut summary);
         output.show(&summary);
         let plot = output.plot.take();
-        finish(&contenders, &base, &machine, &[], &output)?;
+        finish(&targets, &base, &machine, &[], &output)?;
         plot.map_or(Ok(()), |name| {
             draw_sweep(&name, output.formats(), &curves, caption)
         })
@@ -118,8 +118,8 @@ impl Sweep<'_> {
         })
     }
 
-    /// Two lines that say what was measured.
-    pub fn caption(&self, contenders: &[Contender]) -> String {
+    /// Returns the chart's two-line caption.
+    pub fn caption(&self, targets: &[Target]) -> String {
         let runs = match self.repeats {
             1 => "one run".to_owned(),
             count => format!("the median of {count} runs"),
@@ -129,15 +129,15 @@ impl Sweep<'_> {
              fills\nEach point is {runs}; a line ends at the highest rate that was kept",
             self.base.linger_ms.unwrap_or_default(),
         );
-        with_shared_cores(&caption, contenders.iter().flat_map(Contender::reports))
+        with_shared_cores(&caption, targets.iter().flat_map(Target::reports))
     }
 
     pub fn run(
         &self,
-        contenders: &mut [Contender],
+        targets: &mut [Target],
         output: &Output,
     ) -> Result<Vec<LatencyCurve>, String> {
-        let mut curves: Vec<_> = contenders
+        let mut curves: Vec<_> = targets
             .iter()
             .map(|it| LatencyCurve {
                 version: it.version.clone(),
@@ -149,11 +149,11 @@ impl Sweep<'_> {
                 rate: Some(rate),
                 ..self.base.clone()
             };
-            let all = contenders.iter_mut().zip(&mut curves);
+            let all = targets.iter_mut().zip(&mut curves);
             let running = all.filter(|(_, curve)| curve.end.is_none());
             let mut running: Vec<_> = running.map(|(it, curve)| (it, curve, Vec::new())).collect();
-            in_turn(self.repeats, &mut running, |_, (contender, _, reports)| {
-                let report = contender.run(&format!("rate-{rate}"), &settings)?;
+            run_rounds(self.repeats, &mut running, |_, (target, _, reports)| {
+                let report = target.run(&format!("rate-{rate}"), &settings)?;
                 output.show(&report.table());
                 reports.push(report.clone());
                 Ok(())
@@ -210,8 +210,8 @@ pub fn describe(curves: &[LatencyCurve]) -> String {
         for step in &curve.steps {
             let _ = write!(out, "  {:>10} records/s", grouped(step.rate as f64));
             for (name, it) in PERCENTILES.iter().zip(step.latencies_us) {
-                let [median, least, most] = [it.median, it.least, it.most].map(|us| us / 1e3);
-                let _ = write!(out, "  {name} {median:.2} ({least:.2}-{most:.2})");
+                let [median, min, max] = [it.median, it.min, it.max].map(|us| us / 1e3);
+                let _ = write!(out, "  {name} {median:.2} ({min:.2}-{max:.2})");
             }
             out.push('\n');
         }

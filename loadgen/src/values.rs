@@ -1,4 +1,4 @@
-//! Values as people write them, on the command line and in workload files.
+//! Parsers for sizes, key distributions and codecs in flags and workload files.
 
 use std::str::FromStr;
 
@@ -9,11 +9,11 @@ use thalweg::base::ByteCount;
 use thalweg::load::{Keys, RecordSizes};
 use thalweg::wire::batch::Codec;
 
-/// Lengths of values: `100`, evenly `100..1k`, or by weight `100:9,1k:1`.
+/// Record value sizes: fixed `100`, uniform `100..1k`, or weighted `100:9,1k:1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lengths(pub RecordSizes);
 
-/// Keys: `none`, `uniform:COUNT` or `zipf:COUNT`.
+/// Key distribution: `none`, `uniform:COUNT` or `zipf:COUNT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyChoice(pub Keys);
 
@@ -135,7 +135,7 @@ enum NumberOrText {
     Text(String),
 }
 
-/// A number with an optional binary k, m or g.
+/// Parses a byte count with an optional binary suffix k, m or g.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let lower = text.trim().to_ascii_lowercase();
     let short = lower.trim_end_matches('b').trim_end_matches('i');
@@ -155,7 +155,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         .ok_or(format!("{text}: too much"))
 }
 
-/// In a workload file an amount may be a number or a text such as "64k".
+/// Deserializes a byte count from a number or a string such as "64k".
 pub fn bytes_in_toml<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     match NumberOrText::deserialize(from)? {
         NumberOrText::Number(number) => Ok(Some(number)),
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_binary_and_refuse_nonsense() {
+    fn byte_counts_use_binary_suffixes_and_invalid_ones_are_rejected() {
         assert_eq!(parse_bytes("64k"), Ok(65_536));
         assert_eq!(parse_bytes("1 MiB"), Ok(1 << 20));
         assert_eq!(parse_bytes("100"), Ok(100));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_none_or_so_many_of_a_kind() {
+    fn keys_are_none_or_a_distribution_with_a_count() {
         let read = |text: &str| text.parse::<KeyChoice>().map(|it| it.0);
 
         assert_eq!(read("none"), Ok(Keys::None));

@@ -1,7 +1,7 @@
-//! One plan against several brokers in alternation, in one session: what counts is the ratio.
+//! `loadgen versus`: runs one plan against several brokers in alternation.
 //!
-//! These machines are noisy: an absolute figure means nothing across runs, so every round runs
-//! each broker once, and ratios are taken within a round.
+//! Machines are noisy, so absolute figures cannot be compared across runs. Every round runs each
+//! broker once, and ratios are taken within a round.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,8 +10,7 @@ use clap::Args;
 use thalweg::load::Outcome;
 
 use crate::comparison::Comparison;
-use crate::contenders::Contender;
-use crate::limits::Bounds;
+use crate::limits::Baseline;
 use crate::output::{Output, check_writable};
 use crate::presets::Preset;
 use crate::report::Report;
@@ -20,8 +19,9 @@ use crate::runs::{Session, origin, write};
 use crate::scale::Point;
 use crate::settings::Settings;
 use crate::setup::Setup;
+use crate::targets::Target;
 
-/// For each of the cells of a measurement of the device.
+/// Seconds per configuration when the device is measured.
 pub const SECONDS_EACH: f64 = 0.3;
 
 #[derive(Args)]
@@ -38,11 +38,11 @@ pub struct VersusArguments {
     /// Write the summary, with machine, date, commit and command, to a file
     #[arg(long)]
     summary: Option<PathBuf>,
-    /// Write tables and charts into this folder, and its page anew, as `loadgen results` does for
-    /// all presets; each run is measured for three seconds if --seconds is not given
+    /// Write tables and charts into this directory and regenerate its page, as `loadgen results`
+    /// does; runs then default to three seconds
     #[arg(long, conflicts_with_all = ["summary", "format", "json", "hgrm", "plot"])]
     out: Option<PathBuf>,
-    /// Write the first table of this file anew, too, from all that lies in the folder
+    /// Also regenerate the first table of this file from all results in the directory
     #[arg(long, value_name = "FILE", requires = "out")]
     readme: Option<PathBuf>,
     #[command(flatten)]
@@ -60,7 +60,7 @@ impl VersusArguments {
         }
     }
 
-    /// What `results` does, for this preset alone.
+    /// Converts the flags to those of `loadgen results` for this preset.
     fn results(self, out: PathBuf) -> ResultsArguments {
         ResultsArguments {
             out,
@@ -82,32 +82,32 @@ impl VersusArguments {
     fn compare(self, preset: &Preset, settings: &Settings) -> Result<(), String> {
         let Setup { field, output, .. } = &self.setup;
         let before = field.measure(SECONDS_EACH)?;
-        let mut contenders = match preset.cores() {
+        let mut targets = match preset.cores() {
             [] => field.start(std::slice::from_ref(settings))?,
             cores => field.start_with_cores(cores)?,
         };
-        in_turn(self.repeats, &mut contenders, |round, contender| {
-            eprintln!("round {round} of {}: {}", self.repeats, contender.name);
-            output.show(&contender.run(preset.name, settings)?.table());
+        run_rounds(self.repeats, &mut targets, |round, target| {
+            eprintln!("round {round} of {}: {}", self.repeats, target.name);
+            output.show(&target.run(preset.name, settings)?.table());
             Ok(())
         })?;
         let bare_servers = field.bare_servers(preset.name, settings)?;
-        let mut machine = field.measure_after(before, SECONDS_EACH, &mut contenders)?;
+        let mut machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         machine.bare_servers = bare_servers;
-        let lanes = contenders.iter().map(Contender::lane).collect();
-        let summary = Comparison::new(lanes, machine.clone()).summary();
+        let brokers = targets.iter().map(Target::broker_runs).collect();
+        let summary = Comparison::new(brokers, machine.clone()).summary();
         output.show(&summary);
         if let Some(file) = &self.summary {
             let about = format!("{} ({})\n{}", preset.name, preset.about, origin());
             fs::write(file, about + &summary).map_err(|e| format!("{}: {e}", file.display()))?;
         }
-        finish(&contenders, settings, &machine, &[], output)
+        finish(&targets, settings, &machine, &[], output)
     }
 }
 
-/// Runs each once per round, in the same order, so that each figure of one has its rival's from the
-/// same minute. Ends at the first error.
-pub fn in_turn<T>(
+/// Runs each item once per round, so that compared figures are from the same minute. Stops at the
+/// first error.
+pub fn run_rounds<T>(
     rounds: usize,
     all: &mut [T],
     mut run: impl FnMut(usize, &mut T) -> Result<(), String>,
@@ -120,31 +120,31 @@ pub fn in_turn<T>(
     Ok(())
 }
 
-/// Writes what was asked for. An error if any run does not hold, and then no chart: one without
-/// that broker would not show that it is missing.
+/// Writes the requested output. If a run failed verification, returns an error and draws no chart,
+/// which would silently omit that broker.
 pub fn finish(
-    contenders: &[Contender],
+    targets: &[Target],
     settings: &Settings,
-    machine: &Bounds,
+    machine: &Baseline,
     points: &[Point],
     output: &Output,
 ) -> Result<(), String> {
-    let runs = || contenders.iter().flat_map(|it| it.rounds.iter().flatten());
+    let runs = || targets.iter().flat_map(|it| it.rounds.iter().flatten());
     let reports: Vec<Report> = runs().map(|it| it.0.clone()).collect();
     let outcomes: Vec<&Outcome> = runs().map(|it| &it.1).collect();
-    let failed = reports.iter().filter(|it| !it.holds()).count();
+    let failed = reports.iter().filter(|it| !it.is_valid()).count();
     let output = Output {
         plot: output.plot.clone().filter(|_| failed == 0),
         ..output.clone()
     };
     let session = Session {
-        kafka_version: contenders.iter().find_map(|it| it.version.as_deref()),
+        kafka_version: targets.iter().find_map(|it| it.version.as_deref()),
         settings,
         reports: &reports,
         outcomes: &outcomes,
         machine: Some(machine),
         points,
-        troubles: &[],
+        failures: &[],
     };
     write(&output, &session)?;
     match failed {
@@ -162,17 +162,17 @@ mod tests {
 
     #[test]
     fn brokers_alternate_in_every_round() {
-        let mut said = Vec::new();
+        let mut calls = Vec::new();
 
-        let ran = in_turn(3, &mut ["us", "them"], |round, who| {
-            said.push(format!("{round} {who}"));
-            match said.len() {
+        let ran = run_rounds(3, &mut ["us", "them"], |round, broker| {
+            calls.push(format!("{round} {broker}"));
+            match calls.len() {
                 5 => Err("it broke".to_string()),
                 _ => Ok(()),
             }
         });
 
-        assert_eq!(said, ["1 us", "1 them", "2 us", "2 them", "3 us"]);
+        assert_eq!(calls, ["1 us", "1 them", "2 us", "2 them", "3 us"]);
         assert_eq!(ran, Err("it broke".to_string()));
     }
 }

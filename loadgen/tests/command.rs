@@ -1,11 +1,11 @@
-//! What the program says on machines where something is missing.
+//! Tests loadgen's error messages for missing tools and invalid arguments.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A folder of its own, gone when the test ends.
+/// A temporary directory, removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -23,11 +23,11 @@ impl Drop for Scratch {
     }
 }
 
-/// What is said on standard error, by a run that must fail, where only `tools` can be found.
-fn refusal(scratch: &Scratch, tools: &[&str], arguments: &[&str]) -> String {
+/// Runs loadgen with only `tools` in PATH, asserts that it fails, and returns its standard error.
+fn run_failing(scratch: &Scratch, tools: &[&str], arguments: &[&str]) -> String {
     for tool in tools {
-        let place = Path::new("/usr/bin").join(tool);
-        symlink(place, scratch.0.join("bin").join(tool)).unwrap();
+        let path = Path::new("/usr/bin").join(tool);
+        symlink(path, scratch.0.join("bin").join(tool)).unwrap();
     }
     let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
         .args(arguments)
@@ -43,11 +43,11 @@ fn refusal(scratch: &Scratch, tools: &[&str], arguments: &[&str]) -> String {
 fn without_maven_it_says_what_to_install() {
     let scratch = Scratch::new("maven");
 
-    let said = refusal(&scratch, &[], &["kafka", "fetch"]);
+    let stderr = run_failing(&scratch, &[], &["kafka", "fetch"]);
 
     assert!(
-        said.contains("Maven is needed to fetch Kafka: install `maven`"),
-        "{said}"
+        stderr.contains("Maven is needed to fetch Kafka: install `maven`"),
+        "{stderr}"
     );
 }
 
@@ -58,36 +58,39 @@ fn without_java_it_says_what_to_install() {
         fs::create_dir_all(scratch.0.join("cache/kafka-4.4.0/libs")).unwrap();
         let data = scratch.0.join("data").display().to_string();
 
-        let said = refusal(&scratch, tools, &["kafka", "start", "--data-dir", &data]);
+        let stderr = run_failing(&scratch, tools, &["kafka", "start", "--data-dir", &data]);
 
         assert!(
-            said.contains("Java is needed to run Kafka"),
-            "{tools:?}: {said}"
+            stderr.contains("Java is needed to run Kafka"),
+            "{tools:?}: {stderr}"
         );
     }
 }
 
 #[test]
-fn a_preset_that_is_no_run_says_why() {
+fn run_rejects_a_preset_that_needs_versus() {
     let scratch = Scratch::new("preset");
 
-    let said = refusal(&scratch, &[], &["run", "--preset", "cores"]);
+    let stderr = run_failing(&scratch, &[], &["run", "--preset", "cores"]);
 
-    assert!(said.contains("loadgen versus --preset cores"), "{said}");
+    assert!(stderr.contains("loadgen versus --preset cores"), "{stderr}");
 }
 
 #[test]
 fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
-    // It takes connections and never answers: a run that had begun would wait for it.
+    // This listener never responds, so a run that had started would hang.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let broker = silent.local_addr().unwrap().to_string();
     for flag in ["--json", "--hgrm", "--plot"] {
         let scratch = Scratch::new("output");
         let file = scratch.0.join("missing/run").display().to_string();
 
-        let said = refusal(&scratch, &[], &["run", "--broker", &broker, flag, &file]);
+        let stderr = run_failing(&scratch, &[], &["run", "--broker", &broker, flag, &file]);
 
-        assert!(said.contains(&format!("{flag}: cannot write")), "{said}");
+        assert!(
+            stderr.contains(&format!("{flag}: cannot write")),
+            "{stderr}"
+        );
     }
 }
 
@@ -95,16 +98,16 @@ fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
 fn the_probe_for_a_load_runs_on_the_cores_of_the_run() {
     let scratch = Scratch::new("pin");
     let run = ["run", "--load", "0.5", "--pin", "5000"];
-    let nobody = ["--broker", "127.0.0.1:1"];
+    let unreachable = ["--broker", "127.0.0.1:1"];
 
-    let said = refusal(&scratch, &[], &[&run[..], &nobody[..]].concat());
+    let stderr = run_failing(&scratch, &[], &[&run[..], &unreachable[..]].concat());
 
-    // A probe before would have found nobody.
-    assert!(said.contains("core 5000"), "{said}");
+    // Probing before pinning would have given a connection error instead.
+    assert!(stderr.contains("core 5000"), "{stderr}");
 }
 
 #[test]
-fn a_comparison_with_brokers_that_cannot_be_had_is_refused_before_anything_is_started() {
+fn a_comparison_with_unavailable_brokers_is_rejected_before_any_is_started() {
     for (arguments, why) in [
         (
             &["--without-thalweg", "--against", "gone=127.0.0.1:1"][..],
@@ -138,9 +141,9 @@ fn a_comparison_with_brokers_that_cannot_be_had_is_refused_before_anything_is_st
         let scratch = Scratch::new("versus");
         let command = ["versus", "--preset", "two-million"];
 
-        let said = refusal(&scratch, &[], &[&command[..], arguments].concat());
+        let stderr = run_failing(&scratch, &[], &[&command[..], arguments].concat());
 
-        assert!(said.contains(why), "{arguments:?}: {said}");
+        assert!(stderr.contains(why), "{arguments:?}: {stderr}");
     }
 }
 
@@ -149,12 +152,15 @@ fn the_page_of_results_has_no_column_for_others_and_only_presets_of_its_own() {
     let scratch = Scratch::new("results");
     let arguments = ["results", "--against", "other=127.0.0.1:1"];
 
-    let said = refusal(&scratch, &[], &arguments);
+    let stderr = run_failing(&scratch, &[], &arguments);
 
-    assert!(said.contains("the page has no column for other"), "{said}");
+    assert!(
+        stderr.contains("the page has no column for other"),
+        "{stderr}"
+    );
 
-    let said = refusal(&scratch, &[], &["results", "--presets", "partitions-1"]);
+    let stderr = run_failing(&scratch, &[], &["results", "--presets", "partitions-1"]);
 
-    assert!(said.contains("the page has no partitions-1"), "{said}");
-    assert!(said.contains(", cores, partitions-scaling"), "{said}");
+    assert!(stderr.contains("the page has no partitions-1"), "{stderr}");
+    assert!(stderr.contains(", cores, partitions-scaling"), "{stderr}");
 }

@@ -1,10 +1,10 @@
-//! What `loadgen/cross-check` makes of what the tools say: its functions, without the tools.
+//! Tests the parsing and verdict functions of `loadgen/cross-check`, without the tools.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-/// What a line of shell says that has the script's functions.
-fn said(line: &str, input: &str) -> String {
+/// Runs a shell command with the script's functions loaded, and returns its output.
+fn run_shell(line: &str, input: &str) -> String {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/cross-check");
     let mut shell = Command::new("bash")
         .args(["-c", &format!("source '{script}'; {line}")])
@@ -13,7 +13,7 @@ fn said(line: &str, input: &str) -> String {
         .spawn()
         .expect("there is a bash");
     let mut stdin = shell.stdin.take().expect("piped");
-    // A function that asks for nothing may be gone by now.
+    // A function that reads no input may have exited already.
     let _ = stdin.write_all(input.as_bytes());
     drop(stdin);
     let output = shell.wait_with_output().expect("ours");
@@ -48,11 +48,11 @@ fn figures_are_found_in_what_each_tool_says() {
             "1055167.7569 -\n",
         ),
     ] {
-        let found = said("figures", text);
+        let found = run_shell("figures", text);
 
         let as_number = |it: &str| it.parse::<f64>().map_err(|_| it.to_string());
         let numbers = |line: &str| line.split_whitespace().map(as_number).collect::<Vec<_>>();
-        // awk writes six digits of a number that is no whole one.
+        // awk prints non-integers with six significant digits.
         for (one, other) in numbers(&found).into_iter().zip(numbers(figures)) {
             match (one, other) {
                 (Ok(one), Ok(other)) => assert!((one / other - 1.0).abs() < 1e-4, "{found}"),
@@ -63,7 +63,7 @@ fn figures_are_found_in_what_each_tool_says() {
 }
 
 #[test]
-fn rates_agree_or_it_is_said_which_side_is_the_limit() {
+fn rates_agree_or_the_bottleneck_is_named() {
     for (figures, verdict) in [
         (
             "19500 0.5 0.3 20000 0.1 0.2",
@@ -80,7 +80,7 @@ fn rates_agree_or_it_is_said_which_side_is_the_limit() {
             "tool is 3.0 times slower than loadgen; the broker is the limit: it uses 0.95 cores, \
              beside the other client 0.98",
         ),
-        // We would be the limit, and it must say so.
+        // loadgen itself is the bottleneck, which must be reported too.
         (
             "3000000 0.50 0.95 1500000 1.20 0.40",
             "loadgen is 2.0 times slower than tool; its client is the limit: that uses 1.20 cores, \
@@ -95,7 +95,7 @@ fn rates_agree_or_it_is_said_which_side_is_the_limit() {
             "no rate to compare: DISAGREES",
         ),
     ] {
-        let found = said(&format!("verdict_of_rates tool {figures}"), "");
+        let found = run_shell(&format!("verdict_of_rates tool {figures}"), "");
 
         assert!(found.contains(verdict), "{figures}: {found}");
     }
@@ -116,21 +116,21 @@ fn medians_agree_within_what_is_allowed() {
             "6 1.2 3.15 2.5 why",
             "more than 2.5; its client is the limit: that uses 1.20 cores",
         ),
-        // A client that sees less is no client that is in the way.
+        // A busy client does not explain a lower latency.
         (
             "1 1.2 3.15 1 why",
             "2.15 ms apart, DISAGREES by more than 1.0 (why)",
         ),
         ("- 1.2 3.15 1 why", "no median to compare: DISAGREES"),
     ] {
-        let found = said(&format!("verdict_of_medians tool {figures}"), "");
+        let found = run_shell(&format!("verdict_of_medians tool {figures}"), "");
 
         assert!(found.contains(verdict), "{figures}: {found}");
     }
 }
 
 #[test]
-fn in_the_committed_run_every_tool_agrees_or_it_is_said_what_was_at_its_limit() {
+fn in_the_committed_run_every_tool_agrees_or_its_bottleneck_is_named() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/results/cross-check.txt");
     let text = std::fs::read_to_string(file).expect("it is committed");
     let verdicts = text.lines().filter_map(|it| it.strip_prefix("  verdict: "));

@@ -1,11 +1,11 @@
-//! AlterConfigs and IncrementalAlterConfigs (KIP-339): one resource, as a command.
+//! AlterConfigs and IncrementalAlterConfigs (KIP-339): converts one resource to a command.
 
 use std::collections::BTreeSet;
 
 use crate::base::Quoted;
 use crate::cluster::{
-    BrokerScope, Command, ConfigEdit, Edit, MINIMUM, Metadata, Refusal, Topic, check_topic_name,
-    edited,
+    BrokerScope, Command, ConfigEdit, Edit, MIN_ISR_KEY, Metadata, Refusal, Topic,
+    check_topic_name, edited,
 };
 use crate::log::{Overrides, TopicConfig};
 use crate::wire::StrBytes;
@@ -24,28 +24,28 @@ use super::listeners;
 use super::placement::Site;
 use super::resource::ResourceKind;
 
-/// What is there to be altered.
+/// The current state against which a config change is validated.
 #[derive(Clone, Copy)]
 pub struct Alterable<'a> {
     pub known: &'a Metadata,
     pub site: Site<'a>,
-    /// What the broker was started with.
+    /// The static broker config.
     pub fixed: &'a BrokerConfig,
 }
 
-enum Altered<'a> {
+enum Target<'a> {
     Topic(&'a Topic),
     Group(&'a str),
     Broker(BrokerScope),
 }
 
-/// The command that replaces everything that is set for the resource.
+/// Builds the AlterConfigs command, which replaces all overrides of the resource.
 pub fn replacement<'a>(
     resource: &'a AlterConfigsResource,
-    there: Alterable<'a>,
+    context: Alterable<'a>,
 ) -> Result<Command, AdminError> {
-    let altered = there.altered(resource.resource_type, &resource.resource_name)?;
-    refuse_repetitions(resource.configs.iter().map(|config| &config.name))?;
+    let altered = context.resolve(resource.resource_type, &resource.resource_name)?;
+    reject_duplicates(resource.configs.iter().map(|config| &config.name))?;
     let mut configs = Overrides::new();
     for config in &resource.configs {
         let value = config
@@ -55,57 +55,57 @@ pub fn replacement<'a>(
         configs.insert(config.name.to_string(), value.to_string());
     }
     match altered {
-        Altered::Topic(topic) => Ok(Command::AlterConfig {
+        Target::Topic(topic) => Ok(Command::AlterConfig {
             id: topic.id,
             configs,
-            minimum: there.minimum(),
+            minimum: context.default_min_isr(),
         }),
-        Altered::Group(group) => {
-            there.check_group(&configs)?;
+        Target::Group(group) => {
+            context.check_group(&configs)?;
             let group = group.to_owned();
             Ok(Command::AlterGroupConfig { group, configs })
         }
-        Altered::Broker(scope) => {
-            there.check_broker(scope, configs.keys(), &configs)?;
+        Target::Broker(scope) => {
+            context.check_broker(scope, configs.keys(), &configs)?;
             Ok(Command::AlterBrokerConfig { scope, configs })
         }
     }
 }
 
-/// The command that edits what is set for the resource.
+/// Builds the IncrementalAlterConfigs command, which edits the overrides of the resource.
 pub fn edits<'a>(
     resource: &'a EditedResource,
-    there: Alterable<'a>,
+    context: Alterable<'a>,
 ) -> Result<Command, AdminError> {
-    let altered = there.altered(resource.resource_type, &resource.resource_name)?;
-    refuse_repetitions(resource.configs.iter().map(|config| &config.name))?;
+    let altered = context.resolve(resource.resource_type, &resource.resource_name)?;
+    reject_duplicates(resource.configs.iter().map(|config| &config.name))?;
     let edits = resource.configs.iter().map(edit);
     let edits = edits.collect::<Result<Vec<ConfigEdit>, _>>()?;
     match altered {
-        Altered::Topic(topic) => Ok(Command::EditConfig {
+        Target::Topic(topic) => Ok(Command::EditConfig {
             id: topic.id,
             edits,
-            minimum: there.minimum(),
+            minimum: context.default_min_isr(),
         }),
-        Altered::Group(group) => {
-            let configs = edited(there.known.group_overrides(group), &edits);
-            there.check_group(&configs.map_err(Refusal::InvalidConfig)?)?;
+        Target::Group(group) => {
+            let configs = edited(context.known.group_overrides(group), &edits);
+            context.check_group(&configs.map_err(Refusal::InvalidConfig)?)?;
             let group = group.to_owned();
             Ok(Command::EditGroupConfig { group, edits })
         }
-        Altered::Broker(scope) => {
-            let configs = edited(there.known.broker_overrides(scope), &edits);
+        Target::Broker(scope) => {
+            let configs = edited(context.known.broker_overrides(scope), &edits);
             let configs = configs.map_err(Refusal::InvalidConfig)?;
-            there.check_broker(scope, edits.iter().map(|edit| &edit.name), &configs)?;
+            context.check_broker(scope, edits.iter().map(|edit| &edit.name), &configs)?;
             Ok(Command::EditBrokerConfig { scope, edits })
         }
     }
 }
 
 impl<'a> Alterable<'a> {
-    /// The resource whose configuration is to change.
-    fn altered(&self, kind: i8, name: &'a StrBytes) -> Result<Altered<'a>, AdminError> {
-        let request = |words: String| Err(AdminError::Request(words));
+    /// Resolves a resource type and name to the resource to alter.
+    fn resolve(&self, kind: i8, name: &'a StrBytes) -> Result<Target<'a>, AdminError> {
+        let request = |message: String| Err(AdminError::Request(message));
         match ResourceKind::from_wire(kind) {
             Some(ResourceKind::Topic) if name.is_empty() => request(
                 "the topic name is empty; the defaults of all topics are configs of the broker"
@@ -115,14 +115,14 @@ impl<'a> Alterable<'a> {
                 check_topic_name(name).map_err(Refusal::from)?;
                 let no_topic = || AdminError::NoTopic(name.to_string());
                 let topic = self.known.topic(name).ok_or_else(no_topic)?;
-                Ok(Altered::Topic(topic))
+                Ok(Target::Topic(topic))
             }
             Some(ResourceKind::Broker) if name.is_empty() => {
-                Ok(Altered::Broker(BrokerScope::Cluster))
+                Ok(Target::Broker(BrokerScope::Cluster))
             }
             Some(ResourceKind::Broker) => {
                 let node = self.site.broker(name)?;
-                Ok(Altered::Broker(BrokerScope::Node(node)))
+                Ok(Target::Broker(BrokerScope::Node(node)))
             }
             Some(ResourceKind::BrokerLogger) => {
                 request("loggers are set by IncrementalAlterConfigs only".to_owned())
@@ -133,15 +133,15 @@ impl<'a> Alterable<'a> {
             Some(ResourceKind::Group) if name.is_empty() => {
                 request("Default group resources are not allowed.".to_owned())
             }
-            Some(ResourceKind::Group) => Ok(Altered::Group(name)),
+            Some(ResourceKind::Group) => Ok(Target::Group(name)),
             None => request(format!("resources of type {kind} have no configuration")),
         }
     }
 
-    /// How many replicas topics ask for that do not say it themselves.
-    fn minimum(&self) -> Option<u16> {
+    /// Returns the broker's default `min.insync.replicas`.
+    fn default_min_isr(&self) -> Option<u16> {
         let broker = InForce::of(self.fixed, self.site.node, Some(self.known));
-        u16::try_from(broker.number(MINIMUM)?).ok()
+        u16::try_from(broker.number(MIN_ISR_KEY)?).ok()
     }
 
     fn check_group(&self, set: &Overrides) -> Result<(), AdminError> {
@@ -149,7 +149,7 @@ impl<'a> Alterable<'a> {
         (GroupValues { set, broker }).check()
     }
 
-    /// How many ports each listener takes in a row.
+    /// Returns the number of consecutive ports that each listener uses.
     fn ports(&self) -> usize {
         match self.fixed.value_of("listener.layout") {
             Some("ports") => self.site.shards.len(),
@@ -157,8 +157,8 @@ impl<'a> Alterable<'a> {
         }
     }
 
-    /// Whether a running broker may have `configs`, in which these names are new. Kafka answers
-    /// INVALID_REQUEST where it refuses, whatever the reason.
+    /// Validates the dynamic broker overrides `configs`, of which `names` have changed. As in
+    /// Kafka, every failure is INVALID_REQUEST.
     fn check_broker<'n>(
         &self,
         scope: BrokerScope,
@@ -176,11 +176,11 @@ impl<'a> Alterable<'a> {
             match key.update {
                 Update::ReadOnly => read_only.push(key.name),
                 Update::PerBroker if scope == BrokerScope::Cluster => per_broker.push(key.name),
-                // As Kafka has it, though a file may say so.
+                // As in Kafka, 0 is rejected as a dynamic value but allowed in the config file.
                 Update::ClusterWide if key.name == "max.connections" && value.trim() == "0" => {
-                    let words =
+                    let message =
                         format!("Invalid {name} 0: no client could connect to change it back");
-                    return Err(AdminError::Request(words));
+                    return Err(AdminError::Request(message));
                 }
                 Update::PerBroker | Update::ClusterWide => {
                     check(key, value).map_err(|error| AdminError::Request(error.to_string()))?
@@ -214,9 +214,8 @@ impl<'a> Alterable<'a> {
     }
 }
 
-/// What a client means by a name; a key of one listener must be one of a listener that is there.
-/// The end of a refusal for a static key in hours or minutes, if the same in milliseconds is
-/// dynamic.
+/// Returns an error hint that names the dynamic `.ms` synonym of a static `.hours` or `.minutes`
+/// key, if there is one.
 fn dynamic_synonym(name: &str) -> Option<String> {
     let stem = name
         .strip_suffix(".hours")
@@ -226,27 +225,28 @@ fn dynamic_synonym(name: &str) -> Option<String> {
     is_dynamic.then(|| format!("; or set {}, which takes effect at once", key.name))
 }
 
+/// Resolves a config name from a request. A per-listener key must name an existing listener.
 fn key_of(name: &str, broker: InForce<'_>) -> Result<&'static BrokerKey, AdminError> {
     let unknown = |nearest: Option<&str>| {
         let perhaps = nearest.map_or(String::new(), |nearest| format!("; is it {nearest}?"));
-        let words = format!("Unknown broker config name: {}{perhaps}", Quoted(name));
-        Err(AdminError::Request(words))
+        let message = format!("Unknown broker config name: {}{perhaps}", Quoted(name));
+        Err(AdminError::Request(message))
     };
     match BrokerKey::look_up(name) {
-        // Ours in TOML is not a name that clients know.
+        // TOML names are not accepted over the wire.
         Named::Key(key) if key.name != name => unknown(Some(key.name)),
         Named::Key(key) => Ok(key),
         Named::Listener(of) if of.name() != *name => unknown(Some(&of.name())),
         Named::Listener(of) => key_of_listener(&of, broker),
         Named::Unknown => unknown(BrokerKey::nearest(name).as_deref()),
         Named::WithoutMeaning => {
-            let words = format!("{name} has no effect on this broker");
-            Err(AdminError::Request(words))
+            let message = format!("{name} has no effect on this broker");
+            Err(AdminError::Request(message))
         }
     }
 }
 
-/// The key for one listener, which must exist: a limit for any other would protect nothing.
+/// Resolves a per-listener key. The listener must exist, or the limit would have no effect.
 fn key_of_listener(
     of: &ListenerKey<'_>,
     broker: InForce<'_>,
@@ -255,8 +255,8 @@ fn key_of_listener(
         return Ok(of.key);
     };
     let (name, listener) = (of.name(), &of.listener);
-    let words = format!("{name}: there is no listener {listener}, only {others}");
-    Err(AdminError::Request(words))
+    let message = format!("{name}: there is no listener {listener}, only {others}");
+    Err(AdminError::Request(message))
 }
 
 fn edit(config: &AlterableConfig) -> Result<ConfigEdit, AdminError> {
@@ -270,9 +270,9 @@ fn edit(config: &AlterableConfig) -> Result<ConfigEdit, AdminError> {
         2 => Edit::Append(value()?),
         3 => Edit::Subtract(value()?),
         other => {
-            let words =
+            let message =
                 format!("unknown operation {other}: set is 0, delete 1, append 2, subtract 3");
-            return Err(AdminError::Request(words));
+            return Err(AdminError::Request(message));
         }
     };
     let name = config.name.to_string();
@@ -286,14 +286,14 @@ fn no_value(name: &StrBytes) -> AdminError {
     ))
 }
 
-pub(super) fn refuse_repetitions<'a>(
+pub(super) fn reject_duplicates<'a>(
     names: impl Iterator<Item = &'a StrBytes>,
 ) -> Result<(), AdminError> {
     let mut seen = BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
-            let words = format!("config {} is given more than once", Quoted(name));
-            return Err(AdminError::Request(words));
+            let message = format!("config {} is given more than once", Quoted(name));
+            return Err(AdminError::Request(message));
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The values of a broker's configuration: what a file and flags set, and what follows.
+//! The static broker config: validated values from the config file and flags.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,22 +10,22 @@ use crate::log::config_table::{Expected, RECORD_BYTES_MAX};
 use super::broker_key::BrokerKey;
 use super::listener_key::ListenerKey;
 
-/// What was set when the broker was started (`STATIC_BROKER_CONFIG`). Only valid values are in it.
+/// The values set at startup (`STATIC_BROKER_CONFIG`). Holds only valid values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokerConfig {
-    /// By Kafka's names.
+    /// The values, keyed by Kafka's config name.
     set: BTreeMap<String, String>,
 }
 
-/// Why a value is refused.
+/// The reason a config value is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BrokerConfigError {
-    /// Not of the key's type, or out of its bounds.
+    /// The value has the wrong type or is out of range.
     Invalid {
         key: &'static BrokerKey,
         value: String,
     },
-    /// One of Kafka's values, which this broker can not do, and why.
+    /// The value is valid in Kafka but unsupported by this broker.
     Impossible {
         key: &'static BrokerKey,
         value: String,
@@ -34,7 +34,7 @@ pub enum BrokerConfigError {
 }
 
 impl BrokerConfig {
-    /// Sets a value; the newest counts.
+    /// Validates and sets a value, replacing any earlier one.
     pub fn set(&mut self, key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigError> {
         let value = value.trim();
         check(key, value)?;
@@ -54,34 +54,34 @@ impl BrokerConfig {
         Ok(())
     }
 
-    /// Kafka's names of everything that was set.
+    /// Returns the Kafka names of all keys that are set.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.set.keys().map(String::as_str)
     }
 
-    /// What was set, if anything was.
+    /// Returns the explicitly set value of `name`, if any.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.set.get(name).map(String::as_str)
     }
 
-    /// The value in force: what was set, or the default. None: not set, and no default.
+    /// Returns the value set for `key`, or else its default, if it has one.
     pub fn value(&self, key: &'static BrokerKey) -> Option<&str> {
         self.given(key.name).or(key.default)
     }
 
-    /// The same, by a name of the key.
+    /// Like [`Self::value`], but looks the key up by name.
     pub fn value_of(&self, name: &str) -> Option<&str> {
         self.value(BrokerKey::find(name)?)
     }
 
-    /// The value in force of a key that is in the table, as a number; of a Boolean 0 or 1.
+    /// Returns the effective value of a key as a number (0 or 1 for a Boolean).
     pub fn number(&self, name: &str) -> Option<i64> {
         let key = BrokerKey::find(name)?;
         let expected = key.expected();
         expected.check(self.value(key)?)
     }
 
-    /// The value in force of a Boolean key.
+    /// Returns the effective value of a Boolean key.
     pub fn is_on(&self, name: &str) -> bool {
         self.number(name) == Some(1)
     }
@@ -96,11 +96,11 @@ impl BrokerKey {
     }
 }
 
-/// Kafka's `connection.failed.authentication.delay.ms`, for the sake of which it does not start
-/// with a shorter idle time.
+/// Kafka's `connection.failed.authentication.delay.ms`. Kafka requires `connections.max.idle.ms` to
+/// exceed it.
 const AUTHENTICATION_DELAY_MS: i64 = 100;
 
-/// Whether a key may have this value: its type, its bounds, and what this broker can do.
+/// Checks that `value` has the key's type, is in range, and is supported by this broker.
 pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigError> {
     let value = value.trim();
     let Some(number) = key.expected().check(value) else {
@@ -109,12 +109,12 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
     };
     let why = match key.name {
         "authorizer.class.name" if !value.is_empty() => {
-            "there is no security yet, and everybody may do everything: remove it only if that \
-             is meant"
+            "there is no security yet, so every client has full access: remove the setting only \
+             if that is intended"
         }
         "remote.log.storage.system.enable" if number == 1 => "there is no tiered storage: 'false'",
         "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {
-            "records have no such bound here, and a setting that protects nobody is not taken"
+            "this broker cannot enforce a limit on the decompressed record size"
         }
         "max.connections.per.ip.overrides" if ip_limits(value).is_none() => {
             "it must be a list of ADDRESS:COUNT, each address once, such as 10.0.0.7:5, [::1]:9; \
@@ -133,7 +133,7 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
     Err(BrokerConfigError::Impossible { key, value, why })
 }
 
-/// What `max.connections.per.ip.overrides` says; None: nothing that can be read.
+/// Parses `max.connections.per.ip.overrides`. Returns `None` if the value is malformed.
 pub fn ip_limits(value: &str) -> Option<BTreeMap<IpAddr, u32>> {
     let items = value.split(',').map(str::trim);
     let mut limits = BTreeMap::new();
@@ -172,7 +172,7 @@ impl std::error::Error for BrokerConfigError {}
 
 #[cfg(test)]
 mod tests {
-    use super::super::in_force::IN_SEVERAL_UNITS;
+    use super::super::in_force::UNIT_SYNONYMS;
     use super::*;
     use crate::admin::BROKER_CONFIGS;
     use crate::log::TOPIC_CONFIGS;
@@ -195,7 +195,7 @@ mod tests {
             .filter(|key| !key.broker_name.is_empty())
         {
             let broker = BrokerKey::find(key.broker_name).expect(key.broker_name);
-            let in_units = IN_SEVERAL_UNITS.iter().any(|(name, _)| *name == key.name);
+            let in_units = UNIT_SYNONYMS.iter().any(|(name, _)| *name == key.name);
             if !in_units && key.name != "flush.ms" {
                 assert_eq!(broker.default, Some(key.default), "{}", key.name);
             }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_this_broker_can_not_do_is_refused_with_the_reason() {
+    fn unsupported_values_are_rejected_with_the_reason() {
         let refusal = |name, value| {
             let key = BrokerKey::find(name).expect("a key");
             let error = check(key, value).expect_err(value);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_single_addresses_are_read_in_both_families() {
+    fn per_ip_limits_parse_for_ipv4_and_ipv6() {
         let limits = ip_limits("10.0.0.7:5, [::1]:9,::ffff:10.0.0.8:0").expect("readable");
 
         let expected = [("::1", 9), ("10.0.0.7", 5), ("10.0.0.8", 0)];

@@ -1,4 +1,4 @@
-//! One broker-wide configuration key: what DescribeConfigs, the file and README say of it.
+//! The definition of a broker config key, used by DescribeConfigs, the config file and the manual.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -9,56 +9,56 @@ use crate::log::config_table::{Bounds, ConfigKind};
 
 use super::broker_table::BROKER_CONFIGS;
 use super::group_bounds::GROUP_BOUNDS;
-use super::idle_table::IDLE_CONFIGS;
+use super::ignored_keys::{IGNORED_KEYS, is_remote_storage_key};
 use super::listener_key::{ListenerKey, is_of_a_listener};
+use super::no_op_table::NO_OP_CONFIGS;
 use super::streams_table::STREAMS_CONFIGS;
 use super::topic_defaults::TOPIC_DEFAULTS;
-use super::without_meaning::{WITHOUT_MEANING, is_of_a_storage};
 
-/// Whether a key may change while the broker runs, in Kafka's words for it.
+/// Kafka's update mode of a key: whether it can change at runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Only by a restart.
+    /// Changing the key requires a restart.
     ReadOnly,
-    /// IncrementalAlterConfigs of one broker.
+    /// The key can be changed dynamically for one broker.
     PerBroker,
-    /// The same, or of all as a default.
+    /// The key can be changed dynamically for one broker or as a cluster-wide default.
     ClusterWide,
 }
 
-/// A broker-wide configuration.
+/// The definition of a broker config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerKey {
-    /// Kafka's name, and ours with dots if Kafka has none.
+    /// Kafka's name for the key, or a dotted name of ours if Kafka has no such key.
     pub name: &'static str,
-    /// Our name in TOML where it is not Kafka's with hyphens; the flag's, if there is one.
+    /// The TOML and flag name, if it is not simply Kafka's name with hyphens.
     pub short: Option<&'static str>,
     pub kind: ConfigKind,
-    /// None: not set (null), and something else decides.
+    /// The default value, or `None` if the default is null and the value is derived elsewhere.
     pub default: Option<&'static str>,
     pub bounds: Bounds,
     pub update: Update,
-    /// False: accepted and shown, without effect here.
+    /// Whether the key has an effect. If not, it is only accepted and reported.
     pub acts: bool,
     pub doc: &'static str,
 }
 
-/// What a name of a configuration file stands for.
+/// The result of looking up a name from a config file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Named<'a> {
     Key(&'static BrokerKey),
-    /// For one listener only.
+    /// A per-listener key.
     Listener(ListenerKey<'a>),
-    /// One of Kafka's that has no meaning here.
+    /// A Kafka key that this broker ignores.
     WithoutMeaning,
-    /// Nothing; `BrokerKey::nearest` has the name that it was perhaps meant to be.
+    /// An unknown name. `BrokerKey::nearest` suggests a correction.
     Unknown,
 }
 
 impl BrokerKey {
-    /// The key of this name, Kafka's or ours.
+    /// Finds a key by its Kafka name or its TOML name.
     pub fn find(name: &str) -> Option<&'static Self> {
-        // One DescribeConfigs may ask a million times.
+        // A single DescribeConfigs request can cause a million lookups.
         static BY_NAME: LazyLock<HashMap<String, &BrokerKey>> = LazyLock::new(|| {
             let named = |key: &'static BrokerKey| {
                 let names = [key.name.to_owned(), key.toml_name()];
@@ -69,17 +69,17 @@ impl BrokerKey {
         BY_NAME.get(name).copied()
     }
 
-    /// All keys: the broker's own, then those that give topics their defaults.
+    /// Returns all keys: the broker's keys, then the topic defaults.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         BROKER_CONFIGS
             .iter()
             .chain(GROUP_BOUNDS)
             .chain(STREAMS_CONFIGS)
-            .chain(IDLE_CONFIGS)
+            .chain(NO_OP_CONFIGS)
             .chain(TOPIC_DEFAULTS)
     }
 
-    /// What `name` stands for in a configuration file.
+    /// Classifies a name from a config file.
     pub fn look_up(name: &str) -> Named<'_> {
         if let Some(key) = Self::find(name) {
             return Named::Key(key);
@@ -87,27 +87,26 @@ impl BrokerKey {
         if let Some(key) = ListenerKey::read(name) {
             return Named::Listener(key);
         }
-        if WITHOUT_MEANING.contains(&name) || is_of_a_listener(name) || is_of_a_storage(name) {
+        if IGNORED_KEYS.contains(&name) || is_of_a_listener(name) || is_remote_storage_key(name) {
             return Named::WithoutMeaning;
         }
         Named::Unknown
     }
 
-    /// The known name that takes the fewest changes of letters to become: one of ours if that is
-    /// how `name` is written. None if more than a third of the letters would change: that is
-    /// another word.
+    /// Returns the known name with the smallest edit distance to `name`, preferring the same
+    /// spelling style. Returns `None` if more than a third of the characters differ.
     pub fn nearest(name: &str) -> Option<String> {
         if let Some((_, instead)) = REPLACED.iter().find(|(old, _)| *old == name) {
             return Some((*instead).to_owned());
         }
         let letters = name.chars().count();
-        if letters > NAME_LETTERS_MAX {
+        if letters > NAME_CHARS_MAX {
             return None;
         }
         let kafkas = Self::all().map(|key| key.name.to_owned());
         let ours = Self::all().map(Self::toml_name);
-        let other = WITHOUT_MEANING.iter().map(|name| (*name).to_owned());
-        // Images for containers take keys as KAFKA_NUM_PARTITIONS.
+        let other = IGNORED_KEYS.iter().map(|name| (*name).to_owned());
+        // Container images take keys in the form KAFKA_NUM_PARTITIONS.
         let dotted = name.to_lowercase().replace(['-', '_'], ".");
         let dotted = dotted.strip_prefix("kafka.").unwrap_or(&dotted);
         let changes = |known: &String| {
@@ -120,7 +119,7 @@ impl BrokerKey {
         (changes(&known).0 * 3 <= letters).then_some(known)
     }
 
-    /// The name in our TOML.
+    /// Returns the key's name in the TOML config file.
     pub fn toml_name(&self) -> String {
         match self.short {
             Some(short) => short.to_owned(),
@@ -128,13 +127,13 @@ impl BrokerKey {
         }
     }
 
-    /// False for the few that Kafka has under no name.
+    /// Returns whether Kafka has this key too.
     pub fn is_kafkas(&self) -> bool {
-        !OWN.contains(&self.name)
+        !THALWEG_KEYS.contains(&self.name)
     }
 }
 
-/// A row of a table, read-only and in force, with no default and no bounds.
+/// Creates a read-only key that has an effect, with no default and no range.
 pub(super) const fn key(name: &'static str, kind: ConfigKind, doc: &'static str) -> BrokerKey {
     BrokerKey {
         name,
@@ -149,7 +148,7 @@ pub(super) const fn key(name: &'static str, kind: ConfigKind, doc: &'static str)
 }
 
 impl BrokerKey {
-    /// Its name in TOML and of its flag.
+    /// Sets the key's TOML and flag name.
     pub(super) const fn short(self, name: &'static str) -> Self {
         Self {
             short: Some(name),
@@ -187,7 +186,7 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const OWN: [&str; 18] = [
+const THALWEG_KEYS: [&str; 18] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
@@ -208,10 +207,10 @@ const OWN: [&str; 18] = [
     "zero.copy.send",
 ];
 
-/// A longer name is none that was mistyped: the known ones have up to 92 letters.
-const NAME_LETTERS_MAX: usize = 120;
+/// The longest name for which a correction is suggested. Known names have up to 92 characters.
+const NAME_CHARS_MAX: usize = 120;
 
-/// Keys that Kafka 4 ignores, and what it has instead.
+/// Keys that Kafka 4 ignores, each with its replacement.
 const REPLACED: [(&str, &str); 4] = [
     ("advertised.host.name", "advertised.listeners"),
     ("advertised.port", "advertised.listeners"),
@@ -227,21 +226,25 @@ mod tests {
     fn the_table_is_sorted_and_every_key_is_found_by_both_its_names() {
         assert!(BROKER_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(GROUP_BOUNDS.is_sorted_by_key(|key| key.name));
-        assert!(IDLE_CONFIGS.is_sorted_by_key(|key| key.name));
+        assert!(NO_OP_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(STREAMS_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(TOPIC_DEFAULTS.is_sorted_by_key(|key| key.name));
-        assert!(WITHOUT_MEANING.is_sorted());
+        assert!(IGNORED_KEYS.is_sorted());
         for key in BrokerKey::all() {
             assert_eq!(BrokerKey::find(key.name), Some(key));
             assert_eq!(BrokerKey::find(&key.toml_name()), Some(key), "{}", key.name);
         }
         let twice = |name: &&&str| BrokerKey::find(name).is_some();
-        assert_eq!(WITHOUT_MEANING.iter().find(twice), None);
-        assert!(OWN.iter().all(|name| BrokerKey::find(name).is_some()));
+        assert_eq!(IGNORED_KEYS.iter().find(twice), None);
+        assert!(
+            THALWEG_KEYS
+                .iter()
+                .all(|name| BrokerKey::find(name).is_some())
+        );
     }
 
     #[test]
-    fn a_misspelt_name_finds_the_one_that_was_meant() {
+    fn a_misspelled_name_gets_the_nearest_key_as_a_suggestion() {
         let check = |name| {
             assert_eq!(BrokerKey::look_up(name), Named::Unknown, "{name}");
             BrokerKey::nearest(name).unwrap_or_default()
@@ -256,7 +259,7 @@ mod tests {
         assert_eq!(check("port"), "listeners");
         assert_eq!(check("Num.Partitions"), "num.partitions");
         assert_eq!(check("KAFKA_LOG_RETENTION_MS"), "log.retention.ms");
-        // Nothing like it is known: a name that is far off would mislead.
+        // No key is similar, and a distant suggestion would mislead.
         assert_eq!(check("super.users"), "");
         assert_eq!(check("foo"), "");
         for meant_for_others in [

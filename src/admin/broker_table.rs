@@ -1,7 +1,6 @@
-//! The broker's own configuration: every key that means something here, but for those that give
-//! topics their defaults (`topic_defaults`).
+//! The table of supported broker config keys, except for the topic defaults (`topic_defaults`).
 //!
-//! Names, types, defaults and bounds as Apache Kafka 4.1's, but for what is ours, and for
+//! Names, types, defaults and ranges match Apache Kafka 4.1, except for Thalweg's keys and for
 //! `listeners`, `log.dir` and `node.id`.
 
 use crate::log::config_table::{Bounds, ConfigKind};
@@ -13,13 +12,13 @@ use ConfigKind::{Boolean, Int, List, Long, Short, String};
 
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// By name.
+/// The general broker config keys, sorted by name.
 pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "advertised.listeners",
         String,
-        "The name and port that clients are told, HOST:PORT; of several listeners \
-         NAME://HOST:PORT each.",
+        "The address advertised to clients: HOST:PORT, or NAME://HOST:PORT for each of several \
+         listeners.",
     )
     .short("advertise"),
     key(
@@ -31,7 +30,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "authorizer.class.name",
         String,
-        "Who may do what. There is no security yet: only empty is possible.",
+        "The authorizer. There is no security yet, so it must be empty.",
     )
     .default(""),
     key(
@@ -44,7 +43,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "broker.id",
         Int,
-        "This node. Not set: what the data directory says, or its place in `peers`, or 1.",
+        "The node id. Not set: the id in the data directory, or the position in `peers`, or 1.",
     ),
     key(
         "broker.rack",
@@ -54,7 +53,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "cache.bytes",
         Long,
-        "Memory for what was written last, over all shards. Not set: 40 % of memory.",
+        "Memory for caching recent writes, over all shards. Not set: 40 % of memory.",
     )
     .bounds(Between(1 << 20, i64::MAX)),
     key(
@@ -98,8 +97,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "default.replication.factor",
         Int,
-        "Replicas of a new topic's partitions, if it asks for no number. Not set: 3 from three \
-         nodes on. One node alone has one, whatever is asked.",
+        "The default replication factor of new topics. Not set: 3 with three or more nodes. \
+         Always 1 on a single node.",
     )
     .default("1")
     .bounds(Between(1, 32_767)),
@@ -107,15 +106,15 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "driver",
         String,
-        "How sockets and files are waited for: `uring`; `threads`, which works where io_uring is \
-         refused, and is slower; `auto`, the fastest that the machine grants.",
+        "The I/O driver: `uring`; `threads`, which is slower but works without io_uring; `auto`, \
+         the fastest one available.",
     )
     .default("auto")
     .bounds(OneOf(&["auto", "uring", "threads"])),
     key(
         "fetch.max.bytes",
         Int,
-        "The most bytes of records in one reply to a Fetch; 64 MiB at the most, whatever it says.",
+        "The maximum record bytes in one Fetch response; capped at 64 MiB.",
     )
     .default("57671680")
     .bounds(Between(1024, INT_MAX)),
@@ -130,8 +129,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "group.consumer.assignors",
         List,
-        "How the broker gives out the partitions of consumer groups whose members ask for nothing \
-         else: the first of these. `uniform` or `range`.",
+        "The server-side assignors of consumer groups: `uniform` or `range`. The first is the \
+         default.",
     )
     .default("uniform,range")
     .bounds(SomeOf(&["uniform", "range"])),
@@ -152,14 +151,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "group.consumer.max.session.timeout.ms",
         Int,
-        "The longest session time-out that can be set for a single consumer group.",
+        "The maximum session timeout that can be set for a consumer group.",
     )
     .default("60000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.consumer.max.size",
         Int,
-        "The most members of one consumer group.",
+        "The maximum number of members in a consumer group.",
     )
     .default("2147483647")
     .bounds(Between(1, INT_MAX)),
@@ -187,14 +186,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "group.consumer.min.session.timeout.ms",
         Int,
-        "The shortest session time-out that can be set for a single consumer group.",
+        "The minimum session timeout that can be set for a consumer group.",
     )
     .default("45000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.consumer.session.timeout.ms",
         Int,
-        "How long a member of a consumer group may be silent.",
+        "The session timeout of consumer group members.",
     )
     .default("45000")
     .bounds(Between(1, INT_MAX)),
@@ -208,28 +207,28 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "group.max.session.timeout.ms",
         Int,
-        "The longest session time-out of a classic group.",
+        "The maximum session timeout of a classic group.",
     )
     .default("1800000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.max.size",
         Int,
-        "The most members of one classic group.",
+        "The maximum number of members in a classic group.",
     )
     .default("2147483647")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.min.session.timeout.ms",
         Int,
-        "The shortest session time-out of a classic group.",
+        "The minimum session timeout of a classic group.",
     )
     .default("6000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.share.delivery.count.limit",
         Int,
-        "How often a record of a share group is delivered before it is given up.",
+        "The maximum number of delivery attempts for a record in a share group.",
     )
     .default("5")
     .bounds(Between(2, 10)),
@@ -243,7 +242,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "group.share.max.size",
         Int,
-        "The most members of one share group.",
+        "The maximum number of members in a share group.",
     )
     .default("200")
     .bounds(Between(1, 1_000)),
@@ -264,14 +263,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "group.share.session.timeout.ms",
         Int,
-        "How long a member of a share group may be silent.",
+        "The session timeout of share group members.",
     )
     .default("45000")
     .bounds(Between(1, INT_MAX)),
     key(
         "idle.poll.us",
         Int,
-        "How long a core with nothing to do stays awake for what it expects soon; 0: not at all.",
+        "How long an idle core busy-polls when it expects work soon; 0: never.",
     )
     .default("100")
     .bounds(Between(0, 1_000)),
@@ -293,17 +292,17 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "listener.ids.max",
         Int,
-        "The most broker ids that this node shows; more shards share them, unless each has a \
-         port.",
+        "The maximum number of broker ids that this node advertises; further shards share them, \
+         unless each has a port.",
     )
     .default("8")
     .bounds(Between(1, 1000)),
     key(
         "listener.layout",
         String,
-        "What clients take this node for: `core`, a broker per shard behind one port; `node`, one \
-         broker; `auto`, what each client can cope with, by its name and version; `ports`, a \
-         broker per shard with a port each, the first and those after it.",
+        "How this node appears to clients: `core`, a broker per shard behind one port; `node`, \
+         one broker; `auto`, chosen by the client's name and version; `ports`, a broker per shard \
+         on consecutive ports.",
     )
     .default("auto")
     .bounds(OneOf(&["auto", "core", "node", "ports"])),
@@ -326,28 +325,28 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "log.cleaner.dedupe.buffer.size",
         Long,
-        "Memory for the keys that rounds of compaction remember, over all shards: 28 bytes for \
-         each.",
+        "Memory for the key map of compaction, over all shards: 28 bytes per key.",
     )
     .default("134217728")
     .dynamic(),
     key(
         "log.dir",
         String,
-        "Where everything is kept, if log.dirs is not set.",
+        "The data directory, if log.dirs is not set.",
     )
     .default("./thalweg-data"),
     key(
         "log.dirs",
         String,
-        "Where everything is kept; made if it is not there.",
+        "The data directory; created if it does not exist.",
     )
     .short("data-dir"),
     key(
         "log.retention.check.interval.ms",
         Long,
-        "How long a round of retention over all partitions takes at the most. No record is deleted \
-         for its time sooner than that after it came, or sooner than retention.ms if that is less.",
+        "The maximum duration of a retention pass over all partitions. Time-based retention \
+         keeps a record at least this long after its arrival, or for retention.ms if that is \
+         less.",
     )
     .default("300000")
     .bounds(Between(1, i64::MAX)),
@@ -362,7 +361,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "log.scrub.max.bytes.per.second",
         Long,
-        "The most that the scrub reads, over all shards; a pass takes longer if this is too low.",
+        "The maximum read rate of the scrub, over all shards; a pass takes longer if this is too \
+         low.",
     )
     .default("33554432")
     .bounds(Between(1, i64::MAX))
@@ -378,7 +378,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "max.connections",
         Int,
-        "The connections of this broker; more are closed.",
+        "The maximum number of connections; further ones are closed.",
     )
     .default("2147483647")
     .bounds(Between(0, INT_MAX))
@@ -386,7 +386,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "max.connections.per.ip",
         Int,
-        "The connections from one address.",
+        "The maximum number of connections from one IP address.",
     )
     .default("2147483647")
     .bounds(Between(0, INT_MAX))
@@ -394,14 +394,14 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "max.connections.per.ip.overrides",
         String,
-        "Other bounds for single addresses: 10.0.0.7:5,[::1]:9.",
+        "Connection limits for specific IP addresses: 10.0.0.7:5,[::1]:9.",
     )
     .default("")
     .dynamic(),
     key(
         "max.incremental.fetch.session.cache.slots",
         Int,
-        "Fetch sessions that this broker remembers.",
+        "The maximum number of cached fetch sessions.",
     )
     .default("1000")
     .bounds(Between(0, INT_MAX)),
@@ -419,7 +419,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "node.id",
         Int,
-        "This node. Not set: what the data directory says, or its place in `peers`, or 1.",
+        "The node id. Not set: the id in the data directory, or the position in `peers`, or 1.",
     )
     .bounds(Between(0, 65_535)),
     key(
@@ -443,7 +443,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "num.partitions",
         Int,
-        "Partitions of a topic that is created without saying how many.",
+        "The default partition count of new topics.",
     )
     .default("1")
     .bounds(Between(1, 200_000)),
@@ -471,14 +471,15 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "offsets.topic.num.partitions",
         Int,
-        "Partitions of __consumer_offsets, when it is made.",
+        "The partition count with which __consumer_offsets is created.",
     )
     .default("50")
     .bounds(Between(1, 200_000)),
     key(
         "offsets.topic.replication.factor",
         Short,
-        "Replicas of __consumer_offsets, when it is made; never more than there are nodes.",
+        "The replication factor with which __consumer_offsets is created; capped at the number \
+         of nodes.",
     )
     .default("3")
     .bounds(Between(1, 32_767)),
@@ -519,8 +520,8 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "request.memory.bytes",
         Long,
-        "Memory of each shard for requests under way; replies to fetches have as much. Not set: \
-         its part of an eighth of memory, from 104 to 256 MiB.",
+        "Memory per shard for in-flight requests, and as much again for Fetch responses. Not \
+         set: the shard's share of an eighth of memory, from 104 to 256 MiB.",
     )
     .bounds(Between(109_051_904, i64::MAX)),
     key(
@@ -532,28 +533,28 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "share.coordinator.state.topic.num.partitions",
         Int,
-        "Partitions of __share_group_state, when it is made.",
+        "The partition count with which __share_group_state is created.",
     )
     .default("50")
     .bounds(Between(1, INT_MAX)),
     key(
         "socket.request.max.bytes",
         Int,
-        "The largest request; 100 MiB at the most, whatever it says.",
+        "The maximum request size; capped at 100 MiB.",
     )
     .default("104857600")
     .bounds(Between(1024, INT_MAX)),
     key(
         "transaction.max.timeout.ms",
         Int,
-        "The longest time-out that a transaction may ask for.",
+        "The maximum transaction timeout that a producer may request.",
     )
     .default("900000")
     .bounds(Between(1, INT_MAX)),
     key(
         "transaction.state.log.num.partitions",
         Int,
-        "Partitions of __transaction_state, when it is made.",
+        "The partition count with which __transaction_state is created.",
     )
     .default("50")
     .bounds(Between(1, INT_MAX)),

@@ -1,18 +1,17 @@
-//! Configurations of subscriptions to client metrics (KIP-714), as Apache Kafka lists them. None
-//! can be set here: each shows its default.
+//! Client metrics subscription configs (KIP-714). They cannot be set and report Kafka's defaults.
 
 use crate::log::ConfigKind;
 
 use super::description::{Described, Source};
 
-/// Name, type, default. By name.
+/// The name, type and default of each key, sorted by name.
 const KEYS: &[(&str, ConfigKind, &str)] = &[
     ("interval.ms", ConfigKind::Int, "300000"),
     ("match", ConfigKind::List, ""),
     ("metrics", ConfigKind::List, ""),
 ];
 
-/// The keys that `wanted` names (None: all), each with its default.
+/// Describes the keys in `wanted`, or all keys if it is `None`, with their defaults.
 pub fn describe_client_metrics<'a>(
     wanted: Option<&'a [&'a str]>,
 ) -> impl Iterator<Item = Described> + 'a {

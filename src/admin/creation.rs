@@ -1,4 +1,4 @@
-//! CreateTopics: one topic that is wanted, as a command.
+//! CreateTopics: validates one requested topic and converts it to a metadata command.
 
 use std::collections::BTreeMap;
 
@@ -10,40 +10,40 @@ use crate::wire::messages::create_topics_request::CreatableTopic;
 
 use super::error::AdminError;
 use super::placement::Site;
-use super::replicas::{Several, listed};
+use super::replicas::{PlacementContext, listed};
 
-/// Kafka keeps it for the log of its metadata.
+/// The topic name that Kafka reserves for its metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// The command that would create the topic with this id. `several`: there are other nodes.
+/// Builds the command that creates `topic` with `id`. `cluster` is `None` on a single node.
 pub fn creation(
     topic: &CreatableTopic,
     id: Uuid,
     site: Site<'_>,
-    several: Option<Several<'_>>,
+    cluster: Option<PlacementContext<'_>>,
 ) -> Result<Command, AdminError> {
     if topic.name.as_str() == METADATA_TOPIC {
-        let words = format!("{METADATA_TOPIC} is an internal topic and cannot be created");
-        return Err(AdminError::Request(words));
+        let message = format!("{METADATA_TOPIC} is an internal topic and cannot be created");
+        return Err(AdminError::Request(message));
     }
     let configs = configs(topic)?;
-    let (partitions, placement) = match (topic.assignments.is_empty(), several) {
-        (true, None) => (count(topic, site)?, Placement::Spread),
+    let (partitions, placement) = match (topic.assignments.is_empty(), cluster) {
+        (true, None) => (partition_count(topic, site)?, Placement::Spread),
         (false, None) => {
             let shards = assigned(topic, |brokers| site.replica(brokers))?;
             (shards.len() as u32, site.placement(shards))
         }
-        (true, Some(several)) => {
-            let count = count(topic, site)?;
+        (true, Some(cluster)) => {
+            let count = partition_count(topic, site)?;
             (
                 count,
-                several.placement(several.asked(topic), &configs, false),
+                cluster.placement(cluster.requested_replicas(topic), &configs, false),
             )
         }
-        (false, Some(several)) => {
-            let nodes = assigned(topic, |brokers| several.named(brokers))?;
+        (false, Some(cluster)) => {
+            let nodes = assigned(topic, |brokers| cluster.resolve_nodes(brokers))?;
             let count = nodes.len() as u32;
-            (count, several.placement(listed(nodes)?, &configs, false))
+            (count, cluster.placement(listed(nodes)?, &configs, false))
         }
     };
     Ok(Command::CreateTopic {
@@ -55,7 +55,7 @@ pub fn creation(
     })
 }
 
-fn count(topic: &CreatableTopic, site: Site<'_>) -> Result<u32, AdminError> {
+fn partition_count(topic: &CreatableTopic, site: Site<'_>) -> Result<u32, AdminError> {
     match topic.replication_factor {
         -1 => {}
         factor if factor > 0 && factor.unsigned_abs() <= site.nodes => {}
@@ -81,39 +81,40 @@ fn count(topic: &CreatableTopic, site: Site<'_>) -> Result<u32, AdminError> {
     }
 }
 
-/// What `place` says of the replicas of each partition, in order.
+/// Validates a manual assignment and maps each partition's replicas through `resolve`, in order.
 fn assigned<T>(
     topic: &CreatableTopic,
-    place: impl Fn(&[BrokerId]) -> Result<T, AdminError>,
+    resolve: impl Fn(&[BrokerId]) -> Result<T, AdminError>,
 ) -> Result<Vec<T>, AdminError> {
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
-        let words = "with assignments, the number of partitions and the replication factor are -1";
-        return Err(AdminError::Request(words.to_owned()));
+        let message =
+            "with assignments, the number of partitions and the replication factor are -1";
+        return Err(AdminError::Request(message.to_owned()));
     }
-    let mut places = BTreeMap::<i32, T>::new();
+    let mut assignments = BTreeMap::<i32, T>::new();
     for assignment in &topic.assignments {
-        let place = place(&assignment.broker_ids)?;
+        let replicas = resolve(&assignment.broker_ids)?;
         let index = assignment.partition_index;
-        if places.insert(index, place).is_some() {
-            let words = format!("partition {index} is assigned more than once");
-            return Err(AdminError::Assignment(words));
+        if assignments.insert(index, replicas).is_some() {
+            let message = format!("partition {index} is assigned more than once");
+            return Err(AdminError::Assignment(message));
         }
     }
-    if !places.keys().copied().eq(0..places.len() as i32) {
-        let words = "partitions are numbered 0, 1, 2 and so on, without gaps";
-        return Err(AdminError::Assignment(words.to_owned()));
+    if !assignments.keys().copied().eq(0..assignments.len() as i32) {
+        let message = "partitions are numbered 0, 1, 2 and so on, without gaps";
+        return Err(AdminError::Assignment(message.to_owned()));
     }
-    Ok(places.into_values().collect())
+    Ok(assignments.into_values().collect())
 }
 
-/// Of a configuration that is given twice the last counts, as in Kafka.
+/// Collects the topic's config overrides. As in Kafka, the last of duplicate keys wins.
 fn configs(topic: &CreatableTopic) -> Result<Overrides, AdminError> {
     let mut configs = Overrides::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
             let name = Quoted(&config.name);
-            let words = format!("config {name} has no value; leave it out for the default");
-            return Err(AdminError::Config(words));
+            let message = format!("config {name} has no value; leave it out for the default");
+            return Err(AdminError::Config(message));
         };
         configs.insert(config.name.to_string(), value.to_string());
     }

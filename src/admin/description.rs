@@ -1,47 +1,46 @@
-//! What DescribeConfigs says: every key with its value, where the value comes from, and what would
-//! hold otherwise.
+//! DescribeConfigs entries: each key's value, source and synonyms.
 
 use std::borrow::Cow;
 
 use crate::log::{ConfigKey, ConfigKind, Overrides, TOPIC_CONFIGS};
 
 use super::broker_key::{BrokerKey, Update};
-use super::in_force::{IN_SEVERAL_UNITS, InForce};
+use super::in_force::{InForce, UNIT_SYNONYMS};
 use super::listener_key::ListenerKey;
 
-/// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
+/// The source of a config value (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Source {
-    /// Set for the topic.
+    /// A topic override.
     Topic = 1,
-    /// Set for the broker while it runs.
+    /// A dynamic config of this broker.
     DynamicBroker = 2,
-    /// Set for all brokers while they run.
+    /// A dynamic cluster-wide default.
     DynamicDefaultBroker = 3,
-    /// Set when the broker was started.
+    /// The static broker config.
     StaticBroker = 4,
-    /// Not set.
+    /// The built-in default.
     Default = 5,
-    /// Set for the group.
+    /// A group override.
     Group = 8,
 }
 
-/// One configuration as it is in force.
+/// A config key with its effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
     pub name: Cow<'static, str>,
-    /// None: not set, and nothing stands for it.
+    /// The effective value, or `None` if the key is unset and has no default.
     pub value: Option<String>,
     pub source: Source,
     pub kind: ConfigKind,
     pub read_only: bool,
     pub doc: &'static str,
-    /// What gives the value, then what would if that were not set, and so on.
+    /// All sources of a value for this key, in order of precedence.
     pub synonyms: Vec<Synonym>,
 }
 
-/// One place where a value could come from.
+/// A config value from one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: Cow<'static, str>,
@@ -49,7 +48,7 @@ pub struct Synonym {
     pub source: Source,
 }
 
-/// A topic's configuration, in the order of the names; those that `wanted` names, None: all.
+/// Describes a topic's configs in name order: the keys in `wanted`, or all if it is `None`.
 pub fn describe_topic<'a>(
     set: &'a Overrides,
     broker: InForce<'a>,
@@ -60,7 +59,7 @@ pub fn describe_topic<'a>(
     keys.map(move |key| topic_key(key, set, broker))
 }
 
-/// The broker's configuration, likewise.
+/// Describes the broker's configs: the keys in `wanted`, or all if it is `None`.
 pub fn describe_broker<'a>(
     broker: InForce<'a>,
     wanted: Option<&'a [&'a str]>,
@@ -68,14 +67,14 @@ pub fn describe_broker<'a>(
     let keys = BrokerKey::all();
     let keys = keys.filter(move |key| wanted.is_none_or(|names| names.contains(&key.name)));
     let keys = keys.map(move |key| broker_key(key, broker));
-    let own = broker
+    let per_listener = broker
         .listener_keys()
         .map(move |of| listener_key(&of, broker));
     let is_wanted = move |one: &Described| wanted.is_none_or(|names| names.contains(&&*one.name));
-    keys.chain(own.filter(is_wanted))
+    keys.chain(per_listener.filter(is_wanted))
 }
 
-/// What was set for all brokers, likewise; nothing else is a configuration of theirs.
+/// Describes only the dynamic cluster-wide defaults, filtered by `wanted`.
 pub fn describe_cluster<'a>(
     broker: InForce<'a>,
     wanted: Option<&'a [&'a str]>,
@@ -83,8 +82,10 @@ pub fn describe_cluster<'a>(
     let source = Source::DynamicDefaultBroker;
     let all = describe_broker(broker, wanted).filter_map(move |mut described| {
         described.synonyms.retain(|one| one.source == source);
-        let mut own = described.synonyms.iter();
-        let first = own.next().filter(|first| first.name == described.name)?;
+        let mut synonyms = described.synonyms.iter();
+        let first = synonyms
+            .next()
+            .filter(|first| first.name == described.name)?;
         described.value = Some(first.value.clone());
         Some(Described {
             source,
@@ -95,7 +96,7 @@ pub fn describe_cluster<'a>(
 }
 
 fn topic_key(key: &'static ConfigKey, set: &Overrides, broker: InForce<'_>) -> Described {
-    let own = set.get(key.name).map(|value| Synonym {
+    let topic_override = set.get(key.name).map(|value| Synonym {
         name: key.name.into(),
         value: value.clone(),
         source: Source::Topic,
@@ -112,8 +113,12 @@ fn topic_key(key: &'static ConfigKey, set: &Overrides, broker: InForce<'_>) -> D
         value: key.default.to_owned(),
         source: Source::Default,
     });
-    let mut synonyms: Vec<Synonym> = own.into_iter().chain(given).chain(default).collect();
-    // Where log.retention.ms is set, Kafka names what would hold without it.
+    let mut synonyms: Vec<Synonym> = topic_override
+        .into_iter()
+        .chain(given)
+        .chain(default)
+        .collect();
+    // If log.retention.ms is set, Kafka also lists the defaults that it overrides.
     if (synonyms.iter()).any(|one| one.name == key.broker_name && one.source != Source::Default) {
         synonyms.extend(other_units(key));
     }
@@ -129,9 +134,9 @@ fn topic_key(key: &'static ConfigKey, set: &Overrides, broker: InForce<'_>) -> D
     }
 }
 
-/// The defaults of a key's other names, such as `log.retention.hours`, in their own units.
+/// Returns the defaults of a key's synonyms in other units, such as `log.retention.hours`.
 fn other_units(key: &ConfigKey) -> impl Iterator<Item = Synonym> + use<> {
-    let mut several = IN_SEVERAL_UNITS.iter();
+    let mut several = UNIT_SYNONYMS.iter();
     let names = several.find(|(name, _)| *name == key.name);
     let others = names.map_or(&[][..], |(_, names)| &names[1..]).iter();
     others.filter_map(|(name, _)| {
@@ -158,16 +163,16 @@ fn broker_key(key: &'static BrokerKey, broker: InForce<'_>) -> Described {
     }
 }
 
-/// What is set for one listener, then what holds for all of them.
+/// Describes a per-listener key. Its values take precedence over the broker-wide ones.
 fn listener_key(of: &ListenerKey<'_>, broker: InForce<'_>) -> Described {
     let name = of.name();
-    let own = broker.set(&name).map(|(source, value)| Synonym {
+    let per_listener = broker.set(&name).map(|(source, value)| Synonym {
         name: name.clone().into(),
         value: value.to_owned(),
         source,
     });
     let mut described = broker_key(of.key, broker);
-    described.synonyms.splice(0..0, own);
+    described.synonyms.splice(0..0, per_listener);
     if let Some(first) = described.synonyms.first() {
         described.value = Some(first.value.clone());
         described.source = first.source;
@@ -178,13 +183,13 @@ fn listener_key(of: &ListenerKey<'_>, broker: InForce<'_>) -> Described {
     }
 }
 
-/// What gives a broker's key its value, from this key's own name on: `log.retention.ms` that is
-/// not set has none, though `log.retention.hours` has a default.
+/// Returns a broker key's synonyms in order of precedence, starting at the key itself. An unset
+/// `log.retention.ms` has none, although `log.retention.hours` has a default.
 pub(super) fn synonyms(key: &'static BrokerKey, broker: InForce<'_>) -> Vec<Synonym> {
-    let own = [(key.name, 1)];
-    let mut several = IN_SEVERAL_UNITS.iter().map(|(_, names)| *names);
+    let single = [(key.name, 1)];
+    let mut several = UNIT_SYNONYMS.iter().map(|(_, names)| *names);
     let names = several.find(|names| names.first().is_some_and(|(name, _)| *name == key.name));
-    let names = names.unwrap_or(&own).iter().map(|(name, _)| *name);
+    let names = names.unwrap_or(&single).iter().map(|(name, _)| *name);
     let mut all = Vec::new();
     for name in names {
         let set = broker.set(name);
@@ -226,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_for_the_topic_goes_before_the_brokers_and_the_default() {
+    fn a_topic_override_takes_precedence_over_the_broker_config_and_the_default() {
         let set = [("max.message.bytes", "5")];
         let broker = [("message.max.bytes", "7")];
 
@@ -258,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_described_once_and_only_what_is_wanted() {
+    fn each_requested_key_is_described_once() {
         let (none, broker) = (Overrides::new(), BrokerConfig::default());
         let broker = InForce::fixed(&broker);
         let all = describe_topic(&none, broker, None).count();
@@ -271,14 +276,14 @@ mod tests {
         );
     }
     #[test]
-    fn a_brokers_key_tells_every_layer_and_the_cluster_only_its_own() {
+    fn a_broker_key_lists_all_sources_and_the_cluster_resource_only_cluster_defaults() {
         let key = BrokerKey::find("message.max.bytes").expect("a key");
         let mut fixed = BrokerConfig::default();
         fixed.set(key, "1").expect("a value");
         let set = |value: &str| Overrides::from([(key.name.to_owned(), value.to_owned())]);
-        let (own, cluster) = (set("3"), set("2"));
+        let (per_broker, cluster) = (set("3"), set("2"));
         let broker = InForce {
-            own: &own,
+            own: &per_broker,
             cluster: &cluster,
             fixed: &fixed,
         };
@@ -300,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_in_milliseconds_tells_of_the_hours_only_where_it_is_set() {
+    fn log_retention_ms_lists_the_hours_synonym_only_when_set() {
         let key = BrokerKey::find("log.retention.ms").expect("a key");
         let set = Overrides::from([(key.name.to_owned(), "5".to_owned())]);
         let fixed = BrokerConfig::default();

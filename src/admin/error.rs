@@ -1,8 +1,8 @@
-//! Why a request to change something is refused before it is proposed.
+//! Errors that reject an admin request before it is proposed.
 
 use crate::cluster::Refusal;
 
-/// A refusal, with a sentence for the person who asked. `shard` has the code for each.
+/// An admin request error with a message for the user. `shard` maps it to a Kafka error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminError {
     /// INVALID_REQUEST
@@ -15,9 +15,9 @@ pub enum AdminError {
     ReplicationFactor(String),
     /// INVALID_REPLICA_ASSIGNMENT
     Assignment(String),
-    /// UNKNOWN_TOPIC_OR_PARTITION, with the name.
+    /// UNKNOWN_TOPIC_OR_PARTITION, with the topic name.
     NoTopic(String),
-    /// What the metadata says.
+    /// The metadata state machine rejected the change.
     Refused(Refusal),
 }
 

@@ -1,7 +1,7 @@
-//! What can be set for single groups, and where dead letters go: the broker's configurations that
-//! say so. Those of consumer groups are in `broker_table`.
+//! Broker configs that limit per-group overrides of share groups and control dead-letter topics.
+//! The limits for consumer groups are in `broker_table`.
 //!
-//! Names, types, defaults and bounds as Apache Kafka 4.4's.
+//! Names, types, defaults and ranges match Apache Kafka 4.4.
 
 use crate::log::config_table::{Bounds, ConfigKind};
 
@@ -12,7 +12,7 @@ use ConfigKind::{Boolean, Int, String};
 
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// By name.
+/// The broker keys for share group limits and dead-letter topics, sorted by name.
 pub const GROUP_BOUNDS: &[BrokerKey] = &[
     key(
         "errors.deadletterqueue.auto.create.topics.enable",
@@ -24,7 +24,7 @@ pub const GROUP_BOUNDS: &[BrokerKey] = &[
     key(
         "errors.deadletterqueue.topic.name.prefix",
         String,
-        "How the names of topics for dead letters must begin; empty: as they like.",
+        "The required name prefix of dead-letter topics; empty: any name.",
     )
     .default("dlq.")
     .dynamic(),
@@ -59,7 +59,7 @@ pub const GROUP_BOUNDS: &[BrokerKey] = &[
     key(
         "group.share.max.session.timeout.ms",
         Int,
-        "The longest session time-out that can be set for a single share group.",
+        "The maximum session timeout that can be set for a share group.",
     )
     .default("60000")
     .bounds(Between(1, INT_MAX)),
@@ -94,7 +94,7 @@ pub const GROUP_BOUNDS: &[BrokerKey] = &[
     key(
         "group.share.min.session.timeout.ms",
         Int,
-        "The shortest session time-out that can be set for a single share group.",
+        "The minimum session timeout that can be set for a share group.",
     )
     .default("45000")
     .bounds(Between(1, INT_MAX)),

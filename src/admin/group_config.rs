@@ -1,5 +1,4 @@
-//! The configuration of a single group: what it may be set to, what holds, and what DescribeConfigs
-//! says of it.
+//! Per-group configs: validation, effective values and DescribeConfigs entries.
 
 use crate::base::Quoted;
 use crate::base::limits::CONFIG_VALUE_BYTES_MAX;
@@ -12,7 +11,7 @@ use super::error::AdminError;
 use super::group_table::{GROUP_CONFIGS, GroupKey, Range, Values};
 use super::in_force::InForce;
 
-/// A group's own values over what the broker has for all.
+/// A group's config overrides, layered over the broker config.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupValues<'a> {
     pub set: &'a Overrides,
@@ -20,13 +19,13 @@ pub struct GroupValues<'a> {
 }
 
 impl<'a> GroupValues<'a> {
-    /// What is set, as it is written.
+    /// Returns the group's override of `name` as text.
     pub fn text(&self, name: &str) -> Option<&'a str> {
         self.set.get(name).map(|value| value.trim())
     }
 
-    /// The number that is set, no more and no less than the broker allows now: it may have been
-    /// started with other bounds since.
+    /// Returns a numeric override clamped to the broker's current range, which may have changed
+    /// since the override was set.
     pub fn number(&self, name: &str) -> Option<i64> {
         let value: i64 = self.text(name)?.parse().ok()?;
         match GroupKey::find(name)?.values {
@@ -43,15 +42,15 @@ impl<'a> GroupValues<'a> {
             .map(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Whether a group may have these values.
+    /// Validates the group's overrides.
     ///
     /// # Errors
-    /// `Config`, in Kafka's words.
+    /// `Config`, with Kafka's error message.
     pub fn check(&self) -> Result<(), AdminError> {
         for name in self.set.keys() {
             if GroupKey::find(name).is_none() {
-                let words = format!("Unknown group config name: {}", Quoted(name));
-                return Err(AdminError::Config(words));
+                let message = format!("Unknown group config name: {}", Quoted(name));
+                return Err(AdminError::Config(message));
             }
         }
         let keys = GROUP_CONFIGS.iter();
@@ -59,31 +58,31 @@ impl<'a> GroupValues<'a> {
             key.check(value, self.broker).map_err(AdminError::Config)?;
         }
         for kind in ["consumer", "share", "streams"] {
-            self.check_silence(kind)?;
+            self.check_session_timeout(kind)?;
         }
         Ok(())
     }
 
-    /// The session time-out must be longer than the heartbeat interval: a member is removed if
-    /// nothing comes from it for that long, and it sends one heartbeat per interval.
-    fn check_silence(&self, kind: &str) -> Result<(), AdminError> {
+    /// Checks that the session timeout exceeds the heartbeat interval. Otherwise members would
+    /// expire between heartbeats.
+    fn check_session_timeout(&self, kind: &str) -> Result<(), AdminError> {
         let (session, interval) = (
             format!("{kind}.session.timeout.ms"),
             format!("{kind}.heartbeat.interval.ms"),
         );
-        let [own_session, own_interval] = [&session, &interval].map(|name| self.number(name));
-        let in_force = |own: Option<i64>, name: &str| {
-            own.or_else(|| self.broker.number(&format!("group.{name}")))
+        let [group_session, group_interval] = [&session, &interval].map(|name| self.number(name));
+        let effective = |value: Option<i64>, name: &str| {
+            value.or_else(|| self.broker.number(&format!("group.{name}")))
         };
-        let is_set = own_session.or(own_interval).is_some();
-        if is_set && in_force(own_session, &session) <= in_force(own_interval, &interval) {
-            let words = format!("{session} must be greater than {interval}");
-            return Err(AdminError::Config(words));
+        let is_set = group_session.or(group_interval).is_some();
+        if is_set && effective(group_session, &session) <= effective(group_interval, &interval) {
+            let message = format!("{session} must be greater than {interval}");
+            return Err(AdminError::Config(message));
         }
         Ok(())
     }
 
-    /// The keys that `wanted` names (None: all), in the order of their names.
+    /// Describes the keys in `wanted`, or all keys if it is `None`, in name order.
     pub fn describe(self, wanted: Option<&'a [&'a str]>) -> impl Iterator<Item = Described> + 'a {
         let keys = GROUP_CONFIGS.iter();
         let keys = keys.filter(move |key| wanted.is_none_or(|names| names.contains(&key.name)));
@@ -91,13 +90,13 @@ impl<'a> GroupValues<'a> {
     }
 
     fn described(self, key: &'static GroupKey) -> Described {
-        let own = self.set.get(key.name).map(|value| Synonym {
+        let group_override = self.set.get(key.name).map(|value| Synonym {
             name: key.name.into(),
             value: value.clone(),
             source: Source::Group,
         });
         let of_broker = BrokerKey::find(key.broker_name);
-        let mut all: Vec<Synonym> = own.into_iter().collect();
+        let mut all: Vec<Synonym> = group_override.into_iter().collect();
         match of_broker {
             Some(broker) => all.extend(synonyms(broker, self.broker)),
             None => all.push(Synonym {
@@ -120,12 +119,12 @@ impl<'a> GroupValues<'a> {
 }
 
 impl GroupKey {
-    /// What is wrong with a value, in words.
+    /// Validates a value for this key, returning the error message on failure.
     fn check(&self, value: &str, broker: InForce<'_>) -> Result<(), String> {
         let name = self.name;
         if value.len() > CONFIG_VALUE_BYTES_MAX {
-            let most = CONFIG_VALUE_BYTES_MAX;
-            return Err(format!("the value of {name} has more than {most} bytes"));
+            let max = CONFIG_VALUE_BYTES_MAX;
+            return Err(format!("the value of {name} has more than {max} bytes"));
         }
         let value = value.trim();
         let invalid = |why: &str| {
@@ -153,10 +152,10 @@ impl GroupKey {
                     Some(_) => Ok(()),
                 }
             }
-            Values::OneOf(words) if !words.contains(&value) => {
-                invalid(&format!("String must be one of: {}", words.join(", ")))
+            Values::OneOf(allowed) if !allowed.contains(&value) => {
+                invalid(&format!("String must be one of: {}", allowed.join(", ")))
             }
-            Values::Begin if Begin::read(value).is_none() => invalid(&format!(
+            Values::Begin if ShareOffsetReset::read(value).is_none() => invalid(&format!(
                 "Invalid value {} for configuration {name}. The value must be either 'earliest', \
                  'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
                 Quoted(value)
@@ -170,7 +169,7 @@ impl GroupKey {
 }
 
 impl Range {
-    /// The least and the greatest number.
+    /// Returns the inclusive minimum and maximum.
     fn ends(self, broker: InForce<'_>) -> (i64, i64) {
         match self {
             Self::Any => (i64::MIN, i64::MAX),
@@ -195,18 +194,18 @@ impl Range {
     }
 }
 
-/// Where a share group begins in a partition of which it has read nothing.
+/// A share group's start offset in a partition it has not read (`share.auto.offset.reset`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Begin {
+pub enum ShareOffsetReset {
     Earliest,
     #[default]
     Latest,
-    /// With the first record that is at most this many milliseconds old.
+    /// The first record that is at most this many milliseconds old.
     Ago(i64),
 }
 
-impl Begin {
-    /// None: not a value of `share.auto.offset.reset`.
+impl ShareOffsetReset {
+    /// Parses a value of `share.auto.offset.reset`. Returns `None` if it is invalid.
     pub fn read(value: &str) -> Option<Self> {
         match value {
             "earliest" => Some(Self::Earliest),
@@ -219,8 +218,8 @@ impl Begin {
     }
 }
 
-/// A duration of ISO 8601 in milliseconds, as Java's `Duration.parse` reads it: `P1DT2H3M4.5S`,
-/// where each part may be left out, but not all of them. None: it is none, or less than nothing.
+/// Parses an ISO 8601 duration such as `P1DT2H3M4.5S` into milliseconds, like Java's
+/// `Duration.parse`. At least one part is required. Returns `None` if it is invalid or negative.
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('P')?;
@@ -271,7 +270,7 @@ mod tests {
         let broker = InForce::fixed(&fixed);
         match (GroupValues { set: &set, broker }).check() {
             Ok(()) => None,
-            Err(AdminError::Config(words)) => Some(words),
+            Err(AdminError::Config(message)) => Some(message),
             Err(other) => panic!("{other:?}"),
         }
     }
@@ -287,8 +286,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_refused_in_kafkas_words() {
-        for (name, value, words) in [
+    fn invalid_values_are_rejected_with_kafkas_messages() {
+        for (name, value, message) in [
             (
                 "consumer.session.timeout.ms",
                 "5000",
@@ -324,7 +323,7 @@ mod tests {
             ),
             ("nonsense", "1", "Unknown group config name: 'nonsense'"),
         ] {
-            assert_eq!(refusal(&[(name, value)]).as_deref(), Some(words));
+            assert_eq!(refusal(&[(name, value)]).as_deref(), Some(message));
         }
     }
 
@@ -352,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn values_from_before_other_bounds_are_brought_into_them() {
+    fn an_override_is_clamped_to_the_current_broker_range() {
         let fixed = BrokerConfig::default();
         let broker = InForce::fixed(&fixed);
         let set = ("share.session.timeout.ms".to_owned(), "70000".to_owned());
@@ -386,8 +385,11 @@ mod tests {
         ] {
             assert_eq!(duration_ms(text), ms, "{text}");
         }
-        assert_eq!(Begin::read("by_duration:PT1S"), Some(Begin::Ago(1_000)));
-        assert_eq!(Begin::read("by_duration:"), None);
-        assert_eq!(Begin::read("Latest"), None);
+        assert_eq!(
+            ShareOffsetReset::read("by_duration:PT1S"),
+            Some(ShareOffsetReset::Ago(1_000))
+        );
+        assert_eq!(ShareOffsetReset::read("by_duration:"), None);
+        assert_eq!(ShareOffsetReset::read("Latest"), None);
     }
 }

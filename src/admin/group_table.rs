@@ -1,21 +1,20 @@
-//! What can be set for a single group (KIP-848, KIP-932, KIP-1071, KIP-1191): names, types,
-//! defaults and bounds as in Apache Kafka 4.4's `GroupConfig`.
+//! Per-group config keys (KIP-848, KIP-932, KIP-1071, KIP-1191). Names, types, defaults and ranges
+//! match `GroupConfig` in Apache Kafka 4.4.
 
 use crate::log::ConfigKind;
 
-/// One key.
+/// The definition of a group config key.
 #[derive(Debug)]
 pub struct GroupKey {
     pub name: &'static str,
     pub values: Values,
-    /// The broker's configuration that holds for groups where this is not set. Of keys without one
-    /// it is their own name.
+    /// The broker key that provides the default, or this key's name if there is none.
     pub broker_name: &'static str,
     pub default: &'static str,
     pub doc: &'static str,
 }
 
-/// What a key may be set to.
+/// The valid values of a group config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
     /// A number, never less than `least`.
@@ -25,18 +24,18 @@ pub enum Values {
     },
     Boolean,
     OneOf(&'static [&'static str]),
-    /// Where a share group begins: `earliest`, `latest`, or `by_duration:` and a duration.
+    /// A share group's offset reset strategy: `earliest`, `latest` or `by_duration:<duration>`.
     Begin,
-    /// A topic for dead letters; empty: none.
+    /// The name of a dead-letter topic, or empty for none.
     Topic,
     List,
 }
 
-/// Between what a number must lie, both included.
+/// The inclusive range of a numeric group config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Range {
     Any,
-    /// What these configurations of the broker say.
+    /// The names of the broker configs that hold the minimum and the maximum.
     Broker(&'static str, &'static str),
     Fixed(i64, i64),
     AtMost(i64),
@@ -85,7 +84,7 @@ const fn number(
     }
 }
 
-/// A key, and the broker's key that holds for all groups.
+/// Pairs a group key with the broker key that provides its default.
 macro_rules! named {
     ($name:literal) => {
         ($name, concat!("group.", $name))
@@ -93,9 +92,9 @@ macro_rules! named {
 }
 
 const AT_ONCE: &str =
-    "How long Kafka waits between two assignments; here partitions are given out at once.";
+    "How long Kafka waits between two assignments; here partitions are assigned immediately.";
 
-/// By name.
+/// All group config keys, sorted by name.
 pub const GROUP_CONFIGS: &[GroupKey] = &[
     number(
         named!("consumer.assignment.interval.ms"),
@@ -122,7 +121,7 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
             "group.consumer.max.session.timeout.ms",
         ),
         "45000",
-        "How long a member of a consumer group may be silent.",
+        "The session timeout of consumer group members.",
     ),
     key(
         "errors.deadletterqueue.copy.record.enable",
@@ -134,7 +133,7 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
         "errors.deadletterqueue.topic.name",
         Values::Topic,
         "",
-        "The topic for records that a share group gives up; empty: none.",
+        "The dead-letter topic of a share group; empty: none.",
     ),
     number(
         named!("share.assignment.interval.ms"),
@@ -158,7 +157,7 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
             "group.share.max.delivery.count.limit",
         ),
         "5",
-        "How often a record is delivered before it is given up.",
+        "The maximum number of delivery attempts for a record.",
     ),
     number(
         named!("share.heartbeat.interval.ms"),
@@ -211,14 +210,14 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
             "group.share.max.session.timeout.ms",
         ),
         "45000",
-        "How long a member of a share group may be silent.",
+        "The session timeout of share group members.",
     ),
     number(
         named!("streams.assignment.interval.ms"),
         0,
         Range::Fixed(0, 15_000),
         "1000",
-        "How long tasks stay where they are at least, whoever comes or goes.",
+        "The minimum time between task assignments.",
     ),
     GroupKey {
         broker_name: "group.streams.assignors",
@@ -226,7 +225,7 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
             "streams.assignor.name",
             Values::OneOf(&["sticky"]),
             "sticky",
-            "How tasks are given out: there is one way only.",
+            "The task assignor; only one is supported.",
         )
     },
     number(
@@ -270,6 +269,6 @@ pub const GROUP_CONFIGS: &[GroupKey] = &[
             "group.streams.max.session.timeout.ms",
         ),
         "45000",
-        "How long a member of a streams group may be silent.",
+        "The session timeout of streams group members.",
     ),
 ];

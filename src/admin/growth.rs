@@ -1,36 +1,36 @@
-//! CreatePartitions: a topic that is to grow, as a command.
+//! CreatePartitions: validates one topic's request and converts it to a metadata command.
 
 use crate::cluster::{Command, Metadata, Placement};
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 
 use super::error::AdminError;
 use super::placement::Site;
-use super::replicas::{Several, count, listed};
+use super::replicas::{PlacementContext, count, listed};
 
-/// The command that would raise the topic to its new number of partitions. Shard 0 decides again:
-/// another request may have been faster. `several`: there are other nodes.
+/// Builds the command that increases a topic's partition count. Shard 0 validates it again, since
+/// requests can race. `cluster` is `None` on a single node.
 pub fn growth(
-    wanted: &CreatePartitionsTopic,
-    known: &Metadata,
+    request: &CreatePartitionsTopic,
+    metadata: &Metadata,
     site: Site<'_>,
-    several: Option<Several<'_>>,
+    cluster: Option<PlacementContext<'_>>,
 ) -> Result<Command, AdminError> {
-    let name = wanted.name.as_str();
+    let name = request.name.as_str();
     let no_topic = || AdminError::NoTopic(name.to_owned());
-    let topic = known.topic(name).ok_or_else(no_topic)?;
-    let now = topic.partition_count();
-    let total = u32::try_from(wanted.count)
+    let topic = metadata.topic(name).ok_or_else(no_topic)?;
+    let current = topic.partition_count();
+    let total = u32::try_from(request.count)
         .ok()
-        .filter(|total| *total > now);
+        .filter(|total| *total > current);
     let total = total.ok_or_else(|| {
         AdminError::Partitions(format!(
-            "topic '{name}' has {now} partitions, and their number can only increase: {} is not \
+            "topic '{name}' has {current} partitions, and their number can only increase: {} is not \
              higher",
-            wanted.count
+            request.count
         ))
     })?;
-    let before = several.and_then(|several| Some((several, several.as_before(topic)?)));
-    let (added, assigned) = ((total - now) as usize, wanted.assignments.as_ref());
+    let before = cluster.and_then(|cluster| Some((cluster, cluster.inherited(topic)?)));
+    let (added, assigned) = ((total - current) as usize, request.assignments.as_ref());
     if let Some(found) = assigned.map(Vec::len).filter(|found| *found != added) {
         return Err(AdminError::Assignment(format!(
             "{added} partitions are to be added, but {found} are assigned"
@@ -39,12 +39,17 @@ pub fn growth(
     let placement = match (assigned, before) {
         (None, None) => Placement::Spread,
         (None, Some((_, (replicas, kind)))) => Placement::Replicated { replicas, kind },
-        (Some(assignments), Some((several, (now, kind)))) => {
-            let nodes = assignments.iter().map(|one| several.named(&one.broker_ids));
+        (Some(assignments), Some((cluster, (current, kind)))) => {
+            let nodes = assignments
+                .iter()
+                .map(|one| cluster.resolve_nodes(&one.broker_ids));
             let replicas = listed(nodes.collect::<Result<_, _>>()?)?;
-            if count(&replicas) != count(&now) {
-                let words = format!("the topic's partitions have {} replicas each", count(&now));
-                return Err(AdminError::Assignment(words));
+            if count(&replicas) != count(&current) {
+                let message = format!(
+                    "the topic's partitions have {} replicas each",
+                    count(&current)
+                );
+                return Err(AdminError::Assignment(message));
             }
             Placement::Replicated { replicas, kind }
         }

@@ -1,5 +1,4 @@
-//! The broker's values as they are in force: what was set while it runs, for it and for all
-//! brokers, over what it was started with.
+//! The effective broker config: per-broker and cluster-wide dynamic values over the static ones.
 
 use std::collections::BTreeSet;
 
@@ -12,30 +11,30 @@ use super::broker_key::BrokerKey;
 use super::description::Source;
 use super::listener_key::ListenerKey;
 
-/// One broker's values, by where they come from.
+/// The effective config of one broker, layered by source.
 #[derive(Clone, Copy, Debug)]
 pub struct InForce<'a> {
-    /// Set for this broker by AlterConfigs or IncrementalAlterConfigs.
+    /// This broker's dynamic overrides, set by AlterConfigs or IncrementalAlterConfigs.
     pub own: &'a Overrides,
-    /// Set for all brokers, likewise.
+    /// The dynamic cluster-wide defaults.
     pub cluster: &'a Overrides,
-    /// Set by the file and the flags.
+    /// The static config, from the file and the flags.
     pub fixed: &'a BrokerConfig,
 }
 
-/// A topic's default that a broker-wide value gives.
+/// A topic config default that comes from a broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDefault {
-    /// The broker's configuration that gives it, such as `log.retention.hours`.
+    /// The broker key that provides the default, such as `log.retention.hours`.
     pub broker_name: &'static str,
-    /// In the topic configuration's unit.
+    /// The value, converted to the unit of the topic config.
     pub value: String,
     pub source: Source,
 }
 
-/// Topic configurations that Kafka lets several broker-wide ones give, the first that is set; and
-/// what one of each is worth in milliseconds.
-pub(super) const IN_SEVERAL_UNITS: [(&str, &[(&str, i64)]); 3] = [
+/// Topic configs with several broker synonyms, in order of precedence, each with its unit in
+/// milliseconds.
+pub(super) const UNIT_SYNONYMS: [(&str, &[(&str, i64)]); 3] = [
     (
         "retention.ms",
         &[
@@ -57,21 +56,22 @@ pub(super) const IN_SEVERAL_UNITS: [(&str, &[(&str, i64)]); 3] = [
     ),
 ];
 
-static NOTHING: Overrides = Overrides::new();
+static NO_OVERRIDES: Overrides = Overrides::new();
 
 impl<'a> InForce<'a> {
-    /// Of a broker for which nothing was set since it was started.
+    /// Creates the config of a broker without dynamic overrides.
     pub fn fixed(fixed: &'a BrokerConfig) -> Self {
         Self {
-            own: &NOTHING,
-            cluster: &NOTHING,
+            own: &NO_OVERRIDES,
+            cluster: &NO_OVERRIDES,
             fixed,
         }
     }
 
-    /// As the metadata has it; None: there is no metadata yet.
-    pub fn of(fixed: &'a BrokerConfig, node: NodeId, known: Option<&'a Metadata>) -> Self {
-        let set = |scope| known.map_or(&NOTHING, |known| known.broker_overrides(scope));
+    /// Creates the config of `node` with the dynamic overrides in `metadata`, if that is loaded.
+    pub fn of(fixed: &'a BrokerConfig, node: NodeId, metadata: Option<&'a Metadata>) -> Self {
+        let set =
+            |scope| metadata.map_or(&NO_OVERRIDES, |metadata| metadata.broker_overrides(scope));
         Self {
             own: set(BrokerScope::Node(node)),
             cluster: set(BrokerScope::Cluster),
@@ -79,7 +79,7 @@ impl<'a> InForce<'a> {
         }
     }
 
-    /// As it would be if this were set instead for the scope.
+    /// Returns this config with the overrides of `scope` replaced by `configs`.
     pub fn with(self, scope: BrokerScope, configs: &'a Overrides) -> Self {
         match scope {
             BrokerScope::Cluster => Self {
@@ -93,7 +93,7 @@ impl<'a> InForce<'a> {
         }
     }
 
-    /// Everything that was set under this name, what is in force first.
+    /// Returns all values set for `name`, in order of precedence.
     pub fn set(self, name: &str) -> impl Iterator<Item = (Source, &'a str)> + use<'a> {
         let layers = [
             (Source::DynamicBroker, self.own.get(name)),
@@ -105,31 +105,31 @@ impl<'a> InForce<'a> {
         dynamic.chain(fixed.map(|value| (Source::StaticBroker, value)))
     }
 
-    /// The value in force of a key of the table, its default included.
+    /// Returns the effective value of `key`, falling back to its default.
     pub fn value(self, key: &'static BrokerKey) -> Option<&'a str> {
         let set = self.set(key.name).next();
         set.map(|(_, value)| value).or(key.default)
     }
 
-    /// The same, by a name of the key.
+    /// Like [`Self::value`], but looks the key up by name.
     pub fn value_of(self, name: &str) -> Option<&'a str> {
         self.value(BrokerKey::find(name)?)
     }
 
-    /// As a number; of a Boolean 0 or 1.
+    /// Returns the effective value as a number (0 or 1 for a Boolean).
     pub fn number(self, name: &str) -> Option<i64> {
         let key = BrokerKey::find(name)?;
         key.expected().check(self.value(key)?.trim())
     }
 
-    /// The value in force of a key of one listener; None: it is set for none of its own.
+    /// Returns the value of a per-listener key, or `None` if it is not set for `listener`.
     pub fn listener_number(self, listener: &str, name: &str) -> Option<i64> {
         let key = BrokerKey::find(name)?;
         let (_, value) = self.set(&ListenerKey::new(listener, key).name()).next()?;
         key.expected().check(value.trim())
     }
 
-    /// The keys of single listeners that were set, each once, by name.
+    /// Returns the distinct per-listener keys that are set, sorted by name.
     pub fn listener_keys(self) -> impl Iterator<Item = ListenerKey<'a>> {
         let dynamic = self.own.keys().chain(self.cluster.keys());
         let names = dynamic.map(String::as_str).chain(self.fixed.names());
@@ -137,7 +137,7 @@ impl<'a> InForce<'a> {
         names.into_iter().filter_map(ListenerKey::read)
     }
 
-    /// What topics have by default, where the broker was told so.
+    /// Returns the topic config defaults that are explicitly set in the broker config.
     pub fn topic_defaults(self) -> Overrides {
         let defaults = TOPIC_CONFIGS.iter().filter_map(|key| {
             let default = self.topic_default(key).next()?;
@@ -146,18 +146,18 @@ impl<'a> InForce<'a> {
         defaults.collect()
     }
 
-    /// What the broker was told that is a default of this key; what is in force first.
+    /// Returns the broker values that provide a default for a topic key, in order of precedence.
     pub fn topic_default(self, key: &ConfigKey) -> impl Iterator<Item = TopicDefault> + use<'a> {
-        let own = [(key.broker_name, 1)];
-        let several = IN_SEVERAL_UNITS.iter().find(|(name, _)| *name == key.name);
+        let single = [(key.broker_name, 1)];
+        let synonyms = UNIT_SYNONYMS.iter().find(|(name, _)| *name == key.name);
         let names: Vec<(&'static str, i64)> =
-            several.map_or(own.to_vec(), |(_, names)| names.to_vec());
-        let of = [
+            synonyms.map_or(single.to_vec(), |(_, names)| names.to_vec());
+        let sources = [
             Source::DynamicBroker,
             Source::DynamicDefaultBroker,
             Source::StaticBroker,
         ];
-        of.into_iter().filter_map(move |source| {
+        sources.into_iter().filter_map(move |source| {
             names.iter().find_map(|(broker_name, unit)| {
                 let mut set = self.set(broker_name);
                 let (_, value) = set.find(|(from, _)| *from == source)?;
@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_for_the_broker_goes_before_all_brokers_and_both_before_the_file() {
+    fn per_broker_overrides_cluster_default_which_overrides_static_config() {
         let fixed = with(&[("message.max.bytes", "1")]);
-        let (own, cluster) = (
+        let (per_broker, cluster) = (
             overrides("message.max.bytes", "3"),
             overrides("message.max.bytes", "2"),
         );
         let values = InForce {
-            own: &own,
+            own: &per_broker,
             cluster: &cluster,
             fixed: &fixed,
         };

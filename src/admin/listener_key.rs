@@ -1,4 +1,4 @@
-//! Keys of one listener, `listener.name.NAME.KEY`: they hold there beside the broker's own.
+//! Per-listener keys, `listener.name.NAME.KEY`, which apply in addition to the broker-wide ones.
 
 use std::borrow::Cow;
 
@@ -8,17 +8,17 @@ use super::in_force::InForce;
 
 const PREFIX: &str = "listener.name.";
 
-/// Kafka's keys of single listeners, but for those of security, which is not there yet.
+/// Kafka's per-listener keys, except the security keys, which are not supported yet.
 const KEYS: [&str; 3] = [
     "max.connection.creation.rate",
     "max.connections",
     "num.network.threads",
 ];
 
-/// Such a name, read.
+/// A parsed `listener.name.NAME.KEY` config name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerKey<'a> {
-    /// In lower case, as Kafka's names of keys have it, whatever the listener's own name is.
+    /// The listener name in lower case, as in Kafka's config names.
     pub listener: Cow<'a, str>,
     pub key: &'static BrokerKey,
 }
@@ -32,8 +32,8 @@ impl<'a> ListenerKey<'a> {
         Self { listener, key }
     }
 
-    /// Reads a name, in any case and with Kafka's name of the key or ours. None: no key of a
-    /// listener, or one that has no meaning here.
+    /// Parses a per-listener config name. The listener is case-insensitive, and the key may have
+    /// its Kafka or TOML name. Returns `None` unless it is a supported per-listener key.
     pub fn read(name: &'a str) -> Option<Self> {
         let rest = name.strip_prefix(PREFIX)?;
         // A listener's name may have dots, too.
@@ -47,25 +47,25 @@ impl<'a> ListenerKey<'a> {
             })
     }
 
-    /// The names of all listeners for clients, if its own is not one of them.
+    /// Returns the names of all client listeners if this key's listener is not among them.
     pub fn others(&self, broker: InForce<'_>) -> Option<String> {
         let all: Vec<String> = names(broker).map(str::to_ascii_lowercase).collect();
         let is_there = all.iter().any(|name| *name == self.listener);
         (!is_there).then(|| all.join(" and "))
     }
 
-    /// The name that Kafka has for it.
+    /// Returns the full config name in Kafka's spelling.
     pub fn name(&self) -> String {
         format!("{PREFIX}{}.{}", self.listener, self.key.name)
     }
 }
 
-/// True of every name that is meant for one listener.
+/// Returns whether `name` has the per-listener prefix.
 pub fn is_of_a_listener(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// The name of one of `listeners`, as it is written, and the address: `NAME://HOST:PORT`.
+/// Splits `NAME://HOST:PORT` into the optional name and the address.
 pub fn split_listener(written: &str) -> (Option<&str>, &str) {
     match written.split_once("://") {
         Some((name, address)) => (Some(name), address),
@@ -73,10 +73,10 @@ pub fn split_listener(written: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// What a listener is called that was given no name.
+/// The default listener name.
 pub const NAMELESS: &str = "PLAINTEXT";
 
-/// The names of a broker's listeners for clients, as they are written.
+/// Returns the names of the client listeners as configured.
 fn names(broker: InForce<'_>) -> impl Iterator<Item = &str> {
     let all = broker.value_of("listeners").unwrap_or_default();
     let all = all.split(',').map(str::trim);
@@ -85,7 +85,7 @@ fn names(broker: InForce<'_>) -> impl Iterator<Item = &str> {
     names.filter(move |name| !is_for_controllers(name, broker.fixed))
 }
 
-/// True of those that `controller.listener.names` has: they are for no client.
+/// Returns whether the listener is in `controller.listener.names`, and so not for clients.
 pub fn is_for_controllers(name: &str, broker: &BrokerConfig) -> bool {
     let controllers = broker.given("controller.listener.names");
     let mut controllers = controllers.unwrap_or_default().split(',');
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_of_a_listener_is_read_in_any_case_and_named_as_kafka_does() {
+    fn a_listener_key_parses_case_insensitively_to_kafkas_name() {
         let check = |written: &str, expected: Option<&str>| {
             let name = ListenerKey::read(written).map(|read| read.name());
             assert_eq!(name.as_deref(), expected, "{written}");
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_are_called_as_they_are_written() {
+    fn listener_names_keep_their_spelling() {
         let mut broker = BrokerConfig::default();
         for (name, value) in [
             (

@@ -1,20 +1,20 @@
-//! `listeners` and `advertised.listeners`: who may connect where, and what they are told. A list
-//! of `NAME://HOST:PORT`; the names pair what is told with where it is told.
+//! Parses and validates `listeners` and `advertised.listeners`. Both are lists of
+//! `NAME://HOST:PORT`; the name links an advertised address to its listener.
 
 use super::broker_config::BrokerConfig;
 use super::in_force::InForce;
 use super::listener_key::{NAMELESS, is_for_controllers, split_listener};
 
-/// Security that is no security, the only one there is.
+/// The only supported security protocol.
 const PLAINTEXT: &str = "PLAINTEXT";
-/// Those of Kafka's that are not there.
+/// Kafka's other security protocols, which are not supported.
 const OTHER_SECURITY: [&str; 3] = ["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 pub const LISTENERS: &str = "listeners";
 pub const ADVERTISED: &str = "advertised.listeners";
 pub const MAP: &str = "listener.security.protocol.map";
 
-/// `HOST:PORT`, split; the host without brackets.
+/// A parsed `HOST:PORT`. An IPv6 host is stored without brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostPort {
     pub host: String,
@@ -24,27 +24,27 @@ pub struct HostPort {
 /// One listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAt {
-    /// In capitals.
+    /// The listener name in upper case.
     pub name: String,
     pub at: HostPort,
-    /// What those who connect there are told, if not where they connected.
+    /// The advertised address, if different from the address that the client connected to.
     pub advertised: Option<HostPort>,
 }
 
 /// An invalid `listeners`, `advertised.listeners` or `listener.security.protocol.map`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenersError {
-    /// Which of the three.
+    /// The name of the invalid config key.
     pub key: &'static str,
-    /// What is wrong, and what to write instead.
+    /// The error message, including the suggested fix.
     pub message: String,
-    /// The value cannot be parsed. False: it can, but its content is invalid.
+    /// Whether this is a syntax error, as opposed to a well-formed but invalid value.
     pub is_syntax: bool,
 }
 
-/// An address of a list.
+/// One entry of a listener list.
 struct Item<'a> {
-    /// In capitals; PLAINTEXT if it was written without one.
+    /// The listener name in upper case; PLAINTEXT if omitted.
     name: String,
     is_named: bool,
     at: HostPort,
@@ -52,10 +52,10 @@ struct Item<'a> {
 }
 
 impl HostPort {
-    /// Reads `HOST:PORT`; IPv6 is in brackets.
+    /// Parses `HOST:PORT`. An IPv6 host must be in brackets.
     ///
     /// # Errors
-    /// What is missing or wrong.
+    /// A description of the syntax error.
     pub fn read(text: &str) -> Result<Self, &'static str> {
         if text.contains("://") || text.contains(',') {
             return Err("one address is wanted here, without a name");
@@ -88,10 +88,10 @@ impl std::fmt::Display for ListenAt {
     }
 }
 
-/// The listeners of the static configuration; at least one.
+/// Returns the listeners of the static config; at least one.
 ///
 /// # Errors
-/// The first error in the two lists.
+/// The first error in `listeners` or `advertised.listeners`.
 pub fn static_listeners(broker: &BrokerConfig) -> Result<Vec<ListenAt>, ListenersError> {
     let values = InForce::fixed(broker);
     let listeners = listeners(values)?;
@@ -102,24 +102,24 @@ pub fn static_listeners(broker: &BrokerConfig) -> Result<Vec<ListenAt>, Listener
     Ok(with_advertised(listeners, advertised))
 }
 
-/// The listeners that a running broker should have; at least one. Advertised addresses are static,
-/// as in Kafka 4: each belongs to the listener of its name, if that exists.
+/// Returns the listeners of the effective config; at least one. As in Kafka 4, advertised addresses
+/// are static and are matched to listeners by name.
 ///
 /// # Errors
-/// The first error in the list.
+/// The first error in `listeners`.
 pub fn dynamic_listeners(values: InForce<'_>) -> Result<Vec<ListenAt>, ListenersError> {
     let listeners = listeners(values)?;
     let at_start = static_listeners(values.fixed)
         .unwrap_or_default()
         .into_iter();
-    let advertised = at_start.filter_map(|own| Some((own.name, own.advertised?)));
+    let advertised = at_start.filter_map(|listener| Some((listener.name, listener.advertised?)));
     let advertised: Vec<(String, HostPort)> = advertised.collect();
     let with_advertised = listeners.into_iter().map(|listener| {
-        let own = advertised.iter().find(|(name, _)| *name == listener.name);
+        let entry = advertised.iter().find(|(name, _)| *name == listener.name);
         ListenAt {
             name: listener.name,
             at: listener.at,
-            advertised: own.map(|(_, at)| at.clone()),
+            advertised: entry.map(|(_, at)| at.clone()),
         }
     });
     Ok(with_advertised.collect())
@@ -127,13 +127,13 @@ pub fn dynamic_listeners(values: InForce<'_>) -> Result<Vec<ListenAt>, Listeners
 
 fn with_advertised(listeners: Vec<Item<'_>>, mut advertised: Vec<Item<'_>>) -> Vec<ListenAt> {
     let with_advertised = listeners.into_iter().map(|listener| {
-        let own = advertised
+        let index = advertised
             .iter()
             .position(|advertised| advertised.name == listener.name);
         ListenAt {
             name: listener.name,
             at: listener.at,
-            advertised: own.map(|own| advertised.swap_remove(own).at),
+            advertised: index.map(|index| advertised.swap_remove(index).at),
         }
     });
     with_advertised.collect()
@@ -148,7 +148,7 @@ fn listeners(values: InForce<'_>) -> Result<Vec<Item<'_>>, ListenersError> {
     Ok(found)
 }
 
-/// The advertised addresses, each under the name of its listener.
+/// Parses and validates the advertised addresses, naming each after its listener.
 fn advertised<'a>(
     text: &'a str,
     values: InForce<'_>,
@@ -164,7 +164,7 @@ fn advertised<'a>(
     let known: Vec<_> = listeners.iter().map(|one| one.name.as_str()).collect();
     let known = known.join(" and ");
     for one in &advertised {
-        // Kafka too refuses `0.0.0.0` at the start.
+        // Kafka also rejects `0.0.0.0` at startup.
         let what = if one.at.concrete_host().is_none() {
             "is not an address that clients can connect to; name one, or leave it out to advertise \
              the address that each client connected to"
@@ -184,8 +184,8 @@ fn advertised<'a>(
     Ok(advertised)
 }
 
-/// The items of a list that are for clients, as `HOST:PORT` or `NAME://HOST:PORT`, each name once.
-/// Those that `controller.listener.names` has are for other nodes.
+/// Parses a list of `HOST:PORT` or `NAME://HOST:PORT` with unique names. Skips the listeners in
+/// `controller.listener.names`.
 fn items<'a>(
     text: &'a str,
     broker: &BrokerConfig,
@@ -227,10 +227,10 @@ fn items<'a>(
     Ok(found)
 }
 
-/// Reads the address of a listener. As in Kafka, `:PORT` stands for all addresses.
+/// Parses a listener address. As in Kafka, `:PORT` means all interfaces.
 ///
 /// # Errors
-/// What is missing or wrong.
+/// A description of the syntax error.
 pub fn read_address(address: &str) -> Result<HostPort, &'static str> {
     match address.starts_with(':') {
         true => HostPort::read(&format!("0.0.0.0{address}")),
@@ -238,8 +238,8 @@ pub fn read_address(address: &str) -> Result<HostPort, &'static str> {
     }
 }
 
-/// Whether a listener is PLAINTEXT, by a value of `listener.security.protocol.map` or else by its
-/// name. None: neither names a protocol.
+/// Returns whether a listener is PLAINTEXT, according to `listener.security.protocol.map` or else
+/// its name. Returns `None` if neither gives a protocol.
 pub fn is_plaintext(name: &str, map: &str) -> Option<bool> {
     security_of(name, map).map(|security| security.eq_ignore_ascii_case(PLAINTEXT))
 }
@@ -267,7 +267,7 @@ fn check_security(
     Err(invalid(key, format!("{key}: {written} {what}")))
 }
 
-/// The pairs of `listener.security.protocol.map`, or what is none.
+/// Parses the pairs of `listener.security.protocol.map`, yielding `Err` for a malformed entry.
 fn pairs_of(map: &str) -> impl Iterator<Item = Result<(&str, &str), &str>> {
     let items = map.split(',').map(str::trim);
     let items = items.filter(|item| !item.is_empty());
@@ -290,21 +290,20 @@ fn invalid(key: &'static str, message: String) -> ListenersError {
     }
 }
 
-/// True if what decides about listeners is not the same in both.
+/// Returns whether `listeners` or the security protocol map differs between the two configs.
 pub fn listeners_differ(before: InForce<'_>, after: InForce<'_>) -> bool {
     [LISTENERS, MAP]
         .iter()
         .any(|key| before.value_of(key) != after.value_of(key))
 }
 
-/// Whether a running broker may go from the listeners that it has to others. `ports` is how many
-/// each takes in a row.
+/// Validates a dynamic listener change. Each listener uses `ports` consecutive ports.
 ///
-/// The first one that it was started with stays, as the one of `inter.broker.listener.name` does in
-/// Kafka: a change must not lock out its own author.
+/// The first static listener cannot change, like `inter.broker.listener.name` in Kafka, so that
+/// administrators cannot lock themselves out.
 ///
 /// # Errors
-/// What is wrong, and what would be right.
+/// The problem and the suggested fix.
 pub fn check_change(
     before: InForce<'_>,
     after: InForce<'_>,
@@ -333,9 +332,9 @@ pub fn check_change(
              while it runs; keep it in the list, or change the configuration file and restart"
         ));
     }
-    // It can not be read if the file has changed since: nothing is known of what is open then.
+    // Parsing can fail if the config file has changed since. The open listeners are then unknown.
     let open = dynamic_listeners(before).unwrap_or_default();
-    for (place, one) in wanted.iter().enumerate() {
+    for (index, one) in wanted.iter().enumerate() {
         if usize::from(one.at.port) + ports > usize::from(u16::MAX) + 1 {
             return refuse(format!(
                 "{LISTENERS}: {one}: listener.layout=ports takes {ports} ports in a row, one per \
@@ -343,7 +342,7 @@ pub fn check_change(
             ));
         }
         let share = |other: &&ListenAt| one.at.surely_shares_a_port(&other.at, ports);
-        if let Some(other) = wanted[..place].iter().find(share) {
+        if let Some(other) = wanted[..index].iter().find(share) {
             let row = match ports {
                 1 => String::new(),
                 _ => format!(" (listener.layout=ports takes {ports} in a row, one per shard)"),
@@ -352,8 +351,8 @@ pub fn check_change(
                 "{LISTENERS}: {other} and {one} share a port{row}; each listener needs its own"
             ));
         }
-        let mut going = open.iter().filter(|other| !is_in(&wanted, other));
-        if let Some(other) = going.find(share).filter(|_| !is_in(&open, one)) {
+        let mut removed = open.iter().filter(|other| !is_in(&wanted, other));
+        if let Some(other) = removed.find(share).filter(|_| !is_in(&open, one)) {
             return refuse(format!(
                 "{LISTENERS}: {other} uses the port of {one}; remove it first, and add {} in a \
                  second change",

@@ -10,14 +10,14 @@ fn resolved(values: &[(&str, &str)]) -> Result<Vec<String>, String> {
     let shown = |at: &HostPort| format!("{} {}", at.host, at.port);
     let found = static_listeners(&broker).map_err(|error| error.message)?;
     let found = found.iter().map(|one| match &one.advertised {
-        Some(told) => format!("{} as {}", shown(&one.at), shown(told)),
+        Some(advertised) => format!("{} as {}", shown(&one.at), shown(advertised)),
         None => shown(&one.at),
     });
     Ok(found.collect())
 }
 
 #[test]
-fn listeners_are_those_for_clients_each_with_what_is_told_there() {
+fn client_listeners_are_paired_with_their_advertised_addresses() {
     let check = |values: &[(&str, &str)], expected: &[&str]| {
         let expected = expected.iter().map(|&one| one.to_owned()).collect();
         assert_eq!(resolved(values), Ok(expected), "{values:?}");
@@ -30,7 +30,7 @@ fn listeners_are_those_for_clients_each_with_what_is_told_there() {
         &[(LISTENERS, "out://h:7"), (ADVERTISED, "told:8"), NAMES],
         &["h 7 as told 8"],
     );
-    // As a flag over a file leaves it.
+    // This combination arises when a flag overrides the config file.
     check(
         &[(LISTENERS, "h:7"), (ADVERTISED, "OUT://told:8"), NAMES],
         &["h 7 as told 8"],
@@ -63,10 +63,10 @@ const NAMES: (&str, &str) = (
 );
 
 #[test]
-fn what_can_not_be_is_refused_with_what_would_be_right() {
-    let check = |values: &[(&str, &str)], words: &str| {
+fn invalid_listeners_are_rejected_with_a_suggested_fix() {
+    let check = |values: &[(&str, &str)], message: &str| {
         let refusal = resolved(values).expect_err("a refusal");
-        assert!(refusal.contains(words), "{refusal}");
+        assert!(refusal.contains(message), "{refusal}");
     };
 
     check(&[(LISTENERS, "SSL://:9093")], "only PLAINTEXT is supported");
@@ -101,7 +101,7 @@ fn what_can_not_be_is_refused_with_what_would_be_right() {
     );
 }
 
-/// Whether a broker with this file may go from one dynamic list to another.
+/// Validates a dynamic change on top of the static config `file`. Returns "may" or the error.
 fn change(file: &[(&str, &str)], before: &[(&str, &str)], after: &[(&str, &str)]) -> String {
     let mut fixed = BrokerConfig::default();
     for (name, value) in file {
@@ -114,8 +114,8 @@ fn change(file: &[(&str, &str)], before: &[(&str, &str)], after: &[(&str, &str)]
         named.collect::<crate::log::Overrides>()
     };
     let (before, after, nothing) = (set(before), set(after), set(&[]));
-    let in_force = |own| InForce {
-        own,
+    let in_force = |per_broker| InForce {
+        own: per_broker,
         cluster: &nothing,
         fixed: &fixed,
     };
@@ -135,10 +135,10 @@ const FILE: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn a_running_broker_may_have_others_beside_the_first_of_its_file() {
+fn all_but_the_first_static_listener_can_change_dynamically() {
     let check = |before: &str, after: &str| {
-        let words = change(FILE, &[(LISTENERS, before)], &[(LISTENERS, after)]);
-        assert_eq!(words, "may", "{before} -> {after}");
+        let message = change(FILE, &[(LISTENERS, before)], &[(LISTENERS, after)]);
+        assert_eq!(message, "may", "{before} -> {after}");
     };
 
     check("OUT://o:1,INSIDE://i:2", "OUT://o:1");
@@ -152,10 +152,10 @@ fn a_running_broker_may_have_others_beside_the_first_of_its_file() {
 }
 
 #[test]
-fn what_a_running_broker_can_not_come_to_have_is_refused_with_what_would_be_right() {
+fn invalid_dynamic_changes_are_rejected_with_a_suggested_fix() {
     let check = |after: &[(&str, &str)], part: &str| {
-        let words = change(FILE, &[], after);
-        assert!(words.contains(part), "{after:?}: {words}");
+        let message = change(FILE, &[], after);
+        assert!(message.contains(part), "{after:?}: {message}");
     };
 
     check(
@@ -192,15 +192,15 @@ fn what_a_running_broker_can_not_come_to_have_is_refused_with_what_would_be_righ
 }
 
 #[test]
-fn each_listener_has_its_row_of_ports_where_shards_have_ports() {
+fn the_ports_layout_reserves_a_port_range_per_listener() {
     let file = [
         (LISTENERS, "OUT://o:10"),
         ("listener.layout", "ports"),
         NAMES,
     ];
     let check = |after: &str, part: &str| {
-        let words = change(&file, &[], &[(LISTENERS, after)]);
-        assert!(words.contains(part), "{after}: {words}");
+        let message = change(&file, &[], &[(LISTENERS, after)]);
+        assert!(message.contains(part), "{after}: {message}");
     };
 
     check("OUT://o:10,INSIDE://o:13", "may");
@@ -210,24 +210,24 @@ fn each_listener_has_its_row_of_ports_where_shards_have_ports() {
 }
 
 #[test]
-fn what_clients_are_told_goes_with_the_listener_of_its_name() {
-    let told = |list: &str| {
+fn an_advertised_address_follows_its_listener_by_name() {
+    let advertised = |list: &str| {
         let mut fixed = BrokerConfig::default();
         for (name, value) in FILE {
             let key = BrokerKey::find(name).expect("a key");
             fixed.set(key, value).expect("a value");
         }
-        let own = crate::log::Overrides::from([(LISTENERS.to_owned(), list.to_owned())]);
+        let per_broker = crate::log::Overrides::from([(LISTENERS.to_owned(), list.to_owned())]);
         let running = InForce {
-            own: &own,
+            own: &per_broker,
             ..InForce::fixed(&fixed)
         };
         let found = dynamic_listeners(running).expect("a list").into_iter();
-        let told = found.map(|one| one.advertised.map(|told| told.host));
-        told.collect::<Vec<_>>()
+        let advertised = found.map(|one| one.advertised.map(|advertised| advertised.host));
+        advertised.collect::<Vec<_>>()
     };
 
-    let own = Some("told".to_owned());
-    assert_eq!(told("OUT://o:1,INSIDE://new:5"), [None, own]);
-    assert_eq!(told("OUT://o:1"), [None]);
+    let host = Some("told".to_owned());
+    assert_eq!(advertised("OUT://o:1,INSIDE://new:5"), [None, host]);
+    assert_eq!(advertised("OUT://o:1"), [None]);
 }

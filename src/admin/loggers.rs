@@ -1,5 +1,5 @@
-//! Loggers of the running process, the levels that they may have, and which changes are valid
-//! (KIP-412). What is set here ends with the process, as in Kafka.
+//! Loggers, their levels, and validation of dynamic level changes (KIP-412). As in Kafka, changes
+//! do not survive a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,15 +8,15 @@ use crate::wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 
-use super::alteration::refuse_repetitions;
+use super::alteration::reject_duplicates;
 use super::error::AdminError;
 use super::placement::Site;
 
-/// Kafka's name of what holds for every logger that has no level of its own, nor one above it.
+/// The name of the root logger, whose level all others inherit by default.
 pub const ROOT: &str = "root";
 
-/// The modules that log, and what is above them, by name: with dots, because `kafka-configs` takes
-/// no colons. `tests/tidy.rs` compares this list with the source.
+/// The modules that log and their ancestors, sorted. Names use dots because `kafka-configs` rejects
+/// colons. `tests/tidy.rs` compares this list with the source.
 pub const LOGGERS: &[&str] = &[
     "thalweg",
     "thalweg.cli",
@@ -61,7 +61,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.api.configs",
     "thalweg.shard.api.configs.loggers",
     "thalweg.shard.api.shares",
-    "thalweg.shard.api.shares.letters",
+    "thalweg.shard.api.shares.dead_letters",
     "thalweg.shard.boot",
     "thalweg.shard.changes",
     "thalweg.shard.clients",
@@ -91,9 +91,9 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.txn.coordinator",
 ];
 
-/// Names that loggers had before, and their names today. The old ones go on working everywhere: in
-/// `RUST_LOG`, and for `kafka-configs`, which changes only loggers that it finds in the list. One
-/// that has become several has a row for each, and one with its own name if it is still there.
+/// Former logger names with their current names. Former names keep working in `RUST_LOG` and in
+/// `kafka-configs`, which only changes listed loggers. A logger that was split has a row per part,
+/// and one that maps to itself if it still exists.
 const RENAMED: &[(&str, &str)] = &[
     ("thalweg.journal.device", "thalweg.journal.write.device"),
     ("thalweg.journal.device", "thalweg.journal.write.footer"),
@@ -161,8 +161,8 @@ const RENAMED: &[(&str, &str)] = &[
     ),
 ];
 
-/// The names that a logger has today: mostly the one that is given.
-fn names_today(name: &str) -> Vec<&str> {
+/// Resolves a possibly outdated logger name to its current names.
+fn current_names(name: &str) -> Vec<&str> {
     let renamed = RENAMED.iter().filter(|(old, _)| *old == name);
     let mut names: Vec<&str> = renamed.map(|(_, today)| *today).collect();
     if names.is_empty() {
@@ -171,12 +171,12 @@ fn names_today(name: &str) -> Vec<&str> {
     names
 }
 
-/// How much a logger says: what is of this level, and what matters more. By Kafka's names.
+/// A log level, named as in Kafka. Each level includes the more severe ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// Nothing. `RUST_LOG` may say so; of a running broker it can not be asked.
+    /// No logging. Allowed in `RUST_LOG`, but cannot be set dynamically.
     Off,
-    /// What ends the process. Nothing of ours is logged so, which makes it silence.
+    /// Fatal errors only. The broker logs nothing at this level, so it disables logging.
     Fatal,
     Error,
     Warn,
@@ -187,8 +187,7 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// What may be asked of a running broker (`LogLevelConfig`), in the order in which Kafka names
-    /// them.
+    /// The levels that can be set dynamically (`LogLevelConfig`), in Kafka's order.
     const VALID: [Self; 6] = [
         Self::Debug,
         Self::Error,
@@ -211,15 +210,15 @@ impl LogLevel {
     }
 }
 
-/// Every logger, and how much it says.
+/// All loggers and their levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loggers {
     root: LogLevel,
-    /// All others by name; None: as the one above it.
-    own: BTreeMap<String, Option<LogLevel>>,
+    /// The level of each non-root logger, or `None` if it inherits its parent's.
+    levels: BTreeMap<String, Option<LogLevel>>,
 }
 
-/// A logger's new level; None: from now on as the one above it.
+/// A change of one logger's level. A `level` of `None` restores inheritance from the parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggerEdit {
     pub name: String,
@@ -233,23 +232,23 @@ impl Default for Loggers {
 }
 
 impl Loggers {
-    /// Those of this program, none of which has a level of its own.
+    /// Creates the broker's loggers, all inheriting the `root` level.
     pub fn new(root: LogLevel) -> Self {
-        let own = LOGGERS.iter().map(|name| ((*name).to_owned(), None));
+        let levels = LOGGERS.iter().map(|name| ((*name).to_owned(), None));
         Self {
             root,
-            own: own.collect(),
+            levels: levels.collect(),
         }
     }
 
-    /// Sets a level; a logger that was not known is from now on.
+    /// Sets a level, adding the logger if it is unknown.
     pub fn change(&mut self, edit: LoggerEdit) {
         match (edit.name == ROOT, edit.level) {
             (true, Some(level)) => self.root = level,
             (true, None) => {}
             (false, level) => {
-                for name in names_today(&edit.name) {
-                    self.own.insert(name.to_owned(), level);
+                for name in current_names(&edit.name) {
+                    self.levels.insert(name.to_owned(), level);
                 }
             }
         }
@@ -259,50 +258,50 @@ impl Loggers {
         self.root
     }
 
-    /// Those that have a level of their own, by name; not the root.
+    /// Returns the non-root loggers that have an explicit level, sorted by name.
     pub fn set(&self) -> impl Iterator<Item = (&str, LogLevel)> {
-        let own = self.own.iter();
-        own.filter_map(|(name, level)| Some((name.as_str(), (*level)?)))
+        let levels = self.levels.iter();
+        levels.filter_map(|(name, level)| Some((name.as_str(), (*level)?)))
     }
 
-    /// Every logger by name, the root and old names among them, with the level that is in force.
+    /// Returns every logger with its effective level, sorted, including the root and former names.
     pub fn all(&self) -> impl Iterator<Item = (&str, LogLevel)> {
-        let names = self.own.keys().map(String::as_str);
+        let names = self.levels.keys().map(String::as_str);
         let renamed = RENAMED.iter().map(|(old, _)| *old);
         let names: BTreeSet<&str> = names.chain(renamed).chain([ROOT]).collect();
-        let level = |name| self.in_force(names_today(name)[0]);
+        let level = |name| self.effective_level(current_names(name)[0]);
         names.into_iter().map(move |name| (name, level(name)))
     }
 
-    /// Its own level, or that of the nearest one above it. A logger is above all whose names begin
-    /// with its own, as `RUST_LOG` has it.
-    fn in_force(&self, name: &str) -> LogLevel {
-        let above = self.set().filter(|(other, _)| name.starts_with(other));
-        let nearest = above.max_by_key(|(other, _)| other.len());
+    /// Returns the logger's explicit level, or else its nearest ancestor's. As in `RUST_LOG`, any
+    /// name prefix is an ancestor.
+    fn effective_level(&self, name: &str) -> LogLevel {
+        let ancestors = self.set().filter(|(other, _)| name.starts_with(other));
+        let nearest = ancestors.max_by_key(|(other, _)| other.len());
         nearest.map_or(self.root, |(_, level)| level)
     }
 
     fn is_known(&self, name: &str) -> bool {
         name == ROOT
-            || names_today(name)
+            || current_names(name)
                 .iter()
-                .all(|name| self.own.contains_key(*name))
+                .all(|name| self.levels.contains_key(*name))
     }
 }
 
-/// What an IncrementalAlterConfigs wants of this node's loggers, all of it valid. Checks, codes and
-/// their order are those of Kafka's `RuntimeLoggerManager`.
+/// Validates an IncrementalAlterConfigs request for this node's loggers and returns the edits.
+/// Checks, error codes and their order match Kafka's `RuntimeLoggerManager`.
 pub fn logger_edits(
     resource: &AlterConfigsResource,
     site: Site<'_>,
     loggers: &Loggers,
 ) -> Result<Vec<LoggerEdit>, AdminError> {
-    refuse_repetitions(resource.configs.iter().map(|config| &config.name))?;
+    reject_duplicates(resource.configs.iter().map(|config| &config.name))?;
     let delete = 1;
     let mut configs = resource.configs.iter();
     if let Some(empty) = configs.find(|one| one.value.is_none() && one.config_operation != delete) {
-        let words = format!("Null value not supported for : {}", Quoted(&empty.name));
-        return Err(AdminError::Request(words));
+        let message = format!("Null value not supported for : {}", Quoted(&empty.name));
+        return Err(AdminError::Request(message));
     }
     site.broker(&resource.resource_name)?;
     let edits = resource.configs.iter().map(|one| edit(one, loggers));
@@ -312,21 +311,21 @@ pub fn logger_edits(
 fn edit(config: &AlterableConfig, loggers: &Loggers) -> Result<LoggerEdit, AdminError> {
     let name = config.name.to_string();
     let not_allowed = |what: &str| {
-        let words = format!("{what} is not allowed for the BROKER_LOGGER resource");
-        Err(AdminError::Request(words))
+        let message = format!("{what} is not allowed for the BROKER_LOGGER resource");
+        Err(AdminError::Request(message))
     };
     let level = match config.config_operation {
         0 | 1 if !loggers.is_known(&name) => {
-            let words = format!("Logger {} does not exist!", Quoted(&name));
-            return Err(AdminError::Config(words));
+            let message = format!("Logger {} does not exist!", Quoted(&name));
+            return Err(AdminError::Config(message));
         }
         0 => Some(read_level(
             &name,
             config.value.as_deref().unwrap_or_default(),
         )?),
         1 if name == ROOT => {
-            let words = "Removing the log level of the root logger is not allowed";
-            return Err(AdminError::Request(words.to_owned()));
+            let message = "Removing the log level of the root logger is not allowed";
+            return Err(AdminError::Request(message.to_owned()));
         }
         1 => None,
         2 => return not_allowed("APPEND operation"),
@@ -378,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn every_logger_says_as_much_as_the_nearest_one_above_it_that_has_a_level() {
+    fn a_logger_inherits_the_level_of_its_nearest_configured_ancestor() {
         let mut loggers = Loggers::new(LogLevel::Warn);
         let check = |loggers: &Loggers, expected: [LogLevel; 4]| {
             let level = |name| {
@@ -423,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn all_are_told_once_by_name_the_root_among_them_and_what_was_not_known() {
+    fn loggers_are_listed_once_in_order_including_root_and_added_ones() {
         let mut loggers = Loggers::default();
         let level = Some(LogLevel::Trace);
         let name = "hyper".to_owned();
@@ -469,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_set_and_taken_away_by_any_id_of_the_node() {
+    fn levels_can_be_set_and_deleted_through_any_broker_id_of_the_node() {
         let edits = [
             (SHARD, 0, Some("TRACE")),
             (STOP, 1, None),
@@ -491,11 +490,11 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_refuses_is_refused_with_its_code_and_words() {
+    fn invalid_edits_get_kafkas_error_code_and_message() {
         let check = |edits: &[(&str, i8, Option<&str>)], expected: &str| {
             let code = match edited(edits, "1000").expect_err(expected) {
-                AdminError::Request(words) => format!("request: {words}"),
-                AdminError::Config(words) => format!("config: {words}"),
+                AdminError::Request(message) => format!("request: {message}"),
+                AdminError::Config(message) => format!("config: {message}"),
                 other => panic!("{other:?}"),
             };
             assert_eq!(code, expected);
@@ -510,8 +509,8 @@ mod tests {
             check(&[(name, 1, None)], &there);
         }
         for value in ["debug", "OFF", "ALL", "", " INFO"] {
-            let words = format!("config: Cannot set the log level of root to '{value}' {level}");
-            check(&[(ROOT, 0, Some(value))], &words);
+            let message = format!("config: Cannot set the log level of root to '{value}' {level}");
+            check(&[(ROOT, 0, Some(value))], &message);
         }
         let root = "request: Removing the log level of the root logger is not allowed";
         check(&[(ROOT, 1, None)], root);
@@ -525,8 +524,8 @@ mod tests {
             (4, "Unknown operation type 4"),
             (-1, "Unknown operation type -1"),
         ] {
-            let words = format!("request: {what} {not_allowed}");
-            check(&[(SHARD, operation, Some("INFO"))], &words);
+            let message = format!("request: {what} {not_allowed}");
+            check(&[(SHARD, operation, Some("INFO"))], &message);
         }
         let twice = [(SHARD, 0, Some("INFO")), (SHARD, 1, None)];
         check(

@@ -1,23 +1,22 @@
-//! Administration: what may be configured, and which changes of it are valid.
+//! Administration: configuration keys, and validation of admin requests.
 //!
-//! Knows: the broker's configuration keys, their types, bounds and defaults, Kafka's names; which
-//! wishes for topics, partitions and configurations become which proposals; which loggers there
-//! are.
-//! Must not know: the data path: connections, journals, how a value comes into force.
-//! May use: `base`, `wire`, `log` (topics' configuration keys), `cluster`. Used by: `shard`, `cli`.
+//! Knows: broker config keys with their types, ranges, defaults and Kafka names; how requests for
+//! topics, partitions and configs become metadata commands; the list of loggers.
+//! Must not know: the data path: connections, journals, how a value takes effect.
+//! May use: `base`, `wire`, `log` (topic config keys), `cluster`. Used by: `shard`, `cli`.
 //!
-//! Begin at `broker_table`, then `broker_config` and `in_force`; for requests at `creation`, then
-//! `alteration`.
+//! Start reading at `broker_table`, then `broker_config` and `in_force`; for requests at
+//! `creation`, then `alteration`.
 
 pub mod broker_config;
 pub mod broker_key;
 mod broker_table;
 mod group_bounds;
-mod idle_table;
+mod ignored_keys;
 pub mod listener_key;
+mod no_op_table;
 mod streams_table;
 mod topic_defaults;
-mod without_meaning;
 
 pub mod in_force;
 pub mod listeners;

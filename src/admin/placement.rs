@@ -1,4 +1,4 @@
-//! Assignments of replicas, as clients write them, to shards.
+//! Maps manual replica assignments from clients to shards.
 
 use crate::base::{NodeId, Quoted, ShardId};
 use crate::cluster::Placement;
@@ -6,20 +6,20 @@ use crate::wire::messages::BrokerId;
 
 use super::error::AdminError;
 
-/// Where new partitions can go.
+/// The local node's shards and defaults, used to place new partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct Site<'a> {
     pub node: NodeId,
     /// All shards of the node.
     pub shards: &'a [ShardId],
-    /// Partitions of a topic that asks for no number (`num.partitions`).
+    /// The default partition count (`num.partitions`).
     pub partitions: u32,
-    /// The nodes that there are, this one among them.
+    /// The number of nodes in the cluster, including this one.
     pub nodes: u16,
 }
 
 impl Site<'_> {
-    /// The shard that a broker id names. The node's own number means the same as its first id.
+    /// Returns the shard for a broker id. The node id is an alias of the node's first broker id.
     fn shard(&self, broker: BrokerId) -> Option<ShardId> {
         if broker.0 == i32::from(self.node.0) {
             return Some(ShardId::ZERO);
@@ -29,11 +29,11 @@ impl Site<'_> {
         self.shards.contains(&shard).then_some(shard)
     }
 
-    /// The node that a broker's name stands for: its number, or any id of ours.
+    /// Resolves a broker resource name, which must be this node's id or one of its broker ids.
     pub fn broker(&self, name: &str) -> Result<NodeId, AdminError> {
         let Ok(id) = name.parse::<i32>() else {
-            let words = format!("Broker id must be an integer, but it is: {}", Quoted(name));
-            return Err(AdminError::Request(words));
+            let message = format!("Broker id must be an integer, but it is: {}", Quoted(name));
+            return Err(AdminError::Request(message));
         };
         match self.shard(BrokerId(id)) {
             Some(_) => Ok(self.node),
@@ -44,11 +44,11 @@ impl Site<'_> {
         }
     }
 
-    /// The one shard that a partition's list of replicas names.
+    /// Validates a single-node replica list and returns the one shard that it names.
     pub fn replica(&self, brokers: &[BrokerId]) -> Result<ShardId, AdminError> {
-        let refuse = |words: String| Err(AdminError::Assignment(words));
-        for (place, broker) in brokers.iter().enumerate() {
-            if brokers[..place].contains(broker) {
+        let refuse = |message: String| Err(AdminError::Assignment(message));
+        for (index, broker) in brokers.iter().enumerate() {
+            if brokers[..index].contains(broker) {
                 return refuse(format!("broker {} is listed twice", broker.0));
             }
             if self.shard(*broker).is_none() {
@@ -67,8 +67,8 @@ impl Site<'_> {
         }
     }
 
-    /// Partitions, in order, on these shards. The id of the node itself, which is also shard 0's,
-    /// leaves the choice to us if nothing else is named.
+    /// Places partitions on `shards`, in order. If only shard 0 is named, whose id also stands for
+    /// the whole node, spreads them over all shards.
     pub fn placement(&self, shards: Vec<ShardId>) -> Placement {
         match shards.iter().all(|shard| *shard == ShardId::ZERO) {
             true => Placement::Spread,

@@ -1,4 +1,4 @@
-//! README's table of configuration keys is what the tables of this room say.
+//! Checks that the documented table of config keys matches the tables in this module.
 
 use super::{BrokerKey, Update};
 

@@ -1,8 +1,7 @@
-//! Of several nodes: which get the partitions of a topic, and how many must have a record before it
-//! is committed.
+//! Replica placement and min ISR of new partitions in a multi-node cluster.
 
 use crate::base::NodeId;
-use crate::cluster::{MINIMUM, Metadata, Placement, Replicas, SetKind, Topic};
+use crate::cluster::{MIN_ISR_KEY, Metadata, Placement, Replicas, SetKind, Topic};
 use crate::log::Overrides;
 use crate::wire::messages::BrokerId;
 use crate::wire::messages::create_topics_request::CreatableTopic;
@@ -12,72 +11,74 @@ use super::broker_key::BrokerKey;
 use super::error::AdminError;
 use super::in_force::InForce;
 
-/// What decides where replicas go, besides the request.
+/// The cluster state and broker config that replica placement depends on.
 #[derive(Clone, Copy)]
-pub struct Several<'a> {
+pub struct PlacementContext<'a> {
     pub known: &'a Metadata,
     pub broker: InForce<'a>,
-    /// The node that alone votes on the metadata, if there is only one.
+    /// The only voter of the metadata quorum, if there is exactly one.
     pub decides_alone: Option<NodeId>,
-    /// How many nodes there are to be.
+    /// The number of configured nodes.
     pub listed: usize,
 }
 
-impl Several<'_> {
-    /// For a topic that asks for no number of replicas. Groups are served whatever nodes there are.
-    pub fn by_default(self, is_internal: bool) -> Replicas {
-        let (name, most) = match is_internal {
+impl PlacementContext<'_> {
+    /// Returns the default replication factor. For internal topics it is capped at the number of
+    /// nodes, so that groups are always available.
+    pub fn default_replicas(self, is_internal: bool) -> Replicas {
+        let (name, max) = match is_internal {
             true => ("offsets.topic.replication.factor", self.known.nodes().len()),
             false => ("default.replication.factor", usize::from(u16::MAX)),
         };
         let factor = self.broker.number(name).unwrap_or(1);
-        Replicas::Factor(factor.clamp(1, most.max(1) as i64) as u16)
+        Replicas::Factor(factor.clamp(1, max.max(1) as i64) as u16)
     }
 
-    /// For a topic that the broker makes by itself, without a CreateTopics request.
-    pub fn usual(self, is_internal: bool) -> Placement {
-        let replicas = self.by_default(is_internal);
+    /// Returns the placement of an auto-created or internal topic.
+    pub fn default_placement(self, is_internal: bool) -> Placement {
+        let replicas = self.default_replicas(is_internal);
         let placement = self.placement(replicas, &Overrides::new(), is_internal);
-        self.on_one(&placement).unwrap_or(placement)
+        self.on_founder(&placement).unwrap_or(placement)
     }
 
-    /// A single node that becomes the first of several goes on to serve groups and transactions,
-    /// whatever the others do, until they have their votes. Then these topics get replicas, too.
-    /// Empty nodes that begin together have them at once.
-    fn on_one(self, placement: &Placement) -> Option<Placement> {
+    /// Keeps a new internal topic on the founder while a single node grows into a cluster, so that
+    /// groups and transactions do not depend on the new nodes. The topic is replicated once those
+    /// are voters. Empty nodes that start together replicate it immediately.
+    fn on_founder(self, placement: &Placement) -> Option<Placement> {
         let Placement::Replicated { kind, .. } = placement else {
             return None;
         };
-        // What has no replica set is on the founder.
+        // Partitions without a replica set are stored on the founder.
         let alone = self.known.founder().filter(|_| kind.is_internal);
         let alone = alone.filter(|founder| self.decides_alone == Some(*founder))?;
         let is_one_missing = self.known.nodes().len() < self.listed;
-        if !is_one_missing && (kind.min_in_sync < 2 || !self.known.has_lone_data()) {
+        if !is_one_missing && (kind.min_in_sync < 2 || !self.known.has_unreplicated_data()) {
             return None;
         }
         let (_, shards) = self.known.nodes().find(|(node, _)| *node == alone)?;
         Some(Placement::Among(shards.to_vec()))
     }
 
-    /// For a new topic without assignments.
-    pub(super) fn asked(self, topic: &CreatableTopic) -> Replicas {
+    /// Returns the requested or default replication factor of a topic without manual assignments.
+    pub(super) fn requested_replicas(self, topic: &CreatableTopic) -> Replicas {
         let factor = u16::try_from(topic.replication_factor);
-        factor.map_or_else(|_| self.by_default(false), Replicas::Factor)
+        factor.map_or_else(|_| self.default_replicas(false), Replicas::Factor)
     }
 
-    /// The nodes that a partition's list of replicas names, the preferred leader first.
-    pub fn named(self, brokers: &[BrokerId]) -> Result<Vec<NodeId>, AdminError> {
+    /// Validates a partition's replica list and returns its nodes, preferred leader first.
+    pub fn resolve_nodes(self, brokers: &[BrokerId]) -> Result<Vec<NodeId>, AdminError> {
         let mut nodes = Vec::new();
         for broker in brokers {
             let node = NodeId::named_by(broker.0);
-            let node = node.filter(|node| self.known.nodes().any(|(known, _)| known == *node));
+            let node =
+                node.filter(|node| self.known.nodes().any(|(metadata, _)| metadata == *node));
             let Some(node) = node else {
-                let words = format!("there is no broker {}", broker.0);
-                return Err(AdminError::Assignment(words));
+                let message = format!("there is no broker {}", broker.0);
+                return Err(AdminError::Assignment(message));
             };
             if nodes.contains(&node) {
-                let words = format!("broker {} is listed twice", broker.0);
-                return Err(AdminError::Assignment(words));
+                let message = format!("broker {} is listed twice", broker.0);
+                return Err(AdminError::Assignment(message));
             }
             nodes.push(node);
         }
@@ -89,8 +90,8 @@ impl Several<'_> {
         }
     }
 
-    /// The minimum is that of the topic, else the broker's, and as in Kafka never more than there
-    /// are replicas.
+    /// Builds a replicated placement. The min ISR is the topic's, or else the broker's, capped at
+    /// the replication factor as in Kafka.
     pub fn placement(
         self,
         replicas: Replicas,
@@ -98,10 +99,12 @@ impl Several<'_> {
         is_internal: bool,
     ) -> Placement {
         let count = count(&replicas);
-        let own = configs
-            .get(MINIMUM)
+        let topic_min = configs
+            .get(MIN_ISR_KEY)
             .and_then(|value| value.trim().parse().ok());
-        let minimum = own.or_else(|| self.broker.number(MINIMUM)).unwrap_or(1);
+        let minimum = topic_min
+            .or_else(|| self.broker.number(MIN_ISR_KEY))
+            .unwrap_or(1);
         let min_in_sync = minimum.clamp(1, i64::from(count.max(1))) as u16;
         let kind = SetKind {
             min_in_sync,
@@ -110,29 +113,33 @@ impl Several<'_> {
         Placement::Replicated { replicas, kind }
     }
 
-    /// More partitions of a topic are as those that it has. None: they are on one node alone.
-    pub(super) fn as_before(self, topic: &Topic) -> Option<(Replicas, SetKind)> {
+    /// Returns the replication settings that a topic's new partitions inherit, or `None` if the
+    /// topic is unreplicated.
+    pub(super) fn inherited(self, topic: &Topic) -> Option<(Replicas, SetKind)> {
         let set = self.known.set(topic.partition(0)?.set?)?;
         Some((Replicas::Factor(set.nodes.len() as u16), set.kind.clone()))
     }
 }
 
-/// Three nodes have each record three times, and twice before it is committed, if nothing else was
-/// asked.
+/// Sets the default replication factor and min ISR for the cluster size, unless configured: 2 and 1
+/// for two nodes, 3 and 2 for more.
 pub fn replicate(broker: &mut BrokerConfig, nodes: usize) {
     let [factor, minimum] = match nodes {
         0 | 1 => return,
         2 => ["2", "1"],
         _ => ["3", "2"],
     };
-    for (name, value) in [("default.replication.factor", factor), (MINIMUM, minimum)] {
+    for (name, value) in [
+        ("default.replication.factor", factor),
+        (MIN_ISR_KEY, minimum),
+    ] {
         let key = BrokerKey::find(name).filter(|_| broker.given(name).is_none());
         let set = key.map(|key| broker.set(key, value));
         debug_assert!(set.is_none_or(|set| set.is_ok()), "{name}={value}");
     }
 }
 
-/// Replicas of each partition.
+/// Returns the number of replicas per partition.
 pub fn count(replicas: &Replicas) -> u16 {
     match replicas {
         Replicas::Factor(factor) => *factor,
@@ -140,7 +147,7 @@ pub fn count(replicas: &Replicas) -> u16 {
     }
 }
 
-/// Partitions on these nodes, if all have as many replicas.
+/// Builds a manual assignment, checking that all partitions have the same number of replicas.
 pub(super) fn listed(lists: Vec<Vec<NodeId>>) -> Result<Replicas, AdminError> {
     let differs = |nodes: &Vec<NodeId>| nodes.len() != lists[0].len();
     match lists.iter().any(differs) {
@@ -158,33 +165,33 @@ mod tests {
     use crate::cluster::Command;
 
     fn three_nodes() -> Metadata {
-        let mut known = Metadata::default();
+        let mut metadata = Metadata::default();
         for node in [1, 2, 3].map(NodeId) {
             let shards = vec![ShardId(0)];
-            let registered = known.apply(&Command::RegisterNode { node, shards });
+            let registered = metadata.apply(&Command::RegisterNode { node, shards });
             registered.expect("it is new");
         }
-        known
+        metadata
     }
 
     #[test]
-    fn a_topic_may_say_how_many_replicas_must_have_a_record() {
-        let known = three_nodes();
+    fn a_topic_can_override_min_insync_replicas() {
+        let metadata = three_nodes();
         let mut fixed = BrokerConfig::default();
-        let key = BrokerKey::find(MINIMUM).expect("it is a key");
+        let key = BrokerKey::find(MIN_ISR_KEY).expect("it is a key");
         fixed.set(key, "2").expect("it is a number");
-        let several = Several {
-            known: &known,
+        let context = PlacementContext {
+            known: &metadata,
             broker: InForce::fixed(&fixed),
             decides_alone: None,
             listed: 3,
         };
-        let minimum = |factor, own: &[(&str, &str)]| {
-            let own = own
+        let minimum = |factor, overrides: &[(&str, &str)]| {
+            let overrides = overrides
                 .iter()
                 .map(|(name, value)| (name.to_string(), value.to_string()));
             let replicas = Replicas::Factor(factor);
-            match several.placement(replicas, &own.collect(), false) {
+            match context.placement(replicas, &overrides.collect(), false) {
                 Placement::Replicated { kind, .. } => kind.min_in_sync,
                 other => panic!("{other:?}"),
             }
@@ -192,23 +199,23 @@ mod tests {
 
         assert_eq!(minimum(3, &[]), 2);
         assert_eq!(minimum(1, &[]), 1);
-        assert_eq!(minimum(3, &[(MINIMUM, "1")]), 1);
-        assert_eq!(minimum(3, &[(MINIMUM, "3")]), 3);
-        assert_eq!(minimum(3, &[(MINIMUM, "9")]), 3);
+        assert_eq!(minimum(3, &[(MIN_ISR_KEY, "1")]), 1);
+        assert_eq!(minimum(3, &[(MIN_ISR_KEY, "3")]), 3);
+        assert_eq!(minimum(3, &[(MIN_ISR_KEY, "9")]), 3);
     }
 
     #[test]
     fn a_list_of_replicas_names_each_broker_once() {
-        let (known, fixed) = (three_nodes(), BrokerConfig::default());
-        let several = Several {
-            known: &known,
+        let (metadata, fixed) = (three_nodes(), BrokerConfig::default());
+        let context = PlacementContext {
+            known: &metadata,
             broker: InForce::fixed(&fixed),
             decides_alone: None,
             listed: 3,
         };
         let named = |ids: &[i32]| {
             let ids: Vec<BrokerId> = ids.iter().map(|id| BrokerId(*id)).collect();
-            several.named(&ids).ok()
+            context.resolve_nodes(&ids).ok()
         };
 
         assert_eq!(named(&[2000, 1000]), Some(vec![NodeId(2), NodeId(1)]));

@@ -1,6 +1,6 @@
-//! What has a configuration, by Kafka's numbers (`ConfigResource.Type`).
+//! Config resource types, with Kafka's ids (`ConfigResource.Type`).
 
-/// A kind of resource.
+/// The type of a config resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum ResourceKind {
@@ -20,7 +20,7 @@ impl ResourceKind {
         Self::Group,
     ];
 
-    /// The kind with this number.
+    /// Returns the resource type with this wire id.
     pub fn from_wire(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as i8 == number)
     }

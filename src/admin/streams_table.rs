@@ -1,4 +1,4 @@
-//! Configurations of streams groups (KIP-1071), as Apache Kafka 4.4 has them.
+//! Broker configs for streams groups (KIP-1071), matching Apache Kafka 4.4.
 
 use crate::log::config_table::{Bounds, ConfigKind};
 
@@ -9,19 +9,19 @@ use ConfigKind::{Int, Long};
 
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// By name.
+/// The broker keys for streams groups, sorted by name.
 pub const STREAMS_CONFIGS: &[BrokerKey] = &[
     key(
         "group.streams.acceptable.recovery.lag",
         Long,
-        "How far behind a task's state may be that counts as restored.",
+        "The maximum lag at which a task's state counts as restored.",
     )
     .default("10000")
     .bounds(Between(0, i64::MAX)),
     key(
         "group.streams.assignment.interval.ms",
         Int,
-        "How long tasks of a streams group stay where they are at least, whoever comes or goes.",
+        "The minimum time between task assignments in a streams group.",
     )
     .default("1000")
     .bounds(Between(0, INT_MAX)),
@@ -49,14 +49,14 @@ pub const STREAMS_CONFIGS: &[BrokerKey] = &[
     key(
         "group.streams.max.session.timeout.ms",
         Int,
-        "The longest session time-out that can be set for a single streams group.",
+        "The maximum session timeout that can be set for a streams group.",
     )
     .default("60000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.streams.max.size",
         Int,
-        "The most members of one streams group.",
+        "The maximum number of members in a streams group.",
     )
     .default("2147483647")
     .bounds(Between(1, INT_MAX)),
@@ -70,21 +70,21 @@ pub const STREAMS_CONFIGS: &[BrokerKey] = &[
     key(
         "group.streams.min.session.timeout.ms",
         Int,
-        "The shortest session time-out that can be set for a single streams group.",
+        "The minimum session timeout that can be set for a streams group.",
     )
     .default("45000")
     .bounds(Between(1, INT_MAX)),
     key(
         "group.streams.num.standby.replicas",
         Int,
-        "How many other processes follow the state of each task, to take it over.",
+        "The number of standby replicas of each task.",
     )
     .default("0")
     .bounds(Between(0, INT_MAX)),
     key(
         "group.streams.session.timeout.ms",
         Int,
-        "How long a member of a streams group may be silent.",
+        "The session timeout of streams group members.",
     )
     .default("45000")
     .bounds(Between(1, INT_MAX)),

@@ -1,7 +1,7 @@
-//! Broker-wide configuration that gives topics their defaults.
+//! Broker configs that provide the defaults of topic configs.
 //!
-//! Names, types, defaults and bounds as Apache Kafka 4.4's, but for `log.flush.interval.messages`;
-//! and `compression.validation.enable`, which is ours.
+//! Names, types, defaults and ranges match Apache Kafka 4.4, except for
+//! `log.flush.interval.messages` and Thalweg's `compression.validation.enable`.
 
 use crate::log::config_table::{Bounds, ConfigKind, RECORD_BYTES_MAX};
 
@@ -12,8 +12,8 @@ use ConfigKind::{Boolean, Double, Int, List, Long, String};
 
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// By name. `ConfigKey::broker_name` says which topic configuration each is the default of;
-/// `BrokerConfig::topic_defaults` what log.retention.hours and its like come to.
+/// The broker keys for topic defaults, sorted by name. `ConfigKey::broker_name` links each to its
+/// topic key, and `InForce::topic_defaults` converts units such as hours.
 pub const TOPIC_DEFAULTS: &[BrokerKey] = &[
     key(
         "compression.gzip.level",
@@ -115,8 +115,8 @@ pub const TOPIC_DEFAULTS: &[BrokerKey] = &[
     key(
         "log.flush.interval.ms",
         Long,
-        "If set: acknowledged when written, which survives the process but not the power, and \
-         flushed so much later, or after one second.",
+        "If set: records are acknowledged when written, which survives a crash but not a power \
+         cut, and flushed after this time, at most one second.",
     )
     .bounds(Between(0, i64::MAX))
     .dynamic(),
@@ -209,7 +209,7 @@ pub const TOPIC_DEFAULTS: &[BrokerKey] = &[
     key(
         "log.retention.bytes",
         Long,
-        "The bytes that a partition keeps; -1: no bound.",
+        "The maximum bytes that a partition retains; -1: no limit.",
     )
     .default("-1")
     .dynamic(),
@@ -271,7 +271,7 @@ pub const TOPIC_DEFAULTS: &[BrokerKey] = &[
     key(
         "log.segment.delete.delay.ms",
         Long,
-        "How long Kafka keeps a file after it is given up.",
+        "How long Kafka keeps a file before deleting it.",
     )
     .default("60000")
     .bounds(Between(0, i64::MAX))

@@ -1,4 +1,4 @@
-//! What holds for all, and what holds instead for some of them, by name.
+//! A default value (`plain`) with overrides by name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,26 +6,26 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub struct ByName<T> {
     pub plain: T,
-    /// Few have something of their own.
-    own: BTreeMap<Arc<str>, T>,
+    /// The overrides by name. Usually there are few.
+    overrides: BTreeMap<Arc<str>, T>,
 }
 
 impl<T> ByName<T> {
     pub fn new(plain: T) -> Self {
-        let own = BTreeMap::new();
-        Self { plain, own }
+        let overrides = BTreeMap::new();
+        Self { plain, overrides }
     }
 
-    /// What holds for this one.
+    /// Returns the override for `name`, or the default.
     pub fn of(&self, name: &str) -> &T {
-        self.own.get(name).unwrap_or(&self.plain)
+        self.overrides.get(name).unwrap_or(&self.plain)
     }
 
-    /// None: what holds for all holds for it again.
-    pub fn set(&mut self, name: &Arc<str>, own: Option<T>) {
-        match own {
-            Some(own) => self.own.insert(name.clone(), own),
-            None => self.own.remove(name),
+    /// Sets the override for `name`, or removes it if `value` is `None`.
+    pub fn set(&mut self, name: &Arc<str>, value: Option<T>) {
+        match value {
+            Some(value) => self.overrides.insert(name.clone(), value),
+            None => self.overrides.remove(name),
         };
     }
 }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_set_for_one_holds_for_it_alone_until_it_is_taken_away() {
+    fn an_override_applies_to_one_name_until_it_is_removed() {
         let mut all = ByName::new(1);
         let name = Arc::from("a");
 

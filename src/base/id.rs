@@ -1,9 +1,9 @@
-//! Names of the parts of a running system.
+//! Shard ids and node ids.
 
 use std::fmt;
 
-/// A shard: connections, partitions and one journal, run by one core at a time. Shards are data:
-/// they are listed in the data directory's manifest and outlive any number of cores.
+/// The id of a shard: connections, partitions and one journal, run by one core at a time. Shards
+/// are listed in the data directory's manifest, and persist if the number of cores changes.
 #[derive(
     Clone,
     Copy,
@@ -21,7 +21,7 @@ use std::fmt;
 pub struct ShardId(pub u16);
 
 impl ShardId {
-    /// The shard that decides metadata.
+    /// The shard that owns the metadata log.
     pub const ZERO: Self = Self(0);
 }
 
@@ -31,7 +31,7 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// A process of the cluster. A broker id is `node * 1000 + shard`.
+/// The id of a node, one process of the cluster. A broker id is `node * 1000 + shard`.
 #[derive(
     Clone,
     Copy,
@@ -49,15 +49,15 @@ impl fmt::Display for ShardId {
 pub struct NodeId(pub u16);
 
 impl NodeId {
-    /// The node's id as clients see it; also the id of its shard 0.
+    /// Returns the node's id as clients see it, which is the broker id of its shard 0.
     pub fn broker_id(self) -> i32 {
         i32::from(self.0) * 1000
     }
 
-    /// The node that a number stands for: its own, or a broker id of one of its shards.
+    /// Resolves a number that is either a node id or the broker id of one of a node's shards.
     pub fn named_by(number: i32) -> Option<Self> {
-        let own = if number < 1000 { number } else { number / 1000 };
-        u16::try_from(own).ok().map(Self)
+        let node = if number < 1000 { number } else { number / 1000 };
+        u16::try_from(node).ok().map(Self)
     }
 
     /// Returns the node of a broker id. Unlike `named_by`, it takes 1 for a shard of node 0.

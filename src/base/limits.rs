@@ -1,7 +1,7 @@
-//! Every bound of the program, by what it bounds. Bounds that depend on each other are checked by
-//! the compiler, right behind the later one.
+//! All limits of the program, by subject. A relation between two limits is asserted at compile
+//! time, right after the later one.
 //!
-//! In this order: the journal's files and writes, its cache and index, damaged data; frames and
+//! The order is: journal files and writes, journal cache and index, damaged data; frames and
 //! requests, turns, fetches, connections; links between nodes; topics and producers; consumer
 //! groups; the process.
 
@@ -10,20 +10,19 @@ use super::unit::ByteCount;
 
 // ------------------------------------------------------------------ the journal: files and writes
 
-/// The unit of direct I/O on every device that we know, and of the journal.
+/// The alignment of direct I/O on all known devices, and therefore of journal writes.
 pub const ALIGN_BYTES: ByteCount = ByteCount::kib(4);
 
-/// A segment file of a journal.
+/// The size of a journal's segment files.
 pub const SEGMENT_BYTES: ByteCount = ByteCount::mib(128);
 const _: () = assert!(SEGMENT_BYTES.0.is_multiple_of(ALIGN_BYTES.0));
 
-/// A segment file on a developer's machine (`serve --dev`), where each shard uses two or three of
-/// them. A journal keeps the size that it was created with.
+/// The segment size with `serve --dev`, where each shard uses two or three segments. A journal
+/// keeps the size that it was created with.
 pub const SMALL_SEGMENT_BYTES: ByteCount = ByteCount::mib(16);
 const _: () = assert!(SMALL_SEGMENT_BYTES.0.is_multiple_of(ALIGN_BYTES.0));
 
-/// Memory in which consecutive write groups gather: they are written from it, and read from it
-/// later.
+/// The size of a memory chunk that holds consecutive write groups for writing and for later reads.
 pub const CHUNK_BYTES: ByteCount = ByteCount::mib(2);
 const _: () = assert!(CHUNK_BYTES.0.is_multiple_of(ALIGN_BYTES.0));
 
@@ -38,16 +37,15 @@ const _: () = assert!(BATCH_BYTES_MAX.0 < SEGMENT_BYTES.0 / 2 + 1);
 /// Producers wait while this much is staged and not yet written.
 pub const STAGED_BYTES_MAX: ByteCount = ByteCount::mib(32);
 
-/// Write groups of one journal that are at the device at a time. The second one gains 30 to 60 % at
-/// 64 to 256 KiB (`runtime::disk`).
+/// Maximum concurrent group writes per journal. The second gains 30 to 60 % at 64 to 256 KiB
+/// (`runtime::disk`).
 pub const JOURNAL_GROUPS_IN_FLIGHT: usize = 2;
 
-/// True: the write of a group makes it durable (O_DSYNC). False: a flush follows each write.
+/// Whether journal writes use O_DSYNC. Otherwise a flush follows each write.
 pub const JOURNAL_WRITES_DURABLE: bool = true;
 
-/// The most that is written and not flushed, because no producer waits for the flush. A flush
-/// begins at half of it. At all of it write groups wait for that flush. A start after a kill writes
-/// as much again.
+/// Maximum written but unflushed bytes, when no producer waits for a flush. A flush starts at half
+/// the limit, and at the limit write groups wait for it. Recovery after a kill rewrites this much.
 pub const UNFLUSHED_BYTES_MAX: ByteCount = ByteCount::mib(128);
 
 /// Written data is flushed after one second at the latest, whatever `flush.ms` says.
@@ -63,8 +61,8 @@ pub const BUFFERED_ENTRY_BYTES_MAX: ByteCount = ByteCount::kib(32);
 /// How long a write group stays open if all its entries are acknowledged from the write buffer.
 pub const RELAXED_LINGER: Span = Span::millis(20);
 
-/// A journal with nothing more to write adds an empty write group after this time. It says on disk
-/// that all before it was flushed.
+/// The idle time after which a journal appends an empty write group, to record on disk that all
+/// earlier groups were flushed.
 pub const JOURNAL_SEAL_WAIT: Span = Span::millis(50);
 
 /// Free space that producers may not use, so that deletes can go on: four segments of any size.
@@ -74,62 +72,59 @@ pub const RESERVE_BYTES: ByteCount = ByteCount(RESERVE_SEGMENTS * SEGMENT_BYTES.
 /// With less free space, and no old segment to write over, producers are refused.
 pub const FREE_BYTES_MIN: ByteCount = ByteCount(RESERVE_BYTES.0 + SEGMENT_BYTES.0);
 
-/// A journal that lacks space asks for it again after this time.
+/// The retry interval of a journal that is out of disk space.
 pub const JOURNAL_SPACE_WAIT: Span = Span::seconds(1);
 
-/// Files that retention frees are kept for new segments: as many as were begun within this time,
-/// which is two rounds of retention.
+/// A journal keeps as many freed files for reuse as it has started segments within this time, which
+/// is two rounds of retention.
 pub const JOURNAL_SPARES_SPAN: Span = Span(2 * TICK_WAIT.0);
 
-/// The pause between two removals of files: a shard gives back up to five segments a second.
+/// The pause between file deletions: a shard releases up to five segments per second.
 pub const JOURNAL_REMOVE_WAIT: Span = Span::millis(200);
 
 // ------------------------------------------------------------------- the journal: cache and index
 
-/// A journal's cache begins with 16 MiB, and grows to 64 MiB as soon as that is of use
-/// (`journal::growth`).
+/// A journal's cache starts at 16 MiB, and grows to 64 MiB on demand (`journal::growth`).
 pub const CACHE_START_BYTES: ByteCount = ByteCount::mib(16);
 pub const CACHE_FLOOR_BYTES: ByteCount = ByteCount::mib(64);
 
-/// The cache of all shards together on a developer's machine.
+/// The total cache size of all shards with `serve --dev`.
 pub const SMALL_CACHE_BYTES: ByteCount = ByteCount::mib(64);
 
-/// The cache for segments that were read whole for readers behind the tail, or 1/8 of the journal's
-/// cache if that is less. It grows if such readers come back for what it no longer has.
+/// The initial cache size for whole segments read for lagging consumers, capped at 1/8 of the
+/// journal's cache. The cache grows if such consumers request evicted data again.
 pub const COLD_FLOOR_BYTES: ByteCount = ByteCount::mib(64);
 
 /// Memory of one journal for the footers of its sealed segments (`index.cache.bytes`).
 pub const INDEX_CACHE_BYTES: ByteCount = ByteCount::mib(128);
 
-/// How many parts of a stream a journal keeps one by one, at 56 bytes each. Older ones are folded.
+/// Maximum index parts that a journal keeps individually per stream, at 56 bytes each. Older parts
+/// are folded into a compact form.
 pub const STREAM_PARTS_MAX: usize = 32;
 
-/// Pieces of folded parts that are kept for readers, of all streams together: 4 MiB.
+/// Maximum pieces of folded index parts that are cached for readers, over all streams: 4 MiB.
 pub const UNFOLDED_PIECES_MAX: usize = 64 << 10;
 
 /// A round of checkpoints saves 1/16 of the streams, but at least 4,096 of them.
 pub const CHECKPOINT_SHARES: u32 = 16;
 pub const CHECKPOINT_STREAMS_MIN: u32 = 4096;
 
-// -------------------------------------------------------------------- the journal: damaged places
+// ---------------------------------------------------------------------- the journal: damaged data
 
-/// A place that can not be read, or has other bytes than were written, is read 3 times before
-/// anything is decided by it: a device may be wrong once.
+/// Read attempts before an unreadable or corrupt block counts as damaged. Errors may be transient.
 pub const READ_TRIES: u32 = 3;
 
-/// At most 1,000 places of one file are read again, so that a file full of foreign bytes does not
-/// cost minutes.
+/// Maximum retried reads per file, so that a file full of garbage does not take minutes.
 pub const READS_AGAIN_MAX: u32 = 1_000;
 
-/// With more unreadable units than this in one file the whole device is broken, and not a place of
-/// it: the shard does not start.
+/// Maximum unreadable blocks per file. With more, the device counts as broken and the shard does
+/// not start.
 pub const UNREADABLE_UNITS_MAX: u32 = 4_096;
 
-/// The same for a segment that is indexed anew because its footer is damaged.
+/// Maximum unreadable blocks in a segment that is reindexed because its footer is damaged.
 pub const UNREADABLE_IN_RESCAN_MAX: u32 = 64;
 
-/// While a segment is indexed anew, an unreadable place is read 8 times before its data counts as
-/// lost.
+/// Read attempts while a segment is reindexed, before unreadable data counts as lost.
 pub const RESCAN_TRIES: u32 = 8;
 
 /// A lost write group is assumed to have had at most this many indexes, one for each byte of the
@@ -138,35 +133,35 @@ pub const LOST_GROUP_INDEXES: i64 = 64 << 20;
 
 // ------------------------------------------------------------------------------ frames and memory
 
-/// The most bytes of one request frame (`socket.request.max.bytes`).
+/// The maximum size of a request frame (`socket.request.max.bytes`).
 pub const FRAME_BYTES_MAX: ByteCount = ByteCount::mib(100);
 const _: () = assert!(BATCH_BYTES_MAX.0 < FRAME_BYTES_MAX.0);
 
-/// Requests other than Produce have no reason to be larger.
+/// The maximum size of a request other than Produce.
 pub const FRAME_BYTES_MAX_BUT_PRODUCE: ByteCount = ByteCount::mib(16);
 
-/// The sizes through which memory for one frame grows as its bytes arrive. Beyond the last one the
-/// frame gets addresses for all of it, and the kernel adds memory as bytes arrive. Growing further
-/// by copying held up the core for 20 ms each time.
-pub const FRAME_ROOM_CLASSES: [ByteCount; 3] =
+/// The sizes through which a frame's receive buffer grows. A larger frame gets address space for
+/// its full length, which the kernel backs as bytes arrive. Growing further by copying stalled the
+/// core for 20 ms each time.
+pub const FRAME_BUFFER_CLASSES: [ByteCount; 3] =
     [ByteCount::kib(4), ByteCount::kib(64), ByteCount::mib(1)];
 
-/// Blocks above this size are in no free list. Their memory comes from the kernel, page by page as
-/// it is written, or from the last block of that size (`runtime::fresh`).
+/// The largest pooled block. Larger blocks are faulted in page by page, or reuse the last block of
+/// that size (`runtime::fresh`).
 pub const POOLED_BYTES_MAX: ByteCount = ByteCount::mib(4);
 
-/// The most memory that is made ready for one core ahead of need.
+/// Maximum memory that is prefaulted for one core.
 pub const READY_BYTES_MAX: ByteCount = ByteCount::mib(64);
 
-/// A receive takes at most 512 KiB, so that one connection's bytes do not hold up a turn. Into
-/// memory that was never touched, which costs ten times as much, it takes at most 256 KiB.
+/// Maximum bytes per receive, so that one connection does not stall a turn: 512 KiB, or 256 KiB
+/// into untouched memory, which costs ten times as much.
 pub const RECEIVE_BYTES_MAX: ByteCount = ByteCount::kib(512);
 pub const FRESH_RECEIVE_BYTES_MAX: ByteCount = ByteCount::kib(256);
 
-/// Memory of one shard for frames in progress and requests under way (`request.memory.bytes`).
+/// A shard's memory budget for partial frames and requests in flight (`request.memory.bytes`).
 pub const REQUEST_MEMORY_BYTES: ByteCount = ByteCount::mib(256);
 
-/// The least that can be set: the largest frame, and a little for all other connections.
+/// The minimum of `request.memory.bytes`: the largest frame, plus a margin for other connections.
 pub const REQUEST_MEMORY_BYTES_MIN: ByteCount = ByteCount::mib(104);
 const _: () = assert!(REQUEST_MEMORY_BYTES_MIN.0 <= REQUEST_MEMORY_BYTES.0);
 // The oldest partial frame alone must always fit.
@@ -176,79 +171,77 @@ const _: () = assert!(FRAME_BYTES_MAX.0 < REQUEST_MEMORY_BYTES_MIN.0);
 /// has at least `REQUEST_MEMORY_BYTES_MIN`.
 pub const REQUEST_MEMORY_PART: u64 = 8;
 
-/// Frames up to this size may use the last quarter of that memory.
+/// Frames up to this size may use the last quarter of the request memory.
 pub const SMALL_FRAME_BYTES: ByteCount = ByteCount::mib(2);
 
-/// While that memory is short, a partial frame is given up if it could be read and nothing of it
-/// came for 5 s, or if it is not complete after 60 s: clients that stop in the middle of a frame
-/// must not stop the others.
+/// While request memory is low, a partial frame is dropped if reading it yields nothing for 5 s, or
+/// if it is incomplete after 60 s. A client that stalls within a frame must not block the others.
 pub const SHORT_MEMORY_SILENCE: Span = Span::seconds(5);
 pub const SHORT_MEMORY_WAIT: Span = Span::seconds(60);
 
-/// Replies to fetches have a budget of the same size. One fetch gets at most 1/4 of what is free,
-/// and never less than 64 KiB.
+/// Fetch responses have a budget as large as the request memory. One fetch gets at most 1/4 of the
+/// free budget, and at least 64 KiB.
 pub const REPLY_MEMORY_SHARE: u64 = 4;
 pub const REPLY_BYTES_MIN: ByteCount = ByteCount::kib(64);
 
-/// A connection is read no further while it has this many bytes of replies queued.
+/// A connection is muted while it has this many bytes of responses queued.
 pub const UNSENT_BYTES_MAX: ByteCount = ByteCount::mib(8);
 
-/// One send to a peer carries at most about this much; its end is a sign of life.
+/// The approximate maximum size of one send. Each completed send shows that the peer is alive.
 pub const SEND_BYTES_MAX: ByteCount = ByteCount::mib(1);
 
-// ------------------------------------------------------------------------- what a request may ask
+// ------------------------------------------------------------------------------- request contents
 
-/// The elements that one decoded request may have, all arrays together.
+/// Maximum array elements in one decoded request, over all its arrays.
 pub const DECODED_ELEMENTS_MAX: u32 = 200_000;
 
-/// The bytes of one configuration's value: what a string of Kafka's older requests could have.
+/// The maximum length of a config value, which is the string limit of non-flexible Kafka requests.
 pub const CONFIG_VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Groups that have a configuration of their own: every node keeps all of them in memory.
+/// Maximum groups with config overrides. Every node keeps all of them in memory.
 pub const GROUPS_CONFIGURED_MAX: usize = 100_000;
 
-/// The resources that one DescribeConfigs may ask for: each may add 10 KB to the reply.
+/// Maximum resources per DescribeConfigs request. Each may add 10 KB to the response.
 pub const DESCRIBED_RESOURCES_MAX: usize = 10_000;
 
-/// The topics that one request may create: each costs much more than its name. (Kafka takes 10,000
-/// partitions, which would leave out large topics.)
+/// Maximum topics that one request may create. Each costs much more than its name. Kafka's limit is
+/// 10,000 partitions instead, which would rule out large topics.
 pub const CREATED_TOPICS_MAX: usize = 10_000;
 
-/// The partitions that one DescribeTopicPartitions shows (`max.request.partition.size.limit`).
+/// Maximum partitions per DescribeTopicPartitions response (`max.request.partition.size.limit`).
 pub const DESCRIBED_PARTITIONS_MAX: usize = 2_000;
 
-/// How much of a user's value a message quotes: one request may get a message for each of very many
-/// partitions.
+/// Maximum bytes of user input quoted in an error message, which may be repeated per partition.
 pub const QUOTED_BYTES_MAX: usize = 100;
 
 // ------------------------------------------------------------------------------- a turn of a shard
 
-/// The requests, and the bytes of them, that one connection may have decoded in one turn.
+/// Maximum requests, and request bytes, that are decoded per connection and turn.
 pub const REQUESTS_PER_TURN_MAX: usize = 64;
 pub const REQUEST_BYTES_PER_TURN_MAX: ByteCount = ByteCount::mib(1);
 
-/// The bytes of requests that a shard decodes in one turn. More would only wait for the device,
-/// while replies wait for the turn to end.
+/// Maximum request bytes that a shard decodes per turn. More would only queue for the device, while
+/// responses wait for the turn to end.
 pub const TURN_BYTES_MAX: ByteCount = ByteCount::mib(4);
 
-/// The requests that a shard decodes in one turn, of all connections together. Half of this and of
-/// the bytes is reserved for connections that had to wait in the turn before.
+/// Maximum requests that a shard decodes per turn. Half of this limit and of `TURN_BYTES_MAX` is
+/// reserved for connections that had to wait in the previous turn.
 pub const TURN_REQUESTS_MAX: usize = 256;
 
 /// A request with more elements is decoded on another thread, and a reply about more partitions is
 /// encoded there: either takes about 0.1 ms for 1,000.
 pub const ELEMENTS_PER_TURN_MAX: u32 = 1_000;
 
-/// Topics and partitions that one turn adds to a reply with all of them. Encoding 140,000 takes
-/// about 30 ms, so 500 take about 0.1 ms and leave the turn to other work.
+/// Maximum topics and partitions added to a full Metadata response per turn. Encoding 140,000 takes
+/// about 30 ms, so 500 take about 0.1 ms.
 pub const METADATA_ENTRIES_PER_TURN_MAX: usize = 500;
 
-/// The bytes read from the device whose checksums one turn verifies. A MiB that is not in the
-/// processor's caches takes 0.2 to 0.5 ms. A larger batch is verified alone.
+/// Maximum bytes from disk whose checksums are verified per turn. One MiB outside the CPU caches
+/// takes 0.2 to 0.5 ms. A larger batch is verified alone.
 pub const CHECKED_BYTES_PER_TURN_MAX: ByteCount = ByteCount::mib(1);
 
-/// The bytes of batches that one turn takes from a large Produce: checking and staging 1 MiB takes
-/// about 0.2 ms. A larger batch is taken alone.
+/// Maximum batch bytes of a large Produce request handled per turn. Validating and staging 1 MiB
+/// takes about 0.2 ms. A larger batch is handled alone.
 pub const PRODUCE_BYTES_PER_TURN_MAX: ByteCount = ByteCount::mib(1);
 
 /// Refused batches that a shard remembers until they are resent, one per producer and partition.
@@ -259,94 +252,91 @@ pub const REFUSALS_MAX: usize = 20_000;
 /// order to check the first sequences of producers. A name takes up to 300 bytes.
 pub const TOPIC_HISTORY_MAX: usize = 10_000;
 
-/// Batches that their topic stores in another codec (`compression.type`) are converted on another
-/// thread, which has other work of the core as well. It gets two lots of a shard at a time, so that
-/// it need not wait for the next one, each of a MiB of decompressed records or one larger batch: a
-/// few milliseconds with zstd, 30 with gzip.
+/// Limits on recompression (`compression.type`), which runs on the core's shared worker thread. A
+/// shard queues two jobs at a time, to keep that thread busy. A job has 1 MiB of decompressed
+/// records or one larger batch: a few milliseconds with zstd, 30 with gzip.
 pub const CONVERSIONS_MAX: usize = 2;
 pub const CONVERTED_BYTES_PER_LOT_MAX: ByteCount = ByteCount::mib(1);
 
-/// No more are converted while this much of one shard's is not appended yet: a few kilobytes may
-/// decompress to a thousand times as much.
+/// Recompression pauses while a shard has this many converted bytes waiting to be appended. A few
+/// kilobytes may decompress to a thousand times as much.
 pub const CONVERTED_BYTES_MAX: ByteCount = ByteCount::mib(64);
 
-/// The partitions that one turn creates, configures or deletes: about 0.3 ms.
+/// Maximum partitions created, configured or deleted per turn: about 0.3 ms.
 pub const PARTITIONS_CHANGED_PER_TURN_MAX: usize = 1_000;
 
-/// The partitions that one change puts on other replicas, all in one turn.
+/// Maximum partitions that one metadata change reassigns. It is applied in a single turn.
 pub const REASSIGNED_AT_ONCE_MAX: usize = PARTITIONS_CHANGED_PER_TURN_MAX;
 
-/// Questions about partitions that one turn answers: 140,000 at once took 20 ms and more.
+/// Maximum partition queries answered per turn. 140,000 at once took 20 ms or more.
 pub const QUERIES_PER_TURN_MAX: usize = 2_000;
 
-/// While questions about more partitions are under way, questions about all partitions wait: they
-/// take a few bytes to ask, and some 200 bytes of memory for each partition.
+/// Queries for all partitions wait while more partitions than this are being queried. Such a
+/// request has only a few bytes, but needs about 200 bytes of memory per partition.
 pub const QUERIED_PARTITIONS_MAX: usize = 200_000;
 
-/// The decompressed bytes of records that are read to find a time that a batch's header does not
-/// state. It is also the limit for all searches of one turn, and for one batch of a producer. When
-/// a turn has reached it, further batches wait.
+/// Maximum decompressed bytes scanned for a timestamp that the batch header does not give. It also
+/// limits all searches of one turn, and one produced batch. Once a turn reaches it, further batches
+/// wait.
 pub const TIME_WALK_BYTES_MAX: ByteCount = ByteCount::mib(1);
 
-/// Searches within a batch that take turns. Each keeps its batch in memory, so others wait.
+/// Maximum concurrent timestamp searches within batches. Each keeps its batch in memory.
 pub const LONG_SEARCHES_MAX: usize = 8;
 
-/// A shard's readings, which metrics show, are at most this old.
+/// The maximum age of a shard's published metrics.
 pub const READINGS_WAIT: Span = Span::millis(100);
 
-/// Questions to other shards that may await their answers, except those of waiting fetches. With
-/// more of them no connection of the shard is read.
+/// Maximum requests in flight to other shards, not counting delayed fetches. Above it, the shard
+/// stops reading from its connections.
 pub const MESH_CALLS_MAX: usize = 4_096;
 
 // ---------------------------------------------------------------------------------------- fetches
 
-/// A fetch's reply carries at most this many bytes of records, whatever the client asks.
+/// Maximum record bytes in a Fetch response, regardless of the client's limit.
 pub const FETCH_BYTES_MAX: ByteCount = ByteCount::mib(64);
 const _: () = assert!(FETCH_BYTES_MAX.0 >= BATCH_BYTES_MAX.0);
-// One fetch alone gets all that it may ask for.
+// A single fetch can always get the maximum size.
 const _: () = assert!(FETCH_BYTES_MAX.0 * REPLY_MEMORY_SHARE <= REQUEST_MEMORY_BYTES.0);
 
-/// The batches that a shard looks up for one Fetch, which it does in one turn: 2,000 take about
-/// 0.3 ms. They are divided among its partitions, at least 16 for each while there are any. The
-/// partitions left out come first in the session's next Fetch; clients without a session change
-/// their order, as Kafka's bound on bytes requires (KIP-74).
+/// Maximum batches that a shard looks up for one Fetch, in a single turn: 2,000 take about 0.3 ms.
+/// Each partition gets at least 16 until the budget is spent. Skipped partitions come first in the
+/// session's next Fetch; sessionless clients rotate their partitions themselves (KIP-74).
 pub const FETCH_BATCHES_MAX: usize = 2_000;
 pub const FETCH_BATCHES_MIN: usize = 16;
 
-/// Topics and partitions of a large Fetch that one turn reads, asks their owners about, or adds to
-/// the reply: 70,000 at once took 0.4 s and more.
+/// Maximum topics and partitions of a large Fetch that one turn parses, requests from their shards,
+/// or adds to the response. 70,000 at once took 0.4 s or more.
 pub const FETCH_PARTITIONS_PER_TURN_MAX: usize = 500;
 
 /// The default number of fetch sessions of one process
 /// (`max.incremental.fetch.session.cache.slots`).
 pub const FETCH_SESSIONS_MAX: usize = 1_000;
 
-/// The partitions of one fetch session, and of all sessions of a shard.
+/// Maximum partitions per fetch session, and over all sessions of a shard.
 pub const FETCH_SESSION_PARTITIONS_MAX: usize = 200_000;
 pub const FETCH_SESSION_PARTITIONS_PER_SHARD_MAX: usize = 1_000_000;
-// A session takes all that its first request names.
+// All partitions of a full fetch request fit into its session.
 const _: () = assert!(DECODED_ELEMENTS_MAX as usize <= FETCH_SESSION_PARTITIONS_MAX);
 
 /// A fetch session that was idle for two minutes may be replaced by a new one, as in Kafka.
 pub const FETCH_SESSION_IDLE: Span = Span::seconds(120);
 
-/// An incremental fetch asks for at most this many partitions of its session at a time, before it
-/// is known whether they have enough.
+/// Maximum partitions that an incremental fetch reads at a time, before it checks for enough data.
 pub const FETCH_SESSION_PARTS_PER_LOOK: usize = 4_096;
 
-/// The partitions of all fetches of a shard that wait for data, which may take days. With more of
-/// them a client may have one fetch that waits, for up to `FETCH_SESSION_PARTS_PER_LOOK`. Other
-/// fetches are answered at once.
+/// Maximum partitions in a shard's delayed fetches, which may wait for days. Above it, a client may
+/// have one delayed fetch of up to `FETCH_SESSION_PARTS_PER_LOOK` partitions, and other fetches are
+/// answered immediately.
 pub const WAITING_PARTITIONS_MAX: usize = 1_000_000;
 
 // ------------------------------------------------------------------------------------ connections
 
-/// The connections of one shard.
+/// Maximum connections per shard.
 pub const CONNECTIONS_PER_SHARD_MAX: usize = 15_000;
 
-/// The requests of one connection that may await their replies. librdkafka sends as many as it has.
-/// With 64, one connection for everything reached 0.58 of the rate of one per shard at 1 KiB
-/// batches; with 256, 0.84 (`benches/mesh_hop`).
+/// Maximum requests in flight per connection. librdkafka sends as many as it has. With 1 KiB
+/// batches and a limit of 64, a single connection reached 0.58 of the throughput of one connection
+/// per shard; with 256, 0.84 (`benches/mesh_hop`).
 pub const REQUESTS_PER_CONNECTION_MAX: usize = 256;
 
 /// A connection that has not sent one complete request after this time is closed.
@@ -355,21 +345,21 @@ pub const HANDSHAKE_WAIT: Span = Span::seconds(10);
 /// A connection that is idle for this long is closed (`connections.max.idle.ms`).
 pub const IDLE_WAIT: Span = Span::seconds(600);
 
-/// Idle connections are looked for every 100 ms at most, however short their idle time.
+/// The minimum interval between checks for idle connections, however short the idle timeout.
 pub const IDLE_LOOK_WAIT_MIN: Span = Span::millis(100);
 
-/// A connection whose peer takes nothing of its replies for this long is closed.
+/// A connection is closed if its peer reads no response bytes for this long.
 pub const STALLED_SEND_WAIT: Span = Span::seconds(60);
 
-/// A refused connection is read, and what it sends thrown away, for up to 2 s and 4 MiB. Closing a
-/// socket with unread bytes would reset it, and replies on their way to the peer would be lost.
+/// A rejected connection's input is discarded for up to 2 s and 4 MiB before it is closed. Closing
+/// a socket with unread bytes would reset it, and responses in flight would be lost.
 pub const LINGER_WAIT: Span = Span::seconds(2);
 pub const LINGER_BYTES_MAX: ByteCount = ByteCount::mib(4);
 
 /// Connections of a listener that was closed get their outstanding replies within this time.
 pub const LISTENER_END_WAIT: Span = Span::seconds(5);
 
-/// `listener.ids.max`: the broker ids that one node shows; more shards share them.
+/// Maximum broker ids that a node advertises (`listener.ids.max`). Further shards share them.
 pub const LISTENER_IDS_MAX: u16 = 8;
 
 /// A connection moves again only if over 90 % of its last 64 requests belong to one other shard,
@@ -377,29 +367,29 @@ pub const LISTENER_IDS_MAX: u16 = 8;
 pub const STEERING_REQUESTS: usize = 64;
 pub const STEERING_WAIT: Span = Span::seconds(10);
 
-/// Clients whose connections a shard sees together (`shard::known_clients`).
+/// Maximum clients that a shard tracks across their connections (`shard::known_clients`).
 pub const KNOWN_CLIENTS_MAX: usize = 4_096;
 
-/// A known client that has asked every broker for its groups or log directories sees one broker for
-/// an hour. It will probably ask again, and each change of its view makes its producer wait.
+/// How long a client is shown a single broker after it has listed groups or log directories on
+/// every broker. It will probably do so again, and each change of its view stalls its producer.
 pub const ONE_BROKER_WAIT: Span = Span::seconds(3_600);
 
-/// The congestion control of connections within one machine; every Linux has and allows it. BBR,
-/// which some systems use by default, spreads what is sent over time, by timers that interrupt any
-/// core. Within a machine that gains nothing, and a sender's work is counted as its peer's.
+/// The TCP congestion control for local connections; every Linux allows reno. BBR, the default on
+/// some systems, paces sends with timers that interrupt any core. Locally that gains nothing, and
+/// charges the sender's CPU time to its peer.
 pub const LOCAL_CONGESTION_CONTROL: &[u8] = b"reno";
 
-/// The connections for metrics and health that may be open at once, and how long one may take: as
-/// long as Prometheus waits by default.
+/// Maximum open connections for metrics and health checks, and their timeout, which is Prometheus'
+/// default scrape timeout.
 pub const CONSOLE_CONNECTIONS_MAX: usize = 64;
 pub const CONSOLE_WAIT: Span = Span::seconds(10);
 
 // ---------------------------------------------------------------------------- links between nodes
 
-/// The largest frame that a peer may send before it has proven the secret.
+/// The largest frame that a peer may send before it has authenticated.
 pub const GREETING_BYTES_MAX: ByteCount = ByteCount(512);
 // Such a peer never gets more than the smallest receive buffer.
-const _: () = assert!(GREETING_BYTES_MAX.0 < FRAME_ROOM_CLASSES[0].0);
+const _: () = assert!(GREETING_BYTES_MAX.0 < FRAME_BUFFER_CLASSES[0].0);
 
 /// The largest frame on a link. Larger ones travel in fragments, which the receiver copies
 /// together. Tests have a small limit, so that their batches and snapshots exceed it.
@@ -427,20 +417,20 @@ pub const FOLLOWER_TIMEOUT: Span = Span::millis(1_500);
 
 // --------------------------------------------------------------------------- topics and producers
 
-/// The longest name that a topic may have. A request may give a name of 32 KB to each of 200,000
-/// partitions: such names are neither compared nor kept.
+/// The maximum length of a topic name. Longer names are neither compared nor stored, because a
+/// request may attach a 32 KB name to each of 200,000 partitions.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// The partitions of one topic.
+/// Maximum partitions per topic.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 200_000;
 
-/// The partitions of one node.
+/// Maximum partitions per node.
 pub const PARTITIONS_PER_NODE_MAX: u32 = 1_000_000;
 
 /// Batches that are remembered per producer and partition, to recognise a retry (Kafka: 5).
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
 
-/// Producers remembered per partition. The one that wrote longest ago is forgotten first.
+/// Maximum producer states per partition. The least recently active producer is evicted first.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
 /// With more than a million producers in one shard, 144 bytes each, a partition that gets a new one
@@ -448,7 +438,7 @@ pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 pub const PRODUCERS_PER_SHARD: usize = 1_000_000;
 pub const PRODUCERS_PER_PARTITION_MIN: usize = 64;
 
-/// How often a shard applies retention and forgets old producers.
+/// How often a shard applies retention and expires producer state.
 pub const TICK_WAIT: Span = Span::seconds(5);
 
 // -------------------------------------------------------------------------------- consumer groups
@@ -459,51 +449,51 @@ pub const GROUP_MEMORY_BYTES: ByteCount = ByteCount::mib(256);
 /// Memory for the transactional ids of a shard: about a million. More are refused beyond it.
 pub const TRANSACTION_MEMORY_BYTES: ByteCount = ByteCount::mib(256);
 
-/// Assignment protocols that a member of a group may list. Java's consumer lists two.
+/// Maximum assignment protocols that a group member may list. The Java consumer lists two.
 pub const MEMBER_PROTOCOLS_MAX: usize = 32;
 
-/// Subtopologies of a streams application. Large ones have some dozens; who sends many thousands
-/// would keep the coordinator busy with what depends on what.
+/// Maximum subtopologies of a streams application. Large applications have a few dozen; resolving
+/// the dependencies of many thousands would stall the coordinator.
 pub const SUBTOPOLOGIES_MAX: usize = 1_000;
 
-/// The memory that a compiled regular expression of a member may take.
+/// Maximum memory of a compiled subscription regex.
 pub const PATTERN_BYTES_MAX: ByteCount = ByteCount::mib(1);
 
-/// The longest id of a member, which is the longest string that requests can repeat.
+/// The maximum length of a member id, which is the longest string that every request can carry.
 pub const MEMBER_ID_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The records, and their bytes, in one batch when many records of `__consumer_offsets` are written
-/// at once: tombstones. The topic takes batches of 1 MiB.
+/// Maximum records and bytes per batch for bulk writes to `__consumer_offsets`, such as tombstones.
+/// The topic accepts batches of 1 MiB.
 pub const GROUP_BATCH_RECORDS: usize = 1_000;
 pub const GROUP_BATCH_BYTES: ByteCount = ByteCount::kib(256);
 
-/// Memory of a shard that members of share groups may take, above all what they subscribe to.
+/// A shard's memory budget for share group members, mostly for their subscriptions.
 pub const SHARERS_BYTES: ByteCount = ByteCount::mib(64);
 
-/// How much of a partition is read at a time for a member of a share group, which is lent a few
-/// hundred records of it.
+/// Bytes read from a partition at a time for a share consumer, which acquires a few hundred of the
+/// records.
 pub const SHARE_READ_BYTES: ByteCount = ByteCount::mib(2);
 
-/// How much of `__consumer_offsets` is read at a time at a start.
+/// Bytes of `__consumer_offsets` read at a time while the coordinator loads.
 pub const GROUP_LOAD_BYTES: ByteCount = ByteCount::mib(1);
 
-/// A round of compaction remembers at least 16,384 keys, even if the memory that it is given is
-/// smaller: with fewer it would read the log again and again.
+/// The minimum number of keys in compaction's offset map, even if the configured memory is smaller.
+/// Fewer keys would need too many passes over the log.
 pub const COMPACTION_KEYS_MIN: usize = 1 << 14;
-/// Read at a time to learn keys, as bytes and as batches.
+/// Bytes and batches that compaction reads at a time to build its offset map.
 pub const COMPACTION_READ_BYTES: ByteCount = ByteCount::mib(1);
 pub const COMPACTION_ENTRIES: usize = 1_024;
-/// A journal's segment ends before it is full, so that what it holds can be compacted, at most this
-/// often: what lives in it may have to be carried out again. Kafka's cleaner looks as often.
+/// The minimum interval at which a segment is rolled early for compaction, since its live records
+/// may have to be copied again. Kafka's log cleaner checks at the same interval.
 pub const COMPACTION_SEGMENT_WAIT: Span = Span::seconds(15);
 
 // ------------------------------------------------------------------------------------ the process
 
-/// Descriptors that a broker needs for its journals, its listeners and a few clients.
+/// File descriptors that a broker needs for its journals, its listeners and a few clients.
 pub const OPEN_FILES_MIN: u64 = 64;
 
-/// With fewer descriptors it runs without io_uring, whose rings take a dozen per core, and on one
-/// core for each `OPEN_FILES_MIN`.
+/// With fewer file descriptors the broker runs without io_uring, which needs a dozen per core, and
+/// uses one core per `OPEN_FILES_MIN`.
 pub const OPEN_FILES_URING_MIN: u64 = 256;
 
 /// Smaller sends are copied: pinning their pages and the notification would cost more.
@@ -512,9 +502,9 @@ pub(crate) const ZERO_COPY_BYTES_MIN: ByteCount = ByteCount::kib(16);
 /// The bytes of zero-copy sends that the kernel may hold for one core. Further sends are copied.
 pub(crate) const ZERO_COPY_HELD_BYTES_MAX: ByteCount = ByteCount::mib(16);
 
-/// With less locked memory the executor over io_uring refuses to start.
+/// The minimum locked memory limit that the io_uring executor needs to start.
 pub const LOCKED_MEMORY_BYTES_MIN: ByteCount = ByteCount::kib(512);
 
-/// A stop waits at most this long for outstanding replies: the process is to end within ten
-/// seconds, with everything flushed and sealed.
+/// How long shutdown waits for outstanding responses. The process must exit within ten seconds,
+/// with everything flushed and sealed.
 pub const STOP_WAIT: Span = Span::seconds(8);

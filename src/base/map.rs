@@ -1,9 +1,9 @@
-//! Maps by ids of our own.
+//! Hash maps keyed by internal ids.
 
 use std::collections::HashMap;
 
 use rustc_hash::FxBuildHasher;
 
-/// A map whose keys clients can not choose: cheaper than one that must withstand an attack by its
-/// keys, and the same in every run of one seed. The order of its entries means nothing.
+/// A hash map for keys that clients cannot choose. It is faster than a DoS-resistant map, and
+/// deterministic. Its iteration order has no meaning.
 pub type IdMap<K, V> = HashMap<K, V, FxBuildHasher>;

@@ -1,11 +1,11 @@
-//! Base: what every room means by a number.
+//! Basic types and utilities that all modules share.
 //!
-//! Knows: units, ids and maps by them, readings, limits, checksums, seeded random numbers, how
-//! numbers are packed and users' text is quoted, RE2's syntax, which bug a test has planted.
+//! Knows: units, ids and id maps, metrics, limits, checksums, seeded random numbers, varints,
+//! quoting of user input, RE2 syntax, planted bugs.
 //! Must not know: I/O, async, Kafka.
-//! May use: nothing of ours. Used by: every room.
+//! May use: nothing of ours. Used by: every module.
 //!
-//! Begin at `limits`, where every bound of the program stands.
+//! Start reading at `limits`, which defines all limits of the program.
 
 pub mod limits;
 
@@ -30,6 +30,6 @@ pub use id::{NodeId, ShardId};
 pub use map::IdMap;
 pub use plant::is_planted;
 pub use quote::Quoted;
-pub use reading::{Metric, MetricKind, Reading, ReadingValue, Spread};
-pub use time::{Now, Seldom, Span, Ticks, WallMs};
+pub use reading::{Metric, MetricKind, Reading, ReadingValue, SpanHistogram};
+pub use time::{LogThrottle, Now, Span, Ticks, WallMs};
 pub use unit::{ByteCount, Position};

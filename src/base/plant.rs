@@ -11,11 +11,11 @@ mod planted {
         static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
     }
 
-    /// The bug is there until this is dropped.
+    /// A guard that keeps a bug planted until it is dropped.
     #[derive(Debug)]
     pub struct Planted(());
 
-    /// Plants a bug by the name that the code asks for, in place of any other.
+    /// Plants the named bug for this thread, replacing any other.
     #[must_use]
     pub fn plant(bug: &'static str) -> Planted {
         BUG.set(Some(bug));
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bug_is_there_under_its_name_for_as_long_as_it_is_held() {
+    fn a_bug_stays_planted_until_its_guard_is_dropped() {
         let planted = plant("a bug");
 
         assert!(is_planted("a bug") && !is_planted("another"));

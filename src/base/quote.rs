@@ -1,11 +1,11 @@
-//! Users' text, as messages and logs quote it.
+//! Quoting of user input in error messages and logs.
 
 use std::fmt;
 
 use super::limits::QUOTED_BYTES_MAX;
 
-/// A value of a user's, in quotation marks, so that spaces show: `'orders '`. Control characters
-/// are escaped, and of a long one the beginning is shown.
+/// Displays user input in quotes, so that spaces are visible: `'orders '`. Control characters are
+/// escaped, and long values are truncated.
 #[derive(Clone, Copy, Debug)]
 pub struct Quoted<'a>(pub &'a str);
 
@@ -15,7 +15,7 @@ impl fmt::Display for Quoted<'_> {
         let (shown, rest) = self.0.split_at(end);
         f.write_str("'")?;
         for letter in shown.chars() {
-            // Also those that turn the direction of a line, or are not to be seen.
+            // Bidirectional and invisible characters are escaped too.
             match is_plain(letter) {
                 true => fmt::Write::write_char(f, letter)?,
                 false => write!(f, "{}", letter.escape_debug())?,
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spaces_show_and_nothing_in_a_value_can_write_a_line_of_its_own() {
+    fn spaces_are_visible_and_control_characters_are_escaped() {
         let shown = |text: &str| Quoted(text).to_string();
 
         assert_eq!(shown("orders "), "'orders '");
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_value_the_beginning_is_shown_in_whole_characters() {
+    fn a_long_value_is_truncated_at_a_character_boundary() {
         let long = format!(
             "{}é{}",
             "a".repeat(QUOTED_BYTES_MAX - 1),

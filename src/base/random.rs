@@ -11,7 +11,7 @@ impl Random {
         Self { state: seed }
     }
 
-    /// A stream of its own, so that draws for one purpose do not shift another's.
+    /// Derives an independent generator, so that draws for one purpose do not affect another.
     pub fn fork(&mut self, purpose: u64) -> Self {
         let seed = self.next_u64() ^ purpose.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         Self::with_seed(seed)
@@ -25,18 +25,18 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`. `bound` must not be zero.
+    /// Returns a number below `bound`, which must not be zero.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "no number is below zero");
+        assert!(bound > 0, "the bound must be positive");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// True once in `count` draws, on average; never, if `count` is zero.
+    /// Returns true with probability `1 / count`, or never if `count` is zero.
     pub fn one_in(&mut self, count: u64) -> bool {
         count > 0 && self.below(count) == 0
     }
 
-    /// Fills `bytes` with noise.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let noise = self.next_u64().to_le_bytes();
@@ -47,7 +47,7 @@ impl Random {
 
 #[cfg(test)]
 impl Random {
-    /// A stream for a test that may be run again: by THALWEG_FUZZ_SEED, which is printed.
+    /// Creates a generator for a fuzz test, seeded by THALWEG_FUZZ_SEED, and prints the seed.
     pub fn for_fuzz(purpose: &str) -> Self {
         let given = std::env::var("THALWEG_FUZZ_SEED").ok();
         let seed = given.map_or(20_261_130, |seed| seed.parse().expect("a number"));
@@ -55,9 +55,9 @@ impl Random {
         Self::with_seed(seed)
     }
 
-    /// Flips, overwrites, inserts, removes and repeats bytes, a few times over; counts that are
-    /// read there become large ones.
-    pub fn spoil(&mut self, bytes: &mut Vec<u8>) {
+    /// Corrupts `bytes` by a few flips, overwrites, insertions, truncations and repetitions.
+    /// Inserted values decode as very large lengths.
+    pub fn corrupt(&mut self, bytes: &mut Vec<u8>) {
         const NASTY: [&[u8]; 4] = [
             b"\xff\xff\xff\xff",
             b"\xff\xff\xff\x7f",
@@ -82,7 +82,7 @@ impl Random {
     }
 }
 
-/// How many runs a fuzz test makes: THALWEG_FUZZ_RUNS, or `default`.
+/// Returns the number of iterations of a fuzz test: THALWEG_FUZZ_RUNS, or `default`.
 #[cfg(test)]
 pub fn fuzz_runs(default: u64) -> u64 {
     std::env::var("THALWEG_FUZZ_RUNS").map_or(default, |runs| runs.parse().expect("a number"))

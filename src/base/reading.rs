@@ -1,8 +1,8 @@
-//! The numbers that a room reports about itself: plain data, shown by others.
+//! Metric definitions and samples, as plain data. Other modules export them.
 
 use super::time::Span;
 
-/// A number that is told: what it is called and what it means. Names are Prometheus'.
+/// The definition of a metric: its Prometheus name, help text and type.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Metric {
     pub name: &'static str,
@@ -12,7 +12,7 @@ pub struct Metric {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// Only rises, from zero at every start.
+    /// A value that only increases, starting from zero with each process.
     Counter,
     Gauge,
     Histogram,
@@ -35,11 +35,11 @@ impl Metric {
     }
 }
 
-/// One number, or one spread of times.
+/// One sample of a metric: a number or a latency histogram.
 #[derive(Clone, Debug)]
 pub struct Reading {
     pub metric: &'static Metric,
-    /// What it is of, where there are several. The shard is added by who gathers.
+    /// An optional label name and value. The collector adds the shard label.
     pub label: Option<(&'static str, String)>,
     pub value: ReadingValue,
 }
@@ -48,7 +48,7 @@ pub struct Reading {
 pub enum ReadingValue {
     Whole(u64),
     Seconds(Span),
-    Spread(Box<Spread>),
+    Spread(Box<SpanHistogram>),
 }
 
 impl Reading {
@@ -60,7 +60,7 @@ impl Reading {
         Self::new(metric, ReadingValue::Seconds(span))
     }
 
-    pub fn spread(metric: &'static Metric, spread: Spread) -> Self {
+    pub fn spread(metric: &'static Metric, spread: SpanHistogram) -> Self {
         Self::new(metric, ReadingValue::Spread(Box::new(spread)))
     }
 
@@ -78,8 +78,8 @@ impl Reading {
     }
 }
 
-/// The upper bounds of a spread's counts; what is longer has a count of its own.
-pub const SPREAD_BOUNDS: [Span; 15] = [
+/// The upper bounds of the histogram buckets. Longer durations go to an overflow bucket.
+pub const BUCKET_BOUNDS: [Span; 15] = [
     Span(50_000),
     Span(100_000),
     Span(250_000),
@@ -97,19 +97,19 @@ pub const SPREAD_BOUNDS: [Span; 15] = [
     Span(5_000_000_000),
 ];
 
-/// How long something took, counted by classes.
+/// A histogram of durations with fixed buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spread {
-    /// As many as `SPREAD_BOUNDS`, and one for what is longer. Not cumulative.
-    pub counts: [u64; SPREAD_BOUNDS.len() + 1],
-    /// All together, in nanoseconds.
+pub struct SpanHistogram {
+    /// The count of each bucket in `BUCKET_BOUNDS`, then of the overflow bucket. Not cumulative.
+    pub counts: [u64; BUCKET_BOUNDS.len() + 1],
+    /// The sum of all recorded durations, in nanoseconds.
     pub sum_ns: u64,
 }
 
-impl Spread {
-    /// The class of a span.
+impl SpanHistogram {
+    /// Returns the index of the bucket for `span`.
     pub fn class_of(span: Span) -> usize {
-        SPREAD_BOUNDS.partition_point(|bound| bound.0 < span.0)
+        BUCKET_BOUNDS.partition_point(|bound| bound.0 < span.0)
     }
 
     pub fn note(&mut self, span: Span) {
@@ -127,15 +127,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_is_counted_under_the_first_bound_that_holds_it() {
-        let mut spread = Spread::default();
+    fn a_duration_is_counted_in_the_first_bucket_that_covers_it() {
+        let mut histogram = SpanHistogram::default();
 
         for span in [Span(0), Span(50_000), Span(50_001), Span::seconds(9)] {
-            spread.note(span);
+            histogram.note(span);
         }
 
-        assert_eq!((spread.counts[0], spread.counts[1]), (2, 1));
-        assert_eq!(spread.counts[SPREAD_BOUNDS.len()], 1);
-        assert_eq!((spread.count(), spread.sum_ns), (4, 9_000_100_001));
+        assert_eq!((histogram.counts[0], histogram.counts[1]), (2, 1));
+        assert_eq!(histogram.counts[BUCKET_BOUNDS.len()], 1);
+        assert_eq!((histogram.count(), histogram.sum_ns), (4, 9_000_100_001));
     }
 }

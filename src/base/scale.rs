@@ -32,7 +32,7 @@ pub(crate) fn scaled<T>(production: T, small: T) -> T {
     }
 }
 
-/// As `scaled`, but unit tests get `small` unless they ask for production values.
+/// Returns a limit like `scaled`, except that unit tests get `small` by default.
 #[inline]
 pub(crate) fn scaled_in_tests<T>(production: T, small: T) -> T {
     if choice().unwrap_or(cfg!(test)) {

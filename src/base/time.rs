@@ -1,6 +1,6 @@
-//! Time as it is given to code that may not read a clock.
+//! Time types, passed to code that must not read a clock itself.
 //!
-//! Only monotonic time decides time-outs and sessions. Wall time is for records and retention.
+//! Timeouts and sessions use only monotonic time. Wall time is for records and retention.
 
 /// Nanoseconds of a monotonic clock since an arbitrary start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,17 +28,17 @@ pub struct WallMs(pub i64);
 pub struct Span(pub u64);
 
 impl Span {
-    /// A span of whole microseconds; of more than 584 years, those.
+    /// Creates a span from microseconds, saturating at 584 years.
     pub const fn micros(count: u64) -> Self {
         Self(count.saturating_mul(1_000))
     }
 
-    /// A span of whole milliseconds; of more than 584 years, those.
+    /// Creates a span from milliseconds, saturating at 584 years.
     pub const fn millis(count: u64) -> Self {
         Self(count.saturating_mul(1_000_000))
     }
 
-    /// A span of whole seconds.
+    /// Creates a span from seconds.
     pub const fn seconds(count: u64) -> Self {
         Self(count * 1_000_000_000)
     }
@@ -53,16 +53,16 @@ impl std::ops::Add<Span> for Ticks {
 }
 
 impl Ticks {
-    /// Later than any time that comes: a wait without an end.
+    /// A deadline that never expires.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// How long after `earlier` this is; zero if it is not after it.
+    /// Returns the time elapsed since `earlier`, saturating at zero.
     pub const fn since(self, earlier: Self) -> Span {
         Span(self.0.saturating_sub(earlier.0))
     }
 
-    /// The earliest of those that there are. Asked several times in each turn of a shard: a chain
-    /// of iterators takes thrice the instructions.
+    /// Returns the earliest of the given times, ignoring `None`. It runs several times per turn,
+    /// and an iterator chain takes three times the instructions.
     pub fn earliest<const N: usize>(times: [Option<Self>; N]) -> Option<Self> {
         let mut earliest = None;
         for time in times {
@@ -75,20 +75,20 @@ impl Ticks {
     }
 }
 
-/// Both clocks, read once per turn by the driver.
+/// Monotonic time and wall time, read once per turn by the driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     pub ticks: Ticks,
     pub wall: WallMs,
 }
 
-/// When something was last said that is to be said seldom, such as a warning.
+/// A rate limiter for a repeated log message. It holds the time at which it was last logged.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Seldom(Option<Ticks>);
+pub struct LogThrottle(Option<Ticks>);
 
-impl Seldom {
-    /// True if it may be said now, and then it counts as said: the next time is `wait` later.
-    pub fn may(&mut self, now: Ticks, wait: Span) -> bool {
+impl LogThrottle {
+    /// Returns true, and restarts the interval, unless the message was logged within `wait`.
+    pub fn allow(&mut self, now: Ticks, wait: Span) -> bool {
         let is_due = self.0.is_none_or(|last| now.since(last) >= wait);
         if is_due {
             self.0 = Some(now);
@@ -102,14 +102,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_seldom_is_said_at_once_and_then_after_the_wait() {
-        let mut warning = Seldom::default();
-        let said = [5, 6, 14, 15, 16].map(|now| warning.may(Ticks(now), Span(10)));
-        assert_eq!(said, [true, false, false, true, false]);
+    fn a_throttled_message_is_logged_immediately_and_then_once_per_interval() {
+        let mut warning = LogThrottle::default();
+        let logged = [5, 6, 14, 15, 16].map(|now| warning.allow(Ticks(now), Span(10)));
+        assert_eq!(logged, [true, false, false, true, false]);
     }
 
     #[test]
-    fn what_is_not_there_is_never_the_earliest() {
+    fn earliest_ignores_missing_times() {
         let at = |time| Some(Ticks(time));
 
         assert_eq!(Ticks::earliest([None, at(3), None, at(2), at(5)]), at(2));

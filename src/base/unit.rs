@@ -1,23 +1,23 @@
-//! Amounts and places. An amount is never a place.
+//! Distinct types for byte counts and file positions.
 
 use std::fmt;
 
-/// An amount of bytes.
+/// A number of bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteCount(pub u64);
 
 impl ByteCount {
-    /// One kibibyte, times `count`.
+    /// Returns `count` kibibytes.
     pub const fn kib(count: u64) -> Self {
         Self(count << 10)
     }
 
-    /// One mebibyte, times `count`.
+    /// Returns `count` mebibytes.
     pub const fn mib(count: u64) -> Self {
         Self(count << 20)
     }
 
-    /// This amount as an index type; every amount held in memory fits.
+    /// Converts to `usize`, which fits any size that is held in memory.
     pub const fn as_usize(self) -> usize {
         self.0 as usize
     }
@@ -43,6 +43,6 @@ impl fmt::Display for ByteCount {
     }
 }
 
-/// A place in one file: the byte at which something begins.
+/// A byte offset in a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);

@@ -1,5 +1,4 @@
-//! Numbers in as few bytes as they need: seven bits in each byte, the lowest first, and the eighth
-//! bit says that another byte follows.
+//! Unsigned varints: seven bits per byte, least significant first, with a continuation bit.
 
 const MORE: u8 = 0x80;
 
@@ -11,7 +10,7 @@ pub fn put(out: &mut Vec<u8>, mut value: u32) {
     out.push(value as u8);
 }
 
-/// Takes a number off the front. None: the bytes end too early, or it has more than five.
+/// Consumes a varint. Returns `None` if it is truncated or longer than five bytes.
 pub fn take(at: &mut &[u8]) -> Option<u32> {
     let mut value = 0;
     for shift in [0, 7, 14, 21, 28] {
@@ -30,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_come_back_in_as_few_bytes_as_they_need() {
+    fn varints_round_trip_with_minimal_length() {
         let lengths = [(0, 1), (127, 1), (128, 2), (300, 2), (1 << 21, 4)];
         for (value, length) in lengths.into_iter().chain([(u32::MAX, 5)]) {
             let mut bytes = Vec::new();
@@ -45,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_without_an_end_are_refused() {
+    fn unterminated_varints_are_rejected() {
         assert_eq!(take(&mut &[][..]), None);
         assert_eq!(take(&mut &[0x80][..]), None);
         assert_eq!(take(&mut &[0x80; 6][..]), None);

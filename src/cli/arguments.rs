@@ -1,4 +1,4 @@
-//! Flags, as people type them.
+//! Command-line arguments and their help texts.
 
 use std::path::PathBuf;
 
@@ -54,10 +54,10 @@ pub enum Command {
         thalweg consume orders --last 5 --until-end\n  thalweg consume orders --at -5m"
     )]
     Consume(Consume),
-    /// Start a broker on a scratch directory, try it, and measure it.
+    /// Start a broker in a temporary directory, test it, and measure its performance.
     #[command(after_help = "Examples:\n  thalweg demo --stay\n  thalweg demo --nodes 3")]
     Demo(Demo),
-    /// Compare this machine, a data directory and its addresses with what a broker needs.
+    /// Check that this machine, a data directory and the addresses meet a broker's requirements.
     #[command(
         after_help = "Example:\n  thalweg doctor --data-dir ./thalweg-data --listen localhost:9092"
     )]
@@ -68,24 +68,23 @@ pub enum Command {
         after_help = "Example:\n  thalweg config set --topic orders retention.ms=3600000"
     )]
     Config(Config),
-    /// List, describe, move and delete consumer groups, on any Kafka broker.
+    /// List, describe and delete consumer groups and reset their offsets, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg group describe billing")]
     Group(Group),
-    /// Show which client holds up consumers of committed records, and abort its transaction, on any
-    /// Kafka broker.
+    /// Find and abort transactions that block read_committed consumers, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg transaction list")]
     Transaction(Transaction),
-    /// Show the nodes of a cluster, on any Kafka broker, or save what one of them has.
+    /// Show cluster status (on any Kafka broker), verify replicas, or recover from lost nodes.
     #[command(subcommand, after_help = "Example:\n  thalweg cluster status")]
     Cluster(Cluster),
-    /// Show what a stopped data directory holds, and what of it can not be read.
+    /// Show the contents of a stopped broker's data directory, and report corruption.
     #[command(after_help = "Example:\n  thalweg inspect ./thalweg-data --verify")]
     Inspect(Inspect),
     /// Print completions for a shell.
     #[command(after_help = "Example:\n  thalweg completions bash > \\\n      \
         ~/.local/share/bash-completion/completions/thalweg")]
     Completions { shell: Shell },
-    /// Write the manual's pages into a folder, for `man`.
+    /// Write the man pages into a directory.
     #[command(after_help = "Example:\n  thalweg manual ~/.local/share/man/man1")]
     Manual {
         #[arg(value_parser = paths::parser())]
@@ -95,7 +94,7 @@ pub enum Command {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Cluster {
-    /// Who is there, which partitions lack replicas, and which node may stop now.
+    /// Show the nodes, the under-replicated partitions, and which nodes are safe to stop.
     #[command(after_help = "Examples:\n  thalweg cluster status --output json\n  \
         thalweg cluster status --wait 10m")]
     Status {
@@ -104,19 +103,19 @@ pub enum Cluster {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Read every replica, check its checksums, and compare it with the others.
+    /// Read every replica, verify its checksums, and compare it with the other replicas.
     ///
-    /// Exits with 1 if replicas differ or are damaged, and with 75 if one could not be read.
+    /// Exits with 1 if replicas differ or are corrupt, and with 75 if a replica could not be read.
     #[command(after_help = "Example:\n  thalweg cluster verify --topic orders --rate 100MiB")]
     Verify(Verify),
-    /// Give leaders to partitions whose complete replicas will not return (an unclean election).
+    /// Run an unclean leader election for partitions whose in-sync replicas will not return.
     ///
-    /// Without --execute this only tells what would be lost.
+    /// Without --execute, only shows what would be lost.
     #[command(after_help = "Example:\n  thalweg cluster elect --topic orders")]
     Elect(Elect),
-    /// Begin the cluster anew with the data of one stopped node, as most others are lost for good.
+    /// Rebuild the cluster from one stopped node after permanently losing a majority of the nodes.
     ///
-    /// Without --execute this only tells what would be lost.
+    /// Without --execute, only shows what would be lost.
     #[command(after_help = "Example:\n  thalweg cluster recover --data-dir ./thalweg-data")]
     Recover(Recover),
 }
@@ -124,89 +123,87 @@ pub enum Cluster {
 /// Flags of `serve`.
 #[derive(Args, Clone, Debug)]
 pub struct Serve {
-    /// A configuration file: .toml with our names, or Kafka's .properties. Flags override it.
+    /// Configuration file: Thalweg's .toml or Kafka's .properties. Flags override it.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub config: Option<PathBuf>,
-    /// Take the configuration from the environment, as Apache Kafka's image does:
-    /// KAFKA_LOG_RETENTION_HOURS is log.retention.hours. It goes before --config, and flags before
-    /// both. Once it serves, the broker says so in Kafka's words, too.
+    /// Read configs from environment variables, like Apache Kafka's image:
+    /// KAFKA_LOG_RETENTION_HOURS sets log.retention.hours. Variables override --config, and flags
+    /// override both. Also prints Kafka's startup message once the broker is ready.
     #[arg(long)]
     pub config_from_env: bool,
-    /// Any key of the configuration file, such as log.retention.hours=24; may be given several
-    /// times.
+    /// Set any broker config, such as log.retention.hours=24; may be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub overrides: Vec<(String, String)>,
-    /// Refuse a .properties file with unknown keys, which otherwise are ignored with a notice, as
-    /// in Kafka.
+    /// Reject a .properties file with unknown keys. By default they are logged and ignored, as in
+    /// Kafka.
     #[arg(long)]
     pub strict_config: bool,
-    /// Where everything is kept; made if it is not there [default: ./thalweg-data].
+    /// Data directory; created if missing [default: ./thalweg-data].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Where clients connect. An IPv6 address stands in brackets [default: localhost:9092]. Several
-    /// listeners are NAME://HOST:PORT with commas, and best written in a file, with
-    /// listener.security.protocol.map.
+    /// Address to listen on for clients; put IPv6 addresses in brackets [default: localhost:9092].
+    /// For several listeners use a comma-separated list of NAME://HOST:PORT, preferably in a
+    /// configuration file with listener.security.protocol.map.
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
-    /// The name and port that clients are told, if it is not the one they connect to. Of several
-    /// listeners NAME://HOST:PORT with commas.
+    /// Address to advertise to clients, if it differs from the listen address. For several
+    /// listeners use a comma-separated list of NAME://HOST:PORT.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// What clients take this node for: auto, core, node, or ports, which gives each shard a port
-    /// of its own, from that of --listen on [default: auto].
+    /// How this node is presented to clients as brokers: auto, core, node, or ports (one port per
+    /// shard, counting up from the --listen port) [default: auto].
     #[arg(long, value_name = "LAYOUT")]
     pub listener_layout: Option<String>,
-    /// The nodes of a cluster, this one too, each with the port where the others find it: the same
-    /// list on all of them.
+    /// Peer addresses of all nodes in the cluster, including this one. Use the same list on every
+    /// node.
     #[arg(long, value_name = "HOST:PORT,...")]
     pub peers: Option<String>,
-    /// Which of --peers this is; they count from 1 [default: the one on this machine].
+    /// This node's position in --peers, counting from 1 [default: the entry for this machine].
     #[arg(long, value_name = "N")]
     pub node_id: Option<u16>,
-    /// A file with a secret that all of --peers have, and nobody else.
+    /// File with the shared secret that authenticates the nodes in --peers to each other.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub peer_secret_file: Option<PathBuf>,
     /// Cores to run on, one thread each [default: the CPUs this process may use].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub cores: Option<u16>,
-    /// Shards of a new data directory [default: as many as cores]. An existing one keeps its own;
-    /// without this option, it gets more if it has fewer than cores.
+    /// Number of shards in a new data directory [default: one per core]. An existing directory
+    /// keeps its shards; without this option, shards are added until there is one per core.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub shards: Option<u16>,
-    /// Memory for what was written last, so that reads of it need no disk, over all shards
-    /// (such as 512MiB) [default: 40 % of memory].
+    /// Size of the cache of recently written records, across all shards (such as 512MiB) [default:
+    /// 40 % of memory].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub cache_bytes: Option<u64>,
-    /// Serve metrics and health over HTTP here: /metrics, /livez, /readyz.
+    /// Address to serve metrics and health checks on over HTTP: /metrics, /livez, /readyz.
     #[arg(long, value_name = "HOST:PORT")]
     pub metrics: Option<String>,
     /// Allow metrics on a non-local address. There is no authentication.
     #[arg(long)]
     pub metrics_allow_remote: bool,
-    /// Where the file system can't do direct I/O, go through the page cache with fdatasync.
+    /// Fall back to the page cache and fdatasync if the file system does not support direct I/O.
     #[arg(long)]
     pub allow_buffered: bool,
-    /// How sockets and files are waited for: auto, uring, or threads, which works where io_uring is
-    /// refused, and is slower [default: auto].
+    /// I/O driver: auto, uring, or threads (slower, but works without io_uring) [default: auto].
     #[arg(long, value_name = "DRIVER")]
     pub driver: Option<String>,
-    /// For a developer's machine: --allow-buffered, small files and a small cache, and new groups
-    /// wait for no further members.
+    /// Development mode: --allow-buffered, small segments, a small cache, and no initial rebalance
+    /// delay.
     #[arg(long)]
     pub dev: bool,
-    /// Partitions of a topic that is created without saying how many [default: 1].
+    /// Default number of partitions for new topics [default: 1].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=200_000))]
     pub num_partitions: Option<u32>,
-    /// Create topics that clients ask for and that do not exist [default: true].
+    /// Create missing topics automatically when clients request them [default: true].
     #[arg(long, value_name = "BOOL")]
     pub auto_create_topics: Option<bool>,
     /// Stop when standard input ends, and remove the data directory: for demos and tests.
     #[arg(long, hide = true)]
     pub until_input_ends: bool,
-    /// How it tells what runs, and then that it serves: for people, or each a line of JSON.
+    /// Format of the startup summary and the ready message; json prints one line for each.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
-    /// How logs are written to standard error.
+    /// Format of the logs on standard error.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
 }
@@ -217,24 +214,24 @@ pub enum LogFormat {
     Json,
 }
 
-/// How results are printed.
+/// Output format of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     Text,
     Json,
 }
 
-/// Where a broker listens that was told nothing else, and where commands look for one.
+/// The default listen address of a broker, and the default bootstrap server of commands.
 pub const BOOTSTRAP_SERVER: &str = "localhost:9092";
 
 /// Flags of every command that talks to a broker.
 #[derive(Args, Clone, Debug)]
 pub struct Broker {
-    /// A broker to ask first; of several, with commas between them, the first that answers.
+    /// Broker to connect to. With a comma-separated list, the first to respond is used.
     #[arg(long, value_name = "HOST:PORT", default_value = BOOTSTRAP_SERVER)]
     #[arg(env = "THALWEG_BOOTSTRAP_SERVER", hide_env_values = true)]
     pub bootstrap_server: String,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
 }
@@ -245,13 +242,13 @@ pub enum Topic {
     #[command(after_help = "Example:\n  thalweg topic create orders --partitions 6")]
     Create {
         name: String,
-        /// Partitions [default: the broker's num.partitions].
+        /// Number of partitions [default: the broker's num.partitions].
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
-        /// Copies of each partition [default: the broker's].
+        /// Number of replicas per partition [default: the broker's default].
         #[arg(long, value_name = "R", value_parser = clap::value_parser!(i16).range(1..))]
         replication_factor: Option<i16>,
-        /// A topic config, such as retention.ms=7d; may be given several times.
+        /// A topic config, such as retention.ms=7d; may be repeated.
         #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_setting)]
         configs: Vec<(String, String)>,
         #[command(flatten)]
@@ -263,7 +260,7 @@ pub enum Topic {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Show partitions, leaders, ids and durability of one topic, or of all.
+    /// Show the partitions, leaders, id and durability of one topic or of all topics.
     #[command(after_help = "Example:\n  thalweg topic describe orders")]
     Describe {
         name: Option<String>,
@@ -277,34 +274,34 @@ pub enum Topic {
     )]
     Alter {
         name: String,
-        /// How many there are to be; partitions are never taken away.
+        /// New total number of partitions; can only be increased.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
-        /// A config to set; may be given several times.
+        /// A config to set; may be repeated.
         #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_setting)]
         configs: Vec<(String, String)>,
-        /// A config to go back to its default; may be given several times.
+        /// A config to reset to its default; may be repeated.
         #[arg(long = "unset", value_name = "KEY")]
         unset: Vec<String>,
         #[command(flatten)]
         broker: Broker,
     },
-    /// Copy a topic that is there to more nodes, while it is in use.
+    /// Increase the replication factor of an existing topic while it is in use.
     #[command(after_help = "Example:\n  thalweg topic replicate orders")]
     Replicate {
         name: String,
-        /// Copies of each partition that there are to be; none are taken away [default: as many as
-        /// a new topic has].
+        /// New number of replicas per partition; can only be increased [default: as for a new
+        /// topic].
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         replicas: Option<u16>,
         #[command(flatten)]
         broker: Broker,
     },
-    /// Delete topics and everything in them.
+    /// Delete topics and all their records.
     #[command(after_help = "Example:\n  thalweg topic delete orders")]
     Delete {
         name: String,
-        /// Further topics. They are deleted in turn, until one fails.
+        /// More topics to delete, in order; stops at the first failure.
         #[arg(value_name = "NAME")]
         more: Vec<String>,
         #[command(flatten)]
@@ -316,21 +313,21 @@ pub enum Topic {
 #[derive(Args, Clone, Debug)]
 pub struct Produce {
     pub topic: String,
-    /// What stands between a record's key and its value, \t for a tab. Without it lines are values;
-    /// a line that does not have it becomes a record without a key.
+    /// Separator between key and value, \t for a tab. Without this option, or if a line has no
+    /// separator, the whole line is the value.
     #[arg(long, value_name = "S", value_parser = parse_separator)]
     pub key_separator: Option<String>,
-    /// Send every byte of a line. Without this, byte-order marks and the \r of Windows' line ends
-    /// are left out, UTF-16 becomes UTF-8, and standard error tells of it.
+    /// Send lines byte for byte. By default, byte-order marks and the \r of Windows line endings
+    /// are removed and UTF-16 is converted to UTF-8, with a notice on standard error.
     #[arg(long)]
     pub raw: bool,
-    /// A header of every record; may be given several times.
+    /// A header to add to every record; may be repeated.
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub headers: Vec<(String, String)>,
     #[arg(long, value_enum, value_name = "CODEC", default_value = "none")]
     pub compression: Compression,
-    /// Wait for the leader's acknowledgement (1), for all in-sync replicas' (all, or -1), or for
-    /// nothing (0): then it is unknown whether the records arrived.
+    /// Acknowledgements to wait for: the leader (1), all in-sync replicas (all, or -1), or none
+    /// (0), which leaves delivery unconfirmed.
     #[arg(
         long,
         value_name = "A",
@@ -339,7 +336,7 @@ pub struct Produce {
     )]
     #[arg(value_parser = parse_acks)]
     pub acks: i16,
-    /// The partition for every record [default: by key, or in turn].
+    /// Partition to send all records to [default: by key hash, or round-robin].
     #[arg(long, value_name = "P")]
     pub partition: Option<i32>,
     #[command(flatten)]
@@ -359,36 +356,36 @@ pub enum Compression {
 #[derive(Args, Clone, Debug)]
 pub struct Consume {
     pub topic: String,
-    /// Begin with the oldest record that is kept; without it, with the next that arrives.
+    /// Start at the earliest offset. By default, only new records are printed.
     #[arg(long, conflicts_with = "offset")]
     pub from_beginning: bool,
-    /// Begin at this offset of each partition.
+    /// Start at this offset in each partition.
     #[arg(long, value_name = "N", value_parser = parse_offset, allow_hyphen_values = true)]
     pub offset: Option<i64>,
-    /// Begin with the first record of that time or later: 2026-11-22T18:30:00Z, 2026-11-22 (UTC, if
-    /// no zone is given), milliseconds since 1970, or -5m for five minutes ago.
+    /// Start at the first record at or after this time: 2026-11-22T18:30:00Z, 2026-11-22 (UTC if no
+    /// zone is given), milliseconds since 1970, or -5m for five minutes ago.
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     #[arg(conflicts_with_all = ["offset", "from_beginning"])]
     pub at: Option<i64>,
-    /// Begin with the newest N records of the topic, or of --partition; with --until-end, print
-    /// only those.
+    /// Start at the last N records of the topic, or of --partition; with --until-end, print only
+    /// those.
     #[arg(long, value_name = "N")]
     #[arg(conflicts_with_all = ["offset", "from_beginning", "at", "group"])]
     pub last: Option<usize>,
-    /// Read as a member of this group: share the partitions with its other members, go on where it
-    /// stopped, and commit what was printed.
+    /// Join this consumer group: share the partitions with its other members, resume from its
+    /// committed offsets, and commit the printed records.
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["offset", "at", "partition"])]
     pub group: Option<String>,
-    /// Only this partition.
+    /// Read only this partition.
     #[arg(long, value_name = "P")]
     pub partition: Option<i32>,
     /// Stop after this many records.
     #[arg(long, value_name = "N")]
     pub max_messages: Option<u64>,
-    /// Stop at the place where the topic ended when the command began.
+    /// Stop at the end offsets that the topic had when the command started.
     #[arg(long)]
     pub until_end: bool,
-    /// With read_committed, no records of aborted transactions, and none behind one that is open.
+    /// With read_committed, skip aborted transactions and do not read past an open transaction.
     #[arg(
         long,
         value_enum,
@@ -396,14 +393,14 @@ pub struct Consume {
         default_value = "read_uncommitted"
     )]
     pub isolation_level: IsolationLevel,
-    /// How records are printed; `--output json` asks for json too.
+    /// Record format; `--output json` also selects json.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub format: Format,
     #[command(flatten)]
     pub broker: Broker,
 }
 
-/// By the names and numbers that Kafka has for them.
+/// Kafka's isolation levels, with their wire values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub enum IsolationLevel {
@@ -414,35 +411,35 @@ pub enum IsolationLevel {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// Values, one a line.
+    /// One value per line.
     Text,
-    /// One object a line, with partition, offset, timestamp, key and headers.
+    /// One object per line, with partition, offset, timestamp, key and headers.
     Json,
 }
 
 /// Flags of `demo`.
 #[derive(Args, Clone, Debug)]
 pub struct Demo {
-    /// With 3, start a cluster, kill a broker under load, and count what was lost.
+    /// Number of brokers, 1 or 3. With 3, kill a broker under load and count lost records.
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     pub nodes: u16,
     /// Keep the broker running at the end, until Ctrl-C.
     #[arg(long)]
     pub stay: bool,
-    /// Two seconds of load instead of fifteen, or of ten with 3 nodes.
+    /// Run the load for 2 seconds instead of 15 (10 with 3 nodes).
     #[arg(long)]
     pub quick: bool,
-    /// For people, or for programs: one JSON value a line, the report last.
+    /// Output format; json prints one value per line, with the report last.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
 }
 
-/// Of two, none can go on without the other.
+/// Parses `--nodes`. Two nodes are not offered, since they cannot survive a failure.
 fn parse_nodes(text: &str) -> Result<u16, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
-        _ => Err("the demo has 1 broker or 3".to_owned()),
+        _ => Err("the demo runs with 1 or 3 brokers".to_owned()),
     }
 }
 
@@ -451,25 +448,25 @@ fn parse_acks(text: &str) -> Result<i16, String> {
         "all" | "-1" => Ok(-1),
         "1" => Ok(1),
         "0" => Ok(0),
-        _ => Err(format!("'{text}' is none of all, 1 and 0")),
+        _ => Err(format!("'{text}' must be all, 1 or 0")),
     }
 }
 
-/// Kafka's tool takes words here, and kcat counts from the end.
+/// Parses `--offset`. Rejects Kafka's named offsets and kcat's negative ones with a hint.
 fn parse_offset(text: &str) -> Result<i64, String> {
     let offset = text.parse().ok().filter(|offset| *offset >= 0);
     offset.ok_or_else(|| {
-        "offsets count from 0; --from-beginning begins with the oldest record, --last N with the \
-         newest N, and without any of them the next that comes is the first"
+        "expected an offset of 0 or more; use --from-beginning for the earliest record or --last \
+         N for the last N; by default only new records are printed"
             .to_owned()
     })
 }
 
-/// A tab is typed as `\t`, as for kcat: a shell passes it on as two letters.
+/// Parses `--key-separator`. As in kcat, the two characters `\t` mean a tab.
 fn parse_separator(text: &str) -> Result<String, String> {
     match text {
-        "" => Err("it is empty; without it lines are values".to_owned()),
-        "\\n" | "\\r" | "\n" => Err("it ends a line, so none has it".to_owned()),
+        "" => Err("the separator is empty; omit the flag to send values only".to_owned()),
+        "\\n" | "\\r" | "\n" => Err("a line ending cannot be a separator".to_owned()),
         _ => Ok(text.replace("\\t", "\t")),
     }
 }

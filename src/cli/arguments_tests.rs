@@ -18,14 +18,14 @@ fn every_command_has_help_with_an_example_that_is_a_command() {
     }
 }
 
-/// The commands without commands of their own, by their full names.
+/// Returns the commands that have no subcommands, with their full names.
 fn leaves() -> Vec<(String, clap::Command)> {
     let all = commands().into_iter();
     all.filter(|(_, command)| !command.has_subcommands())
         .collect()
 }
 
-/// The program and every command of it, by their full names.
+/// Returns the root command and all subcommands, with their full names.
 fn commands() -> Vec<(String, clap::Command)> {
     fn gather(command: &clap::Command, path: &str, into: &mut Vec<(String, clap::Command)>) {
         into.push((path.to_owned(), command.clone()));
@@ -39,7 +39,7 @@ fn commands() -> Vec<(String, clap::Command)> {
 }
 
 #[test]
-fn every_command_that_asks_a_broker_asks_localhost_9092_by_default() {
+fn every_client_command_defaults_to_localhost_9092() {
     let mut without = Vec::new();
     for (path, command) in leaves() {
         let mut flags = command.get_arguments();
@@ -50,7 +50,7 @@ fn every_command_that_asks_a_broker_asks_localhost_9092_by_default() {
     }
     without.sort_unstable();
 
-    let alone = [
+    let offline = [
         "cluster recover",
         "completions",
         "demo",
@@ -59,7 +59,7 @@ fn every_command_that_asks_a_broker_asks_localhost_9092_by_default() {
         "manual",
         "serve",
     ];
-    assert_eq!(without, alone.map(|name| format!("thalweg {name}")));
+    assert_eq!(without, offline.map(|name| format!("thalweg {name}")));
     let parsed = Arguments::parse_from(["thalweg", "topic", "list"]);
     let Command::Topic(Topic::List { broker }) = parsed.command else {
         panic!("not `topic list`");
@@ -68,15 +68,17 @@ fn every_command_that_asks_a_broker_asks_localhost_9092_by_default() {
 }
 
 #[test]
-fn every_command_that_asks_a_broker_is_given_to_kafka_too_with_each_of_its_flags() {
+fn every_client_command_and_flag_is_also_tested_against_kafka() {
     let compared = include_str!("../../tests/clients/commands.py");
     for (path, command) in leaves() {
         let mut flags: Vec<&str> = command.get_arguments().filter_map(Arg::get_long).collect();
         if !flags.contains(&"bootstrap-server") {
             continue;
         }
-        let name = path.strip_prefix("thalweg ").expect("ours");
-        // A row of the lists, or of a program that goes on.
+        let name = path
+            .strip_prefix("thalweg ")
+            .expect("starts with the program name");
+        // Match a table row, or the arguments of a long-running command.
         let starts = [format!("(\"{name}"), format!("*\"{name}")];
         let rows = compared
             .lines()
@@ -86,13 +88,13 @@ fn every_command_that_asks_a_broker_is_given_to_kafka_too_with_each_of_its_flags
         flags.retain(|flag| *flag != "bootstrap-server");
         for flag in flags {
             let flag = format!("--{flag}");
-            let words = |row: &&str| row.split([' ', '"']).any(|word| word == flag);
-            assert!(rows.iter().any(words), "{path} {flag}");
+            let has_flag = |row: &&str| row.split([' ', '"']).any(|word| word == flag);
+            assert!(rows.iter().any(has_flag), "{path} {flag}");
         }
     }
 }
 
-/// The names in the first column of README's table below `heading`.
+/// Returns the names in the first column of the documentation table below `heading`.
 fn named_in_readme(heading: &str) -> BTreeSet<String> {
     let readme = concat!(
         include_str!("../../tuning/configuration.md"),
@@ -107,7 +109,7 @@ fn named_in_readme(heading: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn readmes_table_of_flags_names_those_of_serve_and_no_other() {
+fn the_documented_serve_flags_match_the_actual_flags() {
     let serve = leaves()
         .into_iter()
         .find(|(path, _)| path == "thalweg serve");
@@ -115,22 +117,23 @@ fn readmes_table_of_flags_names_those_of_serve_and_no_other() {
     let flags = serve.get_arguments().filter(|flag| !flag.is_hide_set());
     let flags = flags.filter_map(|flag| flag.get_long().map(str::to_owned));
 
-    let told = named_in_readme("\n## Flags of `serve`\n").into_iter();
-    let told = told.map(|name| name.split(' ').next().unwrap_or_default().replace("--", ""));
+    let documented = named_in_readme("\n## Flags of `serve`\n").into_iter();
+    let documented =
+        documented.map(|name| name.split(' ').next().unwrap_or_default().replace("--", ""));
 
-    let told: BTreeSet<String> = told.collect();
-    assert_eq!(told, flags.filter(|flag| flag != "help").collect());
+    let documented: BTreeSet<String> = documented.collect();
+    assert_eq!(documented, flags.filter(|flag| flag != "help").collect());
 }
 
 #[test]
-fn readmes_table_of_commands_names_every_command_and_no_other() {
+fn the_documented_commands_match_the_actual_commands() {
     let mut all = BTreeSet::new();
     for (path, _) in leaves() {
         all.extend(path.split(' ').skip(1).map(str::to_owned));
     }
 
-    let told = named_in_readme("\n## Commands\n").into_iter();
-    let words = told.flat_map(|name| {
+    let documented = named_in_readme("\n## Commands\n").into_iter();
+    let words = documented.flat_map(|name| {
         let words = name.split(' ').map(str::to_owned);
         words.collect::<Vec<_>>()
     });
@@ -147,7 +150,7 @@ fn a_header_without_a_key_is_refused() {
 }
 
 #[test]
-fn an_offset_of_other_tools_is_refused_with_the_flag_that_does_it() {
+fn offset_syntax_of_other_tools_is_rejected_with_the_equivalent_flag() {
     assert_eq!(parse_offset("7"), Ok(7));
     for other in ["earliest", "beginning", "latest", "-2"] {
         let refusal = parse_offset(other).expect_err(other);
@@ -156,7 +159,7 @@ fn an_offset_of_other_tools_is_refused_with_the_flag_that_does_it() {
 }
 
 #[test]
-fn a_tab_between_key_and_value_can_be_typed_and_a_line_end_can_not_be_there() {
+fn the_key_separator_may_be_a_tab_but_not_a_line_ending() {
     assert_eq!(parse_separator("\\t"), Ok("\t".to_owned()));
     assert_eq!(parse_separator("::"), Ok("::".to_owned()));
     for wrong in ["", "\\n", "\n"] {

@@ -1,5 +1,4 @@
-//! From the listeners' addresses and the layout to sockets, and to what people and clients are told
-//! of them.
+//! Binds the client listeners and derives their advertised addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -15,13 +14,13 @@ use crate::runtime::real::{BindError, Listeners, warn_of_absent};
 use crate::runtime::{ListenerId, probe};
 use crate::shard::{Addresses, Layout, Listener};
 
-/// The kernel frees the ports of a killed broker up to 30 ms after its end. A broker that is
-/// started at once waits for them for up to 500 ms, and tries every 5 ms.
-const PORT_WAIT: Duration = Duration::from_millis(500);
-const PORT_LOOKS: Duration = Duration::from_millis(5);
+/// How long to retry a port that is in use. The kernel frees a killed broker's ports up to 30 ms
+/// after it exits, which an immediate restart must tolerate.
+const BIND_TIMEOUT: Duration = Duration::from_millis(500);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Binds all listeners for `cores` cores or, if each shard has its own ports, for `shards` shards.
-/// Returns the sockets, and the addresses that clients will be told.
+/// Returns the sockets and the advertised addresses.
 pub fn bind(
     settings: &Settings,
     cores: usize,
@@ -29,53 +28,58 @@ pub fn bind(
 ) -> Result<(Listeners, Addresses), Failure> {
     let is_by_shard = settings.layout == Layout::Ports;
     let ports = if is_by_shard { shards } else { 1 };
-    // Only one of several could be named by a flag.
-    let is_one = settings.listeners.len() == 1;
-    let key = if is_one { "--listen" } else { "listeners" };
+    // Errors name the flag for a single listener, and the config key for several.
+    let is_single = settings.listeners.len() == 1;
+    let key = if is_single { "--listen" } else { "listeners" };
     let mut resolved: Vec<Vec<SocketAddr>> = Vec::new();
     for listener in &settings.listeners {
         check_range(&listener.at, key, ports)?;
-        if let Some(told) = &listener.advertised {
-            let key = if is_one {
+        if let Some(advertised) = &listener.advertised {
+            let key = if is_single {
                 "--advertise"
             } else {
                 "advertised.listeners"
             };
-            check_range(told, key, ports)?;
+            check_range(advertised, key, ports)?;
         }
-        check_told_apart(listener, &settings.listeners, ports)?;
+        check_advertised_disjoint(listener, &settings.listeners, ports)?;
         let addresses = listener.at.resolve_own(key)?;
-        check_apart(&addresses, resolved.iter().flatten(), ports)?;
+        check_disjoint(&addresses, resolved.iter().flatten(), ports)?;
         resolved.push(addresses);
     }
-    let (mut bound, mut told): (Vec<Listeners>, _) = (Vec::new(), Vec::new());
+    let (mut bound, mut advertised): (Vec<Listeners>, _) = (Vec::new(), Vec::new());
     let numbers = (0..).map(ListenerId);
     for ((listener, addresses), id) in settings.listeners.iter().zip(&resolved).zip(numbers) {
         let sockets = if is_by_shard {
-            let bound = patiently(|| Listeners::bind_each(addresses, shards));
-            bound.map_err(|error| refused(&listener.at, key, shards, &error))?
+            let bound = with_retry(|| Listeners::bind_each(addresses, shards));
+            bound.map_err(|error| port_range_failure(&listener.at, key, shards, &error))?
         } else {
-            let bound = patiently(|| Listeners::bind(addresses, cores));
-            bound.map_err(|error| Failure::unavailable(words(&error, key, "another port")))?
+            let bound = with_retry(|| Listeners::bind(addresses, cores));
+            bound.map_err(|error| {
+                Failure::unavailable(bind_error_message(&error, key, "another port"))
+            })?
         };
         warn_of_absent(&listener.at.host, addresses, sockets.addresses());
-        // A port of the system's choice may be one of another listener.
+        // An ephemeral port may collide with another listener's ports.
         let others = bound.iter().flat_map(Listeners::addresses);
-        check_apart(sockets.addresses(), others, ports)?;
-        told.push(Listener::new(id, listener, sockets.addresses()));
+        check_disjoint(sockets.addresses(), others, ports)?;
+        advertised.push(Listener::new(id, listener, sockets.addresses()));
         bound.push(sockets);
     }
     let addresses = Addresses {
-        listeners: told,
+        listeners: advertised,
         ports: u16::try_from(ports).unwrap_or(u16::MAX),
         gateways: gateways(),
     };
     Ok((Listeners::join(bound), addresses))
 }
 
-/// Clients, other nodes and metrics each need a port of their own. The kernel lets one process bind
-/// a port twice, and refuses only `listen`, when it is no longer known which two have met.
-pub(super) fn check_uses(settings: &Settings, clients: &Addresses) -> Result<(), Failure> {
+/// Checks that clients, peers and metrics use distinct ports. The kernel lets a process bind a port
+/// twice and fails only in `listen`, too late to report which two collided.
+pub(super) fn check_port_conflicts(
+    settings: &Settings,
+    clients: &Addresses,
+) -> Result<(), Failure> {
     let clash = |port: u16, one: &str, other: &str| {
         Err(Failure::unavailable(format!(
             "port {port} is given twice, for {one} and for {other}; each needs its own: choose \
@@ -97,14 +101,14 @@ pub(super) fn check_uses(settings: &Settings, clients: &Addresses) -> Result<(),
         })
     });
     let taken: Vec<SocketAddr> = taken.collect();
-    let peers = settings.peers.as_ref().map(PeerList::own_address);
-    // At another address, too: a shard tells other nodes from clients by the port alone.
-    if let Some(own) = &peers
-        && taken.iter().any(|it| it.port() == own.port)
+    let peers = settings.peers.as_ref().map(PeerList::listen_address);
+    // Even on different addresses: a shard distinguishes peers from clients by port alone.
+    if let Some(local) = &peers
+        && taken.iter().any(|it| it.port() == local.port)
     {
-        return clash(own.port, for_clients, for_peers);
+        return clash(local.port, for_clients, for_peers);
     }
-    // A name that does not resolve is told where it is bound.
+    // Resolution errors are reported later, when the address is bound.
     let resolved = |at: &HostPort| at.resolve().unwrap_or_default();
     let Some(metrics) = settings.metrics.iter().flat_map(resolved).next() else {
         return Ok(());
@@ -118,25 +122,26 @@ pub(super) fn check_uses(settings: &Settings, clients: &Addresses) -> Result<(),
     Ok(())
 }
 
-pub fn patiently(bind: impl Fn() -> Result<Listeners, BindError>) -> Result<Listeners, BindError> {
-    let begun = Instant::now();
+/// Calls `bind`, retrying for up to `BIND_TIMEOUT` while the port is in use.
+pub fn with_retry(bind: impl Fn() -> Result<Listeners, BindError>) -> Result<Listeners, BindError> {
+    let started = Instant::now();
     loop {
         match bind() {
-            Err(error) if error.is_taken() && begun.elapsed() < PORT_WAIT => {
-                thread::sleep(PORT_LOOKS);
+            Err(error) if error.is_taken() && started.elapsed() < BIND_TIMEOUT => {
+                thread::sleep(BIND_RETRY_INTERVAL);
             }
             bound => return bound,
         }
     }
 }
 
-/// A port that can not be had.
+/// Converts a bind error into a `Failure` that suggests changing `key`.
 pub fn unavailable(error: &BindError, key: &str) -> Failure {
-    Failure::unavailable(words(error, key, "another port"))
+    Failure::unavailable(bind_error_message(error, key, "another port"))
 }
 
-/// Two listeners must not share a port, unless they have different addresses.
-fn check_apart<'a>(
+/// Checks that no two listeners share a port on the same address.
+fn check_disjoint<'a>(
     addresses: &[SocketAddr],
     others: impl Iterator<Item = &'a SocketAddr> + Clone,
     ports: usize,
@@ -155,29 +160,34 @@ fn check_apart<'a>(
     Ok(())
 }
 
-/// The ports of shards that one listener tells must not be those that another tells.
-fn check_told_apart(listener: &ListenAt, all: &[ListenAt], ports: usize) -> Result<(), Failure> {
-    let Some(told) = &listener.advertised else {
+/// Checks that the advertised port range of `listener` overlaps no other listener's.
+fn check_advertised_disjoint(
+    listener: &ListenAt,
+    all: &[ListenAt],
+    ports: usize,
+) -> Result<(), Failure> {
+    let Some(advertised) = &listener.advertised else {
         return Ok(());
     };
     let others = all.iter().filter(|other| other.name != listener.name);
     let mut others = others.filter_map(|other| other.advertised.as_ref());
     let overlaps = |other: &&HostPort| {
-        let apart = usize::from(other.port.abs_diff(told.port));
-        other.host == told.host && apart > 0 && apart < ports
+        let distance = usize::from(other.port.abs_diff(advertised.port));
+        other.host == advertised.host && distance > 0 && distance < ports
     };
     match others.find(overlaps) {
         None => Ok(()),
         Some(other) => Err(Failure::config(format!(
-            "advertised.listeners: {}:{} and {}:{} are too close: listener.layout=ports tells \
-             {ports} ports in a row of each, one per shard",
-            told.host, told.port, other.host, other.port
+            "advertised.listeners: {}:{} and {}:{} are too close: listener.layout=ports \
+             advertises {ports} consecutive ports for each, one per shard",
+            advertised.host, advertised.port, other.host, other.port
         ))),
     }
 }
 
-/// Who comes from there came by a port that Docker or Podman published. In a Kubernetes pod nothing
-/// is published so, and processes of the pod's own host come from the gateway too.
+/// Returns the container's gateways, the source addresses of connections through a port published
+/// by Docker or Podman. Empty in a Kubernetes pod, where ports are not published that way and
+/// processes on the pod's host also connect from the gateway.
 fn gateways() -> Vec<IpAddr> {
     if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
         return Vec::new();
@@ -185,7 +195,7 @@ fn gateways() -> Vec<IpAddr> {
     probe::container_gateways(Path::new("/"))
 }
 
-/// Every address and port of these rows, which begin with `firsts` and have `ports` ports each.
+/// Lists every address in the ranges of `ports` consecutive ports starting at `firsts`.
 pub fn all(firsts: impl Iterator<Item = SocketAddr>, ports: u16) -> Vec<String> {
     let all = firsts.flat_map(|first| {
         let (ip, first) = (first.ip(), first.port());
@@ -195,7 +205,7 @@ pub fn all(firsts: impl Iterator<Item = SocketAddr>, ports: u16) -> Vec<String> 
     all.collect()
 }
 
-/// Each address, with the last of its ports if it has several.
+/// Formats each bound address, with a port range if it has several ports.
 pub fn shown(bound: &Listeners) -> Vec<String> {
     let more = bound.ports() - 1;
     let shown = bound.addresses().iter().map(|first| match more {
@@ -220,12 +230,12 @@ pub(super) fn warn_if_no_secret(peers: Option<&PeerList>) {
         tracing::warn!(
             "all listeners are PLAINTEXT and peer.secret.file is not set: any process that reaches \
              port {} can act as a node, and read or change all data",
-            peers.own_address().port
+            peers.listen_address().port
         );
     }
 }
 
-/// The first port and those of all shards must be ports.
+/// Checks that the last shard's port does not exceed 65535.
 fn check_range(at: &HostPort, flag: &str, shards: usize) -> Result<(), Failure> {
     let last = usize::from(at.port) + shards.saturating_sub(1);
     if last <= usize::from(u16::MAX) {
@@ -239,7 +249,7 @@ fn check_range(at: &HostPort, flag: &str, shards: usize) -> Result<(), Failure> 
     )))
 }
 
-fn refused(at: &HostPort, key: &str, shards: usize, error: &BindError) -> Failure {
+fn port_range_failure(at: &HostPort, key: &str, shards: usize, error: &BindError) -> Failure {
     if at.port == 0 && error.is_taken() {
         return Failure::unavailable(format!(
             "found no {shards} free ports in a row at {} for listener.layout=ports; name the \
@@ -250,13 +260,13 @@ fn refused(at: &HostPort, key: &str, shards: usize, error: &BindError) -> Failur
     let advice = format!(
         "another first port (listener.layout=ports takes {shards} in a row, one per shard)"
     );
-    Failure::unavailable(words(error, key, &advice))
+    Failure::unavailable(bind_error_message(error, key, &advice))
 }
 
-fn words(error: &BindError, key: &str, another: &str) -> String {
+fn bind_error_message(error: &BindError, key: &str, another: &str) -> String {
     let advice = match error.error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            format!("something listens there already; stop it, or choose {another} with {key}")
+            format!("another process listens there; stop it, or choose {another} with {key}")
         }
         std::io::ErrorKind::PermissionDenied => {
             "ports below 1024 need a privilege; choose another".to_owned()
@@ -264,5 +274,5 @@ fn words(error: &BindError, key: &str, another: &str) -> String {
         _ => format!("choose an address of this machine with {key}"),
     };
     let (address, error) = (error.address, &error.error);
-    format!("can not listen on {address}: {error}; {advice}")
+    format!("cannot listen on {address}: {error}; {advice}")
 }

@@ -1,8 +1,8 @@
-//! Counts of bytes as people write them: `4096`, `64KiB`, `512 MiB`, `2G`.
+//! Parses human-readable byte counts: `4096`, `64KiB`, `512 MiB`, `2G`.
 
 use super::duration;
 
-/// Reads a count; KiB, MiB, GiB and TiB are powers of 1024, and so are their initials alone.
+/// Parses a byte count. KiB, MiB, GiB and TiB, and K, M, G and T, are powers of 1024.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let split = text.find(|letter: char| !letter.is_ascii_digit());
     let (digits, unit) = text.split_at(split.unwrap_or(text.len()));
@@ -17,7 +17,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         _ if digits.is_empty() => return Err(format!("'{text}' does not begin with a number")),
         other if other.contains(|letter: char| letter.is_ascii_digit()) => {
             return Err(format!(
-                "'{text}' must be digits only, and a unit if need be: 1073741824, 1024MiB, 1GiB"
+                "'{text}' must be digits only, with an optional unit: 1073741824, 1024MiB, 1GiB"
             ));
         }
         _ => return Err(format!("unknown unit '{unit}'; use KiB, MiB, GiB or TiB")),
@@ -33,11 +33,10 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("'{text}' is too large"))
 }
 
-/// A configuration's value as brokers read it: of a key that counts bytes or time, without the
-/// unit.
+/// Converts the value of a size or time config to the plain number that brokers expect.
 ///
 /// # Errors
-/// Of a key that counts bytes, if more than a number stands there and it is no unit that we know.
+/// The key is a size, and the value has an unknown unit.
 pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
     if let Some(count) = duration::in_unit_of(key, value) {
         return Ok(count.to_string());
@@ -48,15 +47,14 @@ pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
         .any(|end| key.ends_with(end));
     let counts_bytes = counts_bytes || key.contains(".bytes.");
     let begins = value.starts_with(|letter: char| letter.is_ascii_digit());
-    // Some are fractions. What else is wrong with a number is told with the key's bounds.
+    // Some sizes are fractional. Other invalid numbers are reported by the key's range check.
     if !counts_bytes || !begins || value.parse::<f64>().is_ok() {
         return Ok(value.to_owned());
     }
     parse_bytes(value).map(|count| count.to_string())
 }
 
-/// `KEY=VALUE` of a configuration, as a file would have it: spaces around either do not count, and
-/// counts of bytes and times may have a unit.
+/// Parses a `KEY=VALUE` config as in a file: trims both parts and converts size and time units.
 pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     let (key, value) = match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => (key.trim(), value.trim()),
@@ -85,8 +83,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_byte_count_is_refused_with_what_would_be_one() {
-        for (text, words) in [
+    fn an_invalid_byte_count_is_rejected_with_the_expected_format() {
+        for (text, expected) in [
             ("1GB", "unknown unit 'GB'; use KiB, MiB, GiB"),
             ("12 parsecs", "use KiB, MiB, GiB"),
             ("1,073,741,824", "digits only"),
@@ -97,7 +95,7 @@ mod tests {
             ("", "does not begin with a number"),
         ] {
             let refusal = parse_bytes(text).expect_err(text);
-            assert!(refusal.contains(words), "{refusal}");
+            assert!(refusal.contains(expected), "{refusal}");
         }
     }
 

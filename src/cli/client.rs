@@ -23,11 +23,11 @@ use super::Failure;
 use super::listen::HostPort;
 use super::node_numbers::NodeNumbers;
 
-/// For `Client::call_at_most`: a request whose newest version is at hand.
+/// Version limit for `Client::call_at_most` that allows the latest version.
 pub const NEWEST: i16 = i16::MAX;
 
-const CONNECT_WAIT: Duration = Duration::from_secs(5);
-const REPLY_WAIT: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const REPLY_BYTES_MAX: usize = 256 << 20;
 const CLIENT_ID: &str = "thalweg-cli";
 
@@ -41,30 +41,31 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first of `bootstrap_servers`, which have commas between them, that answers,
-    /// and asks which versions it speaks. One that is silent holds up the next for 1 s, and is
-    /// still used if it answers first. Fails as the first of them has.
+    /// Connects to the first of the comma-separated `bootstrap_servers` that responds to
+    /// ApiVersions. An unresponsive server delays the next attempt by 1 s, and is still used if it
+    /// responds first. If all fail, returns the first server's error.
     pub fn connect(bootstrap_servers: &str) -> Result<Self, Failure> {
         let reach = |server: String| {
-            let next = "start one with 'thalweg serve', or name another with --bootstrap-server \
+            let remedy = "start one with 'thalweg serve', or name another with --bootstrap-server \
                         HOST:PORT";
-            Self::reach(&server, next)
+            Self::connect_ready(&server, remedy)
         };
-        let found = first_answer(each_of(bootstrap_servers), reach, |it| !it.may_pass());
+        let found = first_answer(split_servers(bootstrap_servers), reach, |it| {
+            !it.is_retriable()
+        });
         let nowhere = "--bootstrap-server is empty; write it as HOST:PORT";
         found.unwrap_or_else(|| Err(Failure::usage(nowhere)))
     }
 
-    /// As `connect`, to a broker of the cluster, at the address that clients are told.
-    pub fn connect_told(address: &str) -> Result<Self, Failure> {
-        let next = "clients are told to look for it there: start it, or let it tell an address \
-                    that leads to it from here (advertised.listeners, 'thalweg serve --advertise')";
-        Self::reach(address, next)
+    /// Connects to a broker at its advertised address.
+    pub fn connect_advertised(address: &str) -> Result<Self, Failure> {
+        let remedy = "this is its advertised address: start the broker, or advertise an address that is \
+             reachable from here (advertised.listeners, 'thalweg serve --advertise')";
+        Self::connect_ready(address, remedy)
     }
 
-    /// Connects to another broker of the cluster; `id_of` finds which in the cluster's metadata. A
-    /// node of ours has several ids, and lists some or one of them: each leads to it, as does its
-    /// own number.
+    /// Connects to the broker that `id_of` selects from the cluster metadata. A Thalweg node has
+    /// several broker ids, not all of them listed; any of them, or the node id, selects that node.
     pub fn connect_other(
         &mut self,
         id_of: impl Fn(&MetadataResponse) -> i32,
@@ -86,18 +87,18 @@ impl Client {
                 ids.join(", ")
             )));
         };
-        Self::connect_told(&address_of(found.host.as_str(), found.port))
+        Self::connect_advertised(&address_of(found.host.as_str(), found.port))
     }
 
-    /// For whom the first of `bootstrap_servers` that answers waits, before it serves clients.
-    /// None: it serves, or none answers.
+    /// Returns the nodes that the first responding server is waiting for before it serves clients,
+    /// or `None` if it is ready or no server responds.
     pub fn awaited(bootstrap_servers: &str) -> Option<Vec<Awaited>> {
-        let greet = |server: String| Self::greet_at(&server, "");
-        let client = first_answer(each_of(bootstrap_servers), greet, |_| false)?.ok()?;
-        client.waits_for()
+        let greet = |server: String| Self::open(&server, "");
+        let client = first_answer(split_servers(bootstrap_servers), greet, |_| false)?.ok()?;
+        client.awaited_nodes()
     }
 
-    /// How this broker's cluster numbers its nodes.
+    /// Returns the cluster's mapping from broker ids to node ids.
     pub(super) fn node_numbers(&self) -> NodeNumbers {
         match self
             .versions
@@ -109,40 +110,40 @@ impl Client {
         }
     }
 
-    fn waits_for(&self) -> Option<Vec<Awaited>> {
-        let told = self.versions.unknown_tagged_fields.get(&AWAITED_TAG)?;
-        Some(Awaited::decode(told).unwrap_or_default())
+    fn awaited_nodes(&self) -> Option<Vec<Awaited>> {
+        let tag = self.versions.unknown_tagged_fields.get(&AWAITED_TAG)?;
+        Some(Awaited::decode(tag).unwrap_or_default())
     }
 
-    /// `next` is what to do where no broker is.
-    fn reach(address: &str, next: &str) -> Result<Self, Failure> {
-        let client = Self::greet_at(address, next)?;
-        match client.waits_for() {
+    /// Connects to a broker that must be ready. `remedy` is appended to a connection error.
+    fn connect_ready(address: &str, remedy: &str) -> Result<Self, Failure> {
+        let client = Self::open(address, remedy)?;
+        match client.awaited_nodes() {
             None => Ok(client),
             Some(awaited) => Err(Failure::try_again(waits(address, &awaited))),
         }
     }
 
-    fn greet_at(address: &str, next: &str) -> Result<Self, Failure> {
+    fn open(address: &str, remedy: &str) -> Result<Self, Failure> {
         let at = HostPort::parse(address, "--bootstrap-server")?;
-        let nobody =
-            |error: Error| Failure::try_again(format!("no broker at {address}: {error}; {next}"));
+        let unreachable =
+            |error: Error| Failure::try_again(format!("no broker at {address}: {error}; {remedy}"));
         let mut last = Error::from(ErrorKind::NotFound);
-        for place in at.resolve().map_err(nobody)? {
-            match TcpStream::connect_timeout(&place, CONNECT_WAIT) {
-                Ok(stream) => return Self::greet(stream, address),
+        for resolved in at.resolve().map_err(unreachable)? {
+            match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
+                Ok(stream) => return Self::handshake(stream, address),
                 Err(error) => last = error,
             }
         }
-        Err(nobody(last))
+        Err(unreachable(last))
     }
 
-    fn greet(stream: TcpStream, address: &str) -> Result<Self, Failure> {
-        let limit = stream.set_read_timeout(Some(REPLY_WAIT));
+    fn handshake(stream: TcpStream, address: &str) -> Result<Self, Failure> {
+        let limit = stream.set_read_timeout(Some(REQUEST_TIMEOUT));
         limit
-            .and_then(|()| stream.set_write_timeout(Some(REPLY_WAIT)))
+            .and_then(|()| stream.set_write_timeout(Some(REQUEST_TIMEOUT)))
             .and_then(|()| stream.set_nodelay(true))
-            .map_err(|error| lost(address, false, REPLY_WAIT, &error))?;
+            .map_err(|error| io_failure(address, false, REQUEST_TIMEOUT, &error))?;
         let versions = ApiVersionsResponse::default();
         let mut client = Self {
             stream,
@@ -157,69 +158,67 @@ impl Client {
         Ok(client)
     }
 
-    /// Sends `request` at the newest version that both sides know, and returns that version too.
+    /// Sends `request` at the latest version both sides support. Returns the version and response.
     pub fn call<R: Request>(&mut self, request: &R) -> Result<(i16, R::Response), Failure> {
         self.call_at_most(request, R::VERSIONS.max)
     }
 
-    /// As `call`, at no newer version than `newest`: newer ones may say the same in other fields.
+    /// Sends `request` at version `max_version` or lower, for APIs whose fields changed later.
     pub fn call_at_most<R: Request>(
         &mut self,
         request: &R,
-        newest: i16,
+        max_version: i16,
     ) -> Result<(i16, R::Response), Failure> {
         let mut ours = R::VERSIONS;
-        ours.max = ours.max.min(newest);
+        ours.max = ours.max.min(max_version);
         let version = self.version_of::<R>(ours)?;
         Ok((version, self.call_at(request, version)?))
     }
 
-    /// As `call_at_most`, for a request that a broker may hold for longer than others: JoinGroup
-    /// waits for every member of the group.
+    /// Sends `request` with a custom timeout, for delayed responses such as JoinGroup's.
     pub fn call_within<R: Request>(
         &mut self,
         request: &R,
-        newest: i16,
-        within: Duration,
+        max_version: i16,
+        timeout: Duration,
     ) -> Result<(i16, R::Response), Failure> {
-        self.wait_at_most(within)?;
-        let answer = self.call_at_most(request, newest);
-        self.wait_at_most(REPLY_WAIT)?;
-        answer
+        self.set_timeout(timeout)?;
+        let response = self.call_at_most(request, max_version);
+        self.set_timeout(REQUEST_TIMEOUT)?;
+        response
     }
 
-    fn wait_at_most(&self, limit: Duration) -> Result<(), Failure> {
+    fn set_timeout(&self, limit: Duration) -> Result<(), Failure> {
         let set = self.stream.set_read_timeout(Some(limit));
-        set.map_err(|error| self.lost(&error))
+        set.map_err(|error| self.io_failure(&error))
     }
 
-    /// Whether the connection can be used again: the broker has not closed it, and has sent nothing
-    /// but the answers that we have read.
+    /// Returns true if the connection is reusable: still open, and without unread bytes.
     pub fn is_open(&self) -> bool {
-        let looked = self.stream.set_nonblocking(true);
-        let looked = looked.and_then(|()| self.stream.peek(&mut [0]));
-        let is_silent = looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        let peeked = self.stream.set_nonblocking(true);
+        let peeked = peeked.and_then(|()| self.stream.peek(&mut [0]));
+        let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
         is_silent && self.stream.set_nonblocking(false).is_ok()
     }
 
-    /// The version at which `call` sends such a request, for those whose fields depend on it.
+    /// Returns the version that `call` would use for a request of type `R`.
     pub fn version_for<R: Request>(&self) -> Result<i16, Failure> {
         self.version_of::<R>(R::VERSIONS)
     }
 
-    /// Sends a request that no broker answers: Produce with acks=0.
-    pub fn tell<R: Request>(&mut self, request: &R) -> Result<(), Failure> {
+    /// Sends a request that has no response: Produce with acks=0.
+    pub fn send_only<R: Request>(&mut self, request: &R) -> Result<(), Failure> {
         let version = self.version_for::<R>()?;
         self.send_at(request, version)
     }
 
-    /// The newest version that both sides know.
+    /// Returns the latest version that both sides support.
     fn version_of<R: Request>(&self, ours: VersionRange) -> Result<i16, Failure> {
         let mut theirs = self.versions.api_keys.iter();
         let theirs = theirs.find(|api| api.api_key == R::KEY);
         let both = theirs.map(|api| {
-            let newest = ours.max.min(api.max_version);
-            (newest, newest >= ours.min.max(api.min_version))
+            let max_version = ours.max.min(api.max_version);
+            (max_version, max_version >= ours.min.max(api.min_version))
         });
         match both {
             Some((version, true)) => Ok(version),
@@ -234,42 +233,42 @@ impl Client {
     fn send_at<R: Request>(&mut self, request: &R, version: i16) -> Result<(), Failure> {
         self.correlation_id += 1;
         let frame = client::encode(request, version, self.correlation_id, CLIENT_ID)
-            .map_err(|error| Failure::failed(format!("can not write the request: {error}")))?;
+            .map_err(|error| Failure::failed(format!("cannot encode the request: {error}")))?;
         let sent = self.stream.write_all(&frame);
-        sent.map_err(|error| self.lost(&error))
+        sent.map_err(|error| self.io_failure(&error))
     }
 
     fn call_at<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, Failure> {
         let sent = self.send_at(request, version);
-        let answer = sent.and_then(|()| self.read_answer::<R>(version));
-        if answer.is_err() {
-            // What still comes would be taken for the answer to the next request. A connection that
-            // is closed already is as good.
+        let response = sent.and_then(|()| self.read_response::<R>(version));
+        if response.is_err() {
+            // Close the connection, or a late response would be matched to the next request. An
+            // error means that it is already closed.
             let _ = self.stream.shutdown(Shutdown::Both);
         }
-        answer
+        response
     }
 
-    fn read_answer<R: Request>(&self, version: i16) -> Result<R::Response, Failure> {
+    fn read_response<R: Request>(&self, version: i16) -> Result<R::Response, Failure> {
         let mut length = [0; 4];
         let taken = (&self.stream).read_exact(&mut length);
-        taken.map_err(|error| self.lost(&error))?;
+        taken.map_err(|error| self.io_failure(&error))?;
         let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if length > REPLY_BYTES_MAX {
             return Err(self.not_kafka());
         }
         let mut reply = Vec::new();
         let taken = (&self.stream).take(length as u64).read_to_end(&mut reply);
-        taken.map_err(|error| self.lost(&error))?;
+        taken.map_err(|error| self.io_failure(&error))?;
         if reply.len() < length {
-            return Err(self.lost(&ErrorKind::UnexpectedEof.into()));
+            return Err(self.io_failure(&ErrorKind::UnexpectedEof.into()));
         }
         if client::correlation_id(&reply) != Some(self.correlation_id) {
             return Err(self.not_kafka());
         }
-        let (_, answer) = client::decode::<R>(version, Bytes::from(reply))
+        let (_, response) = client::decode::<R>(version, Bytes::from(reply))
             .map_err(|error| Failure::failed(format!("{}: {error}", self.address)))?;
-        Ok(answer)
+        Ok(response)
     }
 
     fn not_kafka(&self) -> Failure {
@@ -280,16 +279,16 @@ impl Client {
         ))
     }
 
-    fn lost(&self, error: &Error) -> Failure {
+    fn io_failure(&self, error: &Error) -> Failure {
         let is_broker = !self.versions.api_keys.is_empty();
         let waited = self.stream.read_timeout().ok().flatten();
-        let waited = waited.unwrap_or(REPLY_WAIT);
-        lost(&self.address, is_broker, waited, error)
+        let waited = waited.unwrap_or(REQUEST_TIMEOUT);
+        io_failure(&self.address, is_broker, waited, error)
     }
 }
 
-/// The servers of a list with commas, each once: a silent one would hold us up again.
-fn each_of(list: &str) -> Vec<String> {
+/// Splits a comma-separated server list. Drops duplicates, which could time out twice.
+fn split_servers(list: &str) -> Vec<String> {
     let mut servers: Vec<String> = Vec::new();
     for server in list.split(',').map(str::trim) {
         if !server.is_empty() && !servers.iter().any(|known| known == server) {
@@ -299,20 +298,20 @@ fn each_of(list: &str) -> Vec<String> {
     servers
 }
 
-/// What is said of a broker that does not serve clients yet.
+/// Formats the message for a broker that is not serving clients yet.
 pub fn waits(address: &str, awaited: &[Awaited]) -> String {
     match awaited {
-        [] => format!("the broker at {address} is about to start: all nodes are there"),
+        [] => format!("the broker at {address} is about to start: all nodes are connected"),
         _ => format!(
             "the broker at {address} serves no clients yet: it waits for {}; a first start needs \
-             all nodes, a later one most of them; if they run, 'thalweg doctor --peers LIST' says \
-             what keeps them apart",
+             all nodes, a restart needs a majority; if they are running, 'thalweg doctor --peers \
+             LIST' shows why they cannot connect",
             Awaited::list(awaited)
         ),
     }
 }
 
-/// `HOST:PORT`, with brackets around what has colons of its own.
+/// Formats `HOST:PORT`, with brackets around an IPv6 address.
 pub fn address_of(host: &str, port: impl Display) -> String {
     match host.contains(':') {
         true => format!("[{host}]:{port}"),
@@ -320,8 +319,7 @@ pub fn address_of(host: &str, port: impl Display) -> String {
     }
 }
 
-/// A name in a message: in quotes where it has what no topic's name can have, such as a space at
-/// its end.
+/// Formats a name for a message, quoted if it has characters that are illegal in topic names.
 pub fn shown(name: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     match !name.is_empty() && name.chars().all(is_plain) {
@@ -330,26 +328,28 @@ pub fn shown(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// As the messages carry text.
+/// Converts a string to the protocol's string type.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Nothing is known of what the request did: another try may help, and the user decides. Who has
-/// said its versions is a broker, and need not be doubted.
-fn lost(address: &str, is_broker: bool, waited: Duration, error: &Error) -> Failure {
+/// Converts an I/O error into a retriable failure; the request's outcome is unknown. `is_broker`
+/// means that ApiVersions succeeded, so the peer is known to be a broker.
+fn io_failure(address: &str, is_broker: bool, waited: Duration, error: &Error) -> Failure {
     Failure::try_again(match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => format!(
-            "no answer from {address} within {} s; is it a Kafka-protocol broker, and is it well?",
+            "no response from {address} within {} s; is it a Kafka-protocol broker, and is it \
+             healthy?",
             waited.as_secs()
         ),
         _ if is_broker => format!(
-            "the broker at {address} closed the connection: it has stopped or starts anew; what it \
-             was asked last may or may not be done"
+            "the broker at {address} closed the connection: it has stopped or is restarting; the \
+             outcome of the last request is unknown"
         ),
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => format!(
-            "{address} closed the connection without an answer; is a Kafka-protocol broker \
-             listening there? A port of --peers does that, too: clients use the one of --listen"
+            "{address} closed the connection without a response; is a Kafka-protocol broker \
+             listening there? A port of --peers does that, too: clients must use the --listen \
+             port"
         ),
         _ => format!(
             "the connection to {address} failed: {error}; is a Kafka-protocol broker listening \
@@ -358,31 +358,30 @@ fn lost(address: &str, is_broker: bool, waited: Duration, error: &Error) -> Fail
     })
 }
 
-/// Fails with Kafka's name for `code`, the broker's own words and what to do next, if it is an
-/// error.
+/// Converts a non-zero error code into a failure with its name, the broker's message and a hint.
 pub fn check(code: i16, message: Option<&str>, what: &str) -> Result<(), Failure> {
     if code == 0 {
         return Ok(());
     }
     let known = ErrorCode::from_i16(code);
     let name = known.map_or("an unknown error", ErrorCode::name);
-    let said = [message, known.and_then(next_step)];
-    let said: Vec<&str> = said.into_iter().flatten().collect();
-    let words = match said.is_empty() {
+    let details = [message, known.and_then(next_step)];
+    let details: Vec<&str> = details.into_iter().flatten().collect();
+    let suffix = match details.is_empty() {
         true => String::new(),
-        false => format!(": {}", said.join("; ")),
+        false => format!(": {}", details.join("; ")),
     };
-    let told = format!("{what}: {name} ({code}){words}");
-    Err(match known.is_some_and(may_pass) {
-        true => Failure::try_again(told),
-        false => Failure::failed(told),
+    let message = format!("{what}: {name} ({code}){suffix}");
+    Err(match known.is_some_and(is_transient) {
+        true => Failure::try_again(message),
+        false => Failure::failed(message),
     })
 }
 
-/// The same command may succeed later. Kafka calls more errors retriable: those that need an action
-/// first, such as creating the topic, do not count here.
-fn may_pass(error: ErrorCode) -> bool {
-    let needs_somebody = matches!(
+/// Returns true if the same command may succeed later. Excludes errors that Kafka calls retriable
+/// but that need user action, such as creating the topic.
+fn is_transient(error: ErrorCode) -> bool {
+    let needs_user_action = matches!(
         error,
         ErrorCode::UnknownTopicOrPartition
             | ErrorCode::UnknownTopicId
@@ -392,45 +391,45 @@ fn may_pass(error: ErrorCode) -> bool {
             | ErrorCode::ListenerNotFound
             | ErrorCode::ElectionNotNeeded
     );
-    error.is_retriable() && !needs_somebody
+    error.is_retriable() && !needs_user_action
 }
 
-/// What a user can do about it.
+/// Returns a hint on how to resolve `error`.
 fn next_step(error: ErrorCode) -> Option<&'static str> {
     Some(match error {
         ErrorCode::UnknownTopicOrPartition => {
-            "`thalweg topic list` shows the topics that are there, `thalweg topic create NAME` \
-             makes one"
+            "`thalweg topic list` shows the existing topics, `thalweg topic create NAME` creates \
+             one"
         }
         ErrorCode::TopicAlreadyExists => {
-            "choose another name, or see what is there with `thalweg topic describe NAME`"
+            "choose another name, or inspect the topic with `thalweg topic describe NAME`"
         }
         ErrorCode::InvalidTopicException => {
             "a name has up to 249 letters, digits, dots, underscores and hyphens"
         }
         ErrorCode::InvalidPartitions => {
-            "ask for at least one partition, and for more than the topic has if it is there"
+            "the partition count must be at least 1, and can only be increased"
         }
         ErrorCode::InvalidReplicationFactor => {
             "choose another with --replication-factor; `thalweg cluster status` shows the nodes"
         }
         ErrorCode::InvalidConfig => {
-            "`thalweg config describe --topic NAME --all` shows the names and values that there are"
+            "`thalweg config describe --topic NAME --all` shows all configs and their values"
         }
         ErrorCode::MessageTooLarge => {
             "shorten the record, or raise the topic's max.message.bytes with `thalweg config set`"
         }
         ErrorCode::OffsetOutOfRange => {
-            "it is not kept any more, or not there yet: `thalweg consume --from-beginning` begins \
-             with the oldest record that is kept"
+            "the offset was deleted or does not exist yet: `thalweg consume --from-beginning` \
+             starts at the earliest offset"
         }
         ErrorCode::CorruptMessage => {
-            "records are damaged there, and the broker's log says which: `thalweg consume \
-             --partition P --offset N` reads on behind them, and `thalweg group reset-offsets \
-             --to-offset N` moves a group there"
+            "records are corrupt, and the broker's log lists them: `thalweg consume --partition \
+             P --offset N` resumes after them, and `thalweg group reset-offsets --to-offset N` \
+             moves a group there"
         }
         ErrorCode::KafkaStorageError => "see the broker's log: its disk is full or has failed",
-        ErrorCode::GroupIdNotFound => "`thalweg group list` shows the groups that are there",
+        ErrorCode::GroupIdNotFound => "`thalweg group list` shows the existing groups",
         ErrorCode::NonEmptyGroup => "stop its members first: `thalweg group describe` shows them",
         _ => return None,
     })

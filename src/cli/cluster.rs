@@ -1,8 +1,7 @@
-//! A cluster as a client sees it: who leads which partition, and a connection to each leader.
+//! A client's view of a cluster: the leader of each partition, and a connection to each leader.
 //!
-//! Who has something to ask of several leaders does so in rounds: what keeps one of them from
-//! answering is kept beside what the others say (`Round`), and `Cluster::after` decides whether to
-//! go on.
+//! Requests to several leaders are sent in rounds. `Round` collects their successes and retriable
+//! errors, and `Cluster::after` decides whether to retry.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,34 +12,33 @@ use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 use super::client::{Client, address_of, check, shown, text};
-use super::patience::Patience;
+use super::retry::RetryPolicy;
 use super::{Failure, hint};
 
-/// How old what is known of a topic's partitions may be.
+/// Maximum age of cached topic metadata.
 pub const METADATA_AGE_MAX: Duration = Duration::from_secs(60);
-/// The same while a leader is missed.
-const TROUBLED_AGE_MAX: Duration = Duration::from_millis(500);
-/// Apache Kafka says that a topic is not there while it creates it.
-const CREATION_MAX: Duration = Duration::from_secs(5);
-/// Its other brokers may say so for one more second.
-const SPREAD_MAX: Duration = Duration::from_secs(1);
+/// Maximum age of cached metadata while a leader is unavailable.
+const METADATA_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for auto-creation, during which Apache Kafka reports the topic as unknown.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a new topic's metadata to reach the other brokers.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of a round of requests. Trouble with one leader does not keep others from being
-/// served.
+/// The outcome of one request to each leader. One failing leader does not block the others.
 #[derive(Debug, Default)]
 pub struct Round {
-    /// A leader did what it was asked for, for one partition at least.
+    /// Whether the request succeeded for at least one partition.
     pub served: bool,
-    /// What kept another from it, and may pass.
+    /// The latest retriable failure in this round.
     pub trouble: Option<Failure>,
 }
 
 impl Round {
-    /// None: it failed, and may pass.
-    pub fn note<T>(&mut self, went: Result<T, Failure>) -> Result<Option<T>, Failure> {
-        match went {
+    /// Records a retriable failure and returns `None` for it. Passes other results through.
+    pub fn note<T>(&mut self, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+        match result {
             Ok(done) => Ok(Some(done)),
-            Err(failure) if failure.may_pass() => {
+            Err(failure) if failure.is_retriable() => {
                 self.trouble = Some(failure);
                 Ok(None)
             }
@@ -48,8 +46,8 @@ impl Round {
         }
     }
 
-    /// Whether a leader that answers with `code` has served the partition `what`. Damage does not
-    /// pass; whether the topic is still there the metadata tell, not a leader.
+    /// Records the error code of partition `what`, and returns true on success. Corruption is
+    /// fatal. An unknown topic is retried, since only a metadata refresh can confirm its deletion.
     pub fn is_served(&mut self, code: i16, what: &str) -> Result<bool, Failure> {
         let Err(failure) = check(code, None, what) else {
             self.served = true;
@@ -65,7 +63,7 @@ impl Round {
     }
 }
 
-/// One topic's leaders, and connections to them, made when first used.
+/// The partition leaders of one topic, with lazily opened connections to them.
 #[derive(Debug)]
 pub struct Cluster {
     bootstrap_server: String,
@@ -78,20 +76,20 @@ pub struct Cluster {
     /// Partition to leader's broker id.
     leaders: BTreeMap<i32, i32>,
     clients: BTreeMap<i32, Client>,
-    /// Who last told us who leads what. It is asked again: a bootstrap server that is gone may hold
-    /// us up for seconds each time.
-    guide: Option<Client>,
-    /// When we last asked.
-    asked: Instant,
-    /// Whether one of `addresses` has led to a broker.
+    /// The connection used for the last Metadata request. Reused because a dead bootstrap server
+    /// could delay every refresh by seconds.
+    metadata_client: Option<Client>,
+    /// Time of the last Metadata request.
+    refreshed_at: Instant,
+    /// Whether a connection to any advertised address has ever succeeded.
     reached: bool,
-    patience: Patience,
-    /// Whether who watches was told that no broker answers.
-    is_missed: bool,
+    retry: RetryPolicy,
+    /// Whether the user has been notified that no broker responds.
+    is_outage_reported: bool,
 }
 
 impl Cluster {
-    /// Asks `bootstrap_server` about `topic`. `create`: make it, where the broker allows that.
+    /// Fetches the metadata of `topic`. With `create`, auto-creates it if the broker allows that.
     pub fn connect(bootstrap_server: &str, topic: &str, create: bool) -> Result<Self, Failure> {
         let mut cluster = Self {
             bootstrap_server: bootstrap_server.to_owned(),
@@ -101,96 +99,97 @@ impl Cluster {
             addresses: BTreeMap::new(),
             leaders: BTreeMap::new(),
             clients: BTreeMap::new(),
-            guide: None,
-            asked: Instant::now(),
+            metadata_client: None,
+            refreshed_at: Instant::now(),
             reached: false,
-            patience: Patience::default(),
-            is_missed: false,
+            retry: RetryPolicy::default(),
+            is_outage_reported: false,
         };
         cluster.refresh()?;
         Ok(cluster)
     }
 
-    /// The bootstrap server, and the brokers that it has told us of, as `Client::connect` takes
-    /// them.
+    /// Returns the bootstrap server and all known brokers as a list for `Client::connect`.
     pub fn servers(&self) -> String {
-        let told = self.addresses.values().map(String::as_str);
-        let servers = std::iter::once(self.bootstrap_server.as_str()).chain(told);
+        let advertised = self.addresses.values().map(String::as_str);
+        let servers = std::iter::once(self.bootstrap_server.as_str()).chain(advertised);
         servers.collect::<Vec<_>>().join(",")
     }
 
-    /// Asks again who leads what.
+    /// Refreshes the topic's metadata.
     fn refresh(&mut self) -> Result<(), Failure> {
         let wanted = MetadataRequestTopic::default().with_name(Some(TopicName(text(&self.topic))));
         let mut request = MetadataRequest::default()
             .with_topics(Some(vec![wanted]))
             .with_allow_auto_topic_creation(false);
-        let mut patience = Patience::new(match self.create {
-            true => CREATION_MAX,
-            false => SPREAD_MAX,
+        let mut retry = RetryPolicy::new(match self.create {
+            true => CREATION_TIMEOUT,
+            false => PROPAGATION_TIMEOUT,
         });
-        self.asked = Instant::now();
-        let mut guide = match self.guide.take().filter(Client::is_open) {
-            Some(guide) => guide,
+        self.refreshed_at = Instant::now();
+        let mut metadata_client = match self.metadata_client.take().filter(Client::is_open) {
+            Some(metadata_client) => metadata_client,
             None => Client::connect(&self.servers())?,
         };
         loop {
-            let (_, reply) = guide.call(&request)?;
-            let is_made = request.allow_auto_topic_creation;
-            match (self.learn(&reply), code_in(&reply)) {
-                (Ok(()), _) if is_made => break self.tell_made(),
+            let (_, reply) = metadata_client.call(&request)?;
+            let is_creating = request.allow_auto_topic_creation;
+            match (self.apply_metadata(&reply), topic_error(&reply)) {
+                (Ok(()), _) if is_creating => break self.report_created(),
                 (Ok(()), _) => break,
-                // Not at once, so that it is known who made it.
-                (Err(_), Some(ErrorCode::UnknownTopicOrPartition)) if self.create && !is_made => {
+                // Allow auto-creation only on the second attempt, to be able to report it.
+                (Err(_), Some(ErrorCode::UnknownTopicOrPartition))
+                    if self.create && !is_creating =>
+                {
                     request.allow_auto_topic_creation = true;
                 }
                 (
                     Err(failure),
                     Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::LeaderNotAvailable),
-                ) => patience.wait(failure)?,
-                (Err(failure), Some(ErrorCode::InvalidTopicException)) if is_made => {
-                    return Err(self.collision(&mut guide)?.unwrap_or(failure));
+                ) => retry.wait(failure)?,
+                (Err(failure), Some(ErrorCode::InvalidTopicException)) if is_creating => {
+                    return Err(self.collision(&mut metadata_client)?.unwrap_or(failure));
                 }
                 (Err(failure), _) => return Err(failure),
             }
         }
-        self.guide = Some(guide);
+        self.metadata_client = Some(metadata_client);
         Ok(())
     }
 
-    fn tell_made(&self) {
+    fn report_created(&self) {
         let partitions = match self.leaders.len() {
             1 => "1 partition".to_owned(),
             count => format!("{count} partitions"),
         };
         let topic = &self.topic;
         hint(&format!(
-            "{topic} was not there: the broker made it, with {partitions}."
+            "{topic} did not exist: the broker created it with {partitions}."
         ));
     }
 
-    /// Why a topic with a good name can not be made: in names of metrics a dot is an underscore, so
-    /// brokers take two such names for one.
-    fn collision(&self, guide: &mut Client) -> Result<Option<Failure>, Failure> {
+    /// Looks for an existing topic whose name differs only in dots and underscores. Brokers reject
+    /// such names because they collide in metric names.
+    fn collision(&self, metadata_client: &mut Client) -> Result<Option<Failure>, Failure> {
         let request = MetadataRequest::default()
             .with_topics(None)
             .with_allow_auto_topic_creation(false);
-        let (_, reply) = guide.call(&request)?;
-        let own = self.topic.replace('.', "_");
+        let (_, reply) = metadata_client.call(&request)?;
+        let normalized = self.topic.replace('.', "_");
         let names = reply.topics.iter().filter_map(|topic| topic.name.as_ref());
         let twin = names
             .map(|name| name.0.as_str())
-            .find(|name| name.replace('.', "_") == own);
+            .find(|name| name.replace('.', "_") == normalized);
         Ok(twin.map(|twin| {
             let topic = &self.topic;
             Failure::failed(format!(
-                "{topic} can not be made beside {twin}: names that differ in dots and underscores \
-                 only collide in metrics; write to {twin}, or choose another name"
+                "{topic} cannot be created because {twin} exists: names that differ only in dots \
+                 and underscores collide in metrics; write to {twin}, or choose another name"
             ))
         }))
     }
 
-    fn learn(&mut self, reply: &MetadataResponse) -> Result<(), Failure> {
+    fn apply_metadata(&mut self, reply: &MetadataResponse) -> Result<(), Failure> {
         for broker in &reply.brokers {
             let address = address_of(broker.host.as_str(), broker.port);
             self.addresses.insert(broker.node_id.0, address);
@@ -198,7 +197,7 @@ impl Cluster {
         for topic in &reply.topics {
             check(topic.error_code, None, &shown(&self.topic))?;
             self.topic_id = topic.topic_id;
-            // A topic that was made anew may have fewer than before.
+            // Replace the whole map: a recreated topic may have fewer partitions.
             let partitions = topic.partitions.iter();
             let leaders = partitions.map(|one| (one.partition_index, one.leader_id.0));
             self.leaders = leaders.collect();
@@ -206,76 +205,75 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a round. If no partition was served, this waits a moment and asks for the leaders
-    /// again; it fails once that has lasted too long. If some were, it only asks for the leaders of
-    /// the others.
+    /// Finishes a round. If every partition failed, backs off and refreshes the metadata, or fails
+    /// after the retry timeout. If only some failed, refreshes without backing off.
     pub fn after(&mut self, round: Round) -> Result<(), Failure> {
         let is_served = round.served || round.trouble.is_none();
         if is_served {
-            self.patience.went_well();
-            self.tell_found();
+            self.retry.reset();
+            self.report_recovery();
         }
         let Some(failure) = round.trouble else {
             return Ok(());
         };
         if is_served {
-            return self.refresh_older_than(TROUBLED_AGE_MAX);
+            return self.refresh_older_than(METADATA_RETRY_INTERVAL);
         }
         if !self.is_reachable() {
             return Err(failure);
         }
-        // Another leader is found at once, as a rule.
-        if self.patience.is_tried() {
-            self.tell_missed(&failure);
+        // Do not report the first failure: a new leader is usually found at once.
+        if self.retry.is_retrying() {
+            self.report_outage(&failure);
         }
-        self.patience.wait(failure)?;
-        // It may be cut off from the others itself.
-        self.guide = None;
+        self.retry.wait(failure)?;
+        // The broker that supplied the metadata may itself be partitioned from the cluster.
+        self.metadata_client = None;
         self.refresh_older_than(Duration::ZERO)
     }
 
-    /// Tells who watches whether a broker is still there, while there is nothing to ask it.
-    pub fn look(&mut self) {
-        if self.guide.as_ref().is_some_and(Client::is_open) {
+    /// Checks connectivity while idle, and notifies the user when it is lost or restored.
+    pub fn check_connection(&mut self) {
+        if self.metadata_client.as_ref().is_some_and(Client::is_open) {
             return;
         }
-        // Brokers close connections that are idle for long.
+        // Reconnect first: brokers close idle connections.
         match Client::connect(&self.servers()) {
-            Ok(guide) => {
-                self.guide = Some(guide);
-                self.tell_found();
+            Ok(metadata_client) => {
+                self.metadata_client = Some(metadata_client);
+                self.report_recovery();
             }
-            Err(failure) => self.tell_missed(&failure),
+            Err(failure) => self.report_outage(&failure),
         }
     }
 
-    fn tell_missed(&mut self, failure: &Failure) {
-        if !std::mem::replace(&mut self.is_missed, true) {
+    fn report_outage(&mut self, failure: &Failure) {
+        if !std::mem::replace(&mut self.is_outage_reported, true) {
             let what = failure.message.split(';').next().unwrap_or_default();
             hint(&format!("{what}; waiting for it."));
         }
     }
 
-    fn tell_found(&mut self) {
-        if std::mem::take(&mut self.is_missed) {
+    fn report_recovery(&mut self) {
+        if std::mem::take(&mut self.is_outage_reported) {
             hint("The broker answers again.");
         }
     }
 
-    /// Whether any address that clients are told has ever led to a broker: one that leads nowhere
-    /// from the start is wrong, and waiting does not mend it.
+    /// Returns true if any advertised address has ever been reachable. If not, the addresses are
+    /// misconfigured and retrying will not help.
     fn is_reachable(&mut self) -> bool {
         if !self.reached {
-            let told = self.addresses.values().cloned().collect();
-            let reach = |address: String| Client::connect_told(&address);
-            self.reached = matches!(first_answer(told, reach, |_| false), Some(Ok(_)));
+            let advertised = self.addresses.values().cloned().collect();
+            let reach = |address: String| Client::connect_advertised(&address);
+            self.reached = matches!(first_answer(advertised, reach, |_| false), Some(Ok(_)));
         }
         self.reached
     }
 
-    /// Forgets the connections that brokers have closed since they were used, as they do with idle
-    /// ones (connections.max.idle.ms): what is sent there is lost, and the leaders may have moved.
-    /// Partitions that were added are known after `METADATA_AGE_MAX`.
+    /// Drops connections that brokers have closed (connections.max.idle.ms), and then refreshes the
+    /// metadata, since leaders may have moved. Also refreshes after `METADATA_AGE_MAX`, to discover
+    /// new partitions.
     pub fn freshen(&mut self) -> Result<(), Failure> {
         let held = self.clients.len();
         self.clients.retain(|_, client| client.is_open());
@@ -285,13 +283,13 @@ impl Cluster {
         })
     }
 
-    /// Where no broker answers, what was known stays.
+    /// Refreshes metadata older than `age`. Keeps the cached metadata if no broker responds.
     fn refresh_older_than(&mut self, age: Duration) -> Result<(), Failure> {
-        if self.asked.elapsed() < age {
+        if self.refreshed_at.elapsed() < age {
             return Ok(());
         }
         match self.refresh() {
-            Err(failure) if failure.may_pass() => Ok(()),
+            Err(failure) if failure.is_retriable() => Ok(()),
             done => done,
         }
     }
@@ -300,7 +298,7 @@ impl Cluster {
         self.leaders.keys().copied().collect()
     }
 
-    /// The partitions that have a leader; all, if none has one.
+    /// Returns the partitions that have a leader, or all partitions if none has one.
     pub fn led(&self) -> Vec<i32> {
         let led = self.leaders.iter().filter(|(_, leader)| **leader >= 0);
         let led: Vec<i32> = led.map(|(partition, _)| *partition).collect();
@@ -322,7 +320,7 @@ impl Cluster {
         )))
     }
 
-    /// The partitions grouped by the broker that leads them.
+    /// Groups `partitions` by the broker id of their leader.
     pub fn by_leader(&self, partitions: &[i32]) -> BTreeMap<i32, Vec<i32>> {
         let mut groups: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
         for partition in partitions {
@@ -332,7 +330,7 @@ impl Cluster {
         groups
     }
 
-    /// The connection to `broker`: a new one, if it has closed the last.
+    /// Returns the connection to `broker`, reconnecting if it was closed.
     pub fn client(&mut self, broker: i32) -> Result<&mut Client, Failure> {
         self.clients
             .retain(|id, client| *id != broker || client.is_open());
@@ -344,16 +342,16 @@ impl Cluster {
         })?;
         match self.clients.entry(broker) {
             std::collections::btree_map::Entry::Occupied(held) => Ok(held.into_mut()),
-            std::collections::btree_map::Entry::Vacant(place) => {
-                let client = Client::connect_told(address)?;
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                let client = Client::connect_advertised(address)?;
                 self.reached = true;
-                Ok(place.insert(client))
+                Ok(entry.insert(client))
             }
         }
     }
 }
 
-/// The error of the topic that was asked for.
-fn code_in(reply: &MetadataResponse) -> Option<ErrorCode> {
+/// Returns the error code of the requested topic.
+fn topic_error(reply: &MetadataResponse) -> Option<ErrorCode> {
     ErrorCode::from_i16(reply.topics.first()?.error_code)
 }

@@ -1,4 +1,4 @@
-//! `thalweg config`: what topics and brokers are configured with, and changes to it.
+//! `thalweg config`: describes and alters topic and broker configs.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use serde_json::json;
 use super::arguments::{Broker, Output};
 use super::byte_count::parse_setting;
 use super::client::{self, Client, check, text};
-use super::patience::Patience;
+use super::retry::RetryPolicy;
 use super::table::Table;
-use super::{Failure, say};
+use super::{Failure, print_line};
 use crate::admin::{BrokerKey, Update};
 use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
 use crate::wire::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -25,25 +25,24 @@ pub(super) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
-/// Kafka's ConfigSource of values that were set for this topic, of those set for this broker or
-/// for all brokers, and of defaults.
+/// Kafka's ConfigSource values: topic, per-broker, cluster-wide and default.
 const TOPIC_SOURCE: i8 = 1;
 const BROKER_SOURCE: i8 = 2;
 const ALL_BROKERS_SOURCE: i8 = 3;
 const DEFAULT_SOURCE: i8 = 5;
 /// The first version of DescribeCluster that can list fenced brokers (KIP-1073).
 const FENCED_BROKERS_SINCE: i16 = 2;
-/// Kafka answers a change a moment before its brokers show it.
-const SPREAD_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for a config change to be visible. Kafka responds before brokers apply it.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub enum Config {
-    /// Show what was set, and where; with --all, the defaults too.
+    /// Show non-default configs and their sources; with --all, show defaults too.
     #[command(after_help = "Example:\n  thalweg config describe --topic orders --all")]
     Describe {
         #[command(flatten)]
         resource: Resource,
-        /// Defaults too.
+        /// Include configs that have their default value.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -55,7 +54,7 @@ pub enum Config {
         thalweg config set --all-brokers log.retention.ms=7d"
     )]
     Set {
-        /// What to set, and to what.
+        /// Configs to set.
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_setting)]
         pairs: Vec<(String, String)>,
         #[command(flatten)]
@@ -63,10 +62,10 @@ pub enum Config {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Go back to the default of one or more configs.
+    /// Reset one or more configs to their defaults.
     #[command(after_help = "Example:\n  thalweg config unset --topic orders retention.ms")]
     Unset {
-        /// What to forget.
+        /// Configs to reset.
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
         #[command(flatten)]
@@ -76,17 +75,17 @@ pub enum Config {
     },
 }
 
-/// Whose configs.
+/// The config resource: a topic, one broker, or all brokers.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub struct Resource {
-    /// A topic's.
+    /// Configs of this topic.
     #[arg(long, value_name = "NAME")]
     pub topic: Option<String>,
-    /// One broker's, by its node's number or its broker id; 'thalweg cluster status' shows both.
+    /// Configs of one broker, by node id or broker id; 'thalweg cluster status' shows both.
     #[arg(long = "broker-id", value_name = "ID")]
     pub broker_id: Option<i32>,
-    /// Those of all brokers, present and future. A value for one broker takes precedence.
+    /// Cluster-wide configs, for all current and future brokers. Per-broker values take precedence.
     #[arg(long)]
     pub all_brokers: bool,
 }
@@ -104,7 +103,7 @@ impl Resource {
         if self.topic.is_some() { TOPIC } else { BROKER }
     }
 
-    /// The ConfigSource of what is set here.
+    /// Returns the ConfigSource of values set on this resource.
     fn source(&self) -> i8 {
         match self.topic {
             Some(_) => TOPIC_SOURCE,
@@ -113,13 +112,13 @@ impl Resource {
         }
     }
 
-    /// The empty name stands for all brokers (KIP-226).
+    /// Returns the resource name, which is empty for all brokers (KIP-226).
     pub(super) fn name(&self) -> String {
         let id = self.broker_id.map(|id| id.to_string());
         self.topic.clone().or(id).unwrap_or_default()
     }
 
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn label(&self) -> String {
         match &self.topic {
             Some(topic) => format!("topic {}", client::shown(topic)),
             None if self.all_brokers => "all brokers".to_owned(),
@@ -127,7 +126,7 @@ impl Resource {
         }
     }
 
-    /// A broker tells of itself only.
+    /// Connects to a broker that can serve this resource. A broker serves only its own configs.
     pub(super) fn connect(&self, broker: &Broker) -> Result<Client, Failure> {
         let mut client = Client::connect(&broker.bootstrap_server)?;
         match self.broker_id {
@@ -137,7 +136,7 @@ impl Resource {
     }
 }
 
-/// Runs one of the commands.
+/// Runs a `config` subcommand.
 pub fn run(command: &Config) -> Result<u8, Failure> {
     match command {
         Config::Describe {
@@ -155,7 +154,7 @@ pub fn run(command: &Config) -> Result<u8, Failure> {
                 unset: &[],
             };
             alter(resource, changes, broker)?;
-            said(
+            report_change(
                 "set",
                 resource,
                 pairs.iter().map(|(key, _)| key.as_str()),
@@ -173,28 +172,28 @@ pub fn run(command: &Config) -> Result<u8, Failure> {
             };
             validate(resource, changes, broker)?;
             alter(resource, changes, broker)?;
-            said("unset", resource, keys.iter().map(String::as_str), broker)
+            report_change("unset", resource, keys.iter().map(String::as_str), broker)
         }
     }
     .map(|()| 0)
 }
 
-fn said<'a>(
-    done: &str,
+fn report_change<'a>(
+    action: &str,
     resource: &Resource,
     keys: impl Iterator<Item = &'a str>,
     broker: &Broker,
 ) -> Result<(), Failure> {
     let keys: Vec<&str> = keys.collect();
     match broker.output {
-        Output::Text => say(format_args!(
-            "{}: {done} {}.",
-            resource.shown(),
+        Output::Text => print_line(format_args!(
+            "{}: {action} {}.",
+            resource.label(),
             keys.join(", ")
         )),
-        Output::Json => say(json!({ done: keys })),
+        Output::Json => print_line(json!({ action: keys })),
     }?;
-    // The change is made: a failure to look at the other brokers must not fail the command.
+    // The change succeeded, so a failure to query the other brokers must not fail the command.
     for note in limits_of_change(resource, &keys, broker).unwrap_or_default() {
         eprintln!("thalweg: {note}");
     }
@@ -239,7 +238,7 @@ fn limits_of_change(
             all_brokers: false,
         };
         let node = client.node_numbers().of(id);
-        for config in described(&one, broker)? {
+        for config in fetch_configs(&one, broker)? {
             let key = config.name.as_str();
             if config.config_source == BROKER_SOURCE && keys.contains(&key) {
                 notes.push(format!(
@@ -252,15 +251,15 @@ fn limits_of_change(
     Ok(notes)
 }
 
-/// What is to change in the configs of one topic or broker.
+/// Config changes for one topic or broker.
 #[derive(Clone, Copy)]
 pub struct Changes<'a> {
     pub set: &'a [(String, String)],
-    /// Keys to go back to their defaults.
+    /// Keys to reset to their defaults.
     pub unset: &'a [String],
 }
 
-/// Fails where `alter` would, and where a key to unset is not set; changes nothing.
+/// Validates `changes` without applying them. Also fails if a key to unset is not set.
 pub fn validate(resource: &Resource, changes: Changes<'_>, broker: &Broker) -> Result<(), Failure> {
     if !changes.unset.is_empty() {
         check_set(resource, changes.unset, broker)?;
@@ -269,37 +268,37 @@ pub fn validate(resource: &Resource, changes: Changes<'_>, broker: &Broker) -> R
 }
 
 fn check_set(resource: &Resource, keys: &[String], broker: &Broker) -> Result<(), Failure> {
-    let mut patience = Patience::new(SPREAD_MAX);
+    let mut retry = RetryPolicy::new(PROPAGATION_TIMEOUT);
     loop {
-        let mut configs = described(resource, broker)?;
+        let mut configs = fetch_configs(resource, broker)?;
         configs.retain(|config| config.config_source == resource.source());
         let set: Vec<&str> = configs.iter().map(|config| config.name.as_str()).collect();
-        let Some(refusal) = refusal(keys, &set) else {
+        let Some(refusal) = unset_error(keys, &set) else {
             return Ok(());
         };
-        let what = resource.shown();
-        patience.wait(Failure::failed(format!("{what}: {refusal}")))?;
+        let what = resource.label();
+        retry.wait(Failure::failed(format!("{what}: {refusal}")))?;
     }
 }
 
-/// Why `keys` can not be unset where `set` are all that are set; None if they can.
-fn refusal(keys: &[String], set: &[&str]) -> Option<String> {
+/// Returns an error message if any of `keys` is not among the configs that are `set`.
+fn unset_error(keys: &[String], set: &[&str]) -> Option<String> {
     let absent = keys.iter().filter(|key| !set.contains(&key.as_str()));
     let absent: Vec<&str> = absent.map(String::as_str).collect();
     if absent.is_empty() {
         return None;
     }
-    let there = match set {
-        [] => "nothing is".to_owned(),
-        _ => format!("what is: {}", set.join(", ")),
+    let current = match set {
+        [] => "no configs are set".to_owned(),
+        _ => format!("currently set: {}", set.join(", ")),
     };
     let absent = absent.join(", ");
     Some(format!(
-        "{absent}: not set there, so nothing was changed; {there}"
+        "{absent}: not set there, so nothing was changed; {current}"
     ))
 }
 
-/// Makes all changes or none.
+/// Applies all changes atomically.
 pub fn alter(resource: &Resource, changes: Changes<'_>, broker: &Broker) -> Result<(), Failure> {
     send(resource, changes, broker, false)
 }
@@ -334,41 +333,41 @@ fn send(
         check(
             one.error_code,
             one.error_message.as_deref(),
-            &resource.shown(),
+            &resource.label(),
         )?;
     }
     Ok(())
 }
 
 fn describe(resource: &Resource, all: bool, broker: &Broker) -> Result<(), Failure> {
-    let mut configs = described(resource, broker)?;
+    let mut configs = fetch_configs(resource, broker)?;
     configs.retain(|config| all || config.config_source != DEFAULT_SOURCE);
     match broker.output {
         Output::Text => print_table(&configs),
         Output::Json => {
             let configs: Vec<_> = configs.iter().map(to_json).collect();
-            say(json!(configs))
+            print_line(json!(configs))
         }
     }
 }
 
-/// Every config, defaults too, by name.
-pub(super) fn described(
+/// Returns all configs of `resource`, including defaults, sorted by name.
+pub(super) fn fetch_configs(
     resource: &Resource,
     broker: &Broker,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
-    let asked = DescribeConfigsResource::default()
+    let requested = DescribeConfigsResource::default()
         .with_resource_type(resource.kind())
         .with_resource_name(text(&resource.name()))
         .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![asked]);
+    let request = DescribeConfigsRequest::default().with_resources(vec![requested]);
     let (_, reply) = resource.connect(broker)?.call(&request)?;
     let mut configs = Vec::new();
     for one in reply.results {
         check(
             one.error_code,
             one.error_message.as_deref(),
-            &resource.shown(),
+            &resource.label(),
         )?;
         configs.extend(one.configs);
     }
@@ -378,7 +377,7 @@ pub(super) fn described(
 
 fn print_table(configs: &[DescribeConfigsResourceResult]) -> Result<(), Failure> {
     if configs.is_empty() {
-        return say("Everything is at its default; --all shows it.");
+        return print_line("Everything is at its default; --all shows it.");
     }
     let mut table = Table::new(&["config", "value", "set by"]);
     for config in configs {
@@ -388,7 +387,7 @@ fn print_table(configs: &[DescribeConfigsResourceResult]) -> Result<(), Failure>
             source_name(config.config_source).to_owned(),
         ]);
     }
-    say(table)
+    print_line(table)
 }
 
 fn shown_value(config: &DescribeConfigsResourceResult) -> String {
@@ -409,7 +408,7 @@ fn to_json(config: &DescribeConfigsResourceResult) -> serde_json::Value {
     })
 }
 
-/// Kafka's ConfigSource, in words.
+/// Returns the display name of a ConfigSource.
 fn source_name(source: i8) -> &'static str {
     match source {
         TOPIC_SOURCE => "topic",
@@ -429,17 +428,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_set_can_be_unset_and_the_refusal_names_it() {
+    fn unsetting_an_unset_key_fails_and_lists_the_keys_that_are_set() {
         let keys = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
         let set = ["retention.ms", "segment.ms"];
 
-        let wrong = refusal(&keys(&["segment.ms", "retention.mss"]), &set);
-        let none = refusal(&keys(&["segment.ms"]), &[]);
+        let wrong = unset_error(&keys(&["segment.ms", "retention.mss"]), &set);
+        let none = unset_error(&keys(&["segment.ms"]), &[]);
 
         let start = "not set there, so nothing was changed;";
-        let there = "what is: retention.ms, segment.ms";
+        let there = "currently set: retention.ms, segment.ms";
         assert_eq!(wrong, Some(format!("retention.mss: {start} {there}")));
-        assert_eq!(none, Some(format!("segment.ms: {start} nothing is")));
-        assert_eq!(refusal(&keys(&["segment.ms"]), &set), None);
+        assert_eq!(
+            none,
+            Some(format!("segment.ms: {start} no configs are set"))
+        );
+        assert_eq!(unset_error(&keys(&["segment.ms"]), &set), None);
     }
 }

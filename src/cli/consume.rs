@@ -1,8 +1,8 @@
-//! `thalweg consume`: a topic's records to standard output.
+//! `thalweg consume`: prints a topic's records to standard output.
 //!
-//! Here is decided which partitions are read, and whether as a member of a group; `reader` finds
-//! where they begin, reads and prints them, `aborted` says which of them were taken back, and
-//! `record` is how one record looks. `tail` finds where the newest records begin.
+//! This file selects the partitions, directly or through a consumer group. `reader` resolves start
+//! offsets and fetches, `aborted` filters aborted transactions, `record` formats a record, and
+//! `tail` finds the start offsets for `--last`.
 
 mod aborted;
 mod newest;
@@ -17,9 +17,9 @@ use super::arguments::Consume;
 use super::cluster::{Cluster, Round};
 use super::group::member::{Member, Standing};
 use super::{Failure, hint};
-use reader::{Reader, WAIT};
+use reader::{FETCH_WAIT, Reader};
 
-/// Prints records until told to stop, or until `--max-messages` or `--until-end` is reached.
+/// Prints records until interrupted, or until `--max-messages` or `--until-end` is reached.
 pub fn run(options: &Consume) -> Result<u8, Failure> {
     let mut cluster = Cluster::connect(&options.broker.bootstrap_server, &options.topic, false)?;
     let wanted = match options.partition {
@@ -30,16 +30,17 @@ pub fn run(options: &Consume) -> Result<u8, Failure> {
         None => cluster.partitions(),
     };
     let mut reader = Reader::new(options, &wanted);
-    // Now, for it may take a while to join a group. Leaders that are away are asked again later.
-    reader.ends.ask(&mut cluster, &mut Round::default())?;
+    // List the end offsets now, since joining a group can be slow. Unavailable leaders are retried
+    // later.
+    reader.ends.poll(&mut cluster, &mut Round::default())?;
     match &options.group {
         Some(group) => run_in_group(&mut reader, &mut cluster, group)?,
-        None => run_alone(&mut reader, &mut cluster, &wanted)?,
+        None => run_standalone(&mut reader, &mut cluster, &wanted)?,
     }
     Ok(0)
 }
 
-fn run_alone(
+fn run_standalone(
     reader: &mut Reader<'_>,
     cluster: &mut Cluster,
     wanted: &[i32],
@@ -51,19 +52,19 @@ fn run_alone(
     };
     for partition in wanted {
         let start = starts.get(partition).copied();
-        reader.begin(*partition, start.or(reader.options.offset));
+        reader.assign(*partition, start.or(reader.options.offset));
     }
     while !reader.is_done() {
         reader.round(cluster, &mut out)?;
         if reader.options.partition.is_none() {
             cluster.freshen()?;
-            reader.begin_added(&cluster.partitions());
+            reader.assign_new(&cluster.partitions());
         }
     }
     Ok(())
 }
 
-/// As a member of a group: what was printed is committed after each round.
+/// Consumes as a group member, committing the printed offsets after each round.
 fn run_in_group(
     reader: &mut Reader<'_>,
     cluster: &mut Cluster,
@@ -73,7 +74,7 @@ fn run_in_group(
     let mut member = Member::join(&cluster.servers(), group, &reader.options.topic)?;
     let mut out = BufWriter::new(std::io::stdout().lock());
     let read = loop {
-        match read_as(&mut member, reader, cluster, &mut out) {
+        match read_assigned(&mut member, reader, cluster, &mut out) {
             Ok(Standing::Rebalance) if !member.is_to_end() => match member.rejoin() {
                 Ok(()) => {}
                 failed => break failed,
@@ -81,29 +82,29 @@ fn run_in_group(
             over => break over.map(|_| ()),
         }
     };
-    // After a failure too: the next member would have to wait for our session to end.
+    // Leave after a failure too, or the next member would have to wait for the session timeout.
     member.leave();
     read
 }
 
-/// Reads until there is nothing more to do, or the group wants its partitions back.
-fn read_as(
+/// Consumes the assigned partitions until done or until a rebalance starts.
+fn read_assigned(
     member: &mut Member,
     reader: &mut Reader<'_>,
     cluster: &mut Cluster,
     out: &mut impl Write,
 ) -> Result<Standing, Failure> {
     let committed = member.committed()?;
-    reader.go_on(&member.partitions, &committed);
+    reader.reassign(&member.partitions, &committed);
     while !reader.is_done() && !member.is_to_end() {
         if member.standing()? == Standing::Rebalance {
             return Ok(Standing::Rebalance);
         }
         if member.partitions.is_empty() {
-            std::thread::sleep(WAIT);
+            std::thread::sleep(FETCH_WAIT);
         }
         reader.round(cluster, out)?;
-        // Where we begin, too: if nothing comes before we end, the group goes on from there.
+        // Commit the start offsets too, so that the group resumes there even if no record arrives.
         if reader.next != reader.committed {
             if member.commit(&reader.next)? == Standing::Rebalance {
                 return Ok(Standing::Rebalance);

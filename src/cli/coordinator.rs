@@ -1,5 +1,4 @@
-//! The coordinator of a group, or of a transactional id: found, asked, and found again when it has
-//! moved. And all coordinators, asked in turn.
+//! Finds a group or transaction coordinator, sends it requests, and follows it when it moves.
 
 use std::time::Duration;
 
@@ -7,18 +6,18 @@ use kafka_protocol::protocol::Request;
 
 use super::Failure;
 use super::client::{Client, address_of, check, shown, text};
-use super::patience::insist;
+use super::retry::with_retries;
 use crate::wire::messages::{FindCoordinatorRequest, GroupId, MetadataRequest};
 use crate::wire::{ApiKey, ErrorCode};
 
-/// A member that is busy may hold up a rebalance for `max.poll.interval.ms`, by default 5 minutes.
-const JOIN_WAIT: Duration = Duration::from_secs(310);
-/// The newest version that asks for one key; later ones ask for several.
-const ONE_KEY: i16 = 3;
+/// JoinGroup timeout. A member can delay a rebalance by `max.poll.interval.ms` (default 5 minutes).
+const JOIN_TIMEOUT: Duration = Duration::from_secs(310);
+/// The last FindCoordinator version with a single key; later versions are batched.
+const SINGLE_KEY_VERSION: i16 = 3;
 
-/// What is coordinated, as FindCoordinator numbers it.
+/// The `key_type` of FindCoordinator.
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum KeyType {
     Group = 0,
     Transactions = 1,
 }
@@ -26,39 +25,39 @@ enum Kind {
 /// A connection to the broker that coordinates one group, or one transactional id.
 #[derive(Debug)]
 pub struct Coordinator {
-    /// Brokers that know who it is, as `Client::connect` takes them.
+    /// Comma-separated brokers to send FindCoordinator to.
     servers: String,
-    kind: Kind,
-    /// The group, or the transactional id.
+    kind: KeyType,
+    /// The group id or transactional id.
     key: String,
-    /// None: it is to be found.
+    /// The connection, or `None` if the coordinator must be rediscovered.
     client: Option<Client>,
 }
 
 impl Coordinator {
-    /// Waits for a coordinator that is just being elected, but for no address: one that leads
-    /// nowhere from the start is wrong.
+    /// Connects to a group's coordinator. Retries during an election, but fails at once on an
+    /// unreachable address, which indicates a misconfiguration.
     pub fn connect(servers: &str, group: &str) -> Result<Self, Failure> {
-        Self::connect_to(servers, Kind::Group, group)
+        Self::connect_to(servers, KeyType::Group, group)
     }
 
-    /// The same for a transactional id.
+    /// Connects to the coordinator of a transactional id.
     pub fn of_transactions(servers: &str, id: &str) -> Result<Self, Failure> {
-        Self::connect_to(servers, Kind::Transactions, id)
+        Self::connect_to(servers, KeyType::Transactions, id)
     }
 
-    fn connect_to(servers: &str, kind: Kind, key: &str) -> Result<Self, Failure> {
+    fn connect_to(servers: &str, kind: KeyType, key: &str) -> Result<Self, Failure> {
         let mut client = Client::connect(servers)?;
-        let address = insist(|| find(&mut client, kind, key))?;
+        let address = with_retries(|| find(&mut client, kind, key))?;
         Ok(Self {
             servers: servers.to_owned(),
             kind,
             key: key.to_owned(),
-            client: Some(Client::connect_told(&address)?),
+            client: Some(Client::connect_advertised(&address)?),
         })
     }
 
-    /// The same, by a connection of its own.
+    /// Returns a handle to the same coordinator with a separate connection.
     pub fn another(&self) -> Self {
         Self {
             servers: self.servers.clone(),
@@ -72,37 +71,37 @@ impl Coordinator {
         GroupId(text(&self.key))
     }
 
-    /// Asks at most at version `newest`; again, of the coordinator of the moment, while there is
-    /// none, or the code that `code_of` finds says that it is another.
-    pub fn ask<R: Request>(
+    /// Sends `request` at `max_version` or lower. Retries while the coordinator is unreachable, or
+    /// the error code from `code_of` says that it has moved or is loading.
+    pub fn call<R: Request>(
         &mut self,
         request: &R,
-        newest: i16,
+        max_version: i16,
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
-        insist(|| self.ask_once(request, newest, &code_of))
+        with_retries(|| self.call_once(request, max_version, &code_of))
     }
 
-    /// As `ask`, without another try.
-    pub fn ask_once<R: Request>(
+    /// Sends `request` to the coordinator once, without retries.
+    pub fn call_once<R: Request>(
         &mut self,
         request: &R,
-        newest: i16,
+        max_version: i16,
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
         let mut client = match self.client.take().filter(Client::is_open) {
             Some(client) => client,
             None => {
                 let address = find(&mut Client::connect(&self.servers)?, self.kind, &self.key)?;
-                Client::connect_told(&address)?
+                Client::connect_advertised(&address)?
             }
         };
         let (_, reply) = match R::KEY == ApiKey::JoinGroup as i16 {
-            true => client.call_within(request, newest, JOIN_WAIT)?,
-            false => client.call_at_most(request, newest)?,
+            true => client.call_within(request, max_version, JOIN_TIMEOUT)?,
+            false => client.call_at_most(request, max_version)?,
         };
         let code = code_of(&reply);
-        if is_elsewhere(code) {
+        if is_coordinator_error(code) {
             check(code, None, &self.kind.named(&self.key))?;
         }
         self.client = Some(client);
@@ -110,7 +109,7 @@ impl Coordinator {
     }
 }
 
-impl Kind {
+impl KeyType {
     fn named(self, key: &str) -> String {
         match self {
             Self::Group => format!("group {}", shown(key)),
@@ -119,19 +118,20 @@ impl Kind {
     }
 }
 
-/// Asks every broker: each knows only what it coordinates. Gives the connections with the answers.
-pub fn ask_each<R: Request>(
+/// Sends `request` to every broker, since each lists only what it coordinates. Yields each
+/// connection with its response.
+pub fn call_each<R: Request>(
     servers: &str,
     request: &R,
     code_of: impl Fn(&R::Response) -> i16,
 ) -> Result<impl Iterator<Item = Result<(Client, R::Response), Failure>>, Failure> {
-    let nothing = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let (_, metadata) = Client::connect(servers)?.call(&nothing)?;
+    let no_topics = MetadataRequest::default().with_topics(Some(Vec::new()));
+    let (_, metadata) = Client::connect(servers)?.call(&no_topics)?;
     Ok(metadata.brokers.into_iter().map(move |broker| {
         let address = address_of(broker.host.as_str(), broker.port);
-        let mut client = Client::connect_told(&address)?;
-        // One that has just started first reads what it coordinates.
-        let reply = insist(|| {
+        let mut client = Client::connect_advertised(&address)?;
+        // Retry: a broker that has just started is still loading its coordinator state.
+        let reply = with_retries(|| {
             let (_, reply) = client.call(request)?;
             check(code_of(&reply), None, &address)?;
             Ok(reply)
@@ -140,8 +140,8 @@ pub fn ask_each<R: Request>(
     }))
 }
 
-/// Whether another broker may coordinate the group now, or this one in a moment.
-fn is_elsewhere(code: i16) -> bool {
+/// Returns true if `code` means that the coordinator is loading, unavailable or has moved.
+fn is_coordinator_error(code: i16) -> bool {
     matches!(
         ErrorCode::from_i16(code),
         Some(
@@ -152,12 +152,12 @@ fn is_elsewhere(code: i16) -> bool {
     )
 }
 
-/// Asks any broker for the coordinator's address.
-fn find(client: &mut Client, kind: Kind, key: &str) -> Result<String, Failure> {
+/// Returns the coordinator's address, using FindCoordinator.
+fn find(client: &mut Client, kind: KeyType, key: &str) -> Result<String, Failure> {
     let request = FindCoordinatorRequest::default()
         .with_key(text(key))
         .with_key_type(kind as i8);
-    let (_, reply) = client.call_at_most(&request, ONE_KEY)?;
+    let (_, reply) = client.call_at_most(&request, SINGLE_KEY_VERSION)?;
     let what = format!("the coordinator of {}", shown(key));
     check(reply.error_code, reply.error_message.as_deref(), &what)?;
     Ok(address_of(reply.host.as_str(), reply.port))

@@ -1,4 +1,4 @@
-//! The data directory: who holds it, and its manifest file.
+//! The data directory: its lock and its manifest file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -12,39 +12,38 @@ use super::Failure;
 
 const NODE: NodeId = NodeId(1);
 
-/// What a data directory is to be, if it is new.
+/// Parameters for creating a data directory.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     pub node: Option<NodeId>,
-    /// None: a random one.
+    /// The cluster id, or `None` to generate a random one.
     pub cluster_id: Option<String>,
     pub shards: Option<usize>,
-    /// The cores that the shards are to run on.
+    /// The number of cores that will run the shards.
     pub cores: usize,
-    /// Of its segment files.
+    /// The size of each segment file.
     pub segment_bytes: ByteCount,
 }
 
-/// A data directory that this process holds. Dropping it lets go.
+/// A data directory locked by this process. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     pub path: PathBuf,
     pub manifest: Manifest,
-    /// True if this start made it.
+    /// True if this process initialized the directory.
     pub is_new: bool,
     _locks: Vec<File>,
 }
 
 impl DataDir {
-    /// Takes hold of `paths`; the first has the manifest. A directory that holds no broker yet gets
-    /// `shards` shards, or one per core. One with fewer shards than cores gets more, unless it was
-    /// said how many there are. A new shard i lives in directory i mod n of `paths`; from then on
-    /// the manifest decides.
+    /// Locks and opens `paths`; the first holds the manifest. A new directory gets `shards` shards,
+    /// or one per core. An existing one grows to one shard per core unless `shards` is set. New
+    /// shard i is placed in directory i mod n of `paths`, which the manifest records.
     pub fn open(paths: &[PathBuf], new: Wanted) -> Result<Self, Failure> {
         Self::open_for(paths, new, false)
     }
 
-    /// As `open`. A new manifest records whether the node has peers.
+    /// Opens the directory like `open`, and records `has_peers` in a new manifest.
     pub(super) fn open_for(
         paths: &[PathBuf],
         new: Wanted,
@@ -57,7 +56,7 @@ impl DataDir {
             ..
         } = new;
         let locks = paths.iter().map(|path| {
-            fs::create_dir_all(path).map_err(|error| refused("make", path, &error))?;
+            fs::create_dir_all(path).map_err(|error| io_failure("create", path, &error))?;
             lock(
                 path,
                 "; stop that one first, or choose another directory with --data-dir",
@@ -69,7 +68,7 @@ impl DataDir {
         let is_new = found.is_none();
         let (manifest, known) = match found {
             None => {
-                let incarnations = new_incarnations(wanted(None, shards, cores));
+                let incarnations = new_incarnations(shard_count(None, shards, cores));
                 let node = node.unwrap_or(NODE);
                 let cluster_id = new.cluster_id.unwrap_or_else(random_id);
                 let manifest = Manifest::new(node, cluster_id, &incarnations);
@@ -84,15 +83,15 @@ impl DataDir {
                 )
             }
             Some(manifest) => {
-                check_known(path, &manifest, node)?;
+                check_existing(path, &manifest, node)?;
                 let known = manifest.shards.len();
-                let missing = wanted(Some(known), shards, cores) - known;
+                let missing = shard_count(Some(known), shards, cores) - known;
                 (manifest.with_more(&new_incarnations(missing)), known)
             }
         };
         check_empty(paths, known, manifest.shards.len())?;
-        check_room(paths, known, &manifest)?;
-        let manifest = make_new(paths, manifest, known)?;
+        check_free_space(paths, known, &manifest)?;
+        let manifest = create_shards(paths, manifest, known)?;
         Ok(Self {
             path: path.to_owned(),
             manifest,
@@ -101,17 +100,17 @@ impl DataDir {
         })
     }
 
-    /// Writes a manifest anew, in place of the one that is there.
+    /// Atomically replaces the manifest.
     pub fn rewrite(&mut self, manifest: Manifest) -> Result<(), Failure> {
         self.manifest = write_manifest(&self.path, manifest)?;
         Ok(())
     }
 
-    /// Removes what was made there, if this start made it a data directory. Other files in it are
-    /// kept, and then the directory stays, too.
+    /// Removes the broker's files if this process initialized the directory. Unrelated files are
+    /// kept, and with them the directory.
     pub fn remove(self) {
         if self.is_new
-            && let Err(error) = self.remove_made()
+            && let Err(error) = self.remove_created()
         {
             tracing::warn!(
                 "cannot remove {}: {error}; remove it by hand",
@@ -120,7 +119,7 @@ impl DataDir {
         }
     }
 
-    fn remove_made(&self) -> std::io::Result<()> {
+    fn remove_created(&self) -> std::io::Result<()> {
         for shard in &self.manifest.shards {
             fs::remove_dir_all(self.path.join(&shard.directory))?;
         }
@@ -128,21 +127,21 @@ impl DataDir {
         fs::remove_file(self.path.join("lock"))?;
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            // Of a measurement that was killed (`runtime::probe`).
+            // Left over from an interrupted disk probe (`runtime::probe`).
             if entry.file_name().as_encoded_bytes().starts_with(b".probe-") {
                 fs::remove_file(entry.path())?;
             }
         }
-        // It is refused where something is left.
+        // Fails, as intended, if the directory is not empty.
         let _ = fs::remove_dir(&self.path);
         Ok(())
     }
 }
 
-/// How many shards `DataDir::open` would find or make there. Touches nothing.
+/// Returns the shard count that `DataDir::open` would produce, without changing anything.
 ///
 /// # Errors
-/// There is a manifest that can not be read.
+/// The manifest exists but cannot be read.
 pub fn shards_to_be(
     paths: &[PathBuf],
     shards: Option<usize>,
@@ -150,11 +149,11 @@ pub fn shards_to_be(
 ) -> Result<usize, Failure> {
     let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
     let known = read_manifest(path)?.map(|manifest| manifest.shards.len());
-    Ok(wanted(known, shards, cores))
+    Ok(shard_count(known, shards, cores))
 }
 
-/// The shards of a directory that has `known` of them, if it is one already.
-fn wanted(known: Option<usize>, shards: Option<usize>, cores: usize) -> usize {
+/// Returns the target shard count. `known` is the count in the manifest, if there is one.
+fn shard_count(known: Option<usize>, shards: Option<usize>, cores: usize) -> usize {
     match known {
         None => shards.unwrap_or(cores),
         Some(known) if shards.is_none() => known.max(cores),
@@ -162,12 +161,12 @@ fn wanted(known: Option<usize>, shards: Option<usize>, cores: usize) -> usize {
     }
 }
 
-/// True if a broker has used it.
-pub fn is_one(path: &Path) -> bool {
+/// Returns true if `path` is a data directory, that is, has a manifest.
+pub fn has_manifest(path: &Path) -> bool {
     path.join("manifest.toml").is_file()
 }
 
-/// The node that a directory belongs to. None: there is no data that can be read.
+/// Returns the directory's node id, or `None` if it has no readable manifest.
 pub fn node(path: &Path) -> Option<NodeId> {
     let manifest = read_manifest(path).ok().flatten();
     manifest.map(|manifest| manifest.node)
@@ -179,12 +178,12 @@ pub(super) fn was_created_with_peers(path: &Path) -> bool {
     manifest.is_some_and(|manifest| manifest.created_with_peers)
 }
 
-/// Takes hold of a directory that is there, as a broker would; its manifest, too.
+/// Locks an existing data directory and reads its manifest.
 ///
 /// # Errors
-/// A broker uses it, or it is not a data directory.
+/// A broker is using the directory, or it is not a data directory.
 pub fn hold(path: &Path) -> Result<DataDir, Failure> {
-    if !is_one(path) {
+    if !has_manifest(path) {
         return Err(Failure::data_dir(format!(
             "{} is not a data directory: it has no manifest; name the one that 'thalweg serve' was \
              given as --data-dir",
@@ -202,7 +201,7 @@ pub fn hold(path: &Path) -> Result<DataDir, Failure> {
     })
 }
 
-/// Whether a broker uses the directory now.
+/// Returns true if a running broker has locked the directory.
 pub fn is_held(path: &Path) -> bool {
     let Ok(file) = File::open(path.join("lock")) else {
         return false;
@@ -210,7 +209,7 @@ pub fn is_held(path: &Path) -> bool {
     matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock))
 }
 
-/// Where the shards of a data directory live; none if it has no manifest that can be read.
+/// Returns the shard directories, or an empty list if there is no readable manifest.
 pub fn shard_directories(path: &Path) -> Vec<PathBuf> {
     let manifest = read_manifest(path).ok().flatten();
     let shards = manifest.map_or_else(Vec::new, |manifest| manifest.shards);
@@ -218,17 +217,17 @@ pub fn shard_directories(path: &Path) -> Vec<PathBuf> {
     directories.collect()
 }
 
-/// What the manifest lists must be there: a disk that is not mounted looks like an empty one, and
-/// a shard made anew in its place would have lost everything.
-fn check_known(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Result<(), Failure> {
+/// Checks the node id, and that every shard directory in the manifest exists. An unmounted disk
+/// looks empty, and recreating a shard there would lose its data.
+fn check_existing(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Result<(), Failure> {
     if let Some(node) = node.filter(|node| *node != manifest.node) {
-        let own = manifest.node.0;
+        let stored = manifest.node.0;
         return Err(Failure::data_dir(format!(
-            "{} belongs to node {own}, and node.id is {}; the machine that has this data must be \
-             node {own}: start it with --node-id {own}, and in a cluster {}, the same on all nodes",
+            "{} belongs to node {stored}, and node.id is {}; the machine that has this data must be \
+             node {stored}: start it with --node-id {stored}, and in a cluster {}, the same on all nodes",
             path.display(),
             node.0,
-            super::peers::how_to_be(manifest.node)
+            super::peers::node_id_hint(manifest.node)
         )));
     }
     for shard in &manifest.shards {
@@ -251,25 +250,25 @@ fn check_known(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Result
     Ok(())
 }
 
-/// What a shard's directory is called since Kafka ran on the same `log.dirs`: it takes `shard-0`
-/// for a partition of a topic that it does not know, and names it `shard-0.ID-stray`.
+/// Returns the name that Kafka gave a shard directory when run on the same `log.dirs`. Kafka treats
+/// `shard-0` as a stray partition and renames it to `shard-0.ID-stray`.
 fn renamed(directory: &Path) -> Option<String> {
-    let begin = format!("{}.", directory.file_name()?.to_str()?);
-    let beside = fs::read_dir(directory.parent()?).ok()?.flatten();
-    let names = beside.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut renamed = names.filter(|name| name.starts_with(&begin));
+    let prefix = format!("{}.", directory.file_name()?.to_str()?);
+    let siblings = fs::read_dir(directory.parent()?).ok()?.flatten();
+    let names = siblings.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut renamed = names.filter(|name| name.starts_with(&prefix));
     renamed.find(|name| name.ends_with("-stray") || name.ends_with("-delete"))
 }
 
-/// Where a new shard is to live there must be nothing: it would take the place of what is there.
+/// Checks that the directories of new shards are empty, so that no data is overwritten.
 fn check_empty(paths: &[PathBuf], known: usize, shards: usize) -> Result<(), Failure> {
     let new = paths.iter().cycle().enumerate().take(shards).skip(known);
     for (shard, path) in new {
         let directory = path.join(format!("shard-{shard}"));
         if fs::read_dir(&directory).is_ok_and(|mut files| files.next().is_some()) {
             return Err(Failure::data_dir(format!(
-                "{} holds data, and no manifest.toml has it: restore that file in {}, or choose \
-                 another directory with --data-dir",
+                "{} holds data, but no manifest.toml lists it: restore that file in {}, or \
+                 choose another directory with --data-dir",
                 directory.display(),
                 paths[0].display()
             )));
@@ -278,23 +277,23 @@ fn check_empty(paths: &[PathBuf], known: usize, shards: usize) -> Result<(), Fai
     Ok(())
 }
 
-/// A new shard needs room for its first segment. Asked before the manifest names it, for from then
-/// on no start does without it.
-fn check_room(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Result<(), Failure> {
+/// Checks for free space for each new shard's first segment. Runs before the manifest lists the
+/// shard, because from then on the broker cannot start without it.
+fn check_free_space(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Result<(), Failure> {
     let (shards, segment) = (manifest.shards.len(), ByteCount(manifest.segment_bytes));
-    for (place, path) in paths.iter().enumerate() {
-        let new = (known..shards).filter(|shard| shard % paths.len() == place);
+    for (index, path) in paths.iter().enumerate() {
+        let new = (known..shards).filter(|shard| shard % paths.len() == index);
         let needed = ByteCount(new.count() as u64 * segment.0);
-        // Those that are there need none.
+        // Existing shards need no extra space.
         if needed.0 == 0 {
             continue;
         }
         let free =
-            probe::free(path).map_err(|error| refused("ask for the space of", path, &error))?;
+            probe::free(path).map_err(|error| io_failure("get the free space of", path, &error))?;
         if needed > free {
             let instead = match known {
                 0 => "choose another directory with --data-dir, or fewer --shards".to_owned(),
-                _ => format!("go on with those that are there: --shards {known}"),
+                _ => format!("keep the existing shards: --shards {known}"),
             };
             return Err(Failure::data_dir(format!(
                 "{} has {free} free, and new shards need {needed}, {segment} each: free some \
@@ -306,17 +305,21 @@ fn check_room(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Result<()
     Ok(())
 }
 
-/// Makes the directories of the shards from `known` on, then says so in the manifest.
-fn make_new(paths: &[PathBuf], mut manifest: Manifest, known: usize) -> Result<Manifest, Failure> {
+/// Creates the directories of the shards from `known` on, then records them in the manifest.
+fn create_shards(
+    paths: &[PathBuf],
+    mut manifest: Manifest,
+    known: usize,
+) -> Result<Manifest, Failure> {
     let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
-    let turns = paths.iter().cycle().enumerate().skip(known);
-    for (shard, (_, parent)) in manifest.shards.iter_mut().skip(known).zip(turns) {
+    let parents = paths.iter().cycle().enumerate().skip(known);
+    for (shard, (_, parent)) in manifest.shards.iter_mut().skip(known).zip(parents) {
         let parent = std::path::absolute(parent);
-        let parent = parent.map_err(|error| refused("find", path, &error))?;
+        let parent = parent.map_err(|error| io_failure("find", path, &error))?;
         let directory = parent.join(&shard.directory);
-        fs::create_dir_all(&directory).map_err(|error| refused("make", &directory, &error))?;
+        fs::create_dir_all(&directory).map_err(|error| io_failure("create", &directory, &error))?;
         sync(&parent)?;
-        if std::path::absolute(path).is_ok_and(|own| own != parent) {
+        if std::path::absolute(path).is_ok_and(|first| first != parent) {
             shard.directory = directory.display().to_string();
         }
     }
@@ -326,13 +329,13 @@ fn make_new(paths: &[PathBuf], mut manifest: Manifest, known: usize) -> Result<M
     write_manifest(path, manifest)
 }
 
-/// Random, because a restored or wiped directory must differ from what it was.
+/// Generates random incarnation ids, so that a restored or wiped directory can be detected.
 fn new_incarnations(count: usize) -> Vec<u64> {
     let draw = |_| uuid::Uuid::new_v4().as_u64_pair().0 | 1;
     (0..count).map(draw).collect()
 }
 
-/// 22 characters, as Kafka writes the 16 bytes of its cluster ids: base 64 for URLs, no padding.
+/// Generates a cluster id in Kafka's format: 16 bytes as 22 URL-safe base64 characters.
 pub fn random_id() -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let mut rest = uuid::Uuid::new_v4().as_u128();
@@ -351,14 +354,14 @@ fn lock(path: &Path, remedy: &str) -> Result<File, Failure> {
         .truncate(false)
         .write(true)
         .open(&name);
-    let file = file.map_err(|error| refused("open", &name, &error))?;
+    let file = file.map_err(|error| io_failure("open", &name, &error))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(fs::TryLockError::WouldBlock) => Err(Failure::data_dir(format!(
             "{} is in use by a broker{remedy}",
             path.display()
         ))),
-        Err(fs::TryLockError::Error(error)) => Err(refused("lock", &name, &error)),
+        Err(fs::TryLockError::Error(error)) => Err(io_failure("lock", &name, &error)),
     }
 }
 
@@ -367,14 +370,14 @@ fn read_manifest(path: &Path) -> Result<Option<Manifest>, Failure> {
     let text = match fs::read_to_string(&name) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(refused("read", &name, &error)),
+        Err(error) => return Err(io_failure("read", &name, &error)),
     };
     let manifest = Manifest::from_text(&text)
         .map_err(|error| Failure::data_dir(format!("{}: {error}", name.display())))?;
     Ok(Some(manifest))
 }
 
-/// Written beside, flushed, then renamed: a crash leaves the old state or the new one.
+/// Writes the manifest atomically: temporary file, fsync, rename.
 fn write_manifest(path: &Path, manifest: Manifest) -> Result<Manifest, Failure> {
     let (draft, name) = (path.join("manifest.toml.new"), path.join("manifest.toml"));
     let write = || -> std::io::Result<()> {
@@ -383,19 +386,19 @@ fn write_manifest(path: &Path, manifest: Manifest) -> Result<Manifest, Failure> 
         file.sync_all()?;
         fs::rename(&draft, &name)
     };
-    write().map_err(|error| refused("write", &name, &error))?;
+    write().map_err(|error| io_failure("write", &name, &error))?;
     sync(path)?;
     Ok(manifest)
 }
 
 fn sync(path: &Path) -> Result<(), Failure> {
     let flush = File::open(path).and_then(|directory| directory.sync_all());
-    flush.map_err(|error| refused("flush", path, &error))
+    flush.map_err(|error| io_failure("flush", path, &error))
 }
 
-fn refused(what: &str, path: &Path, error: &std::io::Error) -> Failure {
+fn io_failure(action: &str, path: &Path, error: &std::io::Error) -> Failure {
     Failure::data_dir(format!(
-        "can not {what} {}: {error}; check that it exists, is on a local disk with space, and \
+        "cannot {action} {}: {error}; check that it exists, is on a local disk with space, and \
          belongs to this user",
         path.display()
     ))
@@ -418,16 +421,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_in_the_directory_before_it_became_ours_is_not_removed_with_it() {
+    fn removing_a_data_directory_keeps_unrelated_files() {
         let path = std::env::temp_dir().join(format!("thalweg-data-{}", std::process::id()));
         let open = || DataDir::open(std::slice::from_ref(&path), wanted_of(1));
 
-        open().expect("there is room").remove();
+        open().expect("enough free space").remove();
         assert!(!path.exists());
 
         fs::create_dir(&path).expect("a directory");
         fs::write(path.join("notes"), "mine").expect("a file");
-        open().expect("there is room").remove();
+        open().expect("enough free space").remove();
         let left = fs::read_dir(&path).expect("it stays");
         let left: Vec<_> = left.flatten().map(|entry| entry.file_name()).collect();
         assert_eq!(left, ["notes"]);
@@ -436,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_shard_takes_no_others_place_on_any_disk_and_one_that_kafka_renamed_is_found() {
+    fn a_new_shard_overwrites_no_data_and_a_shard_renamed_by_kafka_is_reported() {
         let path = std::env::temp_dir().join(format!("thalweg-disks-{}", std::process::id()));
         let disks = [path.join("a"), path.join("b")];
         let open = || {
@@ -449,7 +452,7 @@ mod tests {
         let refusal = open().expect_err("another broker's");
         assert!(refusal.contains("shard-1 holds data"), "{refusal}");
         fs::remove_file(disks[1].join("shard-1/1")).expect("ours");
-        drop(open().expect("there is room"));
+        drop(open().expect("enough free space"));
         let stray = disks[1].join("shard-1.0123-stray");
         fs::rename(disks[1].join("shard-1"), &stray).expect("ours");
         let refusal = open().expect_err("Kafka was there");

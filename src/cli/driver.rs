@@ -1,4 +1,4 @@
-//! Which driver carries the broker: `--driver`, and what the machine grants.
+//! Selects the I/O driver from `--driver` and the machine's capabilities.
 
 use crate::admin::BrokerConfig;
 use crate::base::ByteCount;
@@ -8,14 +8,14 @@ use crate::runtime::real::{Driver, ZeroCopyMode};
 
 use super::Failure;
 
-/// What is said of `Driver::Threads` wherever it stands in for the fast one.
-pub(super) const WITHOUT: &str =
-    "the broker runs without it, on threads: as durable, but slower and with more processor time";
+/// The warning for falling back from io_uring to `Driver::Threads`.
+pub(super) const FALLBACK_WARNING: &str =
+    "the broker runs without io_uring, on threads: as durable, but slower and with more CPU time";
 
-/// `driver`, as it is asked for.
+/// The value of the `driver` config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriverChoice {
-    /// The fastest that the machine grants.
+    /// The fastest driver that the machine supports.
     Auto,
     Only(Driver),
 }
@@ -38,7 +38,7 @@ impl DriverChoice {
         }
     }
 
-    /// Asks the machine. `Auto` says in the log why it is not the fast one.
+    /// Probes the machine and picks the driver. `Auto` logs the reason if it falls back to threads.
     pub fn settle(self, limits: Limits) -> Result<Driver, Failure> {
         let missing = match self {
             Self::Only(Driver::Threads) => return Ok(Driver::Threads),
@@ -46,16 +46,16 @@ impl DriverChoice {
         };
         match (self, missing) {
             (_, None) => Ok(Driver::Uring),
-            (Self::Auto, Some(words)) => {
-                tracing::warn!("{WITHOUT}; {words}");
+            (Self::Auto, Some(reason)) => {
+                tracing::warn!("{FALLBACK_WARNING}; {reason}");
                 Ok(Driver::Threads)
             }
-            (Self::Only(_), Some(words)) => Err(Failure::unavailable(words)),
+            (Self::Only(_), Some(reason)) => Err(Failure::unavailable(reason)),
         }
     }
 }
 
-/// What io_uring lacks here, and how to get it.
+/// Returns why io_uring is unavailable and how to fix that, or `None` if it works.
 fn missing(limits: Limits, ring: impl FnOnce() -> Result<(), Refused>) -> Option<String> {
     let too_few = |count: &u64| *count < OPEN_FILES_URING_MIN;
     if let Some(count) = limits.open_files.soft.filter(too_few) {
@@ -83,7 +83,7 @@ mod tests {
     use crate::runtime::probe::Limit;
 
     #[test]
-    fn what_io_uring_lacks_is_told_with_the_remedy() {
+    fn an_unmet_io_uring_requirement_is_reported_with_its_remedy() {
         let limit = |soft| Limit { soft, hard: soft };
         let limits = |files, bytes| Limits {
             locked_memory: limit(bytes),

@@ -25,9 +25,9 @@ const UNLIMITED: i64 = i64::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Durability {
-    /// After the flush: records survive a loss of power.
+    /// Acknowledge after the flush: records survive a power loss.
     Flushed,
-    /// Before the flush, as by default in Kafka: records survive a crash of the broker.
+    /// Acknowledge before the flush, Kafka's default: records survive a broker crash.
     Relaxed,
 }
 
@@ -39,7 +39,7 @@ impl Durability {
         }
     }
 
-    /// Adds the keys that `configs` lacks. Fails if one that it has asks for the other durability.
+    /// Adds this mode's keys to `configs` unless already set. Fails on a conflicting value.
     fn add_to(self, configs: &mut Vec<(String, String)>) -> Result<(), String> {
         if let Some((key, value)) = configs.iter().find(|it| self.conflicts_with(&it.0, &it.1)) {
             return Err(format!(
@@ -60,7 +60,8 @@ impl Durability {
         Ok(())
     }
 
-    /// A value that is no number is left for the broker to refuse.
+    /// Returns true if the config implies the other mode. Non-numeric values are left to the
+    /// broker.
     fn conflicts_with(self, key: &str, value: &str) -> bool {
         match (self, key, value.parse::<i64>()) {
             (Self::Flushed, FLUSH_MESSAGES, Ok(count)) => count != 1,
@@ -88,7 +89,7 @@ impl Durability {
     }
 }
 
-/// The whole command line: that of `Arguments`, and `topic create --durability`.
+/// Returns the full command-line definition: `Arguments` plus `topic create --durability`.
 pub(super) fn command_with_flag() -> clap::Command {
     let flag = Arg::new(FLAG)
         .long(FLAG)
@@ -101,8 +102,8 @@ pub(super) fn command_with_flag() -> clap::Command {
 }
 
 /// Parses a command line, and expands `--durability` into topic configs.
-pub(super) fn parse_and_expand(words: &[OsString]) -> Result<Arguments, Error> {
-    let matches = command_with_flag().try_get_matches_from(words)?;
+pub(super) fn parse_and_expand(args: &[OsString]) -> Result<Arguments, Error> {
+    let matches = command_with_flag().try_get_matches_from(args)?;
     let mut arguments = Arguments::from_arg_matches(&matches)?;
     let topic = matches.subcommand_matches("topic");
     if let Command::Topic(Topic::Create { configs, .. }) = &mut arguments.command
@@ -115,8 +116,8 @@ pub(super) fn parse_and_expand(words: &[OsString]) -> Result<Arguments, Error> {
     Ok(arguments)
 }
 
-/// Returns the durability of each topic whose configs the broker describes. A refusal is no error:
-/// DescribeConfigs needs a permission that Metadata does not.
+/// Returns the durability of each topic whose configs the broker describes. Errors are ignored,
+/// since DescribeConfigs needs a permission that Metadata does not.
 pub(super) fn describe<'a>(
     topics: impl Iterator<Item = &'a str>,
     client: &mut Client,

@@ -1,4 +1,4 @@
-//! Durations as people write them: `500ms`, `90s`, `1h30m`, `7d`.
+//! Parses human-readable durations: `500ms`, `90s`, `1h30m`, `7d`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// Reads whole numbers, each with one of the units ms, s, m (or min), h, d and w, and adds them.
+/// Parses and sums integers, each followed by one of the units ms, s, m (or min), h, d and w.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = milliseconds(text).map(Duration::from_millis);
     duration.ok_or_else(|| "write a duration like 500ms, 90s, 5m, 1h30m or 7d".to_owned())
@@ -19,7 +19,7 @@ fn milliseconds(text: &str) -> Option<u64> {
         let (digits, after) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit())?);
         let unit_end = after.find(|it: char| it.is_ascii_digit());
         let (unit, after) = after.split_at(unit_end.unwrap_or(after.len()));
-        // No capitals: 1M may be meant as a month, or as a million.
+        // Lowercase only: 1M could mean a month or a million.
         let unit = match unit.trim() {
             "ms" => 1,
             "s" => SECOND,
@@ -37,8 +37,8 @@ fn milliseconds(text: &str) -> Option<u64> {
     }
 }
 
-/// Converts a duration to the unit that the name of a config ends with. Returns None if the key is
-/// no time, or the value is no duration or no whole number of that unit.
+/// Converts a duration to the unit in the config key's suffix. Returns `None` if the key has no
+/// time unit, or the value is not a duration or not a whole multiple of that unit.
 pub fn in_unit_of(key: &str, value: &str) -> Option<u64> {
     let unit = match key.rsplit(['.', '-']).next()? {
         "ms" => 1,
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ambiguous_or_too_large_is_no_duration() {
+    fn ambiguous_or_overflowing_durations_are_rejected() {
         for text in [
             "",
             "5",
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_gets_a_duration_in_its_own_unit_and_never_a_rounded_one() {
+    fn a_duration_is_converted_to_the_config_unit_without_rounding() {
         assert_eq!(in_unit_of("retention.ms", "1d"), Some(86_400_000));
         assert_eq!(in_unit_of("log-retention-hours", "7d"), Some(168));
         assert_eq!(in_unit_of("offsets.retention.minutes", "2h"), Some(120));

@@ -12,8 +12,8 @@ use super::arguments::{Broker, Output};
 use super::client::{Client, NEWEST, check, shown, text};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
-use super::topic::{WAIT, ask_controller};
-use super::{Failure, say};
+use super::topic::{ADMIN_TIMEOUT, call_controller};
+use super::{Failure, print_line};
 use crate::wire::ErrorCode;
 use crate::wire::codes::{LOG_END_OFFSET, UNCLEAN_CANDIDATE};
 use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -39,7 +39,7 @@ pub struct Elect {
     /// Only this partition of the topic.
     #[arg(long, value_name = "N", requires = "topic")]
     pub partition: Option<i32>,
-    /// Elect the leaders. Records that only other replicas have are lost for good.
+    /// Run the election. Records that exist only on other replicas are permanently lost.
     #[arg(long)]
     pub execute: bool,
     #[command(flatten)]
@@ -51,13 +51,13 @@ pub struct Elect {
 struct Offline {
     topic: String,
     partition: i32,
-    /// The broker that would lead. None: no replica can at present.
+    /// The broker that would become leader, or `None` if no replica is available.
     candidate: Option<i32>,
-    /// Where the candidate's log ends.
+    /// The candidate's log end offset.
     log_end: Option<i64>,
-    /// Brokers that have all acknowledged records.
+    /// The brokers in the ISR or ELR, which have all acknowledged records.
     eligible: Vec<i32>,
-    /// What the broker answered to the election; None before it.
+    /// The election result, or `None` before the election.
     outcome: Option<Result<(), String>>,
 }
 
@@ -74,8 +74,8 @@ pub fn run(options: &Elect) -> Result<u8, Failure> {
         elect(&options.broker, &mut offline)?;
     }
     match options.broker.output {
-        Output::Text => say(report(&offline, options.execute, client.node_numbers()))?,
-        Output::Json => say(json!({
+        Output::Text => print_line(report(&offline, options.execute, client.node_numbers()))?,
+        Output::Json => print_line(json!({
             "executed": options.execute,
             "partitions": offline.iter().map(Offline::to_json).collect::<Vec<_>>(),
         }))?,
@@ -118,7 +118,7 @@ fn find_offline(client: &mut Client, options: &Elect) -> Result<Vec<Offline>, Fa
     }
 }
 
-/// Asks one broker where its logs end, of the partitions that it would lead.
+/// Fetches from `broker` the log end offsets of the partitions that it would lead.
 fn read_log_ends(client: &mut Client, broker: i32, offline: &mut [Offline]) -> Result<(), Failure> {
     let topics = by_topic(offline.iter().filter(|it| it.candidate == Some(broker)));
     let topics = topics.map(|(name, partitions)| {
@@ -153,8 +153,8 @@ fn elect(broker: &Broker, offline: &mut [Offline]) -> Result<(), Failure> {
     let request = ElectLeadersRequest::default()
         .with_election_type(UNCLEAN)
         .with_topic_partitions(Some(topics.collect()))
-        .with_timeout_ms(WAIT.as_millis() as i32);
-    let reply = ask_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
+        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+    let reply = call_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
     check(reply.error_code, None, "the election")?;
     let mut outcomes = BTreeMap::new();
     for topic in &reply.replica_election_results {

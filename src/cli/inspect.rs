@@ -1,8 +1,8 @@
-//! `thalweg inspect`: what a stopped data directory holds, and what of it can not be read.
+//! `thalweg inspect`: shows the contents of a data directory and reports corruption.
 //!
-//! The journals are opened as a start would open them, over a shadow: what a start would cut or
-//! repair is told, and nothing is written. A directory that a broker uses is refused, because what
-//! is read while it is written means nothing.
+//! The journals go through normal recovery on an in-memory overlay, so truncations and repairs are
+//! reported but nothing is written. A directory in use by a broker is rejected, because concurrent
+//! writes would make the result inconsistent.
 
 mod replicas;
 
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use self::replicas::{Cuts, Replicas};
+use self::replicas::{Replicas, Truncations};
 use super::Failure;
 use super::arguments::Output;
 use super::data_dir::{self, DataDir};
@@ -35,83 +35,87 @@ pub struct Inspect {
     /// A data directory; its broker must be stopped.
     #[arg(value_name = "DIR", value_parser = paths::parser())]
     pub directory: PathBuf,
-    /// Read every group and compare it with its checksums.
+    /// Read every write group and verify its checksums.
     #[arg(long)]
     pub verify: bool,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
 }
 
 /// One shard's journal.
-struct Opened {
+struct ShardJournal {
     shard: ShardId,
     journal: Journal,
-    cuts: Cuts,
+    truncations: Truncations,
     committed: Committed,
     checks: BTreeMap<u32, SegmentCheck>,
 }
 
-/// What a stream is called outside: topic and partition.
-type Names = BTreeMap<StreamId, String>;
+/// The display name of each stream: topic and partition.
+type StreamNames = BTreeMap<StreamId, String>;
 
-/// What the metadata say of the journals' streams.
-struct Known {
-    /// The same on all nodes, also where one was made with another before it joined.
+/// The cluster metadata needed to describe the journals' streams.
+struct ClusterInfo {
+    /// The cluster id from the metadata, which overrides one generated before the node joined.
     cluster: String,
-    names: Names,
-    /// None: the node is alone.
+    names: StreamNames,
+    /// The replica sets, or `None` for a standalone node.
     replicas: Option<Replicas>,
 }
 
-/// Prints what there is; 1 if something that had been acknowledged can not be read.
+/// Prints the report. Returns 1 if acknowledged data cannot be read.
 pub fn run(options: &Inspect) -> Result<u8, Failure> {
-    let held = data_dir::hold(&options.directory)?;
+    let dir = data_dir::hold(&options.directory)?;
     let mut metadata = Metadata::default();
     let mut opened = Vec::new();
-    for place in &held.manifest.shards {
-        opened.push(open(&held, place, options.verify, &mut metadata)?);
+    for shard in &dir.manifest.shards {
+        opened.push(open(&dir, shard, options.verify, &mut metadata)?);
     }
-    let mut names = Names::from([
+    let mut names = StreamNames::from([
         (StreamId::METADATA, "(metadata)".to_owned()),
         (StreamId::QUORUM, "(quorum)".to_owned()),
         (StreamId::COMMITTED, "(committed)".to_owned()),
         (StreamId::STARTS, "(starts)".to_owned()),
     ]);
     for topic in metadata.topics() {
-        for place in topic.partitions() {
-            names.insert(place.stream, format!("{}-{}", topic.name, place.partition));
+        for partition in topic.partitions() {
+            names.insert(
+                partition.stream,
+                format!("{}-{}", topic.name, partition.partition),
+            );
         }
     }
-    let node = held.manifest.node;
+    let node = dir.manifest.node;
     let committed = opened.iter_mut();
     let committed = committed.flat_map(|one| std::mem::take(&mut one.committed));
     let replicas = Replicas::of(&metadata, node, committed.collect());
     for one in &mut opened {
         let partitions = metadata.topics().flat_map(|topic| topic.partitions());
-        let is_held = |place| replicas.is_none() || metadata.holds(node, place);
-        let here = partitions.filter(|place| place.shard == one.shard && is_held(*place));
-        let mut streams = here.map(|place| place.stream);
+        let is_held = |partition| replicas.is_none() || metadata.holds(node, partition);
+        let here =
+            partitions.filter(|partition| partition.shard == one.shard && is_held(*partition));
+        let mut streams = here.map(|partition| partition.stream);
         one.journal.reconcile(&mut streams, &mut Nothing);
     }
     let cluster = match metadata.cluster_id() {
-        "" => held.manifest.cluster_id.clone(),
-        known => known.to_owned(),
+        "" => dir.manifest.cluster_id.clone(),
+        info => info.to_owned(),
     };
-    let known = Known {
+    let info = ClusterInfo {
         cluster,
         names,
         replicas,
     };
     match options.output {
-        Output::Text => print_text(&held, &opened, &known),
-        Output::Json => println!("{}", to_json(&held, &opened, &known)),
+        Output::Text => print_text(&dir, &opened, &info),
+        Output::Json => println!("{}", to_json(&dir, &opened, &info)),
     }
-    let damaged = opened.iter().any(|one| one.damages() > 0);
+    let damaged = opened.iter().any(|one| one.damage_count() > 0);
     Ok(u8::from(damaged))
 }
 
-/// Keeps nothing: the journal's own book has what is told here.
+/// A `Replay` that ignores all events, for callers that need only the journal's own index.
 pub struct Nothing;
 
 impl Replay for Nothing {
@@ -125,14 +129,14 @@ impl Replay for Nothing {
 }
 
 fn open(
-    held: &DataDir,
-    place: &ShardPlace,
+    dir: &DataDir,
+    shard: &ShardPlace,
     verify: bool,
     metadata: &mut Metadata,
-) -> Result<Opened, Failure> {
-    let path = held.path.join(&place.directory);
+) -> Result<ShardJournal, Failure> {
+    let path = dir.path.join(&shard.directory);
     let unreadable =
-        |error: String| Failure::data_dir(format!("{} can not be read: {error}", path.display()));
+        |error: String| Failure::data_dir(format!("{} cannot be read: {error}", path.display()));
     let broken = |error: JournalError| unreadable(format!("{error:?}"));
     let pool = BlockPool::default();
     let files = || {
@@ -140,17 +144,17 @@ fn open(
             .map_err(|error| unreadable(format!("{error:?}")))
     };
     let mut shadow = Shadow::over(files()?, pool.clone());
-    let settings = held.manifest.journal_of(place);
+    let settings = dir.manifest.journal_of(shard);
     let now = crate::base::Now::default();
-    let mut cuts = Cuts::default();
+    let mut cuts = Truncations::default();
     let mut journal =
         Journal::open(settings, &mut shadow, pool.clone(), now, &mut cuts).map_err(broken)?;
-    if place.id == ShardId::ZERO {
+    if shard.id == ShardId::ZERO {
         let log = MetadataLog::open(&mut journal, &mut shadow)
             .map_err(|error| unreadable(format!("the metadata: {error:?}")))?;
         *metadata = log.metadata().clone();
     }
-    // Damage there is told with the rest.
+    // Corruption in this stream is reported together with all other corruption.
     let committed = read_committed(&mut journal, &mut shadow).unwrap_or_default();
     let mut checks = BTreeMap::new();
     if verify {
@@ -162,30 +166,31 @@ fn open(
             checks.insert(segment.number, check);
         }
     }
-    Ok(Opened {
-        shard: place.id,
+    Ok(ShardJournal {
+        shard: shard.id,
         journal,
-        cuts,
+        truncations: cuts,
         committed,
         checks,
     })
 }
 
-impl Opened {
-    /// What the start noticed, and what only reading every group did.
-    fn damages(&self) -> usize {
+impl ShardJournal {
+    /// Counts the corrupt locations found by recovery, plus those found only by `--verify`.
+    fn damage_count(&self) -> usize {
         let segments = self.journal.segments();
         let unnoticed = segments.iter().map(|segment| {
             let check = self.checks.get(&segment.number);
             let bad = check.map_or(&[][..], |check| &check.bad);
-            let new = (0..bad.len()).filter(|number| !self.is_noticed(segment.file, bad, *number));
+            let new = (0..bad.len()).filter(|number| !self.is_reported(segment.file, bad, *number));
             new.count()
         });
         self.journal.damage().len() + unnoticed.sum::<usize>()
     }
 
-    /// The start notices a group that is lost at the one behind it, before the next bad place.
-    fn is_noticed(&self, file: FileId, bad: &[Position], number: usize) -> bool {
+    /// Returns true if recovery already reported `bad[number]`. Recovery detects a lost write group
+    /// at the following group, which lies before the next corrupt position.
+    fn is_reported(&self, file: FileId, bad: &[Position], number: usize) -> bool {
         let (at, next) = (bad[number], bad.get(number + 1));
         self.journal.damage().iter().any(|damage| {
             let before_next = next.is_none_or(|next| damage.at < *next);
@@ -222,8 +227,8 @@ impl Opened {
         row
     }
 
-    fn print(&self, known: &Known) {
-        let names = &known.names;
+    fn print(&self, info: &ClusterInfo) {
+        let names = &info.names;
         println!("\nshard {}", self.shard.0);
         let mut headings = vec!["segment", "file", "first group", "used", "live", "state"];
         if !self.checks.is_empty() {
@@ -234,9 +239,11 @@ impl Opened {
             table.row(self.segment_row(&segment));
         }
         println!("{table}");
-        println!("{}", self.stream_table(known));
-        if known.replicas.is_some() {
-            self.cuts.lines(names).for_each(|line| println!("{line}"));
+        println!("{}", self.stream_table(info));
+        if info.replicas.is_some() {
+            self.truncations
+                .lines(names)
+                .for_each(|line| println!("{line}"));
         }
         for damage in self.journal.damage() {
             let (first, last) = (damage.first.0, damage.last.0);
@@ -245,7 +252,7 @@ impl Opened {
                 "  DAMAGE: {}",
                 match damage.gone {
                     true => format!("{file} is gone, with groups {first} to {last}"),
-                    false => format!("groups {first} to {last} can not be read, in {file} at {at}"),
+                    false => format!("groups {first} to {last} cannot be read, in {file} at {at}"),
                 }
             );
             for (stream, from, to) in &damage.streams {
@@ -257,27 +264,27 @@ impl Opened {
             let name = name_of(names, *stream);
             let last = to.0 - 1;
             println!(
-                "  DAMAGE: {name} offsets {} to {last} do not match their sums",
+                "  DAMAGE: {name} offsets {} to {last} do not match their checksums",
                 from.0
             );
         }
     }
 
-    fn stream_table(&self, known: &Known) -> Table {
+    fn stream_table(&self, info: &ClusterInfo) -> Table {
         let mut headings = vec!["stream", "partition", "first", "end", "bytes"];
-        if known.replicas.is_some() {
+        if info.replicas.is_some() {
             headings.extend(["set", "committed"]);
         }
         let mut table = Table::new(&headings);
         for stream in self.journal.streams() {
             let mut row = vec![
                 stream.stream.0.to_string(),
-                name_of(&known.names, stream.stream),
+                name_of(&info.names, stream.stream),
                 stream.first.0.to_string(),
                 stream.end.0.to_string(),
                 stream.bytes.to_string(),
             ];
-            if let Some(replicas) = &known.replicas {
+            if let Some(replicas) = &info.replicas {
                 row.extend(replicas.cells(&stream));
             }
             table.row(row);
@@ -285,14 +292,14 @@ impl Opened {
         table
     }
 
-    fn to_json(&self, known: &Known) -> Value {
-        let names = &known.names;
+    fn to_json(&self, info: &ClusterInfo) -> Value {
+        let names = &info.names;
         let segments = self.journal.segments();
         let segments = segments
             .iter()
             .map(|segment| self.segment_json(segment, names));
         let streams = self.journal.streams();
-        let streams = streams.iter().map(|stream| stream_json(stream, known));
+        let streams = streams.iter().map(|stream| stream_json(stream, info));
         let damage = self.journal.damage().iter().map(|damage| {
             json!({
                 "file": damage.file.0,
@@ -309,13 +316,13 @@ impl Opened {
             "streams": streams.collect::<Vec<_>>(),
             "damage": damage.collect::<Vec<_>>(),
         });
-        if known.replicas.is_some() {
-            json["cuts"] = json!(self.cuts.to_json(names));
+        if info.replicas.is_some() {
+            json["cuts"] = json!(self.truncations.to_json(names));
         }
         json
     }
 
-    fn segment_json(&self, segment: &SegmentFacts, names: &Names) -> Value {
+    fn segment_json(&self, segment: &SegmentFacts, names: &StreamNames) -> Value {
         let check = self.checks.get(&segment.number).map(|check| {
             json!({
                 "groups": check.groups.len(),
@@ -338,64 +345,65 @@ impl Opened {
     }
 }
 
-/// Offsets of partitions: the first, and the one after the last.
-fn ranges_json(ranges: &[(StreamId, Index, Index)], names: &Names) -> Vec<Value> {
+/// Converts half-open offset ranges of partitions to JSON.
+fn ranges_json(ranges: &[(StreamId, Index, Index)], names: &StreamNames) -> Vec<Value> {
     let ranges = ranges.iter().map(|(stream, from, to)| {
         json!({ "partition": name_of(names, *stream), "from": from.0, "until": to.0 })
     });
     ranges.collect()
 }
 
-fn stream_json(stream: &StreamFacts, known: &Known) -> Value {
+fn stream_json(stream: &StreamFacts, info: &ClusterInfo) -> Value {
     let mut json = json!({
         "stream": stream.stream.0,
-        "partition": name_of(&known.names, stream.stream),
+        "partition": name_of(&info.names, stream.stream),
         "first": stream.first.0,
         "end": stream.end.0,
         "bytes": stream.bytes.0,
     });
-    if let Some(replicas) = &known.replicas {
+    if let Some(replicas) = &info.replicas {
         replicas.add_to(stream, &mut json);
     }
     json
 }
 
-/// A stream of no topic is one whose topic was deleted, and which a start gives up.
-fn name_of(names: &Names, stream: StreamId) -> String {
+/// Returns a stream's display name. An unknown stream belongs to a deleted topic, and is dropped at
+/// the next startup.
+fn name_of(names: &StreamNames, stream: StreamId) -> String {
     names
         .get(&stream)
         .cloned()
         .unwrap_or_else(|| "(deleted)".to_owned())
 }
 
-fn print_text(held: &DataDir, opened: &[Opened], known: &Known) {
+fn print_text(dir: &DataDir, opened: &[ShardJournal], info: &ClusterInfo) {
     println!(
         "{}: cluster {}, node {}, {} shards",
-        held.path.display(),
-        known.cluster,
-        held.manifest.node.0,
+        dir.path.display(),
+        info.cluster,
+        dir.manifest.node.0,
         opened.len()
     );
-    if let Some(replicas) = &known.replicas {
+    if let Some(replicas) = &info.replicas {
         println!("{replicas}");
     }
-    opened.iter().for_each(|one| one.print(known));
-    let damages: usize = opened.iter().map(Opened::damages).sum();
+    opened.iter().for_each(|one| one.print(info));
+    let damages: usize = opened.iter().map(ShardJournal::damage_count).sum();
     match damages {
         0 => println!("\nNo damage found. Nothing was changed."),
-        1 => println!("\n1 place can not be read. Nothing was changed."),
-        count => println!("\n{count} places can not be read. Nothing was changed."),
+        1 => println!("\n1 location cannot be read. Nothing was changed."),
+        count => println!("\n{count} locations cannot be read. Nothing was changed."),
     }
 }
 
-fn to_json(held: &DataDir, opened: &[Opened], known: &Known) -> Value {
+fn to_json(dir: &DataDir, opened: &[ShardJournal], info: &ClusterInfo) -> Value {
     let mut json = json!({
-        "cluster": known.cluster,
-        "node": held.manifest.node.0,
-        "damages": opened.iter().map(Opened::damages).sum::<usize>(),
-        "shards": opened.iter().map(|one| one.to_json(known)).collect::<Vec<_>>(),
+        "cluster": info.cluster,
+        "node": dir.manifest.node.0,
+        "damages": opened.iter().map(ShardJournal::damage_count).sum::<usize>(),
+        "shards": opened.iter().map(|one| one.to_json(info)).collect::<Vec<_>>(),
     });
-    if let Some(replicas) = &known.replicas {
+    if let Some(replicas) = &info.replicas {
         json["replica_sets"] = json!(replicas.to_json());
     }
     json

@@ -1,4 +1,4 @@
-//! Addresses as people write them: `HOST:PORT`, IPv6 in brackets.
+//! Parses and resolves `HOST:PORT` addresses, with IPv6 in brackets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,18 +10,18 @@ use super::Failure;
 pub use crate::admin::HostPort;
 
 impl HostPort {
-    /// Reads `HOST:PORT`. `flag` is named in the complaint.
+    /// Parses `HOST:PORT`. The error message names `flag`.
     pub fn parse(text: &str, flag: &str) -> Result<Self, Failure> {
         Self::read(text)
             .map_err(|what| Failure::usage(format!("{flag} {text}: {what}; write it as HOST:PORT")))
     }
 
-    /// Every address the host stands for, IPv4 first; at least one.
+    /// Resolves the host to at least one address, IPv4 first.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         resolve(&self.host, self.port)
     }
 
-    /// As `resolve`, where we are to listen ourselves; `flag` changes it.
+    /// Resolves an address to listen on. The error message suggests changing `flag`.
     pub fn resolve_own(&self, flag: &str) -> Result<Vec<SocketAddr>, Failure> {
         self.resolve().map_err(|error| {
             Failure::unavailable(format!(
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_address_is_refused_with_the_form_to_use() {
+    fn an_invalid_address_is_rejected_with_the_expected_format() {
         for bad in [
             "localhost",
             ":9092",
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_is_never_told_to_clients() {
+    fn a_wildcard_is_never_advertised() {
         let concrete = |text| HostPort::parse(text, "--listen").unwrap().concrete_host();
 
         assert_eq!(concrete("0.0.0.0:1"), None);

@@ -1,4 +1,4 @@
-//! What a broker is started with of `listeners` and what belongs to it, with places in its file.
+//! Validates `listeners` and related configs at startup, reporting errors with file positions.
 
 use crate::admin::listener_key::is_for_controllers;
 use crate::admin::listeners::{ListenersError, static_listeners};
@@ -7,7 +7,7 @@ use crate::admin::{BrokerConfig, InForce, ListenAt, ListenerKey};
 use super::Failure;
 use super::config_file::KeyPositions;
 
-/// At least one. An error in a file is reported with its position.
+/// Returns the configured listeners, at least one. Errors in a file include their position.
 pub fn resolve(broker: &BrokerConfig, positions: &KeyPositions) -> Result<Vec<ListenAt>, Failure> {
     static_listeners(broker).or_else(|error| {
         let ListenersError {
@@ -19,31 +19,31 @@ pub fn resolve(broker: &BrokerConfig, positions: &KeyPositions) -> Result<Vec<Li
             true => Failure::usage(message),
             false => Failure::config(message),
         };
-        positions.tell(&[key], Err(failure))
+        positions.annotate(&[key], Err(failure))
     })
 }
 
-/// A setting for one listener must name a listener that exists: a limit for any other would protect
-/// nothing. It is only a warning, one line each, if the file has controllers or a flag has replaced
-/// its listeners.
+/// Checks that per-listener configs name an existing listener, since a misspelled limit would
+/// protect nothing. Returns warnings instead for controller listeners, or if a flag has `replaced`
+/// the file's listeners.
 pub fn check_keys(
     broker: &BrokerConfig,
     positions: &KeyPositions,
     replaced: bool,
 ) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
-    for of in broker.names().filter_map(ListenerKey::read) {
-        let Some(others) = of.others(InForce::fixed(broker)) else {
+    for parsed in broker.names().filter_map(ListenerKey::read) {
+        let Some(others) = parsed.others(InForce::fixed(broker)) else {
             continue;
         };
-        let key = of.name();
-        if replaced || is_for_controllers(&of.listener, broker) {
+        let key = parsed.name();
+        if replaced || is_for_controllers(&parsed.listener, broker) {
             notes.push(format!("{key} has no effect: there is no such listener"));
             continue;
         }
-        let words = format!("{key} names an unknown listener: {others}");
-        let refused = Failure::config(words);
-        return positions.tell(&[&key], Err(refused));
+        let message = format!("{key} names an unknown listener: {others}");
+        let refused = Failure::config(message);
+        return positions.annotate(&[&key], Err(refused));
     }
     Ok(notes)
 }

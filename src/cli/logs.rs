@@ -1,4 +1,4 @@
-//! The broker's log: what `RUST_LOG` says of it at the start, and what is set while it runs.
+//! Broker logging: initial levels from `RUST_LOG`, and level changes at runtime.
 
 use std::io;
 use std::sync::Arc;
@@ -12,22 +12,20 @@ use crate::runtime::Watched;
 use super::arguments::LogFormat;
 use super::has_colours;
 
-/// What is logged where `RUST_LOG` is not set, or says nothing that can be read.
+/// The filter used if `RUST_LOG` is unset or invalid.
 const DEFAULT: &str = "info";
 
-/// Begins to log on standard error. What changes of the loggers is in force when the change is
-/// done.
+/// Starts logging to standard error. Changes to the returned loggers take effect synchronously.
 pub fn start(format: LogFormat) -> Arc<Watched<Loggers>> {
-    let said = std::env::var(EnvFilter::DEFAULT_ENV).ok();
-    let said = said.filter(|said| EnvFilter::builder().parse(said).is_ok());
-    let written = Written::read(said.as_deref().unwrap_or(DEFAULT));
+    let spec = std::env::var(EnvFilter::DEFAULT_ENV).ok();
+    let spec = spec.filter(|spec| EnvFilter::builder().parse(spec).is_ok());
+    let directives = Directives::read(spec.as_deref().unwrap_or(DEFAULT));
     let logs = tracing_subscriber::fmt()
-        .with_env_filter(written.filter(&written.loggers))
+        .with_env_filter(directives.filter(&directives.loggers))
         .with_writer(io::stderr)
-        // A closed pipe or a full disk can not take a log line, nor the message about it, which
-        // would panic.
+        // With a broken pipe or a full disk, reporting the failed write would itself panic.
         .log_internal_errors(false);
-    let loggers = written.loggers.clone();
+    let loggers = directives.loggers.clone();
     match format {
         LogFormat::Text => {
             let logs = logs.with_ansi(has_colours(&io::stderr()));
@@ -35,7 +33,7 @@ pub fn start(format: LogFormat) -> Arc<Watched<Loggers>> {
             let handle = logs.reload_handle();
             logs.init();
             Arc::new(Watched::new(loggers, move |loggers| {
-                told(handle.reload(written.filter(loggers)));
+                log_reload_error(handle.reload(directives.filter(loggers)));
             }))
         }
         LogFormat::Json => {
@@ -43,32 +41,32 @@ pub fn start(format: LogFormat) -> Arc<Watched<Loggers>> {
             let handle = logs.reload_handle();
             logs.init();
             Arc::new(Watched::new(loggers, move |loggers| {
-                told(handle.reload(written.filter(loggers)));
+                log_reload_error(handle.reload(directives.filter(loggers)));
             }))
         }
     }
 }
 
-/// It fails only where the log itself is gone.
-fn told(reloaded: Result<(), tracing_subscriber::reload::Error>) {
+/// Logs a failed filter reload, which happens only if the subscriber was dropped.
+fn log_reload_error(reloaded: Result<(), tracing_subscriber::reload::Error>) {
     if let Err(error) = reloaded {
         tracing::error!(%error, "cannot change the log levels; they stay as they are");
     }
 }
 
-/// What `RUST_LOG` says.
-struct Written {
+/// The parsed directives of `RUST_LOG`.
+struct Directives {
     loggers: Loggers,
-    /// What it says of spans and fields, which are no loggers: that stays.
+    /// Span and field directives, which are not loggers and are kept unchanged.
     others: Vec<String>,
 }
 
-impl Written {
-    fn read(said: &str) -> Self {
-        // Who names some loggers only hears nothing of the others.
+impl Directives {
+    fn read(spec: &str) -> Self {
+        // Loggers that `RUST_LOG` does not name are off.
         let mut loggers = Loggers::new(LogLevel::Off);
         let mut others = Vec::new();
-        for directive in said.split(',').filter(|one| !one.is_empty()) {
+        for directive in spec.split(',').filter(|one| !one.is_empty()) {
             match read_level(directive) {
                 Some(edit) => loggers.change(edit),
                 None => others.push(directive.to_owned()),
@@ -89,8 +87,8 @@ impl Written {
     }
 }
 
-/// `LEVEL`, `MODULE=LEVEL`, or `MODULE` for all that it says. A logger's name has dots where the
-/// module's has colons. None: something else.
+/// Parses `METADATA_VERSION`, `MODULE=LEVEL` or `MODULE` (trace level), replacing `::` with dots in
+/// the logger name. Returns `None` for any other directive.
 fn read_level(directive: &str) -> Option<LoggerEdit> {
     let edit = |name: &str, level| {
         let (name, level) = (name.replace("::", "."), Some(log_level(level)));
@@ -138,12 +136,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_rust_log_says_is_told_of_loggers_and_kept_of_everything_else() {
-        let check = |said: &str, root, set: &[(&str, LogLevel)], filter: &str| {
-            let written = Written::read(said);
-            assert_eq!(written.loggers.root(), root, "{said}");
-            assert_eq!(written.loggers.set().collect::<Vec<_>>(), set, "{said}");
-            assert_eq!(written.filter(&written.loggers).to_string(), filter);
+    fn rust_log_levels_become_loggers_and_other_directives_are_kept() {
+        let check = |spec: &str, root, set: &[(&str, LogLevel)], filter: &str| {
+            let directives = Directives::read(spec);
+            assert_eq!(directives.loggers.root(), root, "{spec}");
+            assert_eq!(directives.loggers.set().collect::<Vec<_>>(), set, "{spec}");
+            assert_eq!(directives.filter(&directives.loggers).to_string(), filter);
         };
         let shard = "thalweg.shard";
 
@@ -175,15 +173,15 @@ mod tests {
     }
 
     #[test]
-    fn fatal_is_silence_since_nothing_is_logged_so() {
-        let mut written = Written::read("info");
+    fn the_fatal_level_turns_logging_off() {
+        let mut directives = Directives::read("info");
         let level = Some(LogLevel::Fatal);
 
-        written.loggers.change(LoggerEdit {
+        directives.loggers.change(LoggerEdit {
             name: ROOT.to_owned(),
             level,
         });
 
-        assert_eq!(written.filter(&written.loggers).to_string(), "off");
+        assert_eq!(directives.filter(&directives.loggers).to_string(), "off");
     }
 }

@@ -1,4 +1,4 @@
-//! Manual pages and completions, from the definition of a command line: ours, and loadgen's.
+//! Generates man pages and shell completions for `thalweg` and `loadgen`.
 
 use std::io::Write;
 use std::path::Path;
@@ -7,33 +7,33 @@ use clap::Command;
 
 pub use clap_complete::Shell;
 
-use super::{Failure, unwritten};
+use super::{Failure, stdout_failure};
 
-/// Writes a page for the program and one for each of its commands into `folder`, which is made.
+/// Writes a man page for the program and each subcommand, creating `directory` if needed.
 ///
 /// # Errors
-/// The folder can not be made or written to.
-pub fn write_pages(program: Command, folder: &Path) -> Result<(), Failure> {
-    let written = std::fs::create_dir_all(folder);
-    let written = written.and_then(|()| clap_mangen::generate_to(program, folder));
+/// The directory cannot be created or written to.
+pub fn write_pages(program: Command, directory: &Path) -> Result<(), Failure> {
+    let written = std::fs::create_dir_all(directory);
+    let written = written.and_then(|()| clap_mangen::generate_to(program, directory));
     written.map_err(|error| {
         Failure::failed(format!(
-            "can not write to {}: {error}; choose another folder",
-            folder.display()
+            "cannot write to {}: {error}; choose another directory",
+            directory.display()
         ))
     })
 }
 
-/// Prints what a shell needs to complete the program's words.
+/// Prints the completion script for `shell`.
 ///
 /// # Errors
-/// They can not be written.
+/// Writing to standard output fails.
 pub fn print_completions(mut program: Command, shell: Shell) -> Result<(), Failure> {
     let name = program.get_name().to_owned();
-    // `generate` would panic where nobody reads.
-    let mut words = Vec::new();
-    clap_complete::generate(shell, &mut program, name, &mut words);
-    std::io::stdout().write_all(&words).map_err(unwritten)
+    // Buffer the script: `generate` would panic on a broken pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut program, name, &mut script);
+    std::io::stdout().write_all(&script).map_err(stdout_failure)
 }
 
 #[cfg(test)]
@@ -45,13 +45,13 @@ mod tests {
 
     #[test]
     fn every_command_has_a_page_with_its_flags() {
-        let folder = std::env::temp_dir().join(format!("thalweg-manual-{}", std::process::id()));
+        let directory = std::env::temp_dir().join(format!("thalweg-manual-{}", std::process::id()));
 
-        write_pages(Arguments::command(), &folder).expect("there is room");
+        write_pages(Arguments::command(), &directory).expect("the pages are written");
 
-        let page = std::fs::read_to_string(folder.join("thalweg-serve.1")).expect("a page");
+        let page = std::fs::read_to_string(directory.join("thalweg-serve.1")).expect("a page");
         assert!(page.contains("data\\-dir"), "{page}");
-        assert!(folder.join("thalweg-topic-create.1").is_file());
-        std::fs::remove_dir_all(&folder).expect("ours");
+        assert!(directory.join("thalweg-topic-create.1").is_file());
+        std::fs::remove_dir_all(&directory).expect("ours");
     }
 }

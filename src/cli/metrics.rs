@@ -1,4 +1,4 @@
-//! Where `serve` opens its port for metrics, and where it does not.
+//! Binds the metrics port of `serve`, on loopback unless remote access is allowed.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use super::Failure;
 use super::settings::Settings;
 
-/// Binds what `--metrics` names. None: it names nothing.
+/// Binds the `--metrics` address. Returns `None` if metrics are disabled.
 pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
     let Some(at) = &settings.metrics else {
         return Ok(None);
@@ -26,12 +26,12 @@ pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
     let bound = TcpListener::bind(first).map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => {
-                "something listens there already; stop it, or choose another port"
+                "another process listens there; stop it, or choose another port"
             }
             _ => "choose an address of this machine",
         };
         Failure::unavailable(format!(
-            "can not serve metrics on {first}: {error}; {advice} with --metrics HOST:PORT"
+            "cannot serve metrics on {first}: {error}; {advice} with --metrics HOST:PORT"
         ))
     })?;
     Ok(Some(bound))

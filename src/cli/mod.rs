@@ -1,11 +1,11 @@
-//! The command line: `serve`, and what talks to a broker.
+//! The command line: `serve` and the client commands.
 //!
-//! Knows: flags, output for people, exit codes, the data directory's manifest file.
-//! Must not know: how a shard decides anything.
-//! May use: every room. Used by: `main`.
+//! Knows: flags, human-readable output, exit codes, the data directory's manifest file.
+//! Must not know: shard internals.
+//! May use: every module. Used by: `main`.
 //!
-//! Exit codes are those of `EXIT_CODES`; README and `--help` list the same.
-//! Begin at `arguments`, then the file of each command.
+//! `EXIT_CODES` defines the exit codes; the manual and `--help` list them too.
+//! Start reading at `arguments`, then the file of each command.
 
 pub mod arguments;
 pub mod bind;
@@ -23,8 +23,9 @@ pub mod driver;
 mod durability;
 mod duration;
 pub mod elect;
+mod flag_compat;
+mod foreign_files;
 pub mod group;
-mod habits;
 pub mod inspect;
 pub mod listen;
 pub mod listeners;
@@ -33,16 +34,15 @@ pub mod manual;
 pub mod metrics;
 mod node_numbers;
 pub mod paths;
-pub mod patience;
 pub mod peers;
 pub mod produce;
 pub mod recover;
 mod replicate;
 mod requirements;
+pub mod retry;
 pub mod serve;
 pub mod settings;
 pub mod status;
-mod strangers;
 pub mod table;
 pub mod time;
 pub mod topic;
@@ -58,43 +58,43 @@ use crate::runtime::{end_with_closed_pipe, keep_freed_memory};
 use arguments::{Cluster, Command, Consume};
 use durability::command_with_flag;
 
-/// With the commit that it was built from, if that is known.
+/// The version string, including the git commit if known.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
 const UNAVAILABLE: u8 = 69;
 const CANT_CREATE: u8 = 73;
-/// `shard` ends a broker with it.
+/// Exit code that `shard` uses after a disk failure (EX_IOERR).
 const DISK_FAILED: u8 = 74;
 const TRY_AGAIN: u8 = 75;
 const CONFIG: u8 = 78;
 
-/// 128 and the number of SIGPIPE.
+/// Exit code after a broken pipe: 128 + SIGPIPE.
 const CLOSED_PIPE: u8 = 141;
 
-/// Every exit code and what it says, for scripts; from 64 on those of sysexits.h.
+/// All exit codes and their meanings. Codes from 64 up follow sysexits.h.
 pub const EXIT_CODES: [(u8, &str); 8] = [
     (0, "done"),
     (FAILED, "failed"),
     (USAGE, "wrong usage"),
     (UNAVAILABLE, "the machine lacks something"),
-    (CANT_CREATE, "the data directory can not be used"),
+    (CANT_CREATE, "the data directory cannot be used"),
     (DISK_FAILED, "the disk failed"),
     (
         TRY_AGAIN,
-        "a broker can not be reached or is not ready: try again later",
+        "a broker cannot be reached or is not ready: try again later",
     ),
     (CONFIG, "the configuration is wrong"),
 ];
 
-/// The exit codes for `--help`, a line each.
+/// Formats the exit codes for `--help`, one per line.
 fn exit_codes_help() -> String {
-    let lines = EXIT_CODES.map(|(code, words)| format!("\n  {code:>2}  {words}"));
+    let lines = EXIT_CODES.map(|(code, meaning)| format!("\n  {code:>2}  {meaning}"));
     format!("Exit codes:{}", lines.concat())
 }
 
-/// What ends a command before its work is done: a sentence for people, and an exit code.
+/// A command's error: a message for the user and an exit code.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     pub message: String,
@@ -102,7 +102,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The command failed, and would again.
+    /// Creates a non-retriable failure.
     pub fn failed(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -110,7 +110,7 @@ impl Failure {
         }
     }
 
-    /// What was typed can not be (what clap itself refuses ends with the same code).
+    /// Creates a usage error, with the same exit code that clap uses.
     pub fn usage(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -118,7 +118,8 @@ impl Failure {
         }
     }
 
-    /// It may work later, unchanged (EX_TEMPFAIL): no broker answers, or it says so.
+    /// Creates a retriable failure (EX_TEMPFAIL): a broker is unreachable or sent a retriable
+    /// error.
     pub fn try_again(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -126,12 +127,12 @@ impl Failure {
         }
     }
 
-    /// Whether the same may work later: `try_again` made it.
-    pub fn may_pass(&self) -> bool {
+    /// Returns true if the failure was created by `try_again`.
+    pub fn is_retriable(&self) -> bool {
         self.code == TRY_AGAIN
     }
 
-    /// A requirement of this machine is missing (EX_UNAVAILABLE).
+    /// Creates a failure for an unmet system requirement (EX_UNAVAILABLE).
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -139,7 +140,7 @@ impl Failure {
         }
     }
 
-    /// The configuration is wrong (EX_CONFIG).
+    /// Creates a failure for an invalid configuration (EX_CONFIG).
     pub fn config(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -147,7 +148,7 @@ impl Failure {
         }
     }
 
-    /// The data directory can not be used (EX_CANTCREAT).
+    /// Creates a failure for an unusable data directory (EX_CANTCREAT).
     pub fn data_dir(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -156,34 +157,33 @@ impl Failure {
     }
 }
 
-/// What is written there may have colours: people read it, and have not asked for none
-/// (no-color.org).
+/// Returns true if `stream` is a terminal and `NO_COLOR` is unset or empty (no-color.org).
 fn has_colours(stream: &impl IsTerminal) -> bool {
-    let unwanted = std::env::var_os("NO_COLOR").is_some_and(|said| !said.is_empty());
+    let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     stream.is_terminal() && !unwanted
 }
 
-/// Prints a result.
-fn say(words: impl Display) -> Result<(), Failure> {
-    writeln!(std::io::stdout(), "{words}").map_err(unwritten)
+/// Prints a line to standard output.
+fn print_line(line: impl Display) -> Result<(), Failure> {
+    writeln!(std::io::stdout(), "{line}").map_err(stdout_failure)
 }
 
-/// The error for results that can not be written. A closed pipe needs no message: its reader has
-/// enough. If its signal does not end us, our exit code is the one that a shell would report.
-fn unwritten(error: std::io::Error) -> Failure {
+/// Converts a failed write to standard output into a `Failure`. A broken pipe gets no message, and
+/// the exit code that a shell reports for SIGPIPE.
+fn stdout_failure(error: std::io::Error) -> Failure {
     match error.kind() {
         ErrorKind::BrokenPipe => Failure {
             message: String::new(),
             code: CLOSED_PIPE,
         },
         _ => Failure::failed(format!(
-            "can not write to standard output: {error}; make room there or write elsewhere, then \
+            "cannot write to standard output: {error}; free some space or write elsewhere, then \
              run the command again"
         )),
     }
 }
 
-/// This program as it was typed, for commands to type next.
+/// Returns the program name as invoked, for use in suggested commands.
 fn program() -> String {
     let typed = std::env::args_os().next();
     typed.map_or_else(
@@ -192,19 +192,19 @@ fn program() -> String {
     )
 }
 
-/// A hint for users at a terminal; it would disturb a program.
-fn hint(words: &str) {
+/// Prints a hint to standard error, only if that is a terminal.
+fn hint(message: &str) {
     if std::io::stderr().is_terminal() {
-        eprintln!("{words}");
+        eprintln!("{message}");
     }
 }
 
-/// Runs the program on its real arguments.
+/// Parses the process's arguments and runs the command.
 pub fn main() -> ExitCode {
     keep_freed_memory();
-    let arguments = habits::parse();
-    // A broker, the demo that ends its broker itself, and a member that leaves its group outlive
-    // who reads their words.
+    let arguments = flag_compat::parse();
+    // These commands must survive a broken pipe: a broker keeps serving, the demo must stop its
+    // broker, and a group member must leave its group.
     if !matches!(
         arguments.command,
         Command::Serve(_) | Command::Demo(_) | Command::Consume(Consume { group: Some(_), .. })
@@ -252,9 +252,9 @@ mod tests {
         let readme = readme.collect::<Vec<_>>().join(" ");
         let help = command_with_flag().render_help().to_string();
 
-        let codes = EXIT_CODES.map(|(code, words)| format!("{code} {words}"));
+        let codes = EXIT_CODES.map(|(code, meaning)| format!("{code} {meaning}"));
 
-        // What follows the list in README must not be one more code.
+        // Match the next word too, so that an extra code in the docs fails the test.
         let list = format!("exit codes for scripts: {}. Colours", codes.join(", "));
         assert!(readme.contains(&list), "README should say: {list}");
         assert!(help.ends_with(&(exit_codes_help() + "\n")), "{help}");

@@ -1,11 +1,11 @@
-//! The number by which text for people names a node.
+//! Maps broker ids to the node ids shown in text output.
 //!
-//! Flags and logs say node 1, and on the wire that node is broker 1000. Text follows the flags and
-//! logs. JSON keeps the broker ids, by which programs address brokers.
+//! Node 1 in flags and logs is broker 1000 on the wire. Text output follows the flags and logs.
+//! JSON keeps the broker ids, which programs use to address brokers.
 
 use crate::base::NodeId;
 
-/// How a cluster's broker ids map to the numbers that people see.
+/// The mapping from a cluster's broker ids to the node ids shown to users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeNumbers {
     /// Apache Kafka and other brokers: the broker id is the node's number.

@@ -1,9 +1,9 @@
-//! `--peers`: the nodes of a cluster, as each of them is told.
+//! `--peers`: the configured list of a cluster's nodes.
 
 pub mod bootstrap;
 mod controller_listener;
+pub(super) mod duplicates;
 pub(super) mod topology;
-pub(super) mod twice;
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -26,24 +26,25 @@ const SECRET_FILE: &str = "peer.secret.file";
 #[derive(Clone, Debug)]
 pub struct PeerList {
     peers: Vec<Peer>,
-    own: Peer,
-    /// Where this node listens: its controller listener, or else its address in the list.
+    local: Peer,
+    /// The peer listen address: the controller listener, or else this node's entry in the list.
     listener: HostPort,
     secrets: Secrets,
 }
 
-/// What the nodes of a cluster know and strangers do not.
+/// The shared secrets with which the nodes of a cluster authenticate each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Secrets {
-    /// The one that this node proves.
+    /// The secret that this node authenticates with.
     pub own: Vec<u8>,
-    /// Another one that is valid, too, so that a secret can be changed on one node after the other.
+    /// A second accepted secret, which allows rotation by a rolling restart.
     pub other: Option<Vec<u8>>,
 }
 
 impl Secrets {
-    /// What a file has: two lines of text are two secrets, anything else is one. A byte-order mark
-    /// stays part of the first, as nodes of earlier releases expect it; the handshake ignores it.
+    /// Parses a secret file: two lines of text are two secrets, anything else is one. A byte-order
+    /// mark stays part of the first, as nodes of earlier releases expect it; the handshake ignores
+    /// it.
     fn of(file: &[u8]) -> Self {
         let whole = file.trim_ascii();
         let lines = whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
@@ -55,8 +56,8 @@ impl Secrets {
             )
         };
         match lines.collect::<Vec<_>>()[..] {
-            [own, other] if is_marked_text(own) && is_text(other) => Self {
-                own: own.to_vec(),
+            [primary, other] if is_marked_text(primary) && is_text(other) => Self {
+                own: primary.to_vec(),
                 other: Some(other.to_vec()),
             },
             _ => Self {
@@ -67,48 +68,52 @@ impl Secrets {
     }
 }
 
-/// The others, and the port where they find this node.
+/// The peer list and the bound sockets for peer connections.
 pub struct Peers {
     list: PeerList,
     pub listeners: Listeners,
 }
 
-/// Reads who belongs to the cluster. None: this node is alone.
+/// Resolves the cluster's nodes, or returns `None` for a standalone node.
 ///
-/// A file that was written for Kafka may name voters that this node is none of, or that have no
-/// secret: a node that was alone with such a file stays so, and `notes` say why. `is_new`: there is
-/// no data yet.
+/// A Kafka config file may list voters that exclude this node, or lack a secret. An existing
+/// standalone node then stays standalone, and the reason is added to `notes`. `is_new` means that
+/// there is no data yet.
 pub fn resolve(
     options: &Serve,
     broker: &BrokerConfig,
     (node, is_new): (Option<NodeId>, bool),
     notes: &mut Vec<String>,
 ) -> Result<Option<PeerList>, Failure> {
-    let data = if is_new { Data::New } else { Data::Other };
+    let data = if is_new {
+        DataDirState::New
+    } else {
+        DataDirState::Other
+    };
     resolve_for(options, broker, (node, data), notes)
 }
 
-/// What the data directory holds at the start.
+/// The state of the data directory at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Data {
+pub(super) enum DataDirState {
     New,
-    /// It was created for a node of a cluster.
-    OfCluster,
-    /// It may be a single node's. Earlier releases ran such a node alone if its voters had no
-    /// secret, so it still takes a secret to make it part of a cluster.
+    /// Created for a node of a cluster.
+    Clustered,
+    /// Possibly a standalone node's data. Earlier releases ran a node standalone if its voters had
+    /// no secret, so it still needs a secret to join a cluster.
     Other,
 }
 
-/// As `resolve`, with all that is known of the data directory.
+/// Resolves the cluster's nodes like `resolve`, given the full state of the data directory.
 pub(super) fn resolve_for(
     options: &Serve,
     broker: &BrokerConfig,
-    (node, data): (Option<NodeId>, Data),
+    (node, data): (Option<NodeId>, DataDirState),
     notes: &mut Vec<String>,
 ) -> Result<Option<PeerList>, Failure> {
-    let (is_new, is_flag) = (data == Data::New, options.peers.is_some());
+    let (is_new, is_flag) = (data == DataDirState::New, options.peers.is_some());
     let read = |list: &str| {
-        let may_lack_secret = !is_flag && data != Data::Other;
+        let may_lack_secret = !is_flag && data != DataDirState::Other;
         let list = PeerList::read(list, broker, node, may_lack_secret)?;
         // The flag overrides the file, and with it the file's controller listener.
         Ok(if is_flag {
@@ -118,11 +123,11 @@ pub(super) fn resolve_for(
         })
     };
     let Some(list) = broker.given(VOTERS).map(str::trim) else {
-        return match of_servers(broker, node, read) {
-            // Beside others with such a file it would found a cluster of its own.
-            Err(why) if is_new => Err(Failure::config(why)),
-            Err(why) => {
-                notes.push(format!("{why}; this node stays alone, as it was"));
+        return match from_bootstrap_servers(broker, node, read) {
+            // Fail, or each new node with this config would form a separate cluster.
+            Err(reason) if is_new => Err(Failure::config(reason)),
+            Err(reason) => {
+                notes.push(format!("{reason}; this node stays alone, as it was"));
                 Ok(None)
             }
             found => {
@@ -137,27 +142,27 @@ pub(super) fn resolve_for(
     }
     match read(list) {
         Ok(list) => Ok(Some(list)),
-        Err(why) if is_flag => Err(Failure::usage(format!("--peers: {why}"))),
-        // Beside others with such a file it would found a cluster of its own.
-        Err(why) if secret.is_some() || is_new => Err(Failure::config(format!(
-            "{VOTERS}: {why}; for a node that is alone leave it out"
+        Err(reason) if is_flag => Err(Failure::usage(format!("--peers: {reason}"))),
+        // Fail, or each new node with this config would form a separate cluster.
+        Err(reason) if secret.is_some() || is_new => Err(Failure::config(format!(
+            "{VOTERS}: {reason}; omit it for a standalone node"
         ))),
-        Err(why) => {
-            notes.push(format!("{VOTERS}: {why}; this node stays alone"));
+        Err(reason) => {
+            notes.push(format!("{VOTERS}: {reason}; this node stays alone"));
             Ok(None)
         }
     }
 }
 
-/// The same from Kafka's newer list, which has no numbers.
-fn of_servers(
+/// Builds the peer list from `controller.quorum.bootstrap.servers`, which has no node ids.
+fn from_bootstrap_servers(
     broker: &BrokerConfig,
     node: Option<NodeId>,
     read: impl Fn(&str) -> Result<PeerList, String>,
 ) -> Result<Option<PeerList>, String> {
     let read = bootstrap::voters(broker, node)?.map(|list| read(&list));
     let read = read.transpose();
-    read.map_err(|why| format!("{}: {why}", bootstrap::KEY))
+    read.map_err(|reason| format!("{}: {reason}", bootstrap::KEY))
 }
 
 impl PeerList {
@@ -173,24 +178,24 @@ impl PeerList {
         may_lack_secret: bool,
     ) -> Result<Self, String> {
         let peers = read(list)?;
-        twice::check(&peers)?;
-        let own = own(&peers, node)?.clone();
+        duplicates::check(&peers)?;
+        let local = local_peer(&peers, node)?.clone();
         let secrets = match may_lack_secret && needs_no_secret(broker) {
             true => Secrets::default(),
             false => secrets(broker.given(SECRET_FILE), &peers)?,
         };
-        let (host, port) = (own.host.clone(), own.port);
+        let (host, port) = (local.host.clone(), local.port);
         Ok(Self {
             peers,
-            own,
+            local,
             listener: HostPort { host, port },
             secrets,
         })
     }
 
-    /// Listens where the controller listener says, if there is one.
+    /// Uses the controller listener's address for peer connections, if one is configured.
     fn on_controller_listener(mut self, broker: &BrokerConfig) -> Self {
-        if let Some(listener) = controller_listener::choose(broker, self.own.port) {
+        if let Some(listener) = controller_listener::choose(broker, self.local.port) {
             self.listener.port = listener.port;
             // Nodes on loopback need no secret, so their port must not be opened to the network.
             let is_private = self.secrets.own.is_empty() && !self.is_unprotected();
@@ -206,13 +211,13 @@ impl PeerList {
         self.secrets.own.is_empty() && !are_on_loopback(&self.peers)
     }
 
-    /// The number of this node.
+    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
-        self.own.node
+        self.local.node
     }
 
-    /// Where this node listens for the others.
-    pub(super) fn own_address(&self) -> HostPort {
+    /// Returns the address on which this node listens for peers.
+    pub(super) fn listen_address(&self) -> HostPort {
         self.listener.clone()
     }
 
@@ -225,22 +230,22 @@ impl PeerList {
             Ipv6Addr::UNSPECIFIED,
             self.listener.port,
         ))];
-        let listeners = bind::patiently(|| match self.listener.concrete_host() {
+        let listeners = bind::with_retry(|| match self.listener.concrete_host() {
             Some(_) => Listeners::bind(&addresses, cores),
             None => Listeners::bind(&both_families, cores)
                 .or_else(|_| Listeners::bind(&addresses, cores)),
         });
         let listeners = listeners.map_err(|error| {
-            if (&self.listener.host, self.listener.port) != (&self.own.host, self.own.port) {
+            if (&self.listener.host, self.listener.port) != (&self.local.host, self.local.port) {
                 return bind::unavailable(&error, "the controller listener in listeners");
             }
             let mut failure = bind::unavailable(&error, "--peers");
-            // Without --node-id the data directory says which of the list this node is.
+            // Without --node-id, the node id comes from the data directory.
             if error.error.kind() == ErrorKind::AddrNotAvailable {
                 failure.message += &format!(
                     "; by --node-id or by its data this machine is node {}: {}",
-                    self.own.node.0,
-                    how_to_be(self.own.node)
+                    self.local.node.0,
+                    node_id_hint(self.local.node)
                 );
             }
             failure
@@ -252,45 +257,42 @@ impl PeerList {
     }
 }
 
-/// What to do with `--peers`, so that a machine has this number. Places count from 1.
-pub(super) fn how_to_be(node: NodeId) -> String {
+/// Returns a hint on how to write `--peers` so that a machine gets the id `node`.
+pub(super) fn node_id_hint(node: NodeId) -> String {
     match node.0 {
         0 => "write it as 0@HOST:PORT in --peers".to_owned(),
-        node => format!("put it at place {node} of --peers (or write it as {node}@HOST:PORT)"),
+        node => format!("put it at position {node} of --peers (or write it as {node}@HOST:PORT)"),
     }
 }
 
-/// Which of them this node is: the one with this number, or else the only one on this machine.
-fn own(peers: &[Peer], node: Option<NodeId>) -> Result<&Peer, String> {
-    let is_own = |peer: &&Peer| match node {
+/// Finds this node in `peers`: by id if given, or else as the only entry on this machine.
+fn local_peer(peers: &[Peer], node: Option<NodeId>) -> Result<&Peer, String> {
+    let is_local = |peer: &&Peer| match node {
         Some(node) => peer.node == node,
         None => bootstrap::is_here(&peer.host),
     };
-    let mut found = peers.iter().filter(is_own);
-    let why = match (found.next(), found.next(), node) {
-        (Some(own), None, _) => return Ok(own),
+    let mut found = peers.iter().filter(is_local);
+    let reason = match (found.next(), found.next(), node) {
+        (Some(local_peer), None, _) => return Ok(local_peer),
         (_, _, Some(node)) => format!("node {} is none of these", node.0),
         (None, ..) => "none of these is known to be this machine".to_owned(),
         _ => "several of these are on this machine".to_owned(),
     };
     let numbers = peers.iter().map(|peer| peer.node.0.to_string());
     let numbers = numbers.collect::<Vec<_>>().join(", ");
-    Err(format!(
-        "{why}: say with --node-id which this node is: {numbers}"
-    ))
+    Err(format!("{reason}: set --node-id to one of: {numbers}"))
 }
 
-/// `host:port` of each node, numbered from 1, or with their numbers as Kafka writes them:
-/// `1@host:port`.
+/// Parses a list of `host:port` (ids count from 1) or of Kafka-style `id@host:port` entries.
 pub fn read(list: &str) -> Result<Vec<Peer>, String> {
     let mut peers: Vec<Peer> = Vec::new();
-    for (place, text) in (1..).zip(list.split(',').map(str::trim)) {
+    for (position, text) in (1..).zip(list.split(',').map(str::trim)) {
         let (node, address) = match text.split_once('@') {
-            None => (place, text),
+            None => (position, text),
             Some((number, address)) => {
                 let number = number.parse::<u16>();
-                let words = format!("{text}: a node is written as HOST:PORT or N@HOST:PORT");
-                (number.map_err(|_| words)?, address)
+                let message = format!("{text}: a node is written as HOST:PORT or N@HOST:PORT");
+                (number.map_err(|_| message)?, address)
             }
         };
         let at = HostPort::read(address);
@@ -301,17 +303,17 @@ pub fn read(list: &str) -> Result<Vec<Peer>, String> {
             .iter()
             .any(|peer| peer.node == node || peer.host == host && peer.port == port)
         {
-            return Err(format!("{text} is there twice"));
+            return Err(format!("{text} is listed twice"));
         }
         peers.push(Peer { node, host, port });
     }
     match peers.len() {
-        0..=1 => Err("name all nodes, this one too".to_owned()),
+        0..=1 => Err("list all nodes, including this one".to_owned()),
         _ => Ok(peers),
     }
 }
 
-/// The secrets of these nodes; an empty one if none is named and none is needed.
+/// Reads the secret file. Without a file, returns an empty secret if all peers are on loopback.
 pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
     if let Some(file) = file {
         let read = std::fs::read(file);
@@ -325,8 +327,8 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
     match are_on_loopback(peers) {
         true => Ok(Secrets::default()),
         false => Err(
-            "nodes on several machines need a secret, the same on all, as anybody could write into \
-             them otherwise: --peer-secret-file FILE, or peer.secret.file in a configuration file"
+            "nodes on several machines need a secret, the same on all, or anyone could write to \
+             them: --peer-secret-file FILE, or peer.secret.file in a configuration file"
                 .to_owned(),
         ),
     }
@@ -346,11 +348,11 @@ fn is_loopback(host: &str) -> bool {
 }
 
 impl Peers {
-    /// What the shards are told.
+    /// Builds the cluster configuration for the shards.
     pub fn config(&self, addresses: &Addresses, manifest: &Manifest) -> ClusterConfig {
         let listeners = addresses.listeners.iter();
-        let listeners = listeners.map(|it| it.registration(&self.list.own.host));
-        let journals = manifest.shards.iter().map(|place| place.incarnation);
+        let listeners = listeners.map(|it| it.registration(&self.list.local.host));
+        let journals = manifest.shards.iter().map(|shard| shard.incarnation);
         ClusterConfig {
             peers: self.list.peers.clone(),
             port: self.list.listener.port,
@@ -369,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_numbered_by_their_place_or_by_what_stands_before_them() {
+    fn node_ids_come_from_the_list_position_or_an_explicit_prefix() {
         let nodes = |list| read(list).map(|all| all.iter().map(|it| it.node.0).collect::<Vec<_>>());
 
         assert_eq!(nodes("a:1,b:1, c:1").ok(), Some(vec![1, 2, 3]));
@@ -383,21 +385,24 @@ mod tests {
     fn a_node_finds_itself_where_one_of_the_hosts_is_this_machine() {
         let found = |list: &str, node: Option<u16>| {
             let peers = read(list).expect("a list");
-            own(&peers, node.map(NodeId)).map(|own| own.node.0)
+            local_peer(&peers, node.map(NodeId)).map(|local| local.node.0)
         };
-        // No machine has these.
+        // Reserved for documentation (RFC 5737), so never local.
         let [there, away] = ["203.0.113.1:1", "203.0.113.2:1"];
 
         assert_eq!(found(&format!("localhost:1,{there},{away}"), None), Ok(1));
         assert_eq!(found(&format!("{there},{away},127.0.0.1:1"), None), Ok(3));
         assert_eq!(found(&format!("{there},{away}"), Some(2)), Ok(2));
-        for (list, node, words) in [
+        for (list, node, expected) in [
             (format!("{there},{away}"), None, "none of these is known"),
             ("localhost:1,localhost:2".to_owned(), None, "several"),
             (format!("{there},{away}"), Some(4), "node 4 is none of"),
         ] {
-            let why = found(&list, node).expect_err("it can not be known");
-            assert!(why.contains(words) && why.ends_with(": 1, 2"), "{why}");
+            let reason = found(&list, node).expect_err("the local node is undetermined");
+            assert!(
+                reason.contains(expected) && reason.ends_with(": 1, 2"),
+                "{reason}"
+            );
         }
     }
 
@@ -413,8 +418,8 @@ mod tests {
     #[test]
     fn a_second_line_of_text_is_a_second_secret() {
         let secrets = |file: &[u8]| {
-            let Secrets { own, other } = Secrets::of(file);
-            (own, other)
+            let Secrets { own: local, other } = Secrets::of(file);
+            (local, other)
         };
 
         let (one, two) = (b"one".to_vec(), b"two".to_vec());

@@ -1,6 +1,6 @@
-//! `thalweg produce`: lines of standard input to records of a topic.
+//! `thalweg produce`: sends lines of standard input to a topic as records.
 //!
-//! `lines` takes the input apart, `input` reads ahead, `sender` sends what has arrived meanwhile.
+//! `lines` splits the input, `input` reads ahead, and `sender` sends the buffered lines.
 
 mod input;
 mod lines;
@@ -13,20 +13,19 @@ use serde_json::json;
 
 use super::arguments::{Broker, Compression, Output, Produce};
 use super::cluster::Cluster;
-use super::{Failure, hint, say};
-use input::{Input, Line, Remarks};
+use super::{Failure, hint, print_line};
+use input::{Input, InputWarnings, Line};
 use sender::Sender;
 
-/// Without acknowledgement: no reply comes, not even one that says what went wrong.
+/// acks=0: the broker sends no response, not even for errors.
 const ACKS_NONE: i16 = 0;
-/// Acknowledged by all in-sync replicas.
+/// acks=all: acknowledged by all in-sync replicas.
 const ACKS_ALL: i16 = -1;
 
-/// How soon a user who types hears that the broker is gone.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the connection is checked while waiting for interactive input.
+const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sends every line of standard input; returns once all are acknowledged, or, with `--acks 0`, on
-/// their way.
+/// Sends every line of standard input. Returns once all are acknowledged (sent, with `--acks 0`).
 pub fn run(options: &Produce) -> Result<u8, Failure> {
     let create = true;
     let mut cluster = Cluster::connect(&options.broker.bootstrap_server, &options.topic, create)?;
@@ -34,8 +33,8 @@ pub fn run(options: &Produce) -> Result<u8, Failure> {
         cluster.check_partition(partition)?;
     }
     let separator = options.key_separator.clone().map(String::into_bytes);
-    let is_typed = std::io::stdin().is_terminal();
-    if is_typed {
+    let is_interactive = std::io::stdin().is_terminal();
+    if is_interactive {
         let topic = &options.topic;
         hint(&format!(
             "Each line that you type is a record of {topic}; Ctrl-D ends it."
@@ -43,8 +42,8 @@ pub fn run(options: &Produce) -> Result<u8, Failure> {
     }
     let input = Input::read(separator, options.raw, std::io::stdin());
     let mut sender = Sender::new(options);
-    let ended = send_all(&input, is_typed, &mut sender, &mut cluster);
-    tell(input.remarks(), options);
+    let ended = send_all(&input, is_interactive, &mut sender, &mut cluster);
+    warn_about_input(input.warnings(), options);
     let sent = sender.sent;
     ended.map_err(|failure| {
         let done = match options.acks {
@@ -62,15 +61,15 @@ pub fn run(options: &Produce) -> Result<u8, Failure> {
 
 fn send_all(
     input: &Input,
-    is_typed: bool,
+    is_interactive: bool,
     sender: &mut Sender<'_>,
     cluster: &mut Cluster,
 ) -> Result<(), Failure> {
     loop {
-        while is_typed && input.is_silent_for(LOOK_EVERY) {
-            cluster.look();
+        while is_interactive && input.is_idle_for(CONNECTION_CHECK_INTERVAL) {
+            cluster.check_connection();
         }
-        // What has arrived while the last request was under way is the next batch.
+        // The lines read while the previous request was in flight form the next batch.
         match input.take(sender.batch_bytes_max, |line| sender.bytes_of(line))? {
             Some(lines) => sender.send(cluster, &lines)?,
             None => return Ok(()),
@@ -78,10 +77,10 @@ fn send_all(
     }
 }
 
-/// Warns of records that may not be what the user meant. It does so for programs too: the records
-/// are stored by now.
-fn tell(remarks: Remarks, options: &Produce) {
-    if let Some(changed) = remarks.changed.told() {
+/// Warns about converted input and lines without a key. Prints even without a terminal, because the
+/// records are already stored.
+fn warn_about_input(remarks: InputWarnings, options: &Produce) {
+    if let Some(changed) = remarks.conversions.warning() {
         eprintln!("thalweg: {changed}");
     }
     let lines = match remarks.keyless {
@@ -108,8 +107,8 @@ fn report(options: &Produce, sent: u64) -> Result<(), Failure> {
         (Output::Json, _) => {
             let acknowledged = if confirmed { sent } else { 0 };
             let topic = &options.topic;
-            let told = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
-            return say(told);
+            let summary = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
+            return print_line(summary);
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
-//! `thalweg cluster recover`: the data of one node becomes the beginning of the cluster again, as
-//! most of the others have lost theirs. Further survivors join it with their records.
+//! `thalweg cluster recover`: rebuilds a cluster from one node's data after a majority of nodes
+//! have lost theirs. Other survivors can join it and keep their records.
 //!
-//! This tells what the node has, and with `--execute` leaves an order in its data directory. The
-//! next start carries it out, where it can be decided and written like any other change
-//! (`cluster::recover`). An order without effect harms nothing.
+//! The command reports what the node has, and with `--execute` writes a recovery request to its
+//! manifest. The next startup applies the request as a normal metadata change (`cluster::recover`).
+//! A stale request is ignored.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::arguments::Output;
 use super::data_dir::{self, DataDir, random_id};
 use super::inspect::Nothing;
-use super::{Failure, paths, say};
+use super::{Failure, paths, print_line};
 use crate::base::{NodeId, Now};
 use crate::cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
 use crate::journal::{Journal, StreamId};
@@ -22,92 +22,92 @@ use crate::runtime::BlockPool;
 use crate::runtime::real::FileDirectory;
 use crate::runtime::shadow::Shadow;
 
-/// Partitions that are named to people; programs get all.
+/// Maximum number of partitions listed in text output. JSON lists all.
 const NAMED_MAX: usize = 20;
 
 /// Flags of `cluster recover`.
 #[derive(Args, Clone, Debug)]
 pub struct Recover {
-    /// The data directory of the node that is left; its broker must be stopped.
+    /// Data directory of the surviving node; its broker must be stopped.
     #[arg(long, value_name = "DIR", value_parser = paths::parser())]
     pub data_dir: PathBuf,
-    /// Another node that still has its data, and will join with --join; may be given several times.
+    /// Another node that still has its data and will rejoin with --join; may be repeated.
     #[arg(long, value_name = "NODE_ID", conflicts_with = "join")]
     pub survivor: Vec<u16>,
-    /// For a further survivor: join the recovered cluster of this id, and keep the records.
+    /// On an additional survivor: join the recovered cluster with this id, keeping the records.
     #[arg(long, value_name = "CLUSTER_ID", allow_hyphen_values = true)]
     pub join: Option<String>,
-    /// Do it. What only other nodes had stays lost.
+    /// Perform the recovery. Data that existed only on other nodes is permanently lost.
     #[arg(long)]
     pub execute: bool,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
 }
 
-/// Tells what the node has, and does what is asked.
+/// Reports what would be recovered and, with `--execute`, schedules the recovery.
 pub fn run(options: &Recover) -> Result<u8, Failure> {
-    let mut held = data_dir::hold(&options.data_dir)?;
-    let known = read(&held)?;
-    let order = order(options, &known)?;
-    let left = Left::of(&known, held.manifest.node, &order.survivors);
+    let mut dir = data_dir::hold(&options.data_dir)?;
+    let metadata = read_metadata(&dir)?;
+    let recovery = plan_recovery(options, &metadata)?;
+    let report = RecoveryReport::of(&metadata, dir.manifest.node, &recovery.survivors);
     if options.execute {
-        let mut manifest = held.manifest.clone();
-        manifest.recovery = Some(order.clone());
-        held.rewrite(manifest)?;
+        let mut manifest = dir.manifest.clone();
+        manifest.recovery = Some(recovery.clone());
+        dir.rewrite(manifest)?;
     }
     match options.output {
-        Output::Text if order.joins => say(left.joining(options, &order.to))?,
-        Output::Text => say(left.told(options, &order.to))?,
-        Output::Json => say(left.to_json(options.execute.then_some(&order.to)))?,
+        Output::Text if recovery.joins => print_line(report.to_join_text(options, &recovery.to))?,
+        Output::Text => print_line(report.to_text(options, &recovery.to))?,
+        Output::Json => print_line(report.to_json(options.execute.then_some(&recovery.to)))?,
     }
     Ok(0)
 }
 
-/// Checks the flags against the node's metadata, and returns the order for its next start.
-fn order(options: &Recover, known: &Metadata) -> Result<Recovery, Failure> {
-    let named = |typed: &u16| NodeId(*typed).or_by_broker_id(|it| known.member(it).is_some());
+/// Validates the flags against the node's metadata, and returns the recovery request.
+fn plan_recovery(options: &Recover, metadata: &Metadata) -> Result<Recovery, Failure> {
+    let named = |typed: &u16| NodeId(*typed).or_by_broker_id(|it| metadata.member(it).is_some());
     let survivors: Vec<NodeId> = options.survivor.iter().map(named).collect();
-    if let Some(unknown) = survivors.iter().find(|it| known.member(**it).is_none()) {
+    if let Some(unknown) = survivors.iter().find(|it| metadata.member(**it).is_none()) {
         let message = format!("--survivor: the cluster has no node {}", unknown.0);
         return Err(Failure::failed(message));
     }
-    if options.join.as_deref() == Some(known.cluster_id()) {
+    if options.join.as_deref() == Some(metadata.cluster_id()) {
         return Err(Failure::failed(
             "--join: this node belongs to that cluster already; name the new id that 'cluster \
              recover --execute' printed on the first survivor",
         ));
     }
     Ok(Recovery {
-        from: known.cluster_id().to_owned(),
+        from: metadata.cluster_id().to_owned(),
         to: options.join.clone().unwrap_or_else(random_id),
         survivors,
         joins: options.join.is_some(),
     })
 }
 
-/// All that the node knows of its cluster. Nothing is written.
-fn read(held: &DataDir) -> Result<Metadata, Failure> {
-    let place = &held.manifest.shards[0];
-    let path = held.path.join(&place.directory);
+/// Reads the node's copy of the cluster metadata without writing anything.
+fn read_metadata(dir: &DataDir) -> Result<Metadata, Failure> {
+    let shard = &dir.manifest.shards[0];
+    let path = dir.path.join(&shard.directory);
     let unreadable = |error: &dyn std::fmt::Debug| {
         let path = path.display();
-        Failure::data_dir(format!("{path} can not be read: {error:?}"))
+        Failure::data_dir(format!("{path} cannot be read: {error:?}"))
     };
     let pool = BlockPool::default();
     let files = FileDirectory::open(&path, pool.clone(), true).map_err(|it| unreadable(&it))?;
     let mut shadow = Shadow::over(files, pool.clone());
-    let settings = held.manifest.journal_of(place);
+    let settings = dir.manifest.journal_of(shard);
     let journal = Journal::open(settings, &mut shadow, pool, Now::default(), &mut Nothing);
     let mut journal = journal.map_err(|it| unreadable(&it))?;
     if journal.range(StreamId::QUORUM).is_none() {
         return Err(Failure::data_dir(format!(
-            "{} was never one of several nodes: start it as it is",
-            held.path.display()
+            "{} was never part of a cluster: start it normally",
+            dir.path.display()
         )));
     }
     let log = MetadataLog::open(&mut journal, &mut shadow).map_err(|it| unreadable(&it))?;
-    let opened = QuorumLog::open(held.manifest.node, log, &mut journal, &mut shadow, 0);
+    let opened = QuorumLog::open(dir.manifest.node, log, &mut journal, &mut shadow, 0);
     let archive = match opened.map_err(|it| unreadable(&it))? {
         Ok(quorum) => quorum.into_archive(&mut journal),
         Err(archive) => Ok(archive),
@@ -116,57 +116,57 @@ fn read(held: &DataDir) -> Result<Metadata, Failure> {
     Ok(archive.metadata().clone())
 }
 
-/// What one node has of its cluster.
+/// A summary of the data that the surviving nodes hold.
 #[derive(Debug)]
-struct Left {
+struct RecoveryReport {
     cluster: String,
     node: NodeId,
     others: Vec<u16>,
-    /// The newest time that its metadata name, in milliseconds since 1970.
+    /// The latest timestamp in the node's metadata, in milliseconds since the Unix epoch.
     known_until: Option<i64>,
-    /// It was in sync, as far as it knows.
-    whole: usize,
-    /// Others went on without it.
+    /// The number of partitions with a survivor in the ISR, according to the node's metadata.
+    in_sync: usize,
+    /// Partitions whose surviving replicas had dropped out of the ISR.
     older: Vec<String>,
-    /// They were on other nodes only.
+    /// Partitions without a surviving replica.
     lost: Vec<String>,
 }
 
-impl Left {
-    /// A partition counts by the best replica of `node` and the further `survivors`.
-    fn of(known: &Metadata, node: NodeId, survivors: &[NodeId]) -> Self {
-        let (mut whole, mut older, mut lost) = (0, Vec::new(), Vec::new());
-        for topic in known.topics() {
-            for place in topic.partitions() {
-                let name = || format!("{}-{}", topic.name, place.partition);
-                let further = survivors.iter().map(|it| known.remains(*it, place));
-                match further.fold(known.remains(node, place), Remains::min) {
-                    Remains::All => whole += 1,
+impl RecoveryReport {
+    /// Classifies each partition by its best replica on `node` and the other `survivors`.
+    fn of(metadata: &Metadata, node: NodeId, survivors: &[NodeId]) -> Self {
+        let (mut in_sync, mut older, mut lost) = (0, Vec::new(), Vec::new());
+        for topic in metadata.topics() {
+            for partition in topic.partitions() {
+                let name = || format!("{}-{}", topic.name, partition.partition);
+                let further = survivors.iter().map(|it| metadata.remains(*it, partition));
+                match further.fold(metadata.remains(node, partition), Remains::min) {
+                    Remains::All => in_sync += 1,
                     Remains::Older => older.push(name()),
                     Remains::Nothing => lost.push(name()),
                 }
             }
         }
-        let others = known.nodes().map(|(other, _)| other);
+        let others = metadata.nodes().map(|(other, _)| other);
         Self {
-            cluster: known.cluster_id().to_owned(),
+            cluster: metadata.cluster_id().to_owned(),
             node,
             others: others.filter(|it| *it != node).map(|it| it.0).collect(),
-            known_until: known.retention_clock().map(|at| at.0),
-            whole,
+            known_until: metadata.retention_clock().map(|at| at.0),
+            in_sync,
             older,
             lost,
         }
     }
 
-    /// `new_id`: that of the recovered cluster; None for a dry run.
+    /// Returns the report as JSON. `new_id` is the recovered cluster's id, or `None` in a dry run.
     fn to_json(&self, new_id: Option<&String>) -> serde_json::Value {
         json!({
             "cluster_id": self.cluster,
             "node": self.node.0,
             "other_nodes": self.others,
             "known_until_ms": self.known_until,
-            "in_sync": self.whole,
+            "in_sync": self.in_sync,
             "older": self.older,
             "lost": self.lost,
             "executed": new_id.is_some(),
@@ -174,11 +174,11 @@ impl Left {
         })
     }
 
-    fn joining(&self, options: &Recover, new_id: &str) -> String {
+    fn to_join_text(&self, options: &Recover, new_id: &str) -> String {
         let (directory, node) = (options.data_dir.display(), self.node.0);
         let next = match options.execute {
             true => "Start it with --peers as before.",
-            false => "Nothing was changed: add --execute to go on.",
+            false => "Nothing was changed: add --execute to proceed.",
         };
         format!(
             "{directory} has node {node} of cluster {}. It joins cluster {new_id} with its \
@@ -188,15 +188,16 @@ impl Left {
         )
     }
 
-    fn told(&self, options: &Recover, new_id: &str) -> String {
+    fn to_text(&self, options: &Recover, new_id: &str) -> String {
         let directory = options.data_dir.display();
         let until = self.known_until.map(Timestamp::from_millisecond);
         let until = match until {
             Some(Ok(until)) => format!("until about {until:.0}"),
-            _ => "for a while".to_owned(),
+            _ => "until an unknown time".to_owned(),
         };
         let mut text = format!(
-            "{directory} has node {} of cluster {}, and knows the others {until}. As it knows:\n",
+            "{directory} has node {} of cluster {}, with metadata that is current {until}. \
+             According to it:\n",
             self.node.0, self.cluster
         );
         let flags = options
@@ -208,7 +209,7 @@ impl Left {
             true => "here",
             false => "on the survivors",
         };
-        text += &format!("  {} partitions were in sync {here}.\n", self.whole);
+        text += &format!("  {} partitions were in sync {here}.\n", self.in_sync);
         text += &listed(
             &format!("were behind {here}, and lose their newest records"),
             &self.older,
@@ -217,26 +218,26 @@ impl Left {
             "were on other nodes only: they are lost, and have no leader",
             &self.lost,
         );
-        text += "Records, topics and settings that the others took without this node are lost, \
-                 too.\n";
+        text += "Records, topics and settings that the other nodes accepted without this node are \
+             lost, too.\n";
         text += &match options.execute {
             false => format!(
-                "Nothing was changed. If most of the other nodes' disks are lost for good, go on \
-                 with this one:\n  thalweg cluster recover --data-dir {directory}{flags} \
+                "Nothing was changed. If most of the other nodes' disks are permanently lost, \
+                 recover from this node:\n  thalweg cluster recover --data-dir {directory}{flags} \
                  --execute"
             ),
             true => format!(
-                "The next start of this node with --peers begins the cluster anew, under another \
-                 id. Start the others with empty data directories: they get everything from it. A \
-                 node that still has its data keeps its records after:\n  thalweg cluster recover \
-                 --data-dir DIR --join {new_id} --execute"
+                "The next start of this node with --peers rebuilds the cluster with a new id. \
+                 Start the others with empty data directories: they replicate everything from it. \
+                 A node that still has its data keeps its records after:\n  thalweg cluster \
+                 recover --data-dir DIR --join {new_id} --execute"
             ),
         };
         text
     }
 }
 
-/// Nothing, if there are none.
+/// Formats a line that lists `names`, or returns an empty string if there are none.
 fn listed(what: &str, names: &[String]) -> String {
     if names.is_empty() {
         return String::new();

@@ -1,4 +1,4 @@
-//! `thalweg topic replicate`: a topic with records gets more replicas.
+//! `thalweg topic replicate`: increases the replication factor of an existing topic.
 
 use serde_json::json;
 
@@ -11,10 +11,10 @@ use crate::wire::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicN
 use super::arguments::{Broker, Output};
 use super::client::{NEWEST, check, shown, text};
 use super::config::{self, Resource};
-use super::topic::{WAIT, ask_controller, metadata};
-use super::{Failure, say};
+use super::topic::{ADMIN_TIMEOUT, call_controller, metadata};
+use super::{Failure, print_line};
 
-/// `wanted`: how many replicas each partition is to have; None: as many as those of a new topic.
+/// Raises the topic's replication factor to `wanted`, or to the broker's default if `None`.
 pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Failure> {
     let reply = metadata(Some(name), broker)?;
     let mut brokers: Vec<i32> = reply.brokers.iter().map(|node| node.node_id.0).collect();
@@ -27,10 +27,15 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
     partitions.sort_by_key(|partition| partition.partition_index);
     let count = match wanted {
         Some(count) => count,
-        None => usual(&brokers, broker)?,
+        None => default_factor(&brokers, broker)?,
     };
-    let most = partitions.iter().map(|it| it.replica_nodes.len()).max();
-    if let Some(why) = refusal(count, most.unwrap_or(0), brokers.len(), wanted.is_some()) {
+    let current_max = partitions.iter().map(|it| it.replica_nodes.len()).max();
+    if let Some(why) = refusal(
+        count,
+        current_max.unwrap_or(0),
+        brokers.len(),
+        wanted.is_some(),
+    ) {
         return Err(Failure::failed(format!("{}: {why}", shown(name))));
     }
     let lacking = partitions
@@ -38,8 +43,8 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
         .filter(|it| it.replica_nodes.len() < count);
     let assigned: Vec<ReassignablePartition> = lacking
         .map(|partition| {
-            let (index, own) = (partition.partition_index, ids(&partition.replica_nodes));
-            let replicas = widened(&own, &brokers, count, index as usize);
+            let (index, current) = (partition.partition_index, ids(&partition.replica_nodes));
+            let replicas = extend_replicas(&current, &brokers, count, index as usize);
             let replicas = replicas.into_iter().map(BrokerId).collect();
             ReassignablePartition::default()
                 .with_partition_index(index)
@@ -50,53 +55,53 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
     if changed > 0 {
         send(name, assigned, broker)?;
     }
-    tell(name, count, changed, &partitions, broker)
+    report(name, count, changed, &partitions, broker)
 }
 
-/// Replicas of a new topic.
-fn usual(brokers: &[i32], broker: &Broker) -> Result<usize, Failure> {
+/// Returns the broker's `default.replication.factor`.
+fn default_factor(brokers: &[i32], broker: &Broker) -> Result<usize, Failure> {
     let resource = Resource {
         topic: None,
         broker_id: brokers.first().copied(),
         all_brokers: false,
     };
-    let configs = config::described(&resource, broker)?;
+    let configs = config::fetch_configs(&resource, broker)?;
     let mut values = configs.iter().filter_map(|config| {
-        let is_it = &*config.name == "default.replication.factor";
-        config.value.as_ref().filter(|_| is_it)?.parse().ok()
+        let is_match = &*config.name == "default.replication.factor";
+        config.value.as_ref().filter(|_| is_match)?.parse().ok()
     });
     Ok(values.next().unwrap_or(1))
 }
 
-/// Why a topic can not get this number of replicas. `most`: what its partitions have at most.
-fn refusal(count: usize, most: usize, nodes: usize, is_asked: bool) -> Option<String> {
-    if nodes == 1 && most <= 1 && count != 1 || nodes == 1 && !is_asked {
+/// Returns why a topic with up to `current_max` replicas cannot have `count`, if it cannot.
+fn refusal(count: usize, current_max: usize, nodes: usize, is_explicit: bool) -> Option<String> {
+    if nodes == 1 && current_max <= 1 && count != 1 || nodes == 1 && !is_explicit {
         return Some(
-            "one node is there, and each replica needs a node of its own; a single node becomes \
-             the first of several by a restart with --peers"
+            "the cluster has one node, and each replica needs a separate node; to grow it into a \
+             cluster, restart it with --peers"
                 .to_owned(),
         );
     }
     if count > nodes {
         return Some(format!(
-            "{count} replicas need as many nodes, and {nodes} are there"
+            "{count} replicas need as many nodes, and only {nodes} are available"
         ));
     }
-    (is_asked && count < most).then(|| {
-        format!("it has {most} replicas, and replicas can be added, but not taken away yet")
+    (is_explicit && count < current_max).then(|| {
+        format!("it has {current_max} replicas, and removing replicas is not supported yet")
     })
 }
 
-/// The replicas that a partition has, and more. Where one node had all partitions alone, they are
-/// led by all in turn from now on.
-fn widened(own: &[i32], brokers: &[i32], count: usize, index: usize) -> Vec<i32> {
-    let others = brokers.iter().filter(|id| !own.contains(id));
+/// Extends a partition's replica list to `count`. For an unreplicated topic, also rotates the list
+/// so that preferred leaders are spread across the nodes.
+fn extend_replicas(current: &[i32], brokers: &[i32], count: usize, index: usize) -> Vec<i32> {
+    let others = brokers.iter().filter(|id| !current.contains(id));
     let others: Vec<i32> = others.copied().collect();
-    let added = count.saturating_sub(own.len()).min(others.len());
+    let added = count.saturating_sub(current.len()).min(others.len());
     let from = index / count.max(1);
-    let next = (from..from + added).map(|place| others[place % others.len()]);
-    let mut all: Vec<i32> = own.iter().copied().chain(next).collect();
-    if own.len() == 1 {
+    let next = (from..from + added).map(|position| others[position % others.len()]);
+    let mut all: Vec<i32> = current.iter().copied().chain(next).collect();
+    if current.len() == 1 {
         let turn = index % all.len();
         all.rotate_left(turn);
     }
@@ -109,8 +114,8 @@ fn send(name: &str, assigned: Vec<ReassignablePartition>, broker: &Broker) -> Re
         .with_partitions(assigned);
     let request = AlterPartitionReassignmentsRequest::default()
         .with_topics(vec![topic])
-        .with_timeout_ms(WAIT.as_millis() as i32);
-    let reply = ask_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
+        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+    let reply = call_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
     check(
         reply.error_code,
         reply.error_message.as_deref(),
@@ -124,7 +129,7 @@ fn send(name: &str, assigned: Vec<ReassignablePartition>, broker: &Broker) -> Re
     Ok(())
 }
 
-fn tell(
+fn report(
     name: &str,
     count: usize,
     changed: usize,
@@ -134,7 +139,7 @@ fn tell(
     let is_behind = |it: &&MetadataResponsePartition| it.isr_nodes.len() < it.replica_nodes.len();
     let behind = partitions.iter().filter(is_behind).count();
     if broker.output == Output::Json {
-        return say(json!({
+        return print_line(json!({
             "replicated": name,
             "replicas": count,
             "partitions_changed": changed,
@@ -142,13 +147,13 @@ fn tell(
     }
     let next = format!("`thalweg topic describe {name}` shows which replicas are in sync.");
     match (changed, behind) {
-        (0, 0) => say(format_args!("Topic {name} has {count} replicas already.")),
-        (0, _) => say(format_args!(
+        (0, 0) => print_line(format_args!("Topic {name} has {count} replicas already.")),
+        (0, _) => print_line(format_args!(
             "Topic {name} has {count} replicas already, and {behind} of {} partitions are still \
              being copied: {next}",
             partitions.len()
         )),
-        _ => say(format_args!(
+        _ => print_line(format_args!(
             "Topic {name} gets {count} replicas. They are copied while it is in use: {next}"
         )),
     }
@@ -163,27 +168,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_keep_their_replicas_and_those_of_one_node_are_led_by_all_in_turn() {
+    fn partitions_keep_their_replicas_and_unreplicated_ones_get_spread_leaders() {
         let brokers = [1, 2, 3, 4];
-        let alone = [0, 1, 2, 3].map(|index| widened(&[1], &brokers, 3, index));
-        let pair = [0, 1, 2, 3].map(|index| widened(&[4, 1], &brokers, 3, index));
+        let alone = [0, 1, 2, 3].map(|index| extend_replicas(&[1], &brokers, 3, index));
+        let pair = [0, 1, 2, 3].map(|index| extend_replicas(&[4, 1], &brokers, 3, index));
 
         assert_eq!(alone, [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 4]]);
         assert_eq!(pair, [[4, 1, 2], [4, 1, 2], [4, 1, 2], [4, 1, 3]]);
     }
 
     #[test]
-    fn what_can_not_be_is_refused_with_the_reason() {
-        let says = |count, most, nodes, is_asked| refusal(count, most, nodes, is_asked);
+    fn an_impossible_replication_factor_is_rejected_with_the_reason() {
+        let check = |count, current_max, nodes, is_explicit| {
+            refusal(count, current_max, nodes, is_explicit)
+        };
 
-        assert_eq!(says(3, 1, 3, true), None);
-        assert_eq!(says(3, 3, 3, false), None);
-        assert_eq!(says(1, 3, 3, false), None);
+        assert_eq!(check(3, 1, 3, true), None);
+        assert_eq!(check(3, 3, 3, false), None);
+        assert_eq!(check(1, 3, 3, false), None);
         for (refused, word) in [
-            (says(3, 1, 1, true), "--peers"),
-            (says(1, 1, 1, false), "--peers"),
-            (says(3, 1, 2, false), "2 are there"),
-            (says(2, 3, 3, true), "not taken away"),
+            (check(3, 1, 1, true), "--peers"),
+            (check(1, 1, 1, false), "--peers"),
+            (check(3, 1, 2, false), "2 are available"),
+            (check(2, 3, 3, true), "not supported"),
         ] {
             assert!(refused.expect("it is refused").contains(word), "{word}");
         }

@@ -1,4 +1,4 @@
-//! What a broker needs of its machine, asked before anything is touched. Each refusal is one
+//! System requirements of a broker, checked before anything is written. Each error message is one
 //! sentence that ends with the remedy.
 
 use std::path::{Path, PathBuf};
@@ -14,47 +14,47 @@ use crate::runtime::real::Driver;
 use super::Failure;
 use super::driver::DriverChoice;
 
-/// Below this many descriptors the operator is told how few clients fit.
-pub(super) const OPEN_FILES_PLENTY: u64 = 4_096;
-/// File systems that live in memory.
+/// The open file limit below which a warning about connection capacity is shown.
+pub(super) const OPEN_FILES_RECOMMENDED: u64 = 4_096;
+/// Memory-backed file systems.
 pub(super) const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
 
-/// The machine as `serve` will use it.
+/// The CPUs, driver and memory that `serve` will use.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// The processors, one thread each.
+    /// The CPUs to run on, one thread each.
     pub cores: Vec<usize>,
-    /// Tie each thread to its processor. Not done when more cores were asked for than there are.
+    /// Whether to pin each thread to its CPU. False if there are more threads than CPUs.
     pub pin: bool,
     pub driver: Driver,
     pub memory: ByteCount,
-    /// What the operator should know, though it does not keep the broker from running.
+    /// Non-fatal warnings for the operator.
     pub notes: Vec<String>,
 }
 
-/// How files of a data directory are written.
+/// The I/O mode and devices of the data directories.
 #[derive(Clone, Debug)]
 pub struct Storage {
-    /// Through the page cache, because the file system allows nothing else.
+    /// Whether writes use the page cache because the file system lacks direct I/O.
     pub buffered: bool,
-    /// What the devices below offer, a line each.
+    /// A one-line description of each underlying device.
     pub devices: Vec<String>,
-    /// As of `Machine`.
+    /// Non-fatal warnings for the operator.
     pub notes: Vec<String>,
 }
 
-/// Fails with the remedy if this machine can not run a broker.
+/// Checks that this machine can run a broker, and picks the cores and the driver.
 pub fn check_machine(cores: Option<u16>, driver: DriverChoice) -> Result<Machine, Failure> {
     probe::raise_limits();
     let limits = probe::limits();
-    // Asked first: with too few descriptors the next question would get a wrong answer.
+    // Check this first: with too few descriptors the io_uring probe would give a wrong result.
     let mut notes = Vec::new();
     notes.extend(check_open_files(limits.open_files).map_err(Failure::unavailable)?);
     let driver = driver.settle(limits)?;
     let processors = probe::processors();
     let (mut cores, pin, note) = choose_cores(&processors, cores);
     notes.extend(note);
-    notes.extend(leave_cores(&mut cores, limits.open_files));
+    notes.extend(limit_cores(&mut cores, limits.open_files));
     if driver == Driver::Uring {
         notes.extend(note_locked_memory(limits.locked_memory, cores.len()));
     }
@@ -69,8 +69,8 @@ pub fn check_machine(cores: Option<u16>, driver: DriverChoice) -> Result<Machine
     })
 }
 
-/// Refuses a cache that can not fit: it grows with use, so that the kernel would kill the broker
-/// long after the mistake was made.
+/// Rejects a cache that does not fit in memory. The cache grows with use, so the broker would
+/// otherwise be OOM-killed long after startup.
 pub fn check_cache(cache: Option<ByteCount>, memory: ByteCount) -> Result<(), Failure> {
     let Some(cache) = cache.filter(|cache| *cache >= memory) else {
         return Ok(());
@@ -81,14 +81,14 @@ pub fn check_cache(cache: Option<ByteCount>, memory: ByteCount) -> Result<(), Fa
     )))
 }
 
-/// The default of `request.memory.bytes` for each of these shards.
+/// Returns the default per-shard `request.memory.bytes`.
 pub fn request_memory(memory: ByteCount, shards: usize) -> ByteCount {
     let share = memory.0 / REQUEST_MEMORY_PART / shards.max(1) as u64;
     ByteCount(share).clamp(REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_BYTES)
 }
 
-/// Asks the file systems below `paths`, directories that are there. With less than `free_min`
-/// producers are refused.
+/// Probes the file systems of the existing directories `paths`. Warns if less than `free_min` is
+/// free, the limit below which produce requests are rejected.
 pub fn check_data_dirs(
     paths: &[PathBuf],
     allow_buffered: bool,
@@ -116,7 +116,7 @@ fn check_data_dir(
 ) -> Result<Storage, Failure> {
     let found = probe::directory(path).map_err(|error| {
         Failure::data_dir(format!(
-            "{} can not be used: {error}; make it a directory on a local disk that this user can \
+            "{} cannot be used: {error}; make it a directory on a local disk that this user can \
              write, or choose another with --data-dir",
             path.display()
         ))
@@ -149,13 +149,13 @@ fn check_data_dir(
     }
     Ok(Storage {
         buffered,
-        devices: vec![offer_of(&found)],
+        devices: vec![describe_device(&found)],
         notes,
     })
 }
 
-/// What the device below a directory offers, in a line.
-fn offer_of(found: &DirectoryFinding) -> String {
+/// Returns a one-line description of a directory's device and file system.
+fn describe_device(found: &DirectoryFinding) -> String {
     let device = found.device.as_deref();
     let queue = device.map(|device| probe::queue(Path::new("/"), device));
     let name = device.unwrap_or("no disk of its own");
@@ -185,14 +185,14 @@ fn check_open_files(limit: Limit) -> Result<Option<String>, String> {
              limit (ulimit -n 65536; LimitNOFILE=65536 in a systemd unit; docker run --ulimit \
              nofile=65536)"
         )),
-        Some(count) if count < OPEN_FILES_PLENTY => Ok(Some(format!(
-            "{count} open files are allowed, so few clients fit; ulimit -n raises it"
+        Some(count) if count < OPEN_FILES_RECOMMENDED => Ok(Some(format!(
+            "{count} open files are allowed, which limits client connections; ulimit -n raises it"
         ))),
         Some(_) | None => Ok(None),
     }
 }
 
-/// Not a refusal: what rings take differs between kernels, and what they charge to the limit, too.
+/// Warns about a low locked-memory limit. Not an error, since io_uring's usage varies by kernel.
 fn note_locked_memory(limit: Limit, cores: usize) -> Option<String> {
     let wanted = ByteCount(cores as u64 * LOCKED_MEMORY_BYTES_MIN.0);
     let allowed = limit.soft.filter(|bytes| *bytes < wanted.0)?;
@@ -204,36 +204,36 @@ fn note_locked_memory(limit: Limit, cores: usize) -> Option<String> {
     ))
 }
 
-/// Each core and its shard have descriptors of their own, and clients are to have some, too.
-fn leave_cores(cores: &mut Vec<usize>, limit: Limit) -> Option<String> {
+/// Reduces `cores` if the open file limit is too low for all shards plus some clients.
+fn limit_cores(cores: &mut Vec<usize>, limit: Limit) -> Option<String> {
     let allowed = limit.soft.filter(|count| *count < OPEN_FILES_URING_MIN)?;
-    let most = (allowed / OPEN_FILES_MIN).max(1) as usize;
+    let max = (allowed / OPEN_FILES_MIN).max(1) as usize;
     let wanted = cores.len();
-    (wanted > most).then(|| {
-        cores.truncate(most);
-        format!("{allowed} open files are allowed: {most} of {wanted} cores are used")
+    (wanted > max).then(|| {
+        cores.truncate(max);
+        format!("{allowed} open files are allowed: {max} of {wanted} cores are used")
     })
 }
 
-/// The processors to run on, whether to keep each thread on its own, and what to say of it.
-fn choose_cores(has: &Processors, asked: Option<u16>) -> (Vec<usize>, bool, Option<String>) {
-    let usual = has.cores();
-    let wanted = asked.map_or(usual.len(), usize::from);
-    if wanted > has.allowed.len() {
+/// Returns the CPUs to run on, whether to pin threads, and an optional warning.
+fn choose_cores(cpus: &Processors, requested: Option<u16>) -> (Vec<usize>, bool, Option<String>) {
+    let default = cpus.cores();
+    let wanted = requested.map_or(default.len(), usize::from);
+    if wanted > cpus.allowed.len() {
         let note = format!(
             "{wanted} cores were requested and {} are available: threads share them",
-            has.allowed.len()
+            cpus.allowed.len()
         );
         return ((0..wanted).collect(), false, Some(note));
     }
-    let note = (wanted > usual.len()).then(|| {
+    let note = (wanted > default.len()).then(|| {
         format!(
             "{wanted} cores were requested and the cgroup's quota is {}: threads will be \
              throttled",
-            has.quota.unwrap_or_default()
+            cpus.quota.unwrap_or_default()
         )
     });
-    (has.allowed[..wanted].to_vec(), true, note)
+    (cpus.allowed[..wanted].to_vec(), true, note)
 }
 
 #[cfg(test)]
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn few_descriptors_are_refused_some_are_remarked_on_and_many_are_not() {
+    fn a_very_low_open_file_limit_is_an_error_and_a_low_one_a_warning() {
         let refusal = check_open_files(limit(Some(40))).expect_err("40 are too few");
 
         assert!(refusal.contains("ulimit -n"), "{refusal}");
@@ -255,10 +255,10 @@ mod tests {
     }
 
     #[test]
-    fn with_few_descriptors_fewer_cores_are_used_and_it_is_said() {
+    fn a_low_open_file_limit_reduces_the_cores_with_a_warning() {
         let check = |allowed, left| {
             let mut cores = vec![0, 1, 2, 3];
-            let note = leave_cores(&mut cores, limit(allowed));
+            let note = limit_cores(&mut cores, limit(allowed));
             assert_eq!(
                 (cores.len(), note.is_some()),
                 (left, left < 4),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn many_cores_with_little_locked_memory_are_remarked_on() {
+    fn many_cores_with_little_locked_memory_cause_a_warning() {
         let note = note_locked_memory(limit(Some(8 << 20)), 32).expect("16 MiB are wanted");
 
         assert!(note.contains("ulimit -l 16384"), "{note}");
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_for_requests_is_less_where_memory_is_short_but_holds_the_largest_one() {
+    fn request_memory_shrinks_with_total_memory_but_fits_the_largest_request() {
         let check = |mib, shards| request_memory(ByteCount::mib(mib), shards);
 
         assert_eq!(check(24 << 10, 2), REQUEST_MEMORY_BYTES);
@@ -292,16 +292,16 @@ mod tests {
 
     #[test]
     fn threads_are_pinned_to_allowed_processors_only() {
-        let has = Processors {
+        let cpus = Processors {
             allowed: vec![2, 5],
             quota: Some(0.5),
         };
 
-        assert_eq!(choose_cores(&has, None), (vec![2], true, None));
-        let (cores, pin, note) = choose_cores(&has, Some(2));
+        assert_eq!(choose_cores(&cpus, None), (vec![2], true, None));
+        let (cores, pin, note) = choose_cores(&cpus, Some(2));
         assert_eq!((cores, pin), (vec![2, 5], true));
         assert!(note.is_some_and(|note| note.contains("cgroup")));
-        let (cores, pin, note) = choose_cores(&has, Some(3));
+        let (cores, pin, note) = choose_cores(&cpus, Some(3));
         assert_eq!((cores.len(), pin), (3, false));
         assert!(note.is_some());
     }

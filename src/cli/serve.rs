@@ -20,40 +20,40 @@ use super::bind;
 use super::client::{Client, address_of};
 use super::config_file;
 use super::data_dir::{self, DataDir};
+use super::foreign_files;
 use super::listen::HostPort;
 use super::metrics;
 use super::requirements::{self, Machine, Storage};
 use super::settings::Settings;
-use super::strangers;
 use super::{Failure, VERSION, hint, logs, program};
 
-/// What Kafka logs once it serves. Testcontainers waits for one of these lines: with Java and Go
-/// for the first, with Python for the second, or for the third without `with_kraft()`.
-const KAFKAS_WORDS: [&str; 3] = [
+/// Kafka's startup log lines. Testcontainers waits for one of them: Java and Go for the first,
+/// Python for the second, or for the third without `with_kraft()`.
+const KAFKA_STARTUP_LINES: [&str; 3] = [
     "[BrokerLifecycleManager id=1] The broker has been unfenced. Transitioning from RECOVERY to \
      RUNNING.",
     "[KafkaRaftServer nodeId=1] Kafka Server started",
     "[KafkaServer id=1] started",
 ];
 
-/// Runs a broker until it is asked to stop; returns the exit code.
+/// Runs a broker until shutdown, and returns the exit code.
 pub fn run(options: &Serve) -> Result<u8, Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let loggers = logs::start(options.log_format);
     let mut settings = Settings::resolve(options)?;
     let machine = requirements::check_machine(settings.cores, settings.driver)?;
     requirements::check_cache(settings.cache_bytes, machine.memory)?;
-    let strangers = strangers::check(&settings.directories, options.config.as_deref())?;
-    settings.notes.extend(strangers);
-    // The port first: who finds it taken has left nothing behind.
+    let foreign_notes = foreign_files::check(&settings.directories, options.config.as_deref())?;
+    settings.notes.extend(foreign_notes);
+    // Bind first, so that a port conflict leaves no files behind.
     let cores = machine.cores.len();
     let shards = data_dir::shards_to_be(&settings.directories, settings.shards, cores)?;
     let (listeners, addresses) = bind::bind(&settings, cores, shards)?;
-    bind::check_uses(&settings, &addresses)?;
+    bind::check_port_conflicts(&settings, &addresses)?;
     let metrics = metrics::bind(&settings)?;
     let peers = settings.peers.as_ref();
     let peers = peers.map(|list| list.bind(cores)).transpose()?;
-    // From here on there is something to leave in good order.
+    // From here on, a signal must trigger a clean shutdown.
     let stopper = stopper(options)?;
     let new = data_dir::Wanted {
         node: settings.node,
@@ -71,7 +71,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
         )?;
         bind::warn_if_open(&listeners);
         bind::warn_if_no_secret(settings.peers.as_ref());
-        let plan = Plan {
+        let plan = Startup {
             options,
             settings: &settings,
             machine: &machine,
@@ -83,10 +83,10 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
                 .as_ref()
                 .map(|peers| Arc::new(peers.config(&addresses, &data_dir.manifest))),
         };
-        plan.introduce(&listeners, metrics.as_ref());
+        plan.print_summary(&listeners, metrics.as_ref());
         let others = peers.map(|peers| peers.listeners);
         let listeners = Listeners::join([listeners].into_iter().chain(others).collect());
-        plan.drive(listeners, metrics, stopper, begun)
+        plan.drive(listeners, metrics, stopper, started)
     };
     let code = serve();
     if options.until_input_ends {
@@ -97,16 +97,16 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
 
 fn stopper(options: &Serve) -> Result<Stopper, Failure> {
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
-    // Who is impatient with a broker that cleans up after itself would keep it from that.
-    let patient = options.until_input_ends;
-    stopper.on_signals(patient);
+    // A second signal must not kill a broker that still has to remove its data directory.
+    let ignore_repeats = options.until_input_ends;
+    stopper.on_signals(ignore_repeats);
     if options.until_input_ends {
         stop_with_input(stopper.clone());
     }
     Ok(stopper)
 }
 
-fn refused(error: &RunError) -> Failure {
+fn run_failure(error: &RunError) -> Failure {
     match error {
         RunError::Directory { .. } | RunError::Boot { .. } => Failure::data_dir(error.to_string()),
         #[cfg(any(test, feature = "faults"))]
@@ -118,8 +118,8 @@ fn refused(error: &RunError) -> Failure {
     }
 }
 
-/// Everything that was decided before the first thread starts.
-struct Plan<'a> {
+/// The resolved startup configuration, complete before the first shard thread starts.
+struct Startup<'a> {
     options: &'a Serve,
     settings: &'a Settings,
     machine: &'a Machine,
@@ -130,12 +130,12 @@ struct Plan<'a> {
     cluster: Option<Arc<ClusterConfig>>,
 }
 
-impl Plan<'_> {
+impl Startup<'_> {
     fn homes(&self) -> Vec<ShardHome> {
         let positions = self.data_dir.manifest.shards.iter();
-        let homes = positions.map(|place| ShardHome {
-            shard: place.id,
-            directory: self.data_dir.path.join(&place.directory),
+        let homes = positions.map(|shard| ShardHome {
+            shard: shard.id,
+            directory: self.data_dir.path.join(&shard.directory),
         });
         homes.collect()
     }
@@ -145,13 +145,13 @@ impl Plan<'_> {
         listeners: Listeners,
         metrics: Option<TcpListener>,
         stopper: Stopper,
-        begun: Instant,
+        started: Instant,
     ) -> Result<u8, Failure> {
         let homes = self.homes();
         let stats = Arc::new(Stats::new(homes.iter().map(|home| home.shard)));
-        let others = self.settings.peers.as_ref().map(|_| self.own_address());
-        let start = (begun, others);
-        tell_start(stats.clone(), self.options, start, self.next_command());
+        let others = self.settings.peers.as_ref().map(|_| self.local_address());
+        let start = (started, others);
+        report_startup(stats.clone(), self.options, start, self.next_command());
         if let Some(listener) = metrics {
             let served = console::serve(listener, stats.clone());
             served.map_err(|error| Failure::unavailable(format!("metrics: {error}")))?;
@@ -172,7 +172,7 @@ impl Plan<'_> {
             Shard::open(boot, config)
         };
         let zero_copy = super::driver::zero_copy_mode(&self.settings.broker);
-        run_with(self.machine.driver, zero_copy, config, open).map_err(|error| refused(&error))
+        run_with(self.machine.driver, zero_copy, config, open).map_err(|error| run_failure(&error))
     }
 
     fn cache_bytes(&self) -> ByteCount {
@@ -182,23 +182,24 @@ impl Plan<'_> {
 
     fn shard_configs(&self) -> Vec<ShardConfig> {
         let manifest = &self.data_dir.manifest;
-        let ids: Vec<ShardId> = manifest.shards.iter().map(|place| place.id).collect();
+        let ids: Vec<ShardId> = manifest.shards.iter().map(|shard| shard.id).collect();
         let cache = ByteCount(self.cache_bytes().0 / ids.len().max(1) as u64);
         let mut broker = self.settings.broker.clone();
-        // Who need not be told its id has one to show.
+        // Set `node.id` even if it was not configured, so that DescribeConfigs shows it.
         let node = config_file::set(&mut broker, "node.id", &manifest.node.0.to_string());
-        node.expect("an id that is in use is one");
+        node.expect("the manifest's node id is valid");
         let broker = Arc::new(broker);
         let homes = self.homes().into_iter();
         let parent = |home: ShardHome| display(home.directory.parent().unwrap_or(&home.directory));
         let log_dirs: Vec<String> = homes.map(parent).collect();
         let positions = manifest.shards.iter().zip(&log_dirs);
-        let configs = positions.map(|(place, log_dir)| {
-            let mut journal = manifest.journal_of(place);
+        let configs = positions.map(|(shard, log_dir)| {
+            let mut journal = manifest.journal_of(shard);
             journal.cache_bytes = cache;
-            // All shards of a disk may see the same free space, and begin a segment at once.
-            let beside = log_dirs.iter().filter(|it| *it == log_dir).count() as u64;
-            journal.reserve_bytes.0 += (beside - 1) * journal.segment_bytes.0;
+            // All shards on a disk may see the same free space and allocate a segment at the same
+            // time.
+            let sharing = log_dirs.iter().filter(|it| *it == log_dir).count() as u64;
+            journal.reserve_bytes.0 += (sharing - 1) * journal.segment_bytes.0;
             let mut config = ShardConfig::new(
                 manifest.node,
                 manifest.cluster_id.clone(),
@@ -217,21 +218,21 @@ impl Plan<'_> {
         configs.collect()
     }
 
-    /// Tells the operator what will run, before the first client can connect.
-    fn introduce(&self, listeners: &Listeners, metrics: Option<&TcpListener>) {
+    /// Prints the startup summary, before the first client can connect.
+    fn print_summary(&self, listeners: &Listeners, metrics: Option<&TcpListener>) {
         let mode = self.durability();
-        let made = if self.data_dir.is_new { "new" } else { "found" };
+        let state = if self.data_dir.is_new { "new" } else { "found" };
         let shards = self.data_dir.manifest.shards.len();
         let cores = self.machine.cores.len();
-        let metrics = metrics.and_then(|own| own.local_addr().ok());
+        let metrics = metrics.and_then(|socket| socket.local_addr().ok());
         let metrics = metrics.map(|address| format!("http://{address}/metrics"));
-        let clients = self.told();
+        let clients = self.advertised();
         let shown = clients.join(" and ");
         let notes = self.settings.notes.iter().chain(&self.machine.notes);
         let notes: Vec<&String> = notes.chain(&self.storage.notes).collect();
         if self.options.output == Output::Json {
             let firsts = listeners.addresses().iter().copied();
-            let told = json!({
+            let summary = json!({
                 "version": env!("CARGO_PKG_VERSION"),
                 "listens_on": bind::all(firsts, self.addresses.ports),
                 "clients_use": shown,
@@ -247,13 +248,13 @@ impl Plan<'_> {
                 "metrics": metrics,
                 "notes": notes,
             });
-            return say(&told.to_string());
+            return print_line(&summary.to_string());
         }
         let mut lines = vec![
             format!("thalweg {VERSION}"),
             format!("  listens on   {}", bind::shown(listeners).join(" and ")),
             format!("  clients use  {shown}"),
-            format!("  directory    {} ({made})", display(&self.data_dir.path)),
+            format!("  directory    {} ({state})", display(&self.data_dir.path)),
             format!("  shards       {shards} on {cores} cores"),
             format!("  driver       {}", self.machine.driver.name()),
             format!("  durability   {mode}"),
@@ -263,15 +264,16 @@ impl Plan<'_> {
         lines.push(format!("  cache        {}", self.cache_bytes()));
         if self.settings.layout == Layout::Ports {
             lines.push(
-                "  layout       a port for each shard, which serves all that comes there".into(),
+                "  layout       a port for each shard, which serves all connections to that port"
+                    .into(),
             );
         }
         lines.extend(metrics.map(|address| format!("  metrics      {address}")));
         lines.extend(notes.iter().map(|note| format!("  note         {note}")));
-        say(&lines.join("\n"));
+        print_line(&lines.join("\n"));
     }
 
-    /// What an acknowledgement says, for topics without a value of their own.
+    /// Describes what an acknowledgement guarantees for topics with the default flush configs.
     fn durability(&self) -> String {
         let (path, before) = match self.storage.buffered {
             true => ("page cache", " and fdatasync before each acknowledgement"),
@@ -285,51 +287,51 @@ impl Plan<'_> {
             ("log.flush.interval.messages", 2),
             ("log.flush.interval.ms", 0),
         ];
-        let relaxed = relaxed.into_iter().find_map(|(key, least)| {
+        let relaxed = relaxed.into_iter().find_map(|(key, min)| {
             let value = broker.given(key)?;
-            (broker.number(key)? >= least).then(|| format!("{key}={value}"))
+            (broker.number(key)? >= min).then(|| format!("{key}={value}"))
         });
         match relaxed {
-            Some(asked) => format!("{path}, acknowledged before the flush, as {asked} asks"),
+            Some(setting) => format!("{path}, acknowledged before the flush, as {setting} asks"),
             None => format!("{path}{before}"),
         }
     }
 
-    /// Where a command on this machine finds the broker.
-    fn own_address(&self) -> String {
+    /// Returns the address at which local commands reach this broker.
+    fn local_address(&self) -> String {
         let listener = &self.addresses.listeners[0];
         let (host, port) = (listener.at.host.clone(), listener.port);
         let host = HostPort { host, port }.concrete_host();
         address_of(&host.unwrap_or_else(|| "localhost".to_owned()), port)
     }
 
-    /// What to type next in another terminal of this machine.
+    /// Returns a suggested command to run in another terminal.
     fn next_command(&self) -> String {
         let what = match self.data_dir.is_new {
             true => "topic create orders --partitions 6",
             false => "topic list",
         };
-        let server = match self.own_address().as_str() {
+        let server = match self.local_address().as_str() {
             BOOTSTRAP_SERVER => String::new(),
             other => format!(" --bootstrap-server {other}"),
         };
         format!("In another terminal: {} {what}{server}", program())
     }
 
-    /// Where clients are told to connect, by each listener; with its name, if there are several.
-    fn told(&self) -> Vec<String> {
+    /// Returns each listener's advertised address, with its name if there are several.
+    fn advertised(&self) -> Vec<String> {
         let listeners = &self.addresses.listeners;
-        let told = listeners.iter().map(|listener| {
-            let told = told_by(listener);
+        let advertised = listeners.iter().map(|listener| {
+            let advertised = advertised_address(listener);
             match listeners.len() {
-                1 => told,
-                _ => format!("{told} ({})", listener.name),
+                1 => advertised,
+                _ => format!("{advertised} ({})", listener.name),
             }
         });
-        told.collect()
+        advertised.collect()
     }
 
-    /// For programs: which listens where, and what clients are told there.
+    /// Returns each listener's name, bound addresses and advertised address as JSON.
     fn listeners(&self) -> Vec<serde_json::Value> {
         let listeners = self.addresses.listeners.iter();
         let shown = listeners.map(|listener| {
@@ -340,16 +342,16 @@ impl Plan<'_> {
             json!({
                 "name": listener.name,
                 "listens_on": bind::all(first, self.addresses.ports),
-                "clients_use": told_by(listener),
+                "clients_use": advertised_address(listener),
             })
         });
         shown.collect()
     }
 }
 
-fn told_by(listener: &Listener) -> String {
+fn advertised_address(listener: &Listener) -> String {
     let (host, port) = match &listener.advertised {
-        Some(told) => (told.host.to_string(), told.port),
+        Some(advertised) => (advertised.host.to_string(), advertised.port),
         None => (listener.at.host.clone(), listener.port),
     };
     let shown = HostPort { host, port };
@@ -359,61 +361,59 @@ fn told_by(listener: &Listener) -> String {
     }
 }
 
-/// After this time a start that waits for other nodes says so.
-const ALONE: Duration = Duration::from_secs(3);
+/// How long startup waits for other nodes before it reports which are missing.
+const PEER_WAIT_NOTICE: Duration = Duration::from_secs(3);
 
-/// Says how long the start took, recovery included, once every shard serves clients. `others`: it
-/// is one of several nodes, waits for them, and says here for which.
-fn tell_start(
+/// Prints the startup time, including recovery, once every shard serves clients. In a cluster,
+/// `local_address` is queried to report which nodes the broker is still waiting for.
+fn report_startup(
     stats: Arc<Stats>,
     options: &Serve,
-    (begun, others): (Instant, Option<String>),
+    (started, local_address): (Instant, Option<String>),
     next: String,
 ) {
-    let (output, in_kafkas_words) = (options.output, options.config_from_env);
+    let (output, mimics_kafka) = (options.output, options.config_from_env);
     std::thread::spawn(move || {
-        if let Some(own) = others.filter(|_| !stats.await_serving(ALONE)) {
-            let missing = Client::awaited(&own).unwrap_or_default();
+        if let Some(address) = local_address.filter(|_| !stats.await_serving(PEER_WAIT_NOTICE)) {
+            let missing = Client::awaited(&address).unwrap_or_default();
             let named = match missing.is_empty() {
                 true => "the other nodes".to_owned(),
                 false => Awaited::list(&missing),
             };
             match output {
                 Output::Json => {
-                    say(&json!({ "waits_for": "nodes", "missing": missing }).to_string());
+                    print_line(&json!({ "waits_for": "nodes", "missing": missing }).to_string());
                 }
-                Output::Text => say(&format!(
+                Output::Text => print_line(&format!(
                     "  waits for    {named}; clients are not served yet"
                 )),
             }
         }
         stats.await_serving(Duration::MAX);
-        let took = begun.elapsed().as_millis() as u64;
+        let took = started.elapsed().as_millis() as u64;
         match output {
-            Output::Json => say(&json!({ "started_in_ms": took }).to_string()),
-            Output::Text => say(&format!("  started in   {took} ms")),
+            Output::Json => print_line(&json!({ "started_in_ms": took }).to_string()),
+            Output::Text => print_line(&format!("  started in   {took} ms")),
         }
-        for words in KAFKAS_WORDS.iter().filter(|_| in_kafkas_words) {
+        for line in KAFKA_STARTUP_LINES.iter().filter(|_| mimics_kafka) {
             match output {
-                Output::Json => say(&json!({ "log": words }).to_string()),
-                Output::Text => say(words),
+                Output::Json => print_line(&json!({ "log": line }).to_string()),
+                Output::Text => print_line(line),
             }
         }
         hint(&next);
     });
 }
 
-/// The process that started us may be gone and read nothing: no reason to leave our directory
-/// behind.
-fn say(words: &str) {
-    let _ = writeln!(std::io::stdout(), "{words}");
+/// Prints a line and ignores errors: if the parent has exited, the broker must still clean up.
+fn print_line(line: &str) {
+    let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// The process that started us holds the other end, which is closed when that process ends, for
-/// whatever reason.
+/// Stops the broker when standard input closes, which happens whenever the parent process exits.
 fn stop_with_input(stopper: Stopper) {
     std::thread::spawn(move || {
-        // An error is an end too.
+        // Treat a read error as end of input.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
         stopper.stop();
     });

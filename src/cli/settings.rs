@@ -1,4 +1,4 @@
-//! What `serve` runs with: flags over the file over defaults.
+//! The settings of `serve`: flags override the configuration file, which overrides defaults.
 
 use std::path::{Path, PathBuf};
 
@@ -18,44 +18,45 @@ use super::listen::HostPort;
 use super::listeners;
 use super::paths;
 use super::peers::topology::{self, Topology};
-use super::peers::{self, Data, PeerList};
+use super::peers::{self, DataDirState, PeerList};
 
-/// The variable by which the image names its volume. Any `log.dirs` or `log.dir` overrides it.
+/// Environment variable with the container image's volume path. `log.dirs` and `log.dir` override
+/// it.
 const DEFAULT_DATA_DIR: &str = "THALWEG_DEFAULT_DATA_DIR";
 
-/// Everything that was decided before the machine was asked.
+/// The resolved broker configuration, before the machine is probed.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub broker: BrokerConfig,
-    /// What the operator should know of the file.
+    /// Warnings about the configuration, for the operator.
     pub notes: Vec<String>,
-    /// At least one.
+    /// The client listeners; never empty.
     pub listeners: Vec<ListenAt>,
     pub layout: Layout,
-    /// At least one.
+    /// The data directories; never empty.
     pub directories: Vec<PathBuf>,
     pub node: Option<NodeId>,
-    /// None: this node is alone.
+    /// The cluster's nodes, or `None` for a standalone node.
     pub peers: Option<PeerList>,
-    /// Of a new data directory; drawn if it is not given.
+    /// The cluster id for a new data directory; random if `None`.
     pub cluster_id: Option<String>,
     pub cores: Option<u16>,
     pub shards: Option<usize>,
     pub cache_bytes: Option<ByteCount>,
-    /// Of a new data directory's files.
+    /// The segment file size for a new data directory.
     pub segment_bytes: ByteCount,
     pub allow_buffered: bool,
     pub driver: DriverChoice,
     pub idle_poll: Span,
-    /// Where metrics are served, if anywhere.
+    /// The metrics listen address, if enabled.
     pub metrics: Option<HostPort>,
     pub metrics_allow_remote: bool,
 }
 
 impl Settings {
-    /// Reads the file, if one is named, and puts the flags over it.
+    /// Reads the configuration file, if any, and applies the environment and flags on top.
     pub fn resolve(options: &Serve) -> Result<Self, Failure> {
-        // What is not text is no configuration of ours.
+        // Ignore variables that are not valid UTF-8.
         let variables = std::env::vars_os().filter(|_| options.config_from_env);
         let variables = variables.filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
@@ -71,19 +72,19 @@ impl Settings {
             mut positions,
             cluster_id,
         } = read(options, variables, &mut broker)?;
-        notes.extend(put_flags(options, &mut broker, &mut positions)?);
+        notes.extend(apply_flags(options, &mut broker, &mut positions)?);
         if options.dev {
-            be_small(&mut broker)?;
+            apply_dev_defaults(&mut broker)?;
         }
         if options.config_from_env {
             environment::listen_everywhere(&mut broker)?;
         }
-        check_pairs(&broker, &positions)?;
+        check_min_max(&broker, &positions)?;
         let listeners = client_listeners(&broker, &positions)?;
         let replaced = options.listen.is_some();
         notes.extend(listeners::check_keys(&broker, &positions, replaced)?);
-        let node = positions.tell(&["node.id", "broker.id"], node(&broker))?;
-        let directories = positions.tell(&["log.dirs", "log.dir"], directories(&broker))?;
+        let node = positions.annotate(&["node.id", "broker.id"], node(&broker))?;
+        let directories = positions.annotate(&["log.dirs", "log.dir"], directories(&broker))?;
         let node = node.or_else(|| data_dir::node(&directories[0]));
         let sources = Sources {
             options,
@@ -91,7 +92,7 @@ impl Settings {
             positions: &positions,
         };
         let peers = sources.peers(&broker, node, &directories[0], &mut notes)?;
-        be_one_of(
+        apply_cluster_defaults(
             &mut broker,
             peers.as_ref().map_or(1, PeerList::count),
             &mut notes,
@@ -105,9 +106,9 @@ impl Settings {
             cluster_id,
             node: peers.as_ref().map(PeerList::node).or(node),
             peers,
-            cores: small(&broker, "cores"),
-            shards: small(&broker, "shards").map(usize::from),
-            cache_bytes: wide(&broker, "cache.bytes"),
+            cores: get_u16(&broker, "cores"),
+            shards: get_u16(&broker, "shards").map(usize::from),
+            cache_bytes: get_bytes(&broker, "cache.bytes"),
             segment_bytes: match options.dev {
                 true => SMALL_SEGMENT_BYTES,
                 false => SEGMENT_BYTES,
@@ -115,7 +116,7 @@ impl Settings {
             allow_buffered: broker.is_on("allow.buffered"),
             driver: DriverChoice::of(&broker),
             idle_poll: Span::micros(broker.number("idle.poll.us").unwrap_or(0) as u64),
-            metrics: positions.tell(&["metrics"], metrics.transpose())?,
+            metrics: positions.annotate(&["metrics"], metrics.transpose())?,
             metrics_allow_remote: broker.is_on("metrics.allow.remote"),
             broker,
             notes,
@@ -123,20 +124,20 @@ impl Settings {
     }
 }
 
-/// A separate controller has no listener for clients, but adding one is not the remedy.
+/// Resolves the client listeners. A controller-only config has none, and gets a specific error.
 fn client_listeners(
     broker: &BrokerConfig,
     positions: &KeyPositions,
 ) -> Result<Vec<ListenAt>, Failure> {
     listeners::resolve(broker, positions).or_else(|failure| {
         match topology::separate_controller(broker) {
-            Some(why) => positions.tell(&[topology::ROLES], Err(Failure::config(why))),
+            Some(why) => positions.annotate(&[topology::ROLES], Err(Failure::config(why))),
             None => Err(failure),
         }
     })
 }
 
-/// Where the configuration came from.
+/// The sources of the configuration: flags, environment and file.
 struct Sources<'a> {
     options: &'a Serve,
     variables: &'a [(String, String)],
@@ -144,8 +145,7 @@ struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// The nodes of the cluster. None: this node is alone, as its configuration describes or as it
-    /// was before.
+    /// Returns the cluster's nodes, or `None` if the node is configured as, or remains, standalone.
     fn peers(
         &self,
         broker: &BrokerConfig,
@@ -153,10 +153,10 @@ impl Sources<'_> {
         directory: &Path,
         notes: &mut Vec<String>,
     ) -> Result<Option<PeerList>, Failure> {
-        let data = match data_dir::is_one(directory) {
-            false => Data::New,
-            true if data_dir::was_created_with_peers(directory) => Data::OfCluster,
-            true => Data::Other,
+        let data = match data_dir::has_manifest(directory) {
+            false => DataDirState::New,
+            true if data_dir::was_created_with_peers(directory) => DataDirState::Clustered,
+            true => DataDirState::Other,
         };
         let noted = notes.len();
         let peers = peers::resolve_for(self.options, broker, (node, data), notes);
@@ -170,10 +170,10 @@ impl Sources<'_> {
             has_zookeeper: self.positions.has(topology::ZOOKEEPER)
                 || overrides.any(|(key, _)| key == topology::ZOOKEEPER),
         };
-        match topology.why_not_alone() {
-            Some(why) if data == Data::New => {
+        match topology.implied_cluster() {
+            Some(why) if data == DataDirState::New => {
                 let refusal = Failure::config(why.refusal());
-                return self.positions.tell(&[why.key], Err(refusal));
+                return self.positions.annotate(&[why.key], Err(refusal));
             }
             Some(why) if notes.len() == noted => {
                 notes.push(format!("{}; this node stays alone, as it was", why.reason));
@@ -181,12 +181,12 @@ impl Sources<'_> {
             Some(_) | None => {}
         }
         self.positions
-            .tell(&[peers::VOTERS, peers::bootstrap::KEY], peers)
+            .annotate(&[peers::VOTERS, peers::bootstrap::KEY], peers)
     }
 }
 
-/// What the command line sets goes before the rest. Returns what is said of it.
-fn put_flags(
+/// Applies `--override` and the other flags on top of `broker`. Returns warnings.
+fn apply_flags(
     options: &Serve,
     broker: &mut BrokerConfig,
     positions: &mut KeyPositions,
@@ -194,43 +194,43 @@ fn put_flags(
     let mut notes = Vec::new();
     for (key, value) in &options.overrides {
         let note = config_file::set(broker, key, value);
-        let note = note.map_err(|words| wrong_usage("--override", &words))?;
-        notes.extend(note.map(|words| format!("--override: {words}")));
+        let note = note.map_err(|message| wrong_usage("--override", &message))?;
+        notes.extend(note.map(|message| format!("--override: {message}")));
         positions.forget(key);
     }
     for (key, value) in flags(options) {
         let set = config_file::set(broker, key, &value);
-        set.map_err(|words| wrong_usage(&format!("--{key}"), &words))?;
+        set.map_err(|message| wrong_usage(&format!("--{key}"), &message))?;
         positions.forget(key);
     }
     Ok(notes)
 }
 
-/// What is usual for one node of several, or for one alone.
-fn be_one_of(
+/// Applies the defaults and checks that depend on the number of nodes.
+fn apply_cluster_defaults(
     broker: &mut BrokerConfig,
     nodes: usize,
     notes: &mut Vec<String>,
 ) -> Result<(), Failure> {
     if nodes > 1 && broker.given("listener.layout") == Some("ports") {
-        let words = "listener.layout is 'ports', which only a node that is alone can have";
-        return Err(wrong_usage("--peers", words));
+        let message = "listener.layout is 'ports', which requires a standalone node";
+        return Err(wrong_usage("--peers", message));
     }
     if nodes > 1 && broker.given("listener.layout").is_none() {
-        // Programs that count brokers or compare their ids have always seen the nodes.
+        // For compatibility with programs that count brokers or compare ids: one broker per node.
         let set = config_file::set(broker, "listener.layout", "node");
-        set.map_err(|words| wrong_usage("--peers", &words))?;
+        set.map_err(|message| wrong_usage("--peers", &message))?;
     }
     let factor = broker.number("default.replication.factor");
     if nodes == 1 && factor.is_some_and(|factor| factor > 1) {
-        let words = "default.replication.factor: this node is alone, so topics have one copy";
-        notes.push(words.to_owned());
+        let message = "default.replication.factor: this node is alone, so topics have one copy";
+        notes.push(message.to_owned());
     }
     replicate(broker, nodes);
     Ok(())
 }
 
-/// The file, if one is named, and the environment over it, if it is asked for.
+/// Reads the configuration file, if any, then the environment with `--config-from-env`.
 fn read(
     options: &Serve,
     variables: &[(String, String)],
@@ -268,10 +268,10 @@ fn apply_default_directory(
     broker: &mut BrokerConfig,
 ) -> Result<Option<String>, Failure> {
     let named = broker.given("log.dirs").or(broker.given("log.dir"));
-    let has_data = || directories(broker).is_ok_and(|all| data_dir::is_one(&all[0]));
+    let has_data = || directories(broker).is_ok_and(|all| data_dir::has_manifest(&all[0]));
     let (key, note) = match named {
         None => ("log.dir", None),
-        Some(named) if data_dir::is_one(Path::new(default)) && !has_data() => {
+        Some(named) if data_dir::has_manifest(Path::new(default)) && !has_data() => {
             let note = format!(
                 "{default} holds data and {named} does not, so the file's directory is not used; \
                  set KAFKA_LOG_DIRS to choose"
@@ -284,23 +284,23 @@ fn apply_default_directory(
     Ok(note)
 }
 
-/// Sets what the user has not set as a developer's machine needs it.
-fn be_small(broker: &mut BrokerConfig) -> Result<(), Failure> {
+/// Applies the `--dev` defaults to keys that the user has not set.
+fn apply_dev_defaults(broker: &mut BrokerConfig) -> Result<(), Failure> {
     let cache = SMALL_CACHE_BYTES.0.to_string();
     for (key, value) in [
-        // Consumers are started one at a time there, so waiting for more of them is of no use.
+        // Developers start consumers one at a time, so the initial rebalance delay gains nothing.
         ("group.initial.rebalance.delay.ms", "0"),
         ("cache.bytes", &cache),
     ] {
         if broker.given(key).is_none() {
             let set = config_file::set(broker, key, value);
-            set.map_err(|words| wrong_usage("--dev", &words))?;
+            set.map_err(|message| wrong_usage("--dev", &message))?;
         }
     }
     Ok(())
 }
 
-/// What was given on the command line, by our names.
+/// Returns the given flags as config keys and values.
 fn flags(options: &Serve) -> impl Iterator<Item = (&'static str, String)> {
     let number = |value: Option<u16>| value.map(|value| value.to_string());
     let allow = options.allow_buffered || options.dev;
@@ -346,21 +346,21 @@ fn flags(options: &Serve) -> impl Iterator<Item = (&'static str, String)> {
         .filter_map(|(key, value)| Some((key, value?)))
 }
 
-fn wrong_usage(flag: &str, words: &str) -> Failure {
-    Failure::usage(format!("{flag}: {words}"))
+fn wrong_usage(flag: &str, message: &str) -> Failure {
+    Failure::usage(format!("{flag}: {message}"))
 }
 
-fn small(broker: &BrokerConfig, name: &str) -> Option<u16> {
+fn get_u16(broker: &BrokerConfig, name: &str) -> Option<u16> {
     u16::try_from(broker.number(name)?).ok()
 }
 
-fn wide(broker: &BrokerConfig, name: &str) -> Option<ByteCount> {
+fn get_bytes(broker: &BrokerConfig, name: &str) -> Option<ByteCount> {
     u64::try_from(broker.number(name)?).ok().map(ByteCount)
 }
 
-/// Keys that lean on each other.
-fn check_pairs(broker: &BrokerConfig, positions: &KeyPositions) -> Result<(), Failure> {
-    for (least, most) in [
+/// Checks that no minimum config exceeds its corresponding maximum.
+fn check_min_max(broker: &BrokerConfig, positions: &KeyPositions) -> Result<(), Failure> {
+    for (min, max) in [
         (
             "group.min.session.timeout.ms",
             "group.max.session.timeout.ms",
@@ -374,22 +374,22 @@ fn check_pairs(broker: &BrokerConfig, positions: &KeyPositions) -> Result<(), Fa
             "group.consumer.max.heartbeat.interval.ms",
         ),
     ] {
-        let (low, high) = (broker.number(least), broker.number(most));
+        let (low, high) = (broker.number(min), broker.number(max));
         if low > high {
-            let words = format!(
-                "{least} is {} and {most} is {}: the first must not be the larger",
+            let message = format!(
+                "{min} is {} and {max} is {}: the first must not be the larger",
                 low.unwrap_or_default(),
                 high.unwrap_or_default()
             );
-            return positions.tell(&[least, most], Err(Failure::config(words)));
+            return positions.annotate(&[min, max], Err(Failure::config(message)));
         }
     }
     Ok(())
 }
 
-/// The number of `--node-id`, which may be given as the broker id of one of `--peers`.
+/// Returns `--node-id`, which may also be given as the broker id of a node in `--peers`.
 fn node_of_flags(options: &Serve) -> Option<u16> {
-    // A list that can not be read is refused later, with the reason.
+    // An invalid list is reported later.
     let list = options.peers.as_deref().and_then(|it| peers::read(it).ok());
     let is_listed = |node| list.iter().flatten().any(|peer| peer.node == node);
     Some(NodeId(options.node_id?).or_by_broker_id(is_listed).0)
@@ -422,7 +422,7 @@ fn directories(broker: &BrokerConfig) -> Result<Vec<PathBuf>, Failure> {
         .filter(|name| !name.is_empty());
     let mut directories: Vec<PathBuf> = Vec::new();
     for name in names {
-        let path = paths::meant(name).map_err(Failure::config)?;
+        let path = paths::expand(name).map_err(Failure::config)?;
         if directories.contains(&path) {
             return Err(Failure::config(format!("log.dirs names {name} twice")));
         }

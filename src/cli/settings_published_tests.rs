@@ -1,6 +1,6 @@
-//! Published Kafka configurations form the cluster that they describe, or are refused.
+//! Tests that published Kafka configurations form the cluster they describe, or are rejected.
 //!
-//! Nothing here connects. Each voter has a port of its own, so that no name is looked up.
+//! No test connects. Each voter has a distinct port, which avoids DNS lookups.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ const COMBINED: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller \
     CONTROLLER_LISTENER_NAMES=CONTROLLER LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093";
 const ZOOKEEPER: &str = "ZOOKEEPER_CONNECT=zookeeper:2181 OFFSETS_TOPIC_REPLICATION_FACTOR=1";
 
-/// A folder that is removed with this value.
+/// A temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -46,8 +46,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Variables are written without `KAFKA_`, which `CLUSTER_ID` does not have. The last value of each
-/// counts.
+/// Resolves settings from `variables`, adding the `KAFKA_` prefix to all but `CLUSTER_ID`. The last
+/// value of a variable wins.
 fn start_with(flags: &[&str], default: &str, variables: &str) -> Result<Settings, Failure> {
     let variables = variables.split_whitespace().map(|variable| {
         let (name, value) = variable.split_once('=').expect("NAME=VALUE");
@@ -65,17 +65,17 @@ fn start(variables: &str) -> Result<Settings, Failure> {
 }
 
 #[track_caller]
-fn check_refused(variables: &str, words: &str) {
+fn check_refused(variables: &str, expected: &str) {
     let failure = start(variables).expect_err(variables);
     assert_eq!(failure.code, 78, "{}", failure.message);
-    assert!(failure.message.contains(words), "{}", failure.message);
+    assert!(failure.message.contains(expected), "{}", failure.message);
 }
 
-/// Where the node listens for the others, and whether it warns that it has no secret.
+/// Returns the peer listen address, and whether it is exposed without a secret.
 #[track_caller]
 fn peer_port(variables: &str) -> (String, bool) {
     let peers = start(variables).expect(variables).peers.expect("a cluster");
-    let HostPort { host, port } = peers.own_address();
+    let HostPort { host, port } = peers.listen_address();
     (format!("{host}:{port}"), peers.is_unprotected())
 }
 
@@ -223,7 +223,7 @@ fn a_node_listens_on_its_controller_listener() {
 }
 
 #[test]
-fn a_node_that_was_alone_stays_alone_and_a_cluster_without_a_secret_restarts() {
+fn a_standalone_node_stays_standalone_and_a_cluster_without_a_secret_restarts() {
     let scratch = Scratch::new("restart");
     let (alone, member) = (scratch.data("alone", false), scratch.data("member", true));
 

@@ -4,7 +4,7 @@
 mod published;
 
 use super::*;
-use crate::cluster::MINIMUM;
+use crate::cluster::MIN_ISR_KEY;
 
 fn resolved(overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
     resolved_with(&[], overrides)
@@ -16,12 +16,12 @@ fn resolved_with(flags: &[&str], overrides: &[(&str, &str)]) -> Result<Settings,
 
 fn options(flags: &[&str], overrides: &[(&str, &str)]) -> Serve {
     use clap::Parser;
-    let mut words = vec!["thalweg".to_owned(), "serve".to_owned()];
-    words.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    let mut args = vec!["thalweg".to_owned(), "serve".to_owned()];
+    args.extend(flags.iter().map(|flag| (*flag).to_owned()));
     for (key, value) in overrides {
-        words.extend(["--override".to_owned(), format!("{key}={value}")]);
+        args.extend(["--override".to_owned(), format!("{key}={value}")]);
     }
-    let arguments = super::super::arguments::Arguments::parse_from(words);
+    let arguments = super::super::arguments::Arguments::parse_from(args);
     let super::super::arguments::Command::Serve(options) = arguments.command else {
         panic!("not serve");
     };
@@ -29,7 +29,7 @@ fn options(flags: &[&str], overrides: &[(&str, &str)]) -> Serve {
 }
 
 #[test]
-fn a_developers_groups_wait_for_nobody_unless_they_are_told_to() {
+fn dev_mode_disables_the_initial_rebalance_delay_unless_overridden() {
     let delay = "group.initial.rebalance.delay.ms";
     let check = |flags: &[&str], overrides: &[(&str, &str)]| {
         let settings = resolved_with(flags, overrides).expect("settings");
@@ -42,7 +42,7 @@ fn a_developers_groups_wait_for_nobody_unless_they_are_told_to() {
 }
 
 #[test]
-fn three_nodes_keep_three_copies_and_wait_for_two() {
+fn three_nodes_default_to_three_replicas_and_a_min_isr_of_two() {
     let check = |count: u16, more: &[(&str, &str)]| {
         let list: Vec<String> = (1..=count)
             .map(|it| format!("{it}@localhost:{it}"))
@@ -53,7 +53,7 @@ fn three_nodes_keep_three_copies_and_wait_for_two() {
         let number = |name| settings.broker.number(name).unwrap_or(1);
         (
             number("default.replication.factor"),
-            number(MINIMUM),
+            number(MIN_ISR_KEY),
             settings.notes.len(),
         )
     };
@@ -62,7 +62,7 @@ fn three_nodes_keep_three_copies_and_wait_for_two() {
     assert_eq!(check(1, &[("default.replication.factor", "3")]), (3, 1, 1));
     assert_eq!(check(2, &[]), (2, 1, 0));
     assert_eq!(check(3, &[]), (3, 2, 0));
-    assert_eq!(check(3, &[(MINIMUM, "1")]), (3, 1, 0));
+    assert_eq!(check(3, &[(MIN_ISR_KEY, "1")]), (3, 1, 0));
     let peers = "localhost:1,localhost:2,localhost:3";
     let flags = ["--node-id", "1", "--peers", peers];
     assert!(resolved_with(&flags, &[("listener.layout", "core")]).is_ok());
@@ -76,13 +76,13 @@ fn a_port_for_each_shard_is_refused_in_a_cluster_with_the_reason() {
 
     let failure = resolved_with(&in_cluster, &[]).expect_err("a refusal");
 
-    let reason = "--peers: listener.layout is 'ports', which only a node that is alone can have";
+    let reason = "--peers: listener.layout is 'ports', which requires a standalone node";
     assert_eq!(failure.message, reason);
     assert!(resolved_with(&alone, &[]).is_ok_and(|it| it.layout == Layout::Ports));
 }
 
 #[test]
-fn the_voters_of_a_file_for_kafka_make_a_cluster_where_that_is_meant() {
+fn kafka_quorum_voters_form_a_cluster_or_are_rejected() {
     let local = "1@localhost:9093,2@localhost:9094";
     let remote = "1@one:9093,2@two:9093";
     let check = |voters, more: &[(&str, &str)]| {
@@ -93,7 +93,7 @@ fn the_voters_of_a_file_for_kafka_make_a_cluster_where_that_is_meant() {
 
     assert_eq!(check(local, &[]).ok(), Some((true, 0)));
     assert_eq!(check("2@localhost:9093", &[]).ok(), Some((false, 0)));
-    // Three such files would make three clusters.
+    // Accepting this would make each node form a separate cluster.
     let refused = check(remote, &[]).expect_err("there is no secret");
     assert!(refused.message.contains("peer.secret.file"), "{refused:?}");
     assert!(check("1@one:9093,3@two:9093", &[]).is_err());
@@ -103,7 +103,7 @@ fn the_voters_of_a_file_for_kafka_make_a_cluster_where_that_is_meant() {
 }
 
 #[test]
-fn kafkas_newer_files_make_a_cluster_or_say_what_they_lack_and_found_none_alone() {
+fn quorum_bootstrap_servers_form_a_cluster_or_report_what_is_missing() {
     let check = |servers: &str, node: &str| {
         let settings = resolved(&[
             ("controller.quorum.bootstrap.servers", servers),
@@ -120,33 +120,33 @@ fn kafkas_newer_files_make_a_cluster_or_say_what_they_lack_and_found_none_alone(
         Ok(3)
     );
     assert_eq!(check("localhost:9094", "1"), Ok(1));
-    let (code, words) = check("localhost:9093", "2").expect_err("it leaves this node out");
+    let (code, message) = check("localhost:9093", "2").expect_err("it leaves this node out");
     assert_eq!(code, 78);
-    assert!(words.contains("name all nodes in it"), "{words}");
+    assert!(message.contains("name all nodes in it"), "{message}");
     // All listeners are PLAINTEXT, so no secret is needed.
     assert_eq!(check("localhost:9094,192.0.2.1:9094", "1"), Ok(2));
 }
 
 #[test]
-fn settings_that_can_not_be_are_refused_with_what_would_be_right() {
-    let words = |overrides: &[(&str, &str)]| resolved(overrides).expect_err("a refusal").message;
+fn invalid_settings_are_rejected_with_a_hint() {
+    let error = |overrides: &[(&str, &str)]| resolved(overrides).expect_err("a refusal").message;
 
-    assert!(words(&[("node.id", "3"), ("broker.id", "4")]).contains("must be equal"));
-    assert!(words(&[("broker.id", "65536")]).contains("from 0 to"));
-    assert!(words(&[("group.min.session.timeout.ms", "2000000")]).contains("must not be"));
-    assert!(words(&[("log.dirs", " , ")]).contains("no directory"));
-    assert!(words(&[("log.dirs", "/a, /b,/a")]).contains("names /a twice"));
-    assert!(words(&[("log.dirs", "$HOME/a")]).contains("only a shell"));
-    assert!(words(&[("no.such.key", "1")]).contains("unknown key 'no.such.key'"));
-    assert!(words(&[("log.dirz", "1")]).contains("did you mean"));
+    assert!(error(&[("node.id", "3"), ("broker.id", "4")]).contains("must be equal"));
+    assert!(error(&[("broker.id", "65536")]).contains("from 0 to"));
+    assert!(error(&[("group.min.session.timeout.ms", "2000000")]).contains("must not be"));
+    assert!(error(&[("log.dirs", " , ")]).contains("no directory"));
+    assert!(error(&[("log.dirs", "/a, /b,/a")]).contains("names /a twice"));
+    assert!(error(&[("log.dirs", "$HOME/a")]).contains("not expanded"));
+    assert!(error(&[("no.such.key", "1")]).contains("unknown key 'no.such.key'"));
+    assert!(error(&[("log.dirz", "1")]).contains("did you mean"));
 }
 
 #[test]
-fn an_address_or_directory_that_can_not_be_is_told_with_its_place_in_the_file() {
+fn an_invalid_address_or_directory_is_reported_with_its_file_position() {
     let name = format!("thalweg-settings-{}.properties", std::process::id());
     let file = std::env::temp_dir().join(name);
     let flags = ["--config", file.to_str().expect("a name")];
-    for (text, words) in [
+    for (text, expected) in [
         ("\nlisteners=nowhere\n", "HOST:PORT"),
         ("\nlog.dirs=,\n", "no directory"),
         ("\nmetrics=9644\n", "HOST:PORT"),
@@ -161,7 +161,7 @@ fn an_address_or_directory_that_can_not_be_is_told_with_its_place_in_the_file() 
             "{}",
             failure.message
         );
-        assert!(failure.message.contains(words), "{}", failure.message);
+        assert!(failure.message.contains(expected), "{}", failure.message);
     }
     std::fs::write(&file, "listeners=nowhere\n").expect("a file");
     let flag = [flags[0], flags[1], "--listen", "alsonowhere"];

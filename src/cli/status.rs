@@ -1,9 +1,9 @@
-//! `thalweg cluster status`: who is there or missing since when, who leads the metadata, what lacks
-//! replicas, and which node may stop now.
+//! `thalweg cluster status`: shows live and missing nodes, the controller, under-replicated
+//! partitions, and which nodes are safe to stop.
 
 mod health;
-mod lacking;
 mod remedies;
+mod unhealthy;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::admin::ResourceKind;
 use crate::base::NodeId;
-use crate::cluster::MINIMUM;
+use crate::cluster::MIN_ISR_KEY;
 use crate::cluster::growth::STEADY;
 use crate::shard::{AWAITED_TAG, Awaited};
 use crate::wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
@@ -30,8 +30,8 @@ use super::arguments::{Broker, Output};
 use super::client::{Client, check, text};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
-use super::{Failure, say};
-use lacking::Lacking;
+use super::{Failure, print_line};
+use unhealthy::UnhealthyPartitions;
 
 pub use health::{HealthFlags, run_with};
 
@@ -40,29 +40,29 @@ const BROKERS: i8 = 1;
 
 /// Prints the status. The exit code does not depend on the cluster's health.
 pub fn run(broker: &Broker) -> Result<u8, Failure> {
-    print(broker, ask(broker)).map(|_| 0)
+    print(broker, query(broker)).map(|_| 0)
 }
 
-fn ask(broker: &Broker) -> Result<Status, Failure> {
+fn query(broker: &Broker) -> Result<Status, Failure> {
     gather(Client::connect(&broker.bootstrap_server)?)
 }
 
-/// Prints what `asked` has found, and returns it.
-fn print(broker: &Broker, asked: Result<Status, Failure>) -> Result<Status, Failure> {
-    match (&asked, broker.output) {
-        (Ok(status), Output::Text) => say(status)?,
-        (Ok(status), Output::Json) => say(status.to_json())?,
+/// Prints the status in `result`, and returns `result`.
+fn print(broker: &Broker, result: Result<Status, Failure>) -> Result<Status, Failure> {
+    match (&result, broker.output) {
+        (Ok(status), Output::Text) => print_line(status)?,
+        (Ok(status), Output::Json) => print_line(status.to_json())?,
         (Err(_), Output::Json) => {
             if let Some(awaited) = Client::awaited(&broker.bootstrap_server) {
-                say(json!({ "waits_for": awaited }))?;
+                print_line(json!({ "waits_for": awaited }))?;
             }
         }
         (Err(_), Output::Text) => {}
     }
-    asked
+    result
 }
 
-/// Asks one broker for its view of the cluster.
+/// Queries one broker for its view of the cluster.
 fn gather(mut client: Client) -> Result<Status, Failure> {
     let request = DescribeClusterRequest::default()
         .with_endpoint_type(BROKERS)
@@ -92,29 +92,29 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     for (name, minimum, partition) in partitions {
         status.named.add(name, minimum, partition);
     }
-    if let Some(told) = cluster.unknown_tagged_fields.get(&AWAITED_TAG) {
-        status.miss(&Awaited::decode(told).unwrap_or_default());
+    if let Some(tag) = cluster.unknown_tagged_fields.get(&AWAITED_TAG) {
+        status.add_unregistered(&Awaited::decode(tag).unwrap_or_default());
     }
-    status.told_by = cluster.controller_id.0;
+    status.reported_by = cluster.controller_id.0;
     if let Some(quorum) = quorum(&mut client) {
-        status.learn(&quorum);
+        status.apply_quorum(&quorum);
     }
     Ok(status)
 }
 
-/// `min.insync.replicas` of each topic.
+/// Returns `min.insync.replicas` of each topic.
 fn minimums(
     client: &mut Client,
     topics: &[MetadataResponseTopic],
 ) -> Result<BTreeMap<String, usize>, Failure> {
     let names = topics.iter().filter_map(|topic| topic.name.as_ref());
-    let asked = names.map(|name| {
+    let resources = names.map(|name| {
         DescribeConfigsResource::default()
             .with_resource_type(ResourceKind::Topic as i8)
             .with_resource_name(name.0.clone())
-            .with_configuration_keys(Some(vec![text(MINIMUM)]))
+            .with_configuration_keys(Some(vec![text(MIN_ISR_KEY)]))
     });
-    let request = DescribeConfigsRequest::default().with_resources(asked.collect());
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     let (_, reply) = client.call(&request)?;
     let minimums = reply.results.iter().filter_map(|result| {
         let value = result.configs.first()?.value.as_ref()?;
@@ -123,8 +123,8 @@ fn minimums(
     Ok(minimums.collect())
 }
 
-/// Partitions to which replicas are being added, by topic, and how many they had before: no more
-/// must have a record until all are in sync. A broker that does not tell has none.
+/// Returns the previous replica count of each partition that is gaining replicas, by topic. That
+/// count caps the min ISR until the reassignment completes. Empty if the request fails.
 fn growing(client: &mut Client) -> BTreeMap<String, BTreeMap<i32, usize>> {
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
     let reply = client.call(&request).map(|(_, reply)| reply.topics);
@@ -138,8 +138,8 @@ fn growing(client: &mut Client) -> BTreeMap<String, BTreeMap<i32, usize>> {
     topics.collect()
 }
 
-/// Who leads the metadata, and when each node was last heard. None: this broker can not tell, as
-/// one of Kafka's with ZooKeeper, or one that finds no leader to ask.
+/// Returns the metadata quorum's leader and each node's last contact, from DescribeQuorum. Returns
+/// `None` on error, as with a ZooKeeper-based broker or an unreachable controller.
 pub fn quorum(client: &mut Client) -> Option<Quorum> {
     let topic = TopicData::default()
         .with_topic_name(TopicName(text("__cluster_metadata")))
@@ -150,28 +150,28 @@ pub fn quorum(client: &mut Client) -> Option<Quorum> {
     (reply.error_code == 0 && quorum.error_code == 0).then_some(quorum)
 }
 
-/// One node and what it does.
+/// The state and replica counts of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Node {
     id: i32,
     address: String,
-    is_there: bool,
-    /// The cluster counts it as there, but it did not answer this command at `address`.
+    is_up: bool,
+    /// Whether the node is unfenced but did not respond to this command at `address`.
     is_unreachable: bool,
-    /// Its disk is full, has failed or hangs: others lead in its place.
-    has_disk_trouble: bool,
-    /// It follows the metadata, and does not vote on them yet.
-    is_without_vote: bool,
-    /// It runs on a new data directory, and waits to be taken in.
+    /// Whether the node's disk is full, failed or hung, so that its leaderships were moved away.
+    is_storage_offline: bool,
+    /// Whether the node is an observer of the metadata quorum, not yet a voter.
+    is_observer: bool,
+    /// Whether the node has a new data directory and is waiting to be admitted.
     is_empty: bool,
-    /// It has fewer, and so lacks replicas for good.
+    /// The shard count that the node needs to host its replicas, if it has too few.
     shards_needed: Option<i16>,
-    /// In milliseconds since 1970, if it is missing and that is known.
+    /// When the node went missing, in milliseconds since the Unix epoch, if known.
     missing_since: Option<i64>,
     leads: usize,
     replicas: usize,
     in_sync: usize,
-    /// Partitions that would be below their minimum without it, or have no other replica.
+    /// The number of partitions that would be under min ISR or offline without this node.
     needed_by: usize,
 }
 
@@ -180,9 +180,9 @@ impl Node {
         json!({
             "id": self.id,
             "address": self.address,
-            "is_there": self.is_there,
-            "has_disk_trouble": self.has_disk_trouble,
-            "has_vote": !self.is_without_vote,
+            "is_there": self.is_up,
+            "has_disk_trouble": self.is_storage_offline,
+            "has_vote": !self.is_observer,
             "is_empty": self.is_empty,
             "shards_needed": self.shards_needed,
             "missing_since_ms": self.missing_since,
@@ -195,12 +195,12 @@ impl Node {
 
     fn state(&self) -> String {
         let since = self.missing_since.map(Timestamp::from_millisecond);
-        match (self.is_there, since) {
+        match (self.is_up, since) {
             _ if self.is_empty => "back with an empty disk".to_owned(),
-            (true, _) if self.has_disk_trouble => "there, its disk takes nothing".to_owned(),
-            (true, _) if self.is_without_vote => "there, without a vote".to_owned(),
+            (true, _) if self.is_storage_offline => "there, its disk takes nothing".to_owned(),
+            (true, _) if self.is_observer => "there, without a vote".to_owned(),
             (true, _) => "there".to_owned(),
-            // To the second: who looks for it in a log needs no more.
+            // Second precision is enough to find the event in a log.
             (false, Some(Ok(since))) => format!("missing since {since:.0}"),
             (false, _) => "missing".to_owned(),
         }
@@ -211,22 +211,22 @@ impl Node {
 struct Status {
     cluster_id: String,
     numbers: NodeNumbers,
-    /// By broker id, as all ids here are.
+    /// The nodes by broker id. All ids in this struct are broker ids.
     nodes: BTreeMap<i32, Node>,
     metadata_leader: Option<i32>,
-    /// Most of them must be there. Empty: it is not known who votes.
+    /// The voters of the metadata quorum; empty if unknown.
     voters: Vec<i32>,
-    /// The broker knows of no leader of the metadata.
-    is_headless: bool,
-    /// The broker that tells all this.
-    told_by: i32,
+    /// Whether the queried broker knows of no active controller.
+    has_no_controller: bool,
+    /// The broker that was queried.
+    reported_by: i32,
     partitions: usize,
-    /// Not all replicas are in sync.
-    lacking: usize,
-    /// Producers with acks=all are refused, or there is no leader.
-    below: usize,
-    /// Which those are, and which are on one node alone.
-    named: Lacking,
+    /// The number of under-replicated partitions.
+    under_replicated: usize,
+    /// The number of partitions that are under min ISR or have no leader.
+    under_min_isr: usize,
+    /// The names of the unhealthy and the unreplicated partitions.
+    named: UnhealthyPartitions,
 }
 
 impl Status {
@@ -241,9 +241,9 @@ impl Status {
             let node = Node {
                 id: broker.broker_id.0,
                 address: format!("{}:{}", broker.host, broker.port),
-                is_there: !broker.is_fenced,
-                has_disk_trouble: tags.contains_key(&DISK_IN_TROUBLE),
-                is_without_vote: tags.contains_key(&WITHOUT_VOTE),
+                is_up: !broker.is_fenced,
+                is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
+                is_observer: tags.contains_key(&WITHOUT_VOTE),
                 is_empty: tags.contains_key(&EMPTY),
                 shards_needed: needed.copied().map(i16::from_be_bytes),
                 ..Node::default()
@@ -252,12 +252,12 @@ impl Status {
         }
         for (minimum, partition) in partitions {
             let (all, in_sync) = (partition.replica_nodes.len(), partition.isr_nodes.len());
-            // As in Kafka never more than there are replicas.
+            // As in Kafka, the effective min ISR is capped at the replica count.
             let minimum = minimum.min(all);
             status.partitions += 1;
-            status.lacking += usize::from(in_sync < all);
+            status.under_replicated += usize::from(in_sync < all);
             let is_below = in_sync < minimum || partition.leader_id.0 < 0;
-            status.below += usize::from(is_below);
+            status.under_min_isr += usize::from(is_below);
             for id in &partition.replica_nodes {
                 let Some(node) = status.nodes.get_mut(&id.0) else {
                     continue;
@@ -266,7 +266,7 @@ impl Status {
                 node.replicas += 1;
                 node.in_sync += usize::from(is_in_sync);
                 node.leads += usize::from(partition.leader_id == *id);
-                // Its leader has just gone, and one of the others is about to lead.
+                // The leader has just failed, and another ISR member is about to be elected.
                 let is_changing = partition.leader_id.0 < 0;
                 let is_needed = is_changing || in_sync <= minimum;
                 node.needed_by += usize::from(is_in_sync && is_needed);
@@ -281,8 +281,8 @@ impl Status {
             "metadata_leader": self.metadata_leader,
             "nodes": self.nodes.values().map(Node::to_json).collect::<Vec<_>>(),
             "partitions": self.partitions,
-            "lack_replicas": self.lacking,
-            "below_minimum": self.below,
+            "lack_replicas": self.under_replicated,
+            "below_minimum": self.under_min_isr,
             "partitions_by_trouble": self.named.to_json(),
             "has_lost_majority": self.has_lost_majority(),
             "may_stop": self.may_stop(),
@@ -290,8 +290,8 @@ impl Status {
         })
     }
 
-    /// These nodes belong to the cluster, and have never been there.
-    fn miss(&mut self, never_seen: &[Awaited]) {
+    /// Adds configured nodes that have never registered, as missing.
+    fn add_unregistered(&mut self, never_seen: &[Awaited]) {
         for one in never_seen {
             let node = Node {
                 id: NodeId(one.node).broker_id(),
@@ -303,93 +303,94 @@ impl Status {
         }
     }
 
-    fn learn(&mut self, quorum: &Quorum) {
+    fn apply_quorum(&mut self, quorum: &Quorum) {
         self.metadata_leader = Some(quorum.leader_id.0).filter(|id| *id >= 0);
-        self.is_headless = self.metadata_leader.is_none();
+        self.has_no_controller = self.metadata_leader.is_none();
         let voters = quorum.current_voters.iter();
         self.voters = voters.map(|voter| voter.replica_id.0).collect();
         for state in quorum.current_voters.iter().chain(&quorum.observers) {
             let node = self.nodes.get_mut(&state.replica_id.0);
-            if let Some(node) = node.filter(|node| !node.is_there) {
+            if let Some(node) = node.filter(|node| !node.is_up) {
                 node.missing_since = Some(state.last_fetch_timestamp).filter(|at| *at > 0);
             }
         }
     }
 
-    /// The broker that tells this misses most nodes.
+    /// Returns true if the queried broker has no controller and cannot reach a majority of voters.
     fn has_lost_majority(&self) -> bool {
-        let is_there = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_there);
-        let there = self.voters.iter().filter(is_there).count();
-        self.is_headless && !self.voters.is_empty() && there * 2 <= self.voters.len()
+        let is_up = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_up);
+        let up = self.voters.iter().filter(is_up).count();
+        self.has_no_controller && !self.voters.is_empty() && up * 2 <= self.voters.len()
     }
 
-    /// What it has links to.
+    /// Describes which other nodes the queried broker can reach.
     fn links(&self) -> String {
-        let others = self.nodes.values().filter(|it| it.id != self.told_by);
-        let there = others.filter(|node| node.is_there);
-        let there = self.numbers.join(there.map(|node| node.id), " and ");
-        match there.is_empty() {
+        let others = self.nodes.values().filter(|it| it.id != self.reported_by);
+        let up = others.filter(|node| node.is_up);
+        let up = self.numbers.join(up.map(|node| node.id), " and ");
+        match up.is_empty() {
             true => "reaches no other node".to_owned(),
-            false => format!("reaches only {there}"),
+            false => format!("reaches only {up}"),
         }
     }
 
-    /// Nodes of which any one can stop, and everything is served on.
+    /// Returns the nodes of which any one can stop without loss of availability.
     fn may_stop(&self) -> Vec<i32> {
-        if self.is_headless {
+        if self.has_no_controller {
             return Vec::new();
         }
         let voters = match self.voters.is_empty() {
             true => self.nodes.keys().copied().collect(),
             false => self.voters.clone(),
         };
-        let is_there = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_there);
+        let is_up = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_up);
         let is_majority = |without: i32| {
-            let rest = voters.iter().filter(is_there);
+            let rest = voters.iter().filter(is_up);
             rest.filter(|voter| **voter != without).count() * 2 > voters.len()
         };
         let free = self.nodes.values();
-        let free = free.filter(|node| node.is_there && node.needed_by == 0);
+        let free = free.filter(|node| node.is_up && node.needed_by == 0);
         let free = free.filter(|node| is_majority(node.id));
         free.map(|node| node.id).collect()
     }
 
-    /// Who leads the metadata, or why none is known to.
+    /// Writes which node is the controller, or why there is none.
     fn write_quorum(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if let Some(leader) = self.metadata_leader {
-            writeln!(f, "Node {} leads the metadata.", self.numbers.of(leader))?;
+            writeln!(f, "Node {} is the controller.", self.numbers.of(leader))?;
         }
         if let [only] = self.voters[..]
-            && self.nodes.values().any(|node| node.is_without_vote)
+            && self.nodes.values().any(|node| node.is_observer)
         {
             writeln!(
                 f,
-                "Only node {} votes on the metadata, so it must stay. Others get their votes \
-                 two at a time, once both have been there for {} s.",
+                "Only node {} votes on the metadata, so it must stay. Other nodes become voters \
+                 two at a time, once both have been up for {} s.",
                 self.numbers.of(only),
                 STEADY.0 / 1_000_000_000
             )?;
         }
-        if self.is_headless {
+        if self.has_no_controller {
             writeln!(
                 f,
-                "No node leads the metadata: until most nodes are there, nothing can be created or \
-                 changed, and no partition gets another leader."
+                "There is no controller: until a majority of nodes is up, nothing can be created \
+                 or changed, and no partition gets another leader."
             )?;
         }
         if self.has_lost_majority() {
             writeln!(
                 f,
-                "Node {}, which tells this, has lost the majority: it {}. It takes records only \
-                 for partitions that it alone has, and the other nodes may know better.",
-                self.numbers.of(self.told_by),
+                "Node {}, which reports this, has lost the majority: it {}. It accepts records \
+                 only for its unreplicated partitions, and its view may be stale.",
+                self.numbers.of(self.reported_by),
                 self.links()
             )?;
-        } else if self.is_headless && self.nodes.values().any(|node| !node.is_there) {
+        } else if self.has_no_controller && self.nodes.values().any(|node| !node.is_up) {
             writeln!(
                 f,
-                "Node {}, which tells this, {}: the others may have a leader, and know better.",
-                self.numbers.of(self.told_by),
+                "Node {}, which reports this, {}: the others may have a controller, and this \
+                 view may be stale.",
+                self.numbers.of(self.reported_by),
                 self.links()
             )?;
         }
@@ -419,12 +420,13 @@ impl std::fmt::Display for Status {
         }
         writeln!(f, "{table}")?;
         self.write_quorum(f)?;
-        let (partitions, lacking, below) = (self.partitions, self.lacking, self.below);
+        let (partitions, lacking, below) =
+            (self.partitions, self.under_replicated, self.under_min_isr);
         match (lacking, below) {
             (0, 0) => writeln!(f, "All replicas of {partitions} partitions are in sync.")?,
             _ => writeln!(
                 f,
-                "Of {partitions} partitions {lacking} lack a replica, and {below} can not be \
+                "Of {partitions} partitions {lacking} lack a replica, and {below} cannot be \
                  written with acks=all."
             )?,
         }

@@ -1,4 +1,4 @@
-//! Aligned columns for people.
+//! Text tables with aligned columns.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Times as people type them.
+//! Parses human-readable points in time.
 
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
@@ -9,15 +9,15 @@ use super::duration::parse_duration;
 
 const FORMS: &str = "write it like 2026-11-22T18:30:00Z or 2026-11-22 (UTC, if no zone is given), \
                      as milliseconds since 1970, or like -5m for five minutes ago";
-/// What follows a space in some tools' times, and how ISO 8601 has it.
+/// Space-separated zone suffixes that some tools print, and their ISO 8601 forms.
 const ZONES: [(&str, &str); 4] = [(" UTC", "Z"), (" GMT", "Z"), (" +", "+"), (" -", "-")];
 
-/// Milliseconds since 1970: as such a number, or as a date in an ISO 8601 form, with or without a
-/// time and a zone, or as a duration before now: `-5m`, `5m` or `5m ago`.
+/// Parses a time into milliseconds since the Unix epoch. Accepts that number itself, an ISO 8601
+/// date with optional time and zone, or a duration before now: `-5m`, `5m` or `5m ago`.
 ///
-/// A number is only taken if it can be nothing else: 13 digits, which milliseconds have had since
-/// 2001, or 0. Seconds, microseconds and dates without hyphens would all be times too, long before
-/// or after any record, and a group would be sent there.
+/// A number must be 0 or have 13 digits, as millisecond timestamps have since 2001. Seconds,
+/// microseconds or a date without hyphens would otherwise reset a group to a time far before or
+/// after any record.
 pub fn parse_time(text: &str) -> Result<i64, String> {
     parse_time_at(text, Timestamp::now().as_millisecond())
 }
@@ -36,7 +36,7 @@ fn parse_time_at(text: &str, now_ms: i64) -> Result<i64, String> {
         false => read_date(text)?.as_millisecond(),
     };
     match milliseconds {
-        // Brokers take negative ones for questions of another kind, such as for the end.
+        // Negative timestamps are sentinels in ListOffsets, such as -1 for the latest offset.
         ..0 => Err("no record is from before 1970".to_owned()),
         _ => Ok(milliseconds),
     }
@@ -47,28 +47,28 @@ fn read_number(text: &str) -> Result<i64, String> {
     if number < 0 || text == "0" || text.len() == 13 {
         return Ok(number);
     }
-    let told = match text.len() {
-        4 => Some(format!("a year begins with a day: {text}-01-01")),
-        8 => told_as_date(text, "%Y%m%d"),
-        12 => told_as_date(text, "%Y%m%d%H%M"),
-        14 => told_as_date(text, "%Y%m%d%H%M%S"),
-        10 => told_as_milliseconds("seconds", number * 1_000),
-        16 => told_as_milliseconds("microseconds", number / 1_000),
-        19 => told_as_milliseconds("nanoseconds", number / 1_000_000),
+    let hint = match text.len() {
+        4 => Some(format!("a year needs a month and a day: {text}-01-01")),
+        8 => date_hint(text, "%Y%m%d"),
+        12 => date_hint(text, "%Y%m%d%H%M"),
+        14 => date_hint(text, "%Y%m%d%H%M%S"),
+        10 => milliseconds_hint("seconds", number * 1_000),
+        16 => milliseconds_hint("microseconds", number / 1_000),
+        19 => milliseconds_hint("nanoseconds", number / 1_000_000),
         _ => None,
     };
-    Err(told.unwrap_or_else(|| format!("milliseconds since 1970 have 13 digits; {FORMS}")))
+    Err(hint.unwrap_or_else(|| format!("milliseconds since 1970 have 13 digits; {FORMS}")))
 }
 
-fn told_as_milliseconds(unit: &str, milliseconds: i64) -> Option<String> {
+fn milliseconds_hint(unit: &str, milliseconds: i64) -> Option<String> {
     let time = Timestamp::from_millisecond(milliseconds).ok()?;
     Some(format!(
         "these look like {unit} since 1970; in milliseconds they are {milliseconds}, that is {time}"
     ))
 }
 
-/// `form`: how it would be read as a date.
-fn told_as_date(text: &str, form: &str) -> Option<String> {
+/// Returns a hint if `text` parses as a date in the strptime format `form`.
+fn date_hint(text: &str, form: &str) -> Option<String> {
     let date = DateTime::strptime(form, text).ok()?;
     Some(format!("this looks like a date: write it as {date}"))
 }
@@ -119,8 +119,8 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_could_be_something_else_is_refused_with_what_it_looks_like() {
-        for (text, told) in [
+    fn an_ambiguous_number_is_rejected_with_a_hint() {
+        for (text, hint) in [
             ("1797940281", "in milliseconds they are 1797940281000"),
             (
                 "1797940281109000",
@@ -140,12 +140,12 @@ mod tests {
             ("99999999999999999999", "2026-11-22T18:30:00Z"),
         ] {
             let refusal = parse_time(text).expect_err(text);
-            assert!(refusal.contains(told), "{text}: {refusal}");
+            assert!(refusal.contains(hint), "{text}: {refusal}");
         }
     }
 
     #[test]
-    fn what_is_no_time_is_refused_with_an_example() {
+    fn an_invalid_time_is_rejected_with_an_example() {
         for text in [
             "yesterday",
             "2026-02-30",
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_are_not_asked_for_their_ends_by_a_time_before_1970() {
+    fn a_time_before_1970_is_rejected() {
         for text in ["-1", "-3", "-5000", "1969-12-31T23:59:59.999Z"] {
             let refusal = parse_time(text).expect_err(text);
             assert!(refusal.contains("1970"), "{refusal}");

@@ -22,13 +22,13 @@ use super::config::{self, Changes, Resource};
 use super::durability::{self, Durability};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
-use super::{Failure, replicate, say};
+use super::{Failure, print_line, replicate};
 
-pub(super) const WAIT: Duration = Duration::from_secs(30);
-/// The newest version of DeleteTopics that carries names; later ones carry states.
+pub(super) const ADMIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The last DeleteTopics version with `topic_names`; later versions use `topics`.
 const DELETE_BY_NAME: i16 = 5;
 
-/// Runs one of the commands.
+/// Runs a `topic` subcommand.
 pub fn run(command: &Topic) -> Result<u8, Failure> {
     match command {
         Topic::Create {
@@ -38,11 +38,11 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
             configs,
             broker,
         } => {
-            let shape = Shape {
+            let counts = TopicCounts {
                 partitions: partitions.unwrap_or(-1),
                 replication_factor: replication_factor.unwrap_or(-1),
             };
-            create(name, shape, configs, broker)
+            create(name, counts, configs, broker)
         }
         Topic::List { broker } => list(broker),
         Topic::Describe { name, broker } => describe(name.as_deref(), broker),
@@ -72,16 +72,16 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
     .map(|()| 0)
 }
 
-/// Counts of a topic to be; -1 stands for the broker's default.
+/// The partition and replica counts of a new topic; -1 means the broker's default.
 #[derive(Clone, Copy)]
-struct Shape {
+struct TopicCounts {
     partitions: i32,
     replication_factor: i16,
 }
 
 fn create(
     name: &str,
-    shape: Shape,
+    counts: TopicCounts,
     configs: &[(String, String)],
     broker: &Broker,
 ) -> Result<(), Failure> {
@@ -92,13 +92,13 @@ fn create(
     });
     let topic = CreatableTopic::default()
         .with_name(TopicName(text(name)))
-        .with_num_partitions(shape.partitions)
-        .with_replication_factor(shape.replication_factor)
+        .with_num_partitions(counts.partitions)
+        .with_replication_factor(counts.replication_factor)
         .with_configs(wanted.collect());
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
-        .with_timeout_ms(WAIT.as_millis() as i32);
-    let reply = ask_controller(broker, &request, NEWEST, |reply| {
+        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+    let reply = call_controller(broker, &request, NEWEST, |reply| {
         reply.topics.first().map(|topic| topic.error_code)
     })?;
     for topic in &reply.topics {
@@ -109,13 +109,13 @@ fn create(
         )?;
     }
     match broker.output {
-        Output::Text => say(format_args!("Created topic {name}.")),
-        Output::Json => say(json!({ "created": name })),
+        Output::Text => print_line(format_args!("Created topic {name}.")),
+        Output::Json => print_line(json!({ "created": name })),
     }
 }
 
-/// Configs are validated before partitions are added, which can not be taken back: a command that
-/// is refused has changed nothing, and its corrected form is accepted.
+/// Alters a topic. Validates configs before adding partitions, which is irreversible, so that a
+/// rejected command changes nothing and can be corrected and rerun.
 fn alter(
     name: &str,
     partitions: Option<i32>,
@@ -139,8 +139,8 @@ fn alter(
             .with_assignments(None);
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![grown])
-            .with_timeout_ms(WAIT.as_millis() as i32);
-        let reply = ask_controller(broker, &request, NEWEST, |reply| {
+            .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+        let reply = call_controller(broker, &request, NEWEST, |reply| {
             reply.results.first().map(|result| result.error_code)
         })?;
         for result in &reply.results {
@@ -165,16 +165,16 @@ fn alter(
         })?;
     }
     match broker.output {
-        Output::Text => say(format_args!("Altered topic {name}.")),
-        Output::Json => say(json!({ "altered": name })),
+        Output::Text => print_line(format_args!("Altered topic {name}.")),
+        Output::Json => print_line(json!({ "altered": name })),
     }
 }
 
 fn delete(name: &str, broker: &Broker) -> Result<(), Failure> {
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![TopicName(text(name))])
-        .with_timeout_ms(WAIT.as_millis() as i32);
-    let reply = ask_controller(broker, &request, DELETE_BY_NAME, |reply| {
+        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+    let reply = call_controller(broker, &request, DELETE_BY_NAME, |reply| {
         reply.responses.first().map(|result| result.error_code)
     })?;
     for result in &reply.responses {
@@ -185,26 +185,26 @@ fn delete(name: &str, broker: &Broker) -> Result<(), Failure> {
         )?;
     }
     match broker.output {
-        Output::Text => say(format_args!("Deleted topic {name}.")),
-        Output::Json => say(json!({ "deleted": name })),
+        Output::Text => print_line(format_args!("Deleted topic {name}.")),
+        Output::Json => print_line(json!({ "deleted": name })),
     }
 }
 
-/// Asks the bootstrap server at most at version `newest`. In clusters without KRaft only the
-/// controller changes topics, and `code_of` finds whether another broker has refused for that.
-pub(super) fn ask_controller<R: Request>(
+/// Sends `request` to the bootstrap server at `max_version` or lower. Resends it to the controller
+/// if `code_of` returns `NOT_CONTROLLER`, as in ZooKeeper-based clusters.
+pub(super) fn call_controller<R: Request>(
     broker: &Broker,
     request: &R,
-    newest: i16,
+    max_version: i16,
     code_of: impl Fn(&R::Response) -> Option<i16>,
 ) -> Result<R::Response, Failure> {
     let mut client = Client::connect(&broker.bootstrap_server)?;
-    let (_, reply) = client.call_at_most(request, newest)?;
+    let (_, reply) = client.call_at_most(request, max_version)?;
     if code_of(&reply) != Some(ErrorCode::NotController.code()) {
         return Ok(reply);
     }
     let mut controller = client.connect_other(|metadata| metadata.controller_id.0)?;
-    let (_, reply) = controller.call_at_most(request, newest)?;
+    let (_, reply) = controller.call_at_most(request, max_version)?;
     Ok(reply)
 }
 
@@ -213,8 +213,8 @@ fn list(broker: &Broker) -> Result<(), Failure> {
     let mut names: Vec<&str> = reply.topics.iter().filter_map(name_of).collect();
     names.sort_unstable();
     match broker.output {
-        Output::Text => names.iter().try_for_each(say),
-        Output::Json => say(json!(names)),
+        Output::Text => names.iter().try_for_each(print_line),
+        Output::Json => print_line(json!(names)),
     }
 }
 
@@ -235,7 +235,7 @@ fn describe_with(
     shows_durability: bool,
 ) -> Result<(), Failure> {
     let mut client = Client::connect(&broker.bootstrap_server)?;
-    let mut reply = ask_metadata(name, &mut client)?;
+    let mut reply = fetch_metadata(name, &mut client)?;
     let numbers = client.node_numbers();
     reply
         .topics
@@ -257,16 +257,16 @@ fn describe_with(
         Output::Text => topics.try_for_each(|it| print_topic(it.0, it.1, numbers)),
         Output::Json => {
             let topics: Vec<_> = topics.map(|it| json_topic(it.0, it.1)).collect();
-            say(json!(topics))
+            print_line(json!(topics))
         }
     }
 }
 
 pub(super) fn metadata(name: Option<&str>, broker: &Broker) -> Result<MetadataResponse, Failure> {
-    ask_metadata(name, &mut Client::connect(&broker.bootstrap_server)?)
+    fetch_metadata(name, &mut Client::connect(&broker.bootstrap_server)?)
 }
 
-fn ask_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataResponse, Failure> {
+fn fetch_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataResponse, Failure> {
     let wanted = name.map(|name| {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
         vec![topic]
@@ -284,7 +284,7 @@ fn print_topic(
     numbers: NodeNumbers,
 ) -> Result<(), Failure> {
     let ids = |nodes: &[BrokerId]| numbers.join(nodes.iter().map(|id| id.0), ",");
-    say(format_args!(
+    print_line(format_args!(
         "Topic: {}  Id: {}  Partitions: {}",
         name_of(topic).unwrap_or(""),
         topic.topic_id,
@@ -308,7 +308,7 @@ fn print_topic(
             ids(&partition.isr_nodes),
         ]);
     }
-    say(table)
+    print_line(table)
 }
 
 fn json_topic(topic: &MetadataResponseTopic, durability: Option<Durability>) -> serde_json::Value {

@@ -1,6 +1,6 @@
-//! `thalweg transaction`: which client holds which partitions, since when, and how it lets go.
+//! `thalweg transaction`: lists, describes and aborts transactions.
 //!
-//! Coordinators tell of the transactions that they know; `hanging` finds the others.
+//! Coordinators report the transactions they know; `hanging` finds those that no coordinator knows.
 
 mod hanging;
 
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
 use super::client::{NEWEST, check, shown, text};
-use super::coordinator::{Coordinator, ask_each};
-use super::patience::insist;
+use super::coordinator::{Coordinator, call_each};
+use super::retry::with_retries;
 use super::table::Table;
-use super::{Failure, say};
+use super::{Failure, print_line};
 use crate::shard::TRANSACTION_CLIENT_TAG;
 use crate::wire::ErrorCode;
 use crate::wire::messages::describe_transactions_response::TransactionState;
@@ -24,16 +24,16 @@ use crate::wire::messages::{
 };
 use hanging::HANGING;
 
-/// InitProducerId must have a time-out. The next producer with the same id sets its own.
+/// The transaction timeout that InitProducerId requires. The next producer with this id overrides
+/// it.
 const TIMEOUT_MS: i32 = 60_000;
 
 #[derive(Debug, Subcommand)]
 pub enum Transaction {
-    /// List the transactions under way, the oldest first: consumers of committed records wait for
-    /// them.
+    /// List open transactions, oldest first. They block read_committed consumers.
     #[command(after_help = "Example:\n  thalweg transaction list")]
     List {
-        /// Transactional ids that are idle, too.
+        /// Include transactional ids without an open transaction.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -47,7 +47,7 @@ pub enum Transaction {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Abort a transaction that is under way, and shut out its producer.
+    /// Abort an open transaction and fence its producer.
     #[command(after_help = "Example:\n  thalweg transaction abort billing-1")]
     Abort {
         #[arg(value_name = "TRANSACTIONAL_ID")]
@@ -57,7 +57,7 @@ pub enum Transaction {
     },
 }
 
-/// Runs one of the commands.
+/// Runs a `transaction` subcommand.
 pub fn run(command: &Transaction) -> Result<u8, Failure> {
     match command {
         Transaction::List { all, broker } => list(*all, broker),
@@ -67,31 +67,31 @@ pub fn run(command: &Transaction) -> Result<u8, Failure> {
     .map(|()| 0)
 }
 
-/// One transactional id, or a transaction that belongs to none any more.
-struct Found {
+/// The state of a transactional id, or a hanging transaction that has no id.
+struct TransactionInfo {
     id: Option<String>,
     state: String,
-    /// Empty: the broker is another than ours, and does not say.
+    /// The client using the id. Empty unless the broker is Thalweg.
     client: String,
     producer: (i64, i16),
     timeout_ms: i32,
-    /// Milliseconds since 1970; None: no transaction has begun.
-    since: Option<i64>,
+    /// The transaction's start time in milliseconds since the Unix epoch, if one has started.
+    start_time_ms: Option<i64>,
     partitions: Vec<(String, i32)>,
-    /// The offset at which it begins, if no coordinator knows it.
-    first: Option<i64>,
+    /// The first offset of a hanging transaction.
+    start_offset: Option<i64>,
 }
 
-impl Found {
-    fn is_under_way(&self) -> bool {
+impl TransactionInfo {
+    fn is_open(&self) -> bool {
         matches!(
             self.state.as_str(),
             "Ongoing" | "PrepareCommit" | "PrepareAbort" | HANGING
         )
     }
 
-    fn began(&self) -> String {
-        let at = self.since.map(Timestamp::from_millisecond);
+    fn start_time(&self) -> String {
+        let at = self.start_time_ms.map(Timestamp::from_millisecond);
         let at = at.and_then(Result::ok);
         at.map_or_else(|| "-".to_owned(), |at| format!("{at:.0}"))
     }
@@ -111,17 +111,17 @@ impl Found {
             "producerId": self.producer.0,
             "producerEpoch": self.producer.1,
             "timeoutMs": self.timeout_ms,
-            "startTimeMs": self.since,
+            "startTimeMs": self.start_time_ms,
             "partitions": self.partitions,
-            "startOffset": self.first,
+            "startOffset": self.start_offset,
         })
     }
 }
 
 fn list(all: bool, broker: &Broker) -> Result<(), Failure> {
     let server = &broker.bootstrap_server;
-    // Before the coordinators are asked, and after: what was open all the while, and they did not
-    // know of, is not just about to begin or to end.
+    // List open transactions both before and after querying the coordinators, so that one that is
+    // just starting or ending is not mistaken for hanging.
     let open = hanging::open(server)?;
     let mut found = coordinated(server)?;
     let mut unknown = hanging::unknown(open, &found);
@@ -129,23 +129,23 @@ fn list(all: bool, broker: &Broker) -> Result<(), Failure> {
         let still_open = hanging::open(server)?;
         unknown.retain(|one| still_open.contains(one));
     }
-    found.retain(|one| all || one.is_under_way());
-    found.extend(unknown.into_iter().map(Found::from));
-    found.sort_by_key(|one| (!one.is_under_way(), one.since));
+    found.retain(|one| all || one.is_open());
+    found.extend(unknown.into_iter().map(TransactionInfo::from));
+    found.sort_by_key(|one| (!one.is_open(), one.start_time_ms));
     print(&found, broker.output)
 }
 
-/// What the coordinators know of.
-fn coordinated(server: &str) -> Result<Vec<Found>, Failure> {
+/// Returns the transactions known to any coordinator.
+fn coordinated(server: &str) -> Result<Vec<TransactionInfo>, Failure> {
     let request = ListTransactionsRequest::default();
     let mut found = BTreeMap::new();
-    for answered in ask_each(server, &request, |reply| reply.error_code)? {
-        let (mut client, reply) = answered?;
+    for result in call_each(server, &request, |reply| reply.error_code)? {
+        let (mut client, reply) = result?;
         let states = reply.transaction_states.into_iter();
         let ids: Vec<TransactionalId> = states.map(|it| it.transactional_id).collect();
         let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
         let (_, reply) = client.call(&request)?;
-        // Those that have gone, or moved to another broker, are passed over.
+        // Skip ids that have expired or moved to another coordinator.
         let known = reply.transaction_states.into_iter();
         let known = known.filter(|it| it.error_code == 0).map(read);
         found.extend(known.map(|one| (one.id.clone(), one)));
@@ -153,9 +153,11 @@ fn coordinated(server: &str) -> Result<Vec<Found>, Failure> {
     Ok(found.into_values().collect())
 }
 
-fn print(found: &[Found], output: Output) -> Result<(), Failure> {
+fn print(found: &[TransactionInfo], output: Output) -> Result<(), Failure> {
     if output == Output::Json {
-        return say(json!(found.iter().map(Found::json).collect::<Vec<_>>()));
+        return print_line(json!(
+            found.iter().map(TransactionInfo::json).collect::<Vec<_>>()
+        ));
     }
     let headings = ["transactional id", "state", "client", "began", "partitions"];
     let mut table = Table::new(&headings);
@@ -170,19 +172,19 @@ fn print(found: &[Found], output: Output) -> Result<(), Failure> {
             one.id.clone().unwrap_or_else(|| "-".to_owned()),
             one.state.clone(),
             one.client().to_owned(),
-            one.began(),
+            one.start_time(),
             topics.collect::<Vec<_>>().join(" "),
         ]);
     }
-    say(table)?;
-    let Some((one, first)) = found.iter().find_map(|one| Some((one, one.first?))) else {
+    print_line(table)?;
+    let Some((one, first)) = found.iter().find_map(|one| Some((one, one.start_offset?))) else {
         return Ok(());
     };
     let (topic, partition) = &one.partitions[0];
-    say(format_args!(
-        "No coordinator knows the transactions called {HANGING}, and none will end them. Kafka's \
-         tool does:\n  kafka-transactions.sh --bootstrap-server HOST:PORT abort --topic {topic} \
-         --partition {partition} --start-offset {first}"
+    print_line(format_args!(
+        "No coordinator knows the transactions called {HANGING}, and none will end them. Abort \
+         them with Kafka's tool:\n  kafka-transactions.sh --bootstrap-server HOST:PORT abort \
+         --topic {topic} --partition {partition} --start-offset {first}"
     ))
 }
 
@@ -190,14 +192,14 @@ fn describe(id: &str, broker: &Broker) -> Result<(), Failure> {
     let mut coordinator = Coordinator::of_transactions(&broker.bootstrap_server, id)?;
     let found = described(&mut coordinator, id)?;
     if broker.output == Output::Json {
-        return say(found.json());
+        return print_line(found.json());
     }
-    say(format_args!(
-        "Transactional id: {id}  State: {}  Client: {}  Began: {}  Time-out: {} ms  Producer: {}, \
+    print_line(format_args!(
+        "Transactional id: {id}  State: {}  Client: {}  Began: {}  Timeout: {} ms  Producer: {}, \
          epoch {}",
         found.state,
         found.client(),
-        found.began(),
+        found.start_time(),
         found.timeout_ms,
         found.producer.0,
         found.producer.1
@@ -208,14 +210,14 @@ fn describe(id: &str, broker: &Broker) -> Result<(), Failure> {
     }
     match found.partitions.is_empty() {
         true => Ok(()),
-        false => say(table),
+        false => print_line(table),
     }
 }
 
-fn described(coordinator: &mut Coordinator, id: &str) -> Result<Found, Failure> {
+fn described(coordinator: &mut Coordinator, id: &str) -> Result<TransactionInfo, Failure> {
     let ids = vec![TransactionalId(text(id))];
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
-    let reply = coordinator.ask(&request, NEWEST, |reply| {
+    let reply = coordinator.call(&request, NEWEST, |reply| {
         let first = reply.transaction_states.first();
         first.map_or(0, |state| state.error_code)
     })?;
@@ -223,8 +225,8 @@ fn described(coordinator: &mut Coordinator, id: &str) -> Result<Found, Failure> 
     let unknown = ErrorCode::TransactionalIdNotFound.code();
     let Some(state) = state.filter(|state| state.error_code != unknown) else {
         return Err(Failure::failed(format!(
-            "there is no transactional id {}; 'thalweg transaction list --all' shows those there \
-             are",
+            "there is no transactional id {}; 'thalweg transaction list --all' shows the \
+             existing ids",
             shown(id)
         )));
     };
@@ -232,7 +234,7 @@ fn described(coordinator: &mut Coordinator, id: &str) -> Result<Found, Failure> 
     Ok(read(state))
 }
 
-fn read(state: TransactionState) -> Found {
+fn read(state: TransactionState) -> TransactionInfo {
     let client = state
         .unknown_tagged_fields
         .get(&(TRANSACTION_CLIENT_TAG as i32));
@@ -243,20 +245,20 @@ fn read(state: TransactionState) -> Found {
     });
     let mut partitions: Vec<(String, i32)> = topics.collect();
     partitions.sort();
-    Found {
+    TransactionInfo {
         id: Some(state.transactional_id.0.to_string()),
         state: state.transaction_state.to_string(),
         client: client.map_or_else(String::new, |it| String::from_utf8_lossy(it).into_owned()),
         producer: (state.producer_id.0, state.producer_epoch),
         timeout_ms: state.transaction_timeout_ms,
-        since: (state.transaction_start_time_ms >= 0).then_some(state.transaction_start_time_ms),
+        start_time_ms: (state.transaction_start_time_ms >= 0)
+            .then_some(state.transaction_start_time_ms),
         partitions,
-        first: None,
+        start_offset: None,
     }
 }
 
-/// Takes the id over, as a new producer would: that ends what the last one has under way, and shuts
-/// it out.
+/// Aborts the open transaction by sending InitProducerId, which also fences its producer.
 fn abort(id: &str, broker: &Broker) -> Result<(), Failure> {
     let mut coordinator = Coordinator::of_transactions(&broker.bootstrap_server, id)?;
     let found = described(&mut coordinator, id)?;
@@ -270,16 +272,16 @@ fn abort(id: &str, broker: &Broker) -> Result<(), Failure> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(text(id))))
         .with_transaction_timeout_ms(TIMEOUT_MS);
-    insist(|| {
-        let reply = coordinator.ask(&request, NEWEST, |reply| reply.error_code)?;
+    with_retries(|| {
+        let reply = coordinator.call(&request, NEWEST, |reply| reply.error_code)?;
         check(reply.error_code, None, &shown(id))
     })?;
     match broker.output {
-        Output::Text => say(format_args!(
-            "Aborted the transaction of {id}. Its client ({}) can write no more until it begins \
-             anew.",
+        Output::Text => print_line(format_args!(
+            "Aborted the transaction of {id}. Its client ({}) is fenced until it initializes \
+             again.",
             found.client()
         )),
-        Output::Json => say(json!({ "aborted": id })),
+        Output::Json => print_line(json!({ "aborted": id })),
     }
 }

@@ -1,4 +1,4 @@
-//! What a command did: applied by every shard to its own copy of the metadata.
+//! Metadata changes: the results of commands, which every shard applies to its copy.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::topic::Topic;
 use crate::base::{NodeId, ShardId, WallMs};
 use crate::log::{LeaderEpoch, Overrides};
 
-/// The metadata went from version `version - 1` to `version`. Cheap to clone and to send.
+/// The delta that takes the metadata from `version - 1` to `version`. Cheap to clone and send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub version: u64,
@@ -17,13 +17,13 @@ pub struct Change {
 }
 
 impl Change {
-    /// True if it sets what holds for a broker.
+    /// Returns true if this changes dynamic broker configs.
     pub fn is_of_broker(&self) -> bool {
         matches!(self.kind, ChangeKind::BrokerConfig { .. })
     }
 }
 
-/// What changed.
+/// The content of a metadata change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     ClusterNamed {
@@ -33,31 +33,31 @@ pub enum ChangeKind {
         node: NodeId,
         shards: Arc<[ShardId]>,
     },
-    /// The leader epoch of every partition from now on.
+    /// A new leader epoch for all partitions without a replica set.
     LeadersElected {
         epoch: LeaderEpoch,
     },
-    /// The topic as it is from now on (as it was, for `Deleted`).
+    /// The new state of a topic, or its last state if it was deleted.
     Topic {
         topic: Arc<Topic>,
         what: TopicChange,
     },
-    /// Partitions of a topic are on other replica sets from now on, in these states.
+    /// Partitions of a topic have moved to other replica sets. `sets` has their new states.
     Moved {
         topic: Arc<Topic>,
         sets: Arc<[ReplicaSet]>,
     },
-    /// What is set for a broker from now on.
+    /// The new dynamic configs of a broker, or the new cluster-wide defaults.
     BrokerConfig {
         scope: BrokerScope,
         configs: Arc<Overrides>,
     },
-    /// What is set for a group from now on.
+    /// The new config overrides of a group.
     GroupConfig {
         group: Arc<str>,
         configs: Arc<Overrides>,
     },
-    /// The proposer owns ids `first .. first + count`.
+    /// The producer ids `first .. first + count` are allocated to the proposer.
     ProducerIds {
         first: i64,
         count: u32,
@@ -65,22 +65,22 @@ pub enum ChangeKind {
     RetentionClock {
         at: WallMs,
     },
-    /// The nodes that decide have another leader, or are others. Nothing else follows from it.
+    /// The Raft leader or the voter set has changed. This only advances `Metadata::version`.
     QuorumMoved,
-    /// Nodes came or went, or replica sets have another leader or other replicas in sync.
+    /// A node's registration has changed, or the leader or ISR of some replica sets.
     Membership(Arc<Membership>),
 }
 
-/// What happened to a topic.
+/// The kind of change to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicChange {
     Created,
-    /// Partitions from this one on are new.
+    /// Partitions were added, starting at index `from`.
     Grown {
         from: u32,
     },
     Configured,
-    /// Partitions that one node had are on replica sets now.
+    /// The topic's unreplicated partitions were assigned to replica sets.
     Replicated,
     Deleted,
 }

@@ -1,4 +1,4 @@
-//! What can be asked of the metadata.
+//! Commands: requests to change the metadata.
 
 use std::sync::Arc;
 
@@ -7,31 +7,32 @@ use uuid::Uuid;
 
 use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
-use super::members::{Findings, NodeFacts, Replicas};
+use super::members::{Findings, Registration, Replicas};
 use super::replicas::{SetId, SetKind};
 use crate::base::{NodeId, ShardId, WallMs};
 use crate::log::{LeaderEpoch, Overrides};
 
-/// One change of the metadata, asked for. Deterministic: every random draw and every reading of a
-/// clock was made by the proposer and stands in the command, so that another node may decide it.
+/// A request to change the metadata. It is deterministic: the proposer supplies all random values
+/// and timestamps, so that another node can execute it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first start of a cluster.
+    /// Sets the cluster id at the first start.
     FirstStart {
         cluster_id: String,
     },
-    /// A node is here with these shards. Repeated at every start; changes nothing if it is known.
+    /// Registers a node's shards. Idempotent, and repeated at every start.
     RegisterNode {
         node: NodeId,
         shards: Vec<ShardId>,
     },
-    /// At each start: a new leader epoch for partitions that are on this node alone. Who leads a
-    /// replicated one when a node dies follows from `FenceNode`. `after` is the latest leader epoch
-    /// in any journal: the metadata may know less, if damage took its end or it is from a backup.
+    /// Bumps the leader epoch of unreplicated partitions at each start. Failover of replicated
+    /// partitions follows from `FenceNode` instead. `after` is the highest leader epoch in any
+    /// journal, which may exceed the metadata's if that lost its tail or was restored from a
+    /// backup.
     ElectLeaders {
         after: LeaderEpoch,
     },
-    /// `id` is a random UUID drawn by the proposer. Configs are checked.
+    /// Creates a topic and validates its configs. `id` is a random UUID from the proposer.
     CreateTopic {
         name: String,
         id: Uuid,
@@ -42,147 +43,147 @@ pub enum Command {
     DeleteTopic {
         id: Uuid,
     },
-    /// Raises the topic to `total` partitions.
+    /// Increases a topic's partition count to `total`.
     CreatePartitions {
         id: Uuid,
         total: u32,
         placement: Placement,
     },
-    /// Replaces what is set for the topic, whole. `minimum`: the broker's `min.insync.replicas`,
-    /// which holds if the topic has none any more.
+    /// Replaces all config overrides of a topic. `minimum` is the broker's `min.insync.replicas`,
+    /// which applies if the topic's override is removed.
     AlterConfig {
         id: Uuid,
         configs: Overrides,
         #[serde(default)]
         minimum: Option<u16>,
     },
-    /// Edits what is set for the topic.
+    /// Alters a topic's configs incrementally.
     EditConfig {
         id: Uuid,
         edits: Vec<ConfigEdit>,
         #[serde(default)]
         minimum: Option<u16>,
     },
-    /// Replaces what is set for a broker while it runs, whole. The values are checked: only the
-    /// proposer knows the keys.
+    /// Replaces all dynamic configs of a broker. The proposer has validated them, because only it
+    /// knows the keys.
     AlterBrokerConfig {
         scope: BrokerScope,
         configs: Overrides,
     },
-    /// Edits what is set for a broker, likewise.
+    /// Alters a broker's dynamic configs incrementally. The proposer has validated them.
     EditBrokerConfig {
         scope: BrokerScope,
         edits: Vec<ConfigEdit>,
     },
-    /// Replaces what is set for a group, whole. The values are checked, as those of brokers are.
+    /// Replaces all config overrides of a group. The proposer has validated them.
     AlterGroupConfig {
         group: String,
         configs: Overrides,
     },
-    /// Edits what is set for a group, likewise.
+    /// Alters a group's configs incrementally. The proposer has validated them.
     EditGroupConfig {
         group: String,
         edits: Vec<ConfigEdit>,
     },
-    /// 1,000 producer ids for one shard to hand out.
+    /// Allocates a block of 1,000 producer ids to one shard.
     NextProducerIdBlock,
-    /// Blocks of producer ids may have been handed out of which damage has left no trace: none of
-    /// those ids is used again.
+    /// Skips producer ids whose allocation may have been lost to disk damage, so that none is
+    /// reused.
     SkipProducerIds,
-    /// A reading of the retention clock, so that it survives a restart.
+    /// Persists the retention clock, so that it survives a restart.
     NoteRetentionClock {
         at: WallMs,
     },
-    /// A node of several is here, with its addresses.
+    /// Registers an incarnation of a cluster node, with its addresses.
     EnrollNode {
         node: NodeId,
-        facts: Arc<NodeFacts>,
+        facts: Arc<Registration>,
         found: Findings,
     },
-    /// This process of the node has ended, or is silent. `at` is for people: nothing rests on it.
+    /// Fences the incarnation `process`, which has exited or timed out. `at` is informational.
     FenceNode {
         node: NodeId,
         process: u64,
         at: WallMs,
-        /// These are gone as well, and follow one by one: of replicas that went together, each has
-        /// all that the others have committed.
+        /// Nodes that failed at the same time and are fenced next. They leave the ISR together,
+        /// because none has committed anything without the others.
         #[serde(default)]
         also: Vec<NodeId>,
     },
-    /// This process of the node stops soon.
+    /// Starts the controlled shutdown of the incarnation `process`.
     DrainNode {
         node: NodeId,
         process: u64,
     },
-    /// Makes the replica sets that a topic will need.
+    /// Creates the replica sets that a topic will need.
     PrepareSets {
         replicas: Replicas,
         kind: SetKind,
     },
-    /// As `PrepareSets`, for a relaxed topic.
+    /// Creates the replica sets that a relaxed topic will need.
     PrepareRelaxedSets {
         replicas: Replicas,
         kind: SetKind,
     },
-    /// The leader of a set has seen that this process has all that is committed. `version` is that
-    /// of the set, as the leader knows it.
+    /// Expands the ISR by a replica whose incarnation `process` has reached the high watermark.
+    /// `version` is the set's version as its leader knows it, like Kafka's partition epoch.
     EnterInSync {
         set: SetId,
         version: u32,
         node: NodeId,
         process: u64,
     },
-    /// A replica in sync has shown records to consumers that the leader of this epoch does not
-    /// have: its disk has lost them.
+    /// Replaces the leader of this epoch, whose disk has lost records that are below the high
+    /// watermark of the in-sync replica `by`.
     DistrustLeader {
         set: SetId,
         epoch: LeaderEpoch,
         by: NodeId,
     },
-    /// The leader of a set waits for this node no longer.
+    /// Shrinks the ISR by `node`, at the request of the set's leader.
     LeaveInSync {
         set: SetId,
         version: u32,
         node: NodeId,
-        /// Its disk has lost records: it must not lead before it has them again.
+        /// Whether the replica has lost records, and must not lead until it has caught up.
         #[serde(default)]
         has_lost: bool,
     },
-    /// A topic that the founding node alone has gets this number of replicas.
+    /// Gives `factor` replicas to a topic that exists only on the founding node.
     ReplicateTopic {
         id: Uuid,
         factor: u16,
         kind: SetKind,
     },
-    /// Partitions from `first` on get these replicas, each its own: those that it has, and more.
+    /// Assigns a replica list to each partition from `first` on. Replicas can only be added.
     AddReplicas {
         id: Uuid,
         first: u32,
         replicas: Vec<Vec<NodeId>>,
         kind: SetKind,
     },
-    /// Leaders are the first nodes of their sets again, where these are in sync. None: of all sets.
+    /// Runs a preferred leader election in the given sets, or in all sets if `of` is `None`.
     PreferLeaders {
         of: Option<Vec<SetId>>,
     },
-    /// How far a shard's journal is flushed, its last write group when the process `started`, and
-    /// where its logs end in sets that have no leader.
+    /// Reports a journal's flushed position, its last write group when the process `started`, and
+    /// its log ends in leaderless sets.
     ReportLogs {
         mark: FlushMark,
         started: u64,
         reports: Vec<LogReport>,
     },
-    /// These sets wait no longer for eligible replicas that have not reported.
+    /// Elects leaders in these sets without waiting longer for log reports from the ELR.
     ElectReported {
         overdue: Vec<SetId>,
     },
-    /// An operator wants leaders for these partitions, even if committed records are lost.
+    /// Runs an unclean leader election at an operator's request. It may lose committed records.
     ElectUnclean {
         id: Uuid,
         partitions: Vec<u32>,
     },
-    /// A topic without a `min.insync.replicas` of its own gets that of the brokers. `configured`
-    /// holds unless a value was set at run time.
+    /// Applies the brokers' `min.insync.replicas` to a topic without an override. `configured` is
+    /// the static value, which a dynamic config overrides.
     ApplyMinimum {
         id: Uuid,
         configured: u16,
@@ -197,23 +198,23 @@ pub enum Command {
     },
 }
 
-/// The brokers that a configuration is for.
+/// The brokers to which a dynamic config applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum BrokerScope {
-    /// Every broker for which nothing else is set (Kafka's resource without a name).
+    /// The cluster-wide default (Kafka's broker resource with an empty name).
     Cluster,
     Node(NodeId),
 }
 
-/// Which shards take new partitions.
+/// The policy that assigns new partitions to shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
-    /// In turn over the shards of all nodes, from the one with the fewest partitions.
+    /// Round-robin over all shards, starting with the one that has the fewest partitions.
     Spread,
-    /// The same over these alone.
+    /// Round-robin over the given shards only, starting with the least loaded.
     Among(Vec<ShardId>),
-    /// The n-th new partition goes to the n-th of these, over and over.
+    /// Round-robin over the given shards, in the given order.
     Listed(Vec<ShardId>),
-    /// On replica sets of this kind, which `PrepareSets` has made.
+    /// Placement on replica sets of this kind, which `PrepareSets` has created.
     Replicated { replicas: Replicas, kind: SetKind },
 }

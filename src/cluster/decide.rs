@@ -1,4 +1,4 @@
-//! What a command would change, or why it may not.
+//! Validates commands, and computes the resulting metadata changes.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use super::command::{BrokerScope, Command, Placement};
 use super::edit::edited;
 use super::metadata::Metadata;
 use super::name::{BadTopicName, check_topic_name};
-use super::replicas::MINIMUM;
-use super::replicate::GROUP_CONFIG_LEVEL;
+use super::replicas::MIN_ISR_KEY;
+use super::replicate::GROUP_CONFIG_VERSION;
 use super::topic::{Run, Topic};
 use crate::base::limits::{
     GROUPS_CONFIGURED_MAX, PARTITIONS_PER_NODE_MAX, PARTITIONS_PER_TOPIC_MAX,
@@ -19,51 +19,52 @@ use crate::base::{NodeId, ShardId};
 use crate::journal::{JournalError, StreamId};
 use crate::log::{ConfigError, LeaderEpoch, Overrides, TopicConfig};
 
-/// The ids in a block (Kafka's `ProducerIdsBlock`).
+/// The size of a producer id block (Kafka's `ProducerIdsBlock`).
 pub const PRODUCER_IDS_PER_BLOCK: u32 = 1_000;
 
-/// More ids than are handed out between two changes of another kind, which come every minute.
+/// Producer ids skipped after damage to the log. It exceeds the number allocated between two
+/// changes of another kind, which occur every minute.
 const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
 
-/// Why a command changed nothing.
+/// The reason why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// TOPIC_ALREADY_EXISTS
     TopicExists { name: Arc<str> },
-    /// INVALID_TOPIC_EXCEPTION: a sentence with the name.
+    /// INVALID_TOPIC_EXCEPTION: the name is illegal. `why` is the message for the client.
     InvalidTopicName { why: Box<str> },
     /// INVALID_TOPIC_EXCEPTION: `a.b` and `a_b` would share a name in metrics.
     TopicNameCollides { name: Box<str>, with: Arc<str> },
     /// UNKNOWN_TOPIC_OR_PARTITION, or UNKNOWN_TOPIC_ID.
     UnknownTopic,
-    /// INVALID_PARTITIONS: the new total must lie between these.
+    /// INVALID_PARTITIONS: the new partition count is outside `min..=max`.
     InvalidPartitions { found: u32, min: u32, max: u32 },
-    /// POLICY_VIOLATION: all topics together would have more partitions than a node may.
+    /// POLICY_VIOLATION: the total partition count would exceed the limit per node.
     TooManyPartitions { max: u32 },
-    /// INVALID_REPLICA_ASSIGNMENT: no shard has this id; or none is there at all.
+    /// INVALID_REPLICA_ASSIGNMENT: the shard does not exist, or no shard is available.
     UnknownShard { shard: Option<ShardId> },
     /// INVALID_CONFIG
     InvalidConfig(ConfigError),
-    /// A topic has this id already, or it is not one for topics: the proposer draws another.
+    /// The topic id is in use or reserved. The proposer retries with another.
     IdTaken,
-    /// The cluster has its id.
+    /// The cluster id is already set.
     AlreadyStarted,
-    /// Nothing to do: the change is there already (a node registered as it is), or there is nothing
-    /// that it could change (no partition to elect a leader for).
+    /// The command would have no effect, such as a repeated registration or an election without
+    /// partitions.
     Unchanged,
-    /// INVALID_REPLICA_ASSIGNMENT: a partition can not have these replicas, and why.
+    /// INVALID_REPLICA_ASSIGNMENT: the partition cannot have these replicas.
     InvalidReplicas { why: Box<str> },
-    /// INVALID_REQUEST: the node that it is for can not do it, and why.
+    /// INVALID_REQUEST: the target node cannot execute the command.
     NotPossible { why: Box<str> },
-    /// DUPLICATE_BROKER_REGISTRATION: another process with this node id takes part.
+    /// DUPLICATE_BROKER_REGISTRATION: another live process is registered with this node id.
     NodeLives { node: NodeId },
-    /// INELIGIBLE_REPLICA: this node, or this process of it, can not be what was asked.
+    /// INELIGIBLE_REPLICA: this node or incarnation is not eligible for the requested role.
     NotAReplica { node: NodeId },
     /// INVALID_REPLICATION_FACTOR: more replicas than nodes.
     TooFewNodes { found: u16, live: u16 },
-    /// INVALID_UPDATE_VERSION: the replica set has changed since.
+    /// INVALID_UPDATE_VERSION: the command is based on a stale version of the replica set.
     Outdated,
-    /// The journal took it not; nothing is decided.
+    /// The journal rejected the write, so the command had no effect.
     Journal(JournalError),
 }
 
@@ -75,7 +76,7 @@ impl From<BadTopicName<'_>> for Refusal {
 }
 
 impl Metadata {
-    /// What `command` would change. Decides nothing yet.
+    /// Validates `command` and returns the resulting change, without applying it.
     pub fn decide(&self, command: &Command) -> Result<Change, Refusal> {
         let kind = match command {
             Command::FirstStart { cluster_id } => self.first_start(cluster_id),
@@ -89,7 +90,7 @@ impl Metadata {
                 configs,
             } => self.create_topic((name, *id), *partitions, placement, configs),
             Command::DeleteTopic { id } => {
-                let topic = self.known(*id)?.clone();
+                let topic = self.require_topic(*id)?.clone();
                 let what = TopicChange::Deleted;
                 Ok(ChangeKind::Topic { topic, what })
             }
@@ -103,7 +104,7 @@ impl Metadata {
             | Command::AlterBrokerConfig { .. }
             | Command::EditBrokerConfig { .. }
             | Command::AlterGroupConfig { .. }
-            | Command::EditGroupConfig { .. } => self.decide_of_configs(command),
+            | Command::EditGroupConfig { .. } => self.decide_config(command),
             Command::NextProducerIdBlock => Ok(self.producer_ids(PRODUCER_IDS_PER_BLOCK)),
             Command::SkipProducerIds => Ok(self.producer_ids(PRODUCER_IDS_SKIPPED)),
             Command::NoteRetentionClock { at } => Ok(ChangeKind::RetentionClock { at: *at }),
@@ -117,22 +118,22 @@ impl Metadata {
             | Command::LeaveInSync { .. }
             | Command::ReplicateTopic { .. }
             | Command::AddReplicas { .. }
-            | Command::PreferLeaders { .. } => self.decide_of_nodes(command),
+            | Command::PreferLeaders { .. } => self.decide_membership(command),
             Command::ReportLogs { .. }
             | Command::ElectReported { .. }
-            | Command::ElectUnclean { .. } => self.decide_of_elections(command),
-            Command::ApplyMinimum { id, configured } => self.apply_minimum(*id, *configured),
+            | Command::ElectUnclean { .. } => self.decide_election(command),
+            Command::ApplyMinimum { id, configured } => self.apply_min_isr(*id, *configured),
             Command::ApplyDurability { id } => self.apply_durability(*id),
             Command::DeleteSets { sets } => self.delete_sets(sets),
         };
-        let kind = self.relieved(kind?);
-        self.assert_sound(&kind);
+        let kind = self.with_storage_failover(kind?);
+        self.assert_invariants(&kind);
         let version = self.version() + 1;
         Ok(Change { version, kind })
     }
 
-    /// The same for elections without an ISR.
-    fn decide_of_elections(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+    /// Handles the commands for leader elections with an empty ISR.
+    fn decide_election(&self, command: &Command) -> Result<ChangeKind, Refusal> {
         match command {
             Command::ReportLogs {
                 mark,
@@ -141,13 +142,13 @@ impl Metadata {
             } => self.report_logs(mark, *started, reports),
             Command::ElectReported { overdue } => self.elect_reported(overdue),
             Command::ElectUnclean { id, partitions } => self.elect_unclean(*id, partitions),
-            // `decide` has the others.
+            // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }
     }
 
-    /// The same for configurations.
-    fn decide_of_configs(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+    /// Handles the commands that alter topic, broker or group configs.
+    fn decide_config(&self, command: &Command) -> Result<ChangeKind, Refusal> {
         match command {
             Command::AlterConfig {
                 id,
@@ -155,7 +156,7 @@ impl Metadata {
                 minimum,
             } => self.alter_config(*id, configs, *minimum),
             Command::EditConfig { id, edits, minimum } => {
-                let configs = edited(&self.known(*id)?.overrides, edits);
+                let configs = edited(&self.require_topic(*id)?.overrides, edits);
                 let configs = configs.map_err(Refusal::InvalidConfig)?;
                 self.alter_config(*id, &configs, *minimum)
             }
@@ -173,15 +174,17 @@ impl Metadata {
                 let configs = edited(self.group_overrides(group), edits);
                 self.alter_group(group, configs.map_err(Refusal::InvalidConfig)?)
             }
-            // `decide` has the others.
+            // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }
     }
 
-    /// The same for nodes and their replica sets.
-    fn decide_of_nodes(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+    /// Handles the commands that change nodes and replica sets.
+    fn decide_membership(&self, command: &Command) -> Result<ChangeKind, Refusal> {
         match command {
-            Command::EnrollNode { node, facts, found } => self.enroll(*node, facts, found),
+            Command::EnrollNode { node, facts, found } => {
+                self.register_incarnation(*node, facts, found)
+            }
             Command::FenceNode {
                 node,
                 process,
@@ -196,14 +199,14 @@ impl Metadata {
                 version,
                 node,
                 process,
-            } => self.enter_in_sync(*set, *version, (*node, *process)),
-            Command::DistrustLeader { set, epoch, by } => self.distrust(*set, *epoch, *by),
+            } => self.expand_isr(*set, *version, (*node, *process)),
+            Command::DistrustLeader { set, epoch, by } => self.depose_leader(*set, *epoch, *by),
             Command::LeaveInSync {
                 set,
                 version,
                 node,
                 has_lost,
-            } => self.leave_in_sync(*set, *version, (*node, *has_lost)),
+            } => self.shrink_isr(*set, *version, (*node, *has_lost)),
             Command::ReplicateTopic { id, factor, kind } => self.replicate(*id, *factor, kind),
             Command::AddReplicas {
                 id,
@@ -211,13 +214,13 @@ impl Metadata {
                 replicas,
                 kind,
             } => self.add_replicas(*id, *first, replicas, kind),
-            Command::PreferLeaders { of } => self.prefer(of.as_deref()),
-            // `decide` has the others.
+            Command::PreferLeaders { of } => self.elect_preferred(of.as_deref()),
+            // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }
     }
 
-    /// Decides and takes over.
+    /// Validates `command` and applies the resulting change.
     pub fn apply(&mut self, command: &Command) -> Result<Change, Refusal> {
         let change = self.decide(command)?;
         self.apply_change(&change);
@@ -251,13 +254,13 @@ impl Metadata {
         if self.partition_count() == 0 {
             return Err(Refusal::Unchanged);
         }
-        let latest = self.epochs_drawn.max(after);
+        let latest = self.highest_epoch.max(after);
         Ok(ChangeKind::LeadersElected {
             epoch: LeaderEpoch(latest.0.saturating_add(1)),
         })
     }
 
-    /// Whether a new topic may have this name.
+    /// Checks that a new topic may have this name.
     ///
     /// # Errors
     /// `InvalidTopicName`, `TopicExists` or `TopicNameCollides`.
@@ -308,12 +311,12 @@ impl Metadata {
         total: u32,
         placement: &Placement,
     ) -> Result<ChangeKind, Refusal> {
-        let mut topic = Topic::clone(self.known(id)?);
+        let mut topic = Topic::clone(self.require_topic(id)?);
         let from = topic.partition_count();
         let is_relaxed = self.is_topic_relaxed(&topic);
         let run = self.new_run(from, total, placement, is_relaxed)?;
         let mut sets = run.sets.iter().filter_map(|id| self.set(*id));
-        if sets.any(|set| set.kind != topic.with_own_minimum(&set.kind, set.nodes.len())) {
+        if sets.any(|set| set.kind != topic.with_min_isr(&set.kind, set.nodes.len())) {
             return Err(Refusal::Outdated);
         }
         topic.runs.push(run);
@@ -329,19 +332,19 @@ impl Metadata {
         configs: &Overrides,
         default_minimum: Option<u16>,
     ) -> Result<ChangeKind, Refusal> {
-        let mut topic = Topic::clone(self.known(id)?);
+        let mut topic = Topic::clone(self.require_topic(id)?);
         if topic.overrides == *configs {
             return Err(Refusal::Unchanged);
         }
         let config = TopicConfig::from_overrides(configs).map_err(Refusal::InvalidConfig)?;
-        let own = configs.get(MINIMUM);
-        let minimum = own.and_then(|own| own.trim().parse().ok());
+        let configured = configs.get(MIN_ISR_KEY);
+        let minimum = configured.and_then(|configured| configured.trim().parse().ok());
         let minimum = minimum.or(default_minimum);
-        let minimum = minimum.filter(|_| topic.overrides.get(MINIMUM) != own);
+        let minimum = minimum.filter(|_| topic.overrides.get(MIN_ISR_KEY) != configured);
         topic.config = Arc::new(config);
         topic.overrides = configs.clone();
         let sets = match minimum {
-            Some(minimum) => self.change_minimum(&mut topic, |_| minimum)?,
+            Some(minimum) => self.change_min_isr(&mut topic, |_| minimum)?,
             None => Vec::new(),
         };
         let topic = Arc::new(topic);
@@ -375,7 +378,7 @@ impl Metadata {
         if *before == configs {
             return Err(Refusal::Unchanged);
         }
-        self.check_level(GROUP_CONFIG_LEVEL)?;
+        self.require_metadata_version(GROUP_CONFIG_VERSION)?;
         if before.is_empty() && self.group_configs.len() >= GROUPS_CONFIGURED_MAX {
             let why = format!("{GROUPS_CONFIGURED_MAX} groups have a configuration already");
             return Err(Refusal::NotPossible { why: why.into() });
@@ -384,11 +387,11 @@ impl Metadata {
         Ok(ChangeKind::GroupConfig { group, configs })
     }
 
-    pub(super) fn known(&self, id: Uuid) -> Result<&Arc<Topic>, Refusal> {
+    pub(super) fn require_topic(&self, id: Uuid) -> Result<&Arc<Topic>, Refusal> {
         self.topic_by_id(id).ok_or(Refusal::UnknownTopic)
     }
 
-    /// Partitions `first .. total` of a topic.
+    /// Assigns the new partitions `first .. total` of a topic to shards and replica sets.
     fn new_run(
         &self,
         first: u32,
@@ -427,7 +430,7 @@ impl Metadata {
         })
     }
 
-    /// The shards that take `count` new partitions, in turn.
+    /// Returns the shards to which `count` new partitions are assigned round-robin.
     fn shards_for(&self, count: u32, placement: &Placement) -> Result<Vec<ShardId>, Refusal> {
         // In a cluster, a partition without a replica set is on the founding node.
         let founder = self.founder.filter(|_| !self.members.facts.is_empty());
@@ -454,7 +457,7 @@ impl Metadata {
     }
 }
 
-/// Kafka keeps these for "no topic" and for its own metadata (`Uuid.RESERVED`).
+/// Returns true for the ids that Kafka reserves for "no topic" and its metadata (`Uuid.RESERVED`).
 fn is_reserved(id: Uuid) -> bool {
     id.as_u128() <= 1
 }

@@ -86,7 +86,7 @@ fn a_topic_is_found_by_name_and_by_id_until_it_is_deleted() {
 }
 
 #[test]
-fn new_partitions_go_to_shards_in_turn_from_the_one_with_the_fewest() {
+fn new_partitions_are_assigned_round_robin_from_the_least_loaded_shard() {
     let mut world = World::new();
 
     assert_eq!(
@@ -110,7 +110,7 @@ fn a_thousand_topics_of_one_partition_spread_evenly() {
 }
 
 #[test]
-fn listed_shards_are_taken_in_turn_and_unknown_ones_refused() {
+fn listed_shards_are_used_round_robin_and_unknown_ones_are_rejected() {
     let mut world = World::new();
     let listed = |shards: &[u16]| Placement::Listed(shards.iter().copied().map(ShardId).collect());
 
@@ -127,7 +127,7 @@ fn listed_shards_are_taken_in_turn_and_unknown_ones_refused() {
 }
 
 #[test]
-fn no_stream_is_used_twice_even_when_a_topic_is_deleted_and_made_again() {
+fn a_recreated_topic_reuses_no_stream_id() {
     let mut world = World::new();
     let mut seen = std::collections::BTreeSet::new();
 
@@ -146,7 +146,7 @@ fn no_stream_is_used_twice_even_when_a_topic_is_deleted_and_made_again() {
 }
 
 #[test]
-fn growing_keeps_the_partitions_that_there_are() {
+fn adding_partitions_keeps_the_existing_ones() {
     let mut world = World::new();
     let topic = world.create("t", 2).expect("created");
 
@@ -163,17 +163,17 @@ fn growing_keeps_the_partitions_that_there_are() {
 }
 
 #[test]
-fn a_topic_that_exists_is_refused_whatever_else_is_asked() {
+fn an_existing_topic_name_is_rejected_for_any_partition_count() {
     let mut world = World::new();
     world.create("t", 1).expect("created");
 
-    let there = Err(Refusal::TopicExists { name: "t".into() });
-    assert_eq!(world.create("t", 1), there);
-    assert_eq!(world.create("t", 99), there);
+    let exists = Err(Refusal::TopicExists { name: "t".into() });
+    assert_eq!(world.create("t", 1), exists);
+    assert_eq!(world.create("t", 99), exists);
 }
 
 #[test]
-fn names_that_metrics_could_not_tell_apart_collide_until_one_is_deleted() {
+fn topic_names_with_the_same_metric_name_collide_until_one_is_deleted() {
     let mut world = World::new();
     let topic = world.create("a.b_c", 1).expect("created");
 
@@ -210,7 +210,7 @@ fn bad_names_counts_configs_and_ids_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_node_holds_no_more_partitions_than_it_may() {
+fn the_partition_limit_per_node_is_enforced() {
     let mut world = World::new();
     for n in 0..PARTITIONS_PER_NODE_MAX / PARTITIONS_PER_TOPIC_MAX {
         world
@@ -226,7 +226,7 @@ fn a_node_holds_no_more_partitions_than_it_may() {
 }
 
 #[test]
-fn without_a_shard_there_is_no_topic() {
+fn topic_creation_fails_without_a_shard() {
     let mut world = World::new();
     world.metadata = Metadata::default();
 
@@ -237,7 +237,7 @@ fn without_a_shard_there_is_no_topic() {
 }
 
 #[test]
-fn a_configuration_is_replaced_whole() {
+fn alter_config_replaces_all_overrides() {
     let mut world = World::new();
     let config = [("retention.ms", "5"), ("max.message.bytes", "100")];
     let topic = world
@@ -281,7 +281,7 @@ fn producer_ids_come_in_blocks_that_never_overlap() {
 }
 
 #[test]
-fn a_cluster_starts_once_and_a_node_registers_only_when_it_is_new_or_other() {
+fn the_cluster_id_is_set_once_and_registration_is_idempotent() {
     let mut world = World::new();
     let start = |id: &str| Command::FirstStart {
         cluster_id: id.to_string(),
@@ -305,7 +305,7 @@ fn a_cluster_starts_once_and_a_node_registers_only_when_it_is_new_or_other() {
 }
 
 #[test]
-fn an_election_begins_an_epoch_beyond_all_that_there_were() {
+fn an_election_starts_an_epoch_above_all_earlier_ones() {
     let mut world = World::new();
     let elect = |world: &mut World, after: i32| {
         let after = LeaderEpoch(after);
@@ -319,14 +319,16 @@ fn an_election_begins_an_epoch_beyond_all_that_there_were() {
     assert_eq!(elect(&mut world, 7), Ok(8));
     assert_eq!(elect(&mut world, 0), Ok(9));
 
-    let own = |topic: &Topic| topic.config.clone();
-    let here = world.metadata.partitions_of((NodeId(1), ShardId(0)), own);
+    let config_of = |topic: &Topic| topic.config.clone();
+    let here = world
+        .metadata
+        .partitions_of((NodeId(1), ShardId(0)), config_of);
     let epochs: Vec<i32> = here.map(|(_, epoch, _)| epoch.0).collect();
     assert_eq!(epochs, [9, 9]);
 }
 
 #[test]
-fn copies_that_follow_the_changes_are_the_same_as_the_one_that_decided() {
+fn copies_that_apply_the_changes_equal_the_original() {
     let mut world = World::new();
     let mut copy = world.metadata.clone();
     let mut ids = Vec::new();
@@ -371,14 +373,15 @@ fn copies_that_follow_the_changes_are_the_same_as_the_one_that_decided() {
     let placed: u32 = world.loads().iter().sum();
     assert_eq!(placed, copy.partition_count());
     let here = |shard| {
-        let own = |topic: &Topic| topic.config.clone();
-        copy.partitions_of((NodeId(1), ShardId(shard)), own).count()
+        let config_of = |topic: &Topic| topic.config.clone();
+        copy.partitions_of((NodeId(1), ShardId(shard)), config_of)
+            .count()
     } as u32;
     assert_eq!([0, 1, 2].map(here), world.loads());
 }
 
 #[test]
-fn a_process_that_restarts_every_minute_still_knows_what_is_old() {
+fn old_epochs_are_dated_even_if_the_process_restarts_every_minute() {
     const MINUTE_MS: i64 = 60_000;
     let mut world = World::new();
     world.create("t", 1).expect("a new name");

@@ -1,9 +1,9 @@
-//! Relaxed topics have replica sets of their own, because a restart can take committed records from
-//! their replicas. Elections in these sets differ (`election`), and flushed topics must not share
-//! that.
+//! Keeps relaxed topics in separate replica sets, because their replicas can lose committed records
+//! in a restart. These sets have other election rules (`election`), which must not affect flushed
+//! topics.
 //!
-//! A new topic is placed on the right sets at once. The controller moves a topic whose configs have
-//! changed, or that is older than `RELAXED_LEVEL`. Until then its records are flushed: an early
+//! A new topic is placed on the right sets immediately. The controller moves a topic whose configs
+//! have changed, or that predates `RELAXED_VERSION`. Until then its records are flushed: an early
 //! acknowledgement needs both the topic's configs and a relaxed set.
 
 use std::sync::Arc;
@@ -15,21 +15,27 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::minimum::TOPICS_MOVED_MAX;
+use super::min_isr::TOPICS_MOVED_MAX;
 use super::replicas::ReplicaSet;
-use super::replicate::RELAXED_LEVEL;
-use super::topic::{PartitionPlace, Topic};
+use super::replicate::RELAXED_VERSION;
+use super::topic::{PartitionLocation, Topic};
 use crate::base::is_planted;
 use crate::log::{Overrides, TopicConfig};
 
 impl Metadata {
     /// Returns whether a topic belongs in relaxed sets, by its own configs or by the defaults of
-    /// any node. `config` is made of `own` alone.
-    pub(super) fn is_relaxed(&self, topic: &str, own: &Overrides, config: &TopicConfig) -> bool {
+    /// any node. `config` is derived from `overrides` alone.
+    pub(super) fn is_relaxed(
+        &self,
+        topic: &str,
+        overrides: &Overrides,
+        config: &TopicConfig,
+    ) -> bool {
         let is_default = self.members.facts.values().any(|it| it.relaxes_by_default);
-        (config.flush_within(0).is_some() || is_default && !own.contains_key("flush.messages"))
+        (config.flush_within(0).is_some()
+            || is_default && !overrides.contains_key("flush.messages"))
             && !INTERNAL_TOPICS.contains(&topic)
-            && self.level() >= RELAXED_LEVEL
+            && self.metadata_version() >= RELAXED_VERSION
     }
 
     pub(super) fn is_topic_relaxed(&self, topic: &Topic) -> bool {
@@ -64,10 +70,10 @@ impl Metadata {
     }
 
     pub(super) fn apply_durability(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
-        let mut topic = Topic::clone(self.known(id)?);
+        let mut topic = Topic::clone(self.require_topic(id)?);
         let is_relaxed = self.is_topic_relaxed(&topic);
         let mut sets = Vec::new();
-        let mut places: Vec<PartitionPlace> = topic.partitions().collect();
+        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
         for place in &mut places {
             // An eligible replica may have lost its tail, and a flushed set would elect it.
             if let Some(before) = place.set.and_then(|set| self.set(set))
@@ -81,13 +87,13 @@ impl Metadata {
                     is_relaxed,
                     ..ReplicaSet::clone(before)
                 };
-                place.set = Some(self.set_like(wanted, &mut sets));
+                place.set = Some(self.target_set(wanted, &mut sets));
             }
         }
         if sets.is_empty() {
             return Err(Refusal::Unchanged);
         }
-        topic.place_anew(&places);
+        topic.reassign(&places);
         Ok(ChangeKind::Moved {
             topic: Arc::new(topic),
             sets: sets.into(),

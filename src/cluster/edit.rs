@@ -1,5 +1,5 @@
-//! Edits of what is set for a topic or a broker (KIP-339): made by the state machine itself, so
-//! that two that come at once through different shards both take effect.
+//! Incremental config changes (KIP-339). The state machine applies them, so that concurrent edits
+//! through different shards both take effect.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::log::{ConfigError, ConfigKey, ConfigKind, Overrides};
 
-/// One edit of one configuration.
+/// An incremental change to one config key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigEdit {
     pub name: String,
     pub what: Edit,
 }
 
-/// What is done to it.
+/// The operation of an IncrementalAlterConfigs entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
     Set(String),
-    /// Back to the default; nothing happens if it was not set.
+    /// Reverts the key to its default. Has no effect if the key is not set.
     Delete,
-    /// Adds the items of a list that are not in it.
+    /// Adds items to a list, skipping those already present.
     Append(String),
-    /// Takes items out of a list; those that are not in it do not matter.
+    /// Removes items from a list, ignoring those not present.
     Subtract(String),
 }
 
-/// `configs` after the edits, in their order. What the values mean is checked elsewhere
-/// (`TopicConfig::from_overrides`). Append and Subtract start from the default if nothing is set.
+/// Returns `configs` with the edits applied in order. Append and Subtract start from the default if
+/// the key is not set. Values are validated elsewhere (`TopicConfig::from_overrides`).
 pub fn edited(configs: &Overrides, edits: &[ConfigEdit]) -> Result<Overrides, ConfigError> {
     let mut configs = configs.clone();
     for ConfigEdit { name, what } in edits {
@@ -55,7 +55,7 @@ pub fn edited(configs: &Overrides, edits: &[ConfigEdit]) -> Result<Overrides, Co
     Ok(configs)
 }
 
-/// The items that a list has now.
+/// Returns the current items of a list-valued config.
 fn list(configs: &Overrides, name: &str) -> Result<Vec<String>, ConfigError> {
     let key = ConfigKey::find(name).or_else(|| ConfigKey::of_broker(name));
     let key = key.filter(|key| key.kind == ConfigKind::List);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn subtracting_takes_out_what_is_there_and_passes_over_the_rest() {
+    fn subtracting_removes_present_items_and_ignores_others() {
         let set = [("cleanup.policy", "delete,compact")];
 
         let left = after(
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lists_take_items() {
+    fn appending_to_a_non_list_config_is_rejected() {
         let name = "retention.ms".to_owned();
         let appended = after(&[], &name, Edit::Append("1".into()));
 
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brokers_lists_take_items_too() {
+    fn broker_list_configs_support_append() {
         let appended = after(&[], "log.cleanup.policy", Edit::Append("compact".into()));
 
         let expected = overrides(&[("log.cleanup.policy", "delete,compact")]);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_what_is_not_set_changes_nothing_even_if_no_key_has_the_name() {
+    fn deleting_an_unset_or_unknown_key_changes_nothing() {
         let set = [("retention.ms", "1")];
 
         assert_eq!(after(&set, "no.such", Edit::Delete), Ok(overrides(&set)));

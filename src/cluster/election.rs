@@ -1,19 +1,19 @@
 //! Leader election for a replica set whose ISR is empty.
 //!
-//! An eligible replica (KIP-966) had every committed record when it left the ISR. That still holds
-//! after a crash or a power cut, but not if its disk was rolled back to a snapshot or ignored
-//! flushes. Two checks keep such a replica from being elected over a complete one:
+//! An eligible leader replica (ELR, KIP-966) had every committed record when it left the ISR. That
+//! still holds after a crash or a power cut, but not if its disk was rolled back to a snapshot or
+//! ignored flushes. Two checks keep such a replica from being elected over a complete one:
 //!
-//! 1. The metadata records how far each journal was flushed (`FlushMark`). A journal that
-//!    starts below that position was rolled back. Its replicas become *suspect*: they lead only if
-//!    no eligible replica is left.
-//! 2. That position lags. So eligible replicas that have restarted report where their logs end, and
-//!    the longest log wins. Any of them would be a correct choice with sound disks, so the
-//!    comparison cannot mistake a crash for a rollback. It needs the rolled-back log to be a prefix
-//!    of the complete one, so the position is also recorded after each truncation.
+//! 1. The metadata records how far each journal was flushed (`FlushMark`). A journal that starts
+//!    below that position was rolled back. Its replicas become *suspect*: they lead only if the ELR
+//!    is empty.
+//! 2. That position lags. So ELR members that have restarted report where their logs end, and the
+//!    longest log wins. Any of them would be a correct choice with healthy disks, so the comparison
+//!    cannot confuse a crash with a rollback. It needs the rolled-back log to be a prefix of the
+//!    complete one, so the position is also recorded after each truncation.
 //!
-//! In a relaxed set a power cut is enough to take committed records. What remains is a prefix, so
-//! the comparison finds the complete log, and waits for every eligible replica without a timeout.
+//! In a relaxed set a power cut alone can lose committed records. The remaining log is a prefix, so
+//! the comparison finds the complete log. It waits for the whole ELR without a timeout.
 //!
 //! An unclean election, which only an operator starts, uses the same reports.
 
@@ -28,27 +28,27 @@ use super::decide::Refusal;
 use super::members::{Membership, NodeState};
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::REPAIR_LEVEL;
-use super::topic::{PartitionPlace, Topic};
+use super::replicate::REPAIR_VERSION;
+use super::topic::{PartitionLocation, Topic};
 use crate::base::{NodeId, ShardId};
 use crate::log::{History, LeaderEpoch};
 
-/// What an election must know about replicas outside the ISR. Empty below `REPAIR_LEVEL`.
+/// The election state of replicas outside the ISR. Empty below `REPAIR_VERSION`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidates {
-    /// Eligible replicas whose process has restarted since they left the ISR.
+    /// ELR members whose process has restarted since they left the ISR.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarted: Vec<NodeId>,
     /// Replicas that would be eligible, but may have lost committed records (Kafka's last known
     /// ELR). Empty while the ISR reaches the minimum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspect: Vec<NodeId>,
-    /// What running replicas have reported. Empty while the set has a leader.
+    /// The log ends that live replicas have reported. Empty while the set has a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logs: Vec<(NodeId, LogEnd)>,
 }
 
-/// Where one replica's logs of a set end, over all of its partitions.
+/// One replica's log end, aggregated over all partitions of a replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
     /// How many partitions were counted: a report is stale once the set has another number.
@@ -62,7 +62,7 @@ pub struct LogEnd {
     pub starts: u64,
 }
 
-/// A replica's report about a set that has no leader in this epoch.
+/// A replica's report of its log end, for a set that has no leader in this epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
     pub set: SetId,
@@ -70,16 +70,16 @@ pub struct LogReport {
     pub end: LogEnd,
 }
 
-/// How far one shard's journal is known to be flushed.
+/// The last reported flushed position of one shard's journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlushMark {
     pub node: NodeId,
     pub shard: ShardId,
-    /// The process that reported it.
+    /// The incarnation id of the reporting process.
     pub process: u64,
     /// The journal's incarnation.
     pub journal: u64,
-    /// The number of the write group.
+    /// The sequence number of the last flushed write group.
     pub group: u64,
 }
 
@@ -98,7 +98,7 @@ impl Candidates {
         self.restarted.is_empty() && self.suspect.is_empty() && self.logs.is_empty()
     }
 
-    /// What this replica has reported.
+    /// Returns the log end that `node` has reported.
     pub fn log_of(&self, node: NodeId) -> Option<LogEnd> {
         let found = self.logs.iter().find(|(reporter, _)| *reporter == node);
         found.map(|(_, end)| *end)
@@ -139,7 +139,7 @@ impl ReplicaSet {
         (is_checked || self.nodes.len() == 1).then_some(leader)
     }
 
-    /// The eligible replicas that have reported where their logs end.
+    /// Returns the ELR members that have reported their log ends.
     pub(super) fn reported_eligible(&self) -> Vec<NodeId> {
         let eligible = self.eligible.iter().copied();
         eligible
@@ -147,9 +147,9 @@ impl ReplicaSet {
             .collect()
     }
 
-    /// The replica of `pool` with the longest log; None while a report is missing. Ties go to a
-    /// replica that was in the ISR last, then to one that has deleted more records, then to the
-    /// preferred one.
+    /// Returns the replica in `pool` with the longest log, or `None` while a report is missing.
+    /// Ties go to a replica that was in the ISR last, then to one that has deleted more records,
+    /// then to the preferred one.
     fn longest_log(&self, pool: &[NodeId]) -> Option<NodeId> {
         if let [only] = pool {
             return Some(*only);
@@ -170,15 +170,15 @@ impl ReplicaSet {
         ranks?.into_iter().max().map(|(.., node)| node)
     }
 
-    /// Makes `leader` lead in `epoch`. Eligible replicas with equal starts and ends enter the
-    /// ISR with it: they would otherwise lose their eligibility where one replica is the minimum.
-    pub(super) fn install(&mut self, leader: NodeId, epoch: LeaderEpoch) {
+    /// Installs `leader` for `epoch`. ELR members with the same log start and end join the ISR with
+    /// it, because with a min ISR of one they would otherwise lose their eligibility.
+    pub(super) fn install_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) {
         let end = self.candidates.log_of(leader);
         let mut equals = self.reported_eligible();
         equals.retain(|node| self.candidates.log_of(*node) == end);
         for node in [leader].into_iter().chain(equals) {
             if !self.is_in_sync(node) {
-                self.enter(node);
+                self.add_to_isr(node);
             }
         }
         self.candidates.logs.clear();
@@ -238,7 +238,7 @@ impl Metadata {
         started: u64,
         reports: &[LogReport],
     ) -> Result<ChangeKind, Refusal> {
-        self.check_level(REPAIR_LEVEL)?;
+        self.require_metadata_version(REPAIR_VERSION)?;
         let node = mark.node;
         let member = self.member(node).filter(|it| it.process == mark.process);
         if member.is_none_or(|member| member.state != NodeState::Live) {
@@ -250,7 +250,7 @@ impl Metadata {
                 return;
             }
             if is_rolled_back && set.candidates.restarted.contains(&node) {
-                set.suspect(node);
+                set.mark_suspect(node);
             }
             let is_current = |it: &&LogReport| it.set == set.id && it.epoch == set.epoch;
             if let Some(report) = reports.iter().find(is_current)
@@ -260,7 +260,7 @@ impl Metadata {
                 set.candidates.logs.push((node, report.end));
             }
         };
-        let sets = self.changed_sets(|node| self.is_there(node), change);
+        let sets = self.changed_sets(|node| self.is_live(node), change);
         if sets.is_empty() && self.members.flushed.get(&(node, mark.shard)) == Some(mark) {
             return Err(Refusal::Unchanged);
         }
@@ -281,7 +281,7 @@ impl Metadata {
                 && overdue.contains(&set.id)
                 && let Some(leader) = set.longest_log(&set.reported_eligible())
             {
-                set.install(leader, self.next_epoch());
+                set.install_leader(leader, self.next_epoch());
             }
         })
     }
@@ -291,8 +291,8 @@ impl Metadata {
     ///
     /// # Errors
     /// Why there is none.
-    pub fn unclean_candidate(&self, place: PartitionPlace) -> Result<NodeId, NoCandidate> {
-        let set = self.holders(place).ok_or(NoCandidate::AllOffline)?;
+    pub fn unclean_candidate(&self, place: PartitionLocation) -> Result<NodeId, NoCandidate> {
+        let set = self.effective_set(place).ok_or(NoCandidate::AllOffline)?;
         if set.leader.is_some() {
             return Err(NoCandidate::HasLeader);
         }
@@ -303,7 +303,7 @@ impl Metadata {
                 .get(&node)
                 .is_some_and(|it| it.contains(&set.shard))
         };
-        pool.retain(|node| self.is_there(*node) && has_shard(*node));
+        pool.retain(|node| self.is_live(*node) && has_shard(*node));
         if pool.is_empty() {
             return Err(NoCandidate::AllOffline);
         }
@@ -317,13 +317,14 @@ impl Metadata {
     /// records are lost. They move to sets of their own, because other partitions of their sets
     /// must go on waiting for a complete replica.
     pub(super) fn elect_unclean(&self, id: Uuid, chosen: &[u32]) -> Result<ChangeKind, Refusal> {
-        self.check_level(REPAIR_LEVEL)?;
-        let mut topic = Topic::clone(self.known(id)?);
-        let mut places: Vec<PartitionPlace> = topic.partitions().collect();
+        self.require_metadata_version(REPAIR_VERSION)?;
+        let mut topic = Topic::clone(self.require_topic(id)?);
+        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
         let mut sets = Vec::new();
         for partition in chosen {
             let place = topic.partition(*partition).ok_or(Refusal::UnknownTopic)?;
-            let (Ok(leader), Some(mut set)) = (self.unclean_candidate(place), self.holders(place))
+            let (Ok(leader), Some(mut set)) =
+                (self.unclean_candidate(place), self.effective_set(place))
             else {
                 continue;
             };
@@ -334,13 +335,13 @@ impl Metadata {
                 set.eligible.clear();
                 set.candidates = Candidates::default();
             }
-            set.install(leader, self.next_epoch());
-            places[*partition as usize].set = Some(self.set_like(set, &mut sets));
+            set.install_leader(leader, self.next_epoch());
+            places[*partition as usize].set = Some(self.target_set(set, &mut sets));
         }
         if sets.is_empty() {
             return Err(Refusal::Unchanged);
         }
-        topic.place_anew(&places);
+        topic.reassign(&places);
         Ok(ChangeKind::Moved {
             topic: Arc::new(topic),
             sets: sets.into(),

@@ -4,13 +4,13 @@ use crate::base::{Span, Ticks};
 use crate::cluster::members::membership;
 use crate::cluster::test_world::World;
 use crate::cluster::timeouts::Timeouts;
-use crate::cluster::{Command, NodeFacts, Replicas, snapshot};
+use crate::cluster::{Command, Registration, Replicas, snapshot};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
 
-/// Two partitions in one set on A, B and C.
+/// Creates a topic with two partitions in one replica set on A, B and C.
 fn with_topic(minimum: u16) -> World {
     let mut world = World::new(3, 1);
     world.create("t", 2, Replicas::Listed(vec![vec![A, B, C]]), minimum);
@@ -34,11 +34,11 @@ fn start_rolled_back(world: &mut World, node: NodeId) {
     world.start(node);
 }
 
-fn wiped(facts: &mut NodeFacts) {
+fn wiped(facts: &mut Registration) {
     facts.journals = vec![facts.process << 8];
 }
 
-/// C, B and A stop in turn, so that A and B are eligible.
+/// Fences C, B and A in that order, which leaves A and B in the ELR.
 fn stopped_in_turn() -> World {
     let mut world = with_topic(2);
     [C, B, A].into_iter().for_each(|node| world.fence(&[node]));
@@ -59,7 +59,7 @@ fn a_rolled_back_replica_waits_for_the_complete_one() {
     for at in [Ticks(0), Ticks(0) + Span::seconds(3_600)] {
         assert_eq!(timeouts.overdue_election(&world.metadata, at), None);
     }
-    let copy = snapshot::of_bytes(&snapshot::to_bytes(&world.metadata));
+    let copy = snapshot::from_bytes(&snapshot::to_bytes(&world.metadata));
     assert_eq!(copy.as_ref(), Ok(&world.metadata));
     world.start(B);
     report(&mut world, B, (1, 9));
@@ -201,7 +201,7 @@ fn no_report_is_awaited_from_a_node_of_an_older_version() {
     world.start(A);
     assert_eq!(leader(&world), None);
 
-    world.start_with(B, |facts| facts.level = REPAIR_LEVEL - 1);
+    world.start_with(B, |facts| facts.level = REPAIR_VERSION - 1);
 
     assert_eq!(leader(&world), Some(A));
 }
@@ -238,7 +238,9 @@ fn a_decision_that_breaks_an_invariant_is_never_logged() {
     set.in_sync.retain(|node| *node != A);
     set.version += 1;
 
-    world.metadata.assert_sound(&membership(None, vec![set]));
+    world
+        .metadata
+        .assert_invariants(&membership(None, vec![set]));
 }
 
 /// `decide` asserts the invariants at every step.
@@ -250,7 +252,7 @@ fn any_history_keeps_the_invariants_and_ends_with_a_leader_unless_all_is_lost() 
         (0..60).for_each(|_| random_step(&mut world, &mut random));
 
         for node in [A, B, C] {
-            if !world.metadata.is_there(node) {
+            if !world.metadata.is_live(node) {
                 world.start(node);
             }
         }
@@ -272,7 +274,7 @@ fn random_step(world: &mut World, random: &mut Random) {
     let partition = random.below(2) as u32;
     let (found, id) = (world.set("t", partition), world.id("t"));
     let (set, version, epoch) = (found.id, found.version, found.epoch);
-    let command = match (world.metadata.is_there(node), random.below(9)) {
+    let command = match (world.metadata.is_live(node), random.below(9)) {
         (false, 0) => return world.start_with(node, wiped),
         (false, 1) => return start_rolled_back(world, node),
         (false, _) => return world.start(node),

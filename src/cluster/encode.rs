@@ -1,9 +1,8 @@
-//! Changes as bytes.
+//! Serialization of metadata changes.
 //!
-//! An entry of the metadata's stream: kind u8 (1: a change, 2: a part of a snapshot), format u8
-//! (1), then for a change its JSON; for a part see `snapshot`. JSON because it stays readable by
-//! `inspect` and by an operator who must repair it; partitions are ranges: 100,000 of them are a
-//! line.
+//! An entry in the metadata stream has a kind u8 (1: change, 2: snapshot part) and a format u8 (1).
+//! A change follows as JSON; for parts see `snapshot`. JSON stays readable for `inspect` and for an
+//! operator who must repair it. Partitions are stored as ranges, so 100,000 fit in one line.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,11 +24,11 @@ use crate::log::{LeaderEpoch, Overrides, TopicConfig};
 const KIND_CHANGE: u8 = 1;
 pub(super) const KIND_SNAPSHOT: u8 = 2;
 pub(super) const FORMAT: u8 = 1;
-/// An entry, decoded as far as it can be without its predecessors.
+/// A metadata log entry, decoded as far as possible without the preceding state.
 #[expect(clippy::large_enum_variant, reason = "one exists at a time")]
 pub(super) enum Logged<'a> {
     Change(ChangeRecord),
-    /// What follows kind and format.
+    /// A snapshot part, without the kind and format bytes.
     Part(&'a [u8]),
 }
 
@@ -96,7 +95,7 @@ pub(super) struct TopicRecord {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct BrokerConfigRecord {
-    /// None: all nodes.
+    /// The node that the configs apply to, or `None` for the cluster-wide default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     node: Option<NodeId>,
     configs: Overrides,
@@ -108,7 +107,7 @@ pub(super) struct GroupConfigRecord {
     pub configs: Arc<Overrides>,
 }
 
-/// Older logs have an `epoch` in it, too, which was always 0.
+/// The stored form of a `Run`. Older logs also have an `epoch` field, which was always 0.
 #[derive(Serialize, Deserialize)]
 struct RunRecord {
     first: u32,
@@ -119,14 +118,14 @@ struct RunRecord {
     sets: Vec<SetId>,
 }
 
-/// What is wrong with an entry, in words.
+/// The reason why an entry cannot be decoded.
 pub(super) type Unreadable = &'static str;
 
-/// Of what is whole, and says more than this version understands.
+/// The error for an intact entry that only a newer release understands.
 pub(super) const NEWER: Unreadable =
     "a newer version of Thalweg has written it, and this one does not know what it means";
 
-/// What every version of a change has.
+/// The fields that a change record has in every release.
 #[derive(Deserialize)]
 struct AnyRecord {
     #[serde(rename = "version")]
@@ -154,7 +153,7 @@ pub(super) fn encode_change(change: &Change) -> Vec<u8> {
 
 pub(super) fn decode(payload: &[u8]) -> Result<Logged<'_>, Unreadable> {
     let Some((&[kind, format], rest)) = payload.split_first_chunk() else {
-        return Err("the entry is shorter than its head");
+        return Err("the entry is shorter than its header");
     };
     match (kind, format) {
         (KIND_CHANGE, FORMAT) => {
@@ -166,7 +165,7 @@ pub(super) fn decode(payload: &[u8]) -> Result<Logged<'_>, Unreadable> {
     }
 }
 
-/// The change that a record speaks of, given the state that it follows.
+/// Converts a stored record to a change, given the preceding state.
 pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Change, Unreadable> {
     let topic = |topic: TopicRecord, what: TopicChange| {
         let topic = Arc::new(topic_of(topic)?);
@@ -313,20 +312,20 @@ pub(super) fn topic_of(record: TopicRecord) -> Result<Topic, Unreadable> {
     let mut end = 0;
     for run in &runs {
         if run.first != end || run.count == 0 || run.shards.is_empty() {
-            return Err("a topic's partitions do not follow each other");
+            return Err("a topic's partitions are not consecutive");
         }
         if !run.sets.is_empty() && run.sets.len() != run.shards.len() {
             return Err("a topic's partitions do not have a replica set each");
         }
         if run.count > PARTITIONS_PER_TOPIC_MAX || run.first_stream.0 > u64::MAX / 2 {
-            return Err("a topic's partitions are out of all bounds");
+            return Err("a topic's partitions are out of range");
         }
         end = run
             .first
             .checked_add(run.count)
             .ok_or("too many partitions")?;
     }
-    // Never a default in place of what is not understood: it might delete records.
+    // Never replace an unknown config with a default, which might delete records.
     let config = TopicConfig::from_overrides(&record.configs).map_err(|_| NEWER)?;
     Ok(Topic {
         name: record.name.into(),
@@ -342,7 +341,7 @@ fn id_of(text: &str) -> Result<Uuid, Unreadable> {
 }
 
 pub(super) fn write_json(record: &impl Serialize, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, record).expect("plain data has a JSON form, and memory takes it");
+    serde_json::to_writer(out, record).expect("serializing to memory cannot fail");
 }
 
 #[cfg(test)]

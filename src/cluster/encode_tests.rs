@@ -1,11 +1,11 @@
 use super::*;
 use crate::base::random::Random;
 use crate::cluster::{
-    Command, ConfigEdit, Edit, Findings, ListenerAddress, MOVING_LEVEL, NodeFacts, NodeState,
-    Placement, Replicas, SetKind,
+    Command, ConfigEdit, Edit, Findings, ListenerAddress, NodeState, Placement,
+    REASSIGNMENT_VERSION, Registration, Replicas, SetKind,
 };
 
-/// A metadata with a past, and every change of it.
+/// Returns sample metadata, and all changes that produced it.
 pub(in crate::cluster) fn world(topics: u32, partitions: u32) -> (Metadata, Vec<Change>) {
     let mut metadata = Metadata::default();
     let mut changes = Vec::new();
@@ -67,7 +67,7 @@ pub(in crate::cluster) fn world(topics: u32, partitions: u32) -> (Metadata, Vec<
     (metadata, changes)
 }
 
-/// One group is configured twice, another no longer.
+/// Returns commands that configure one group twice, and set and delete another group's config.
 fn group_commands() -> Vec<Command> {
     let name = || "share.session.timeout.ms".to_string();
     let values = [("one", "50000"), ("other", "60000"), ("one", "55000")];
@@ -86,7 +86,7 @@ fn group_commands() -> Vec<Command> {
     set.into_iter().chain([unset]).collect()
 }
 
-/// The same, that has become a cluster of three nodes with a replicated topic.
+/// Extends `world` to a cluster of three nodes with a replicated topic.
 pub(in crate::cluster) fn replicated_world() -> (Metadata, Vec<Change>) {
     let (mut metadata, mut changes) = world(6, 2);
     let mut apply = |command: Command| changes.push(metadata.apply(&command).expect("valid"));
@@ -100,7 +100,7 @@ pub(in crate::cluster) fn replicated_world() -> (Metadata, Vec<Change>) {
             host: format!("node-{}", node.0),
             port: 9092,
         };
-        let facts = Arc::new(NodeFacts {
+        let facts = Arc::new(Registration {
             process: u64::MAX,
             state: NodeState::Live,
             listeners: vec![listener],
@@ -108,7 +108,7 @@ pub(in crate::cluster) fn replicated_world() -> (Metadata, Vec<Change>) {
             journals: vec![5, 6],
             troubled: Vec::from_iter((node == NodeId(2)).then_some(ShardId(1))),
             room: (node == NodeId(2)).then_some(3),
-            level: MOVING_LEVEL,
+            level: REASSIGNMENT_VERSION,
             rack: None,
             relaxes_by_default: false,
         });
@@ -160,7 +160,7 @@ fn decoded(change: &Change, before: &Metadata) -> Result<Change, Unreadable> {
 }
 
 #[test]
-fn every_change_comes_back_as_it_was_written() {
+fn every_change_round_trips() {
     for (metadata, changes) in [world(40, 6), replicated_world()] {
         let mut copy = Metadata::default();
 
@@ -175,7 +175,7 @@ fn every_change_comes_back_as_it_was_written() {
 }
 
 #[test]
-fn a_hundred_thousand_partitions_are_a_line() {
+fn a_hundred_thousand_partitions_encode_in_under_400_bytes() {
     let (_, changes) = world(2, 99_000);
 
     assert!(
@@ -186,15 +186,14 @@ fn a_hundred_thousand_partitions_are_a_line() {
 }
 
 #[test]
-fn an_entry_of_a_newer_format_is_refused_and_not_guessed_at() {
+fn an_entry_in_a_newer_format_is_rejected() {
     assert!(decode(&[KIND_CHANGE, FORMAT + 1, b'{', b'}']).is_err());
     assert!(decode(&[KIND_SNAPSHOT + 1, FORMAT]).is_err());
     assert!(decode(&[]).is_err());
 }
 
-/// A newer version may know more kinds of changes: they are whole, and damage is something else.
 #[test]
-fn a_change_that_only_a_newer_version_knows_is_told_from_damage() {
+fn an_unknown_kind_of_change_is_distinguished_from_corruption() {
     let why = |json: &[u8]| {
         let mut entry = vec![KIND_CHANGE, FORMAT];
         entry.extend_from_slice(json);
@@ -211,38 +210,38 @@ fn a_change_that_only_a_newer_version_knows_is_told_from_damage() {
     );
 }
 
-/// What a node says of itself is taken over by older versions, too, as far as they know it.
+/// Each release reads the registration fields that it knows, and defaults the missing ones.
 #[test]
-fn a_node_of_the_first_version_said_less_of_itself() {
+fn a_registration_from_the_first_release_decodes_with_defaults() {
     let json = r#"{"process":1,"state":"live","listeners":[],"peer":"a:1","journals":[5]}"#;
 
-    let facts: NodeFacts = serde_json::from_str(json).expect("it was so");
+    let facts: Registration = serde_json::from_str(json).expect("the old format decodes");
 
     assert_eq!((facts.level, &facts.troubled[..]), (0, &[][..]));
 }
 
 #[test]
-fn a_topic_with_a_configuration_of_a_newer_version_is_refused_and_gets_no_default() {
+fn an_unknown_topic_config_is_rejected_and_not_defaulted() {
     let (_, changes) = world(1, 1);
     let text = String::from_utf8(encode_change(&changes[2])).expect("text");
     let newer = text.replace("retention.ms", "retention.ks");
 
     let Ok(Logged::Change(record)) = decode(newer.as_bytes()) else {
-        panic!("the form is as ever")
+        panic!("the entry must decode")
     };
 
     assert!(change_of(record, &Metadata::default()).is_err());
 }
 
 #[test]
-fn a_topic_of_an_older_log_is_read_as_it_was() {
+fn a_topic_record_in_the_old_format_decodes() {
     let (_, changes) = world(1, 1);
     let text = String::from_utf8(encode_change(&changes[2])).expect("text");
     let older = text.replace("\"shards\":[0]", "\"shards\":[0],\"epoch\":0");
     assert_ne!(older, text);
 
     let Ok(Logged::Change(record)) = decode(older.as_bytes()) else {
-        panic!("the form was such")
+        panic!("the old format must decode")
     };
 
     let read = change_of(record, &Metadata::default());
@@ -250,7 +249,7 @@ fn a_topic_of_an_older_log_is_read_as_it_was() {
 }
 
 #[test]
-fn bytes_that_were_changed_never_panic() {
+fn decoding_corrupt_bytes_never_panics() {
     let (metadata, changes) = world(20, 6);
     let mut random = Random::with_seed(3);
 

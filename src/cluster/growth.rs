@@ -1,12 +1,11 @@
-//! When newcomers get their votes.
+//! Decides when Raft learners are promoted to voters.
 //!
-//! Most voters must be there, or nothing is decided. One voter needs nobody else, two need both:
-//! so the second vote alone makes a cluster weaker, and it is given together with the third, as the
-//! fourth is with the fifth. A cluster of two nodes has one voter, one of four has three.
+//! A commit needs a majority of the voters. Two voters are less available than one, so the second
+//! is promoted together with the third, and the fourth with the fifth. A cluster of two nodes has
+//! one voter, and a cluster of four has three.
 //!
-//! A newcomer may be about to go again, as its configuration is wrong or its machine too weak.
-//! Where a node has data that nobody else has, it survives all others until two of them have been
-//! there for `STEADY`.
+//! A new node may fail soon, because it is misconfigured or its machine is too weak. So a node with
+//! unreplicated data does not depend on new nodes until two of them have been up for `STEADY`.
 
 use std::collections::BTreeMap;
 
@@ -14,36 +13,37 @@ use super::metadata::Metadata;
 use super::quorum::{Change, Voters};
 use crate::base::{NodeId, Span, Ticks};
 
-/// Longer than a process lives that fails at its start, and short for who waits for it.
+/// How long learners must be up before promotion. It outlasts a process that fails at startup.
 pub const STEADY: Span = Span::seconds(15);
 
-/// A node that follows the quorum, as its leader sees it now.
+/// The controller's current view of a Raft follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
     pub node: NodeId,
-    /// None: it is not there.
+    /// The follower's incarnation id, or `None` if it is offline.
     pub process: Option<u64>,
-    /// It has all that is decided, but for the last moment.
+    /// Whether the follower has caught up, except for the most recent entries.
     pub has_all: bool,
 }
 
 impl Metadata {
-    /// How many shards this node needs, if it has fewer. A partition on shard n can have replicas
-    /// only on nodes that have a shard n. Its replica sets count, and unreplicated partitions.
+    /// Returns the shard count that `node` needs for its replica sets and for unreplicated
+    /// partitions, if it has fewer. A partition on shard n can only have replicas on nodes with a
+    /// shard n.
     pub fn shards_needed(&self, node: NodeId) -> Option<usize> {
-        let own = self.nodes().find(|(id, _)| *id == node)?.1.len();
+        let present = self.nodes().find(|(id, _)| *id == node)?.1.len();
         let sets = self.sets().filter(|set| set.nodes.contains(&node));
         let of_sets = sets.filter(|set| self.set_load(set.id) > 0);
         let runs = self.topics().flat_map(|topic| topic.runs.iter());
-        let lone = runs.filter(|run| run.sets.is_empty());
-        let all = lone.flat_map(|run| run.shards.iter().copied());
+        let unreplicated = runs.filter(|run| run.sets.is_empty());
+        let all = unreplicated.flat_map(|run| run.shards.iter().copied());
         let last = all.chain(of_sets.map(|set| set.shard)).max()?;
-        Some(usize::from(last.0) + 1).filter(|needed| *needed > own)
+        Some(usize::from(last.0) + 1).filter(|needed| *needed > present)
     }
 
-    /// True if one node has records that no other has. Those of groups and transactions do not
-    /// count: they get their replicas by themselves.
-    pub fn has_lone_data(&self) -> bool {
+    /// Returns true if some records exist on only one node. Internal topics do not count, because
+    /// they are replicated automatically.
+    pub fn has_unreplicated_data(&self) -> bool {
         let mut topics = self.topics().filter(|topic| !topic.is_internal());
         let mut sets = self.sets().filter(|set| !set.kind.is_internal);
         topics.any(|topic| topic.runs.iter().any(|run| run.sets.is_empty()))
@@ -54,19 +54,19 @@ impl Metadata {
     }
 }
 
-/// Learners that are there, and for how long.
+/// Tracks how long each learner has been up, to decide on its promotion.
 #[derive(Debug, Default)]
 pub struct Growth {
-    /// Process, and when it had everything for the first time.
+    /// Each learner's incarnation id, and the time at which it first caught up.
     since: BTreeMap<NodeId, (u64, Ticks)>,
-    /// Planted by a test: each gets a vote of its own, and at once.
+    /// Planted bug: learners are promoted one by one, without waiting.
     #[cfg(test)]
-    pub is_hasty: std::cell::Cell<bool>,
+    pub promotes_early: std::cell::Cell<bool>,
 }
 
 impl Growth {
-    /// The next step towards more votes, if it is time for it. Call it often. `wait`: how long two
-    /// newcomers must have been there; it is asked only when there are two.
+    /// Returns the next voter change, if one is due. Must be called regularly. `wait` returns how
+    /// long two learners must have been up, and is only called once two have caught up.
     pub fn next(
         &mut self,
         voters: &Voters,
@@ -78,7 +78,7 @@ impl Growth {
             return Some(Change::Voter(last));
         }
         #[cfg(test)]
-        if self.is_hasty.get() {
+        if self.promotes_early.get() {
             let mut all = seen.iter().filter(|it| voters.learners.contains(&it.node));
             return all.find(|it| it.has_all).map(|it| Change::Voter(it.node));
         }
@@ -97,7 +97,7 @@ impl Growth {
         }
         self.since = since;
         if voters.voters.len().is_multiple_of(2) {
-            // With one more voter, one more may be missing.
+            // With an even number of voters, one more voter tolerates one more failure.
             return ready.first().map(|(node, _)| Change::Voter(*node));
         }
         if ready.len() < 2 {
@@ -109,7 +109,7 @@ impl Growth {
         Some(Change::Pair([first, second]))
     }
 
-    /// This node does not lead any more, and sees nothing.
+    /// Clears the state when this node is no longer the controller.
     pub fn forget(&mut self) {
         self.since.clear();
     }
@@ -119,7 +119,7 @@ impl Growth {
 mod tests {
     use super::*;
 
-    /// Node 0 has a vote, the others may get one. `there` are processes, by node.
+    /// A quorum whose first nodes are voters, and whose other nodes are learners.
     struct World {
         growth: Growth,
         voters: Voters,
@@ -139,14 +139,14 @@ mod tests {
             }
         }
 
-        fn after(&mut self, span: Span, there: &[(u16, u64)]) -> Option<Change> {
+        fn after(&mut self, span: Span, live: &[(u16, u64)]) -> Option<Change> {
             self.now = self.now + span;
             let follower = |(node, process): &(u16, u64)| Follower {
                 node: NodeId(*node),
                 process: Some(*process),
                 has_all: true,
             };
-            let seen: Vec<Follower> = there.iter().map(follower).collect();
+            let seen: Vec<Follower> = live.iter().map(follower).collect();
             self.growth.next(&self.voters, &seen, self.now, || STEADY)
         }
     }
@@ -154,7 +154,7 @@ mod tests {
     const PAIR: Option<Change> = Some(Change::Pair([NodeId(1), NodeId(2)]));
 
     #[test]
-    fn two_newcomers_get_their_votes_together_once_both_have_stayed() {
+    fn two_learners_are_promoted_together_once_both_are_stable() {
         let mut world = World::new(1, 3);
 
         assert_eq!(world.after(Span(0), &[(1, 7)]), None);
@@ -164,23 +164,27 @@ mod tests {
     }
 
     #[test]
-    fn one_that_goes_or_starts_again_begins_anew() {
+    fn a_learner_that_leaves_or_restarts_waits_again() {
         let mut world = World::new(1, 3);
         world.after(Span(0), &[(1, 7), (2, 8)]);
 
-        assert_eq!(world.after(STEADY, &[(1, 7), (2, 9)]), None, "another one");
+        assert_eq!(
+            world.after(STEADY, &[(1, 7), (2, 9)]),
+            None,
+            "it has restarted"
+        );
         assert_eq!(world.after(Span::seconds(1), &[(1, 7)]), None);
         assert_eq!(world.after(STEADY, &[(1, 7), (2, 9)]), None, "it was away");
         assert_eq!(world.after(STEADY, &[(1, 7), (2, 9)]), PAIR);
     }
 
     #[test]
-    fn an_even_number_of_voters_gets_the_next_at_once_and_an_odd_one_none_alone() {
-        let there: Vec<(u16, u64)> = (1..5).map(|node| (node, 7)).collect();
+    fn a_single_learner_is_promoted_only_if_the_voter_count_is_even() {
+        let live: Vec<(u16, u64)> = (1..5).map(|node| (node, 7)).collect();
         let check = |voters, all, expected| {
             let mut world = World::new(voters, all);
-            world.after(Span(0), &there);
-            assert_eq!(world.after(STEADY, &there), expected, "{voters} of {all}");
+            world.after(Span(0), &live);
+            assert_eq!(world.after(STEADY, &live), expected, "{voters} of {all}");
         };
 
         check(1, 2, None);
@@ -188,13 +192,13 @@ mod tests {
         check(3, 4, None);
         check(3, 5, Some(Change::Pair([NodeId(3), NodeId(4)])));
         assert_eq!(
-            World::new(2, 3).after(Span(0), &there),
+            World::new(2, 3).after(Span(0), &live),
             Some(Change::Voter(NodeId(2)))
         );
     }
 
     #[test]
-    fn what_was_begun_is_ended_whoever_is_there() {
+    fn joint_consensus_is_completed_even_if_no_learner_is_live() {
         let mut world = World::new(1, 3);
         world.voters.joining = Some([NodeId(1), NodeId(2)]);
 

@@ -1,6 +1,6 @@
-//! Invariants of replica sets, asserted on every change that this version decides.
+//! Invariants of replica sets, asserted on every change that this release decides.
 //!
-//! Stored metadata is never checked, and a set that an older version left unsound is exempt: it
+//! Stored metadata is never checked, and a set that an older release left invalid is exempt: it
 //! must still open, and a later change may repair it.
 
 use super::change::ChangeKind;
@@ -10,7 +10,7 @@ use crate::base::NodeId;
 
 impl Metadata {
     /// Panics if the change would break an invariant. Nothing is logged or applied yet.
-    pub(super) fn assert_sound(&self, change: &ChangeKind) {
+    pub(super) fn assert_invariants(&self, change: &ChangeKind) {
         let sets = match change {
             ChangeKind::Membership(membership) => &membership.sets[..],
             ChangeKind::Moved { sets, .. } => &sets[..],
@@ -71,7 +71,7 @@ impl ReplicaSet {
                 "the leader is not in the ISR",
             ),
             (
-                !self.has_minimum() || ranked.len() == self.in_sync.len(),
+                !self.has_min_isr() || ranked.len() == self.in_sync.len(),
                 "a replica outside the ISR may lead, though records are committed without it",
             ),
             (
@@ -92,7 +92,7 @@ impl ReplicaSet {
     }
 }
 
-/// True if `nodes` are distinct, and all in `of`.
+/// Returns true if `nodes` are distinct, and all contained in `of`.
 fn is_subset(nodes: &[NodeId], of: &[NodeId]) -> bool {
     let mut nodes_at = nodes.iter().enumerate();
     nodes_at.all(|(index, node)| of.contains(node) && !nodes[..index].contains(node))

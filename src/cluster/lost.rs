@@ -1,63 +1,63 @@
-//! Partitions that were on one disk only, and are lost with it. They have no leader from then on:
-//! an empty one would pass for what was there, and give its offsets a second time.
+//! Partitions that were lost with their only disk. They stay leaderless, because an empty leader
+//! would hide the loss and reuse offsets.
 //!
-//! A replica set knows which of its nodes has everything. The partitions of a single node that has
-//! become the first of several have no set, so that the loss is noted by shard. All of them are
-//! older than the cluster, and so than the loss.
+//! A replica set tracks which of its replicas are complete. Partitions created before a standalone
+//! node founded a cluster have no set, so their loss is recorded per shard. They all predate the
+//! cluster, and therefore the loss.
 
-use super::members::NodeFacts;
+use super::members::Registration;
 use super::metadata::Metadata;
-use super::replicate::LOST_LEVEL;
-use super::topic::{PartitionPlace, Topic};
+use super::replicate::LOST_DISK_VERSION;
+use super::topic::{PartitionLocation, Topic};
 use crate::base::{NodeId, ShardId};
 
 impl Metadata {
-    /// True if no disk has what was acknowledged in the partition.
-    pub fn is_lost(&self, place: PartitionPlace) -> bool {
+    /// Returns true if no replica has the partition's acknowledged records.
+    pub fn is_lost(&self, place: PartitionLocation) -> bool {
         match place.set {
             None => self.members.lost.contains(&place.shard),
             Some(set) => self.set(set).is_some_and(|set| set.is_lost()),
         }
     }
 
-    /// How many partitions without a replica set have no leader.
+    /// Counts the leaderless partitions that have no replica set.
     pub fn leaderless_alone(&self) -> u32 {
-        let is_there = self.founder.is_none_or(|node| self.is_there(node));
-        let is_led = |shard: &ShardId| is_there && !self.members.lost.contains(shard);
+        let is_live = self.founder.is_none_or(|node| self.is_live(node));
+        let is_led = |shard: &ShardId| is_live && !self.members.lost.contains(shard);
         let runs = self.topics().flat_map(|topic| &topic.runs);
-        let alone = runs.filter(|run| run.sets.is_empty());
-        let counts = alone.flat_map(|run| run.counts());
+        let unreplicated = runs.filter(|run| run.sets.is_empty());
+        let counts = unreplicated.flat_map(|run| run.counts());
         let leaderless = counts.filter(|(shard, _)| !is_led(shard));
         leaderless.map(|(_, count)| count).sum()
     }
 
-    /// The shards of the founding node that had partitions without a replica set, and come with new
-    /// disks.
-    pub(super) fn lost_with(&self, node: NodeId, facts: &NodeFacts) -> Vec<ShardId> {
+    /// Returns the founding node's shards that had unreplicated partitions and now register with a
+    /// new disk.
+    pub(super) fn lost_shards(&self, node: NodeId, facts: &Registration) -> Vec<ShardId> {
         let known = self.member(node).filter(|_| self.founder == Some(node));
         let Some(known) = known.filter(|known| known.journals != facts.journals) else {
             return Vec::new();
         };
-        // An older node would go on without this, and forget it.
-        let others = self.members.facts.iter().filter(|(own, _)| **own != node);
+        // A node on an older release would ignore the loss and drop the record of it.
+        let others = self.members.facts.iter().filter(|(id, _)| **id != node);
         let mut levels = others.map(|(_, facts)| facts.level).chain([facts.level]);
-        if levels.any(|level| level < LOST_LEVEL) {
+        if levels.any(|level| level < LOST_DISK_VERSION) {
             return Vec::new();
         }
         let pairs = known.journals.iter().zip(&facts.journals);
         let new = (0..).map(ShardId).zip(pairs);
         let new = new.filter(|(_, (before, now))| before != now);
         new.map(|(shard, _)| shard)
-            .filter(|shard| self.topics().any(|topic| topic.is_alone_on(*shard)))
+            .filter(|shard| self.topics().any(|topic| topic.has_unreplicated_on(*shard)))
             .collect()
     }
 }
 
 impl Topic {
-    /// True if the founding node alone has partitions of it on this shard.
-    fn is_alone_on(&self, shard: ShardId) -> bool {
-        let mut alone = self.runs.iter().filter(|run| run.sets.is_empty());
-        alone.any(|run| run.shards.contains(&shard))
+    /// Returns true if the topic has partitions without a replica set on this shard.
+    fn has_unreplicated_on(&self, shard: ShardId) -> bool {
+        let mut unreplicated = self.runs.iter().filter(|run| run.sets.is_empty());
+        unreplicated.any(|run| run.shards.contains(&shard))
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
 
     fn enroll(metadata: &mut Metadata, node: NodeId, journals: [u64; 2], level: u16) {
         let process = metadata.version();
-        let facts = Arc::new(NodeFacts {
+        let facts = Arc::new(Registration {
             process,
             state: NodeState::Live,
             listeners: Vec::new(),
@@ -96,8 +96,8 @@ mod tests {
         enrolled.expect("its former process has ended");
     }
 
-    /// A node with a partition on each of its two shards, which has become the first of two nodes.
-    fn grown(level: u16) -> (Metadata, [PartitionPlace; 2]) {
+    /// Builds a node with a partition on each of its two shards, then adds a second node.
+    fn grown(level: u16) -> (Metadata, [PartitionLocation; 2]) {
         let mut metadata = Metadata::default();
         let shards = vec![ShardId(0), ShardId(1)];
         let register = |node| Command::RegisterNode {
@@ -121,19 +121,19 @@ mod tests {
     }
 
     #[test]
-    fn what_one_disk_alone_had_is_lost_with_it_and_only_that() {
-        let (mut metadata, places) = grown(LOST_LEVEL);
-        enroll(&mut metadata, FIRST, [5, 6], LOST_LEVEL);
-        enroll(&mut metadata, SECOND, [9, 9], LOST_LEVEL);
+    fn replacing_a_disk_loses_only_its_unreplicated_partitions() {
+        let (mut metadata, places) = grown(LOST_DISK_VERSION);
+        enroll(&mut metadata, FIRST, [5, 6], LOST_DISK_VERSION);
+        enroll(&mut metadata, SECOND, [9, 9], LOST_DISK_VERSION);
         assert!(places.iter().all(|it| metadata.leader_of(*it).is_some()));
 
-        enroll(&mut metadata, FIRST, [5, 9], LOST_LEVEL);
-        enroll(&mut metadata, FIRST, [5, 9], LOST_LEVEL);
+        enroll(&mut metadata, FIRST, [5, 9], LOST_DISK_VERSION);
+        enroll(&mut metadata, FIRST, [5, 9], LOST_DISK_VERSION);
 
         assert_eq!(places.map(|it| metadata.is_lost(it)), [false, true]);
         assert_eq!(metadata.leader_of(places[1]), None);
         assert_eq!(metadata.leaderless_alone(), 1);
-        let copy = snapshot::of_bytes(&snapshot::to_bytes(&metadata));
+        let copy = snapshot::from_bytes(&snapshot::to_bytes(&metadata));
         assert_eq!(copy.as_ref(), Ok(&metadata));
         let replicate = Command::ReplicateTopic {
             id: Uuid::from_u128(7),
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn new_partitions_of_an_unreplicated_topic_go_to_shards_of_its_node() {
-        let (mut metadata, _) = grown(LOST_LEVEL);
+        let (mut metadata, _) = grown(LOST_DISK_VERSION);
         let register = Command::RegisterNode {
             node: SECOND,
             shards: (0..4).map(ShardId).collect(),
@@ -167,10 +167,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_noted_that_an_older_node_would_forget() {
-        let (mut metadata, places) = grown(LOST_LEVEL - 1);
+    fn no_loss_is_recorded_below_the_required_metadata_version() {
+        let (mut metadata, places) = grown(LOST_DISK_VERSION - 1);
 
-        enroll(&mut metadata, FIRST, [9, 9], LOST_LEVEL);
+        enroll(&mut metadata, FIRST, [9, 9], LOST_DISK_VERSION);
 
         assert!(places.iter().all(|it| metadata.leader_of(*it).is_some()));
     }

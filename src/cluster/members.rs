@@ -1,4 +1,4 @@
-//! The nodes of a cluster, and what a change of them does to the replica sets.
+//! The controller's handling of node registration, fencing, controlled shutdown and ISR changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,22 +10,22 @@ use super::decide::Refusal;
 use super::election::FlushMark;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::REPAIR_LEVEL;
+use super::replicate::REPAIR_VERSION;
 use crate::base::{NodeId, ShardId, WallMs};
 use crate::log::LeaderEpoch;
 
-/// Whether a node takes part.
+/// The liveness of a registered node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     Live,
-    /// It stops soon, and leads nothing if another can.
+    /// In controlled shutdown. The node leads only partitions that no other replica can lead.
     Leaving,
-    /// It is silent, or its process has ended.
+    /// Fenced: the node has missed its heartbeats, or its process has exited.
     Gone,
 }
 
-/// An address for clients.
+/// An advertised listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListenerAddress {
     pub name: String,
@@ -33,24 +33,24 @@ pub struct ListenerAddress {
     pub port: u16,
 }
 
-/// One node, as it registered itself.
+/// A node's registration with the controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeFacts {
-    /// Drawn by each process: a restart, and a copy of the data directory, differ in it.
+pub struct Registration {
+    /// The random incarnation id. It distinguishes restarts, and copies of a data directory.
     pub process: u64,
     pub state: NodeState,
     pub listeners: Vec<ListenerAddress>,
-    /// Where other nodes connect to, as `host:port`.
+    /// The address that other nodes connect to, as `host:port`.
     pub peer: String,
     /// The incarnation of each shard's journal, in the order of shards.
     pub journals: Vec<u64>,
-    /// Shards whose journals can take nothing now: see `troubled`.
+    /// Shards whose storage is offline (full, failed or hung): see `offline_storage`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubled: Vec<ShardId>,
-    /// How much its disks still take, in powers of two, if that is scarce: see `troubled`.
+    /// The free disk space on a log2 scale, reported only when it is low: see `offline_storage`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<u8>,
-    /// Which kinds of changes the node understands: see `LEVEL`. The first version did not say.
+    /// The node's highest supported `METADATA_VERSION`. The first release did not report it.
     #[serde(default)]
     pub level: u16,
     /// `broker.rack`. An older version ignores it.
@@ -61,81 +61,82 @@ pub struct NodeFacts {
     pub relaxes_by_default: bool,
 }
 
-/// Nodes and sets as they are from now on; those that are not named stay as they were.
+/// A metadata change with the new state of a node and of replica sets. Others are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<(NodeId, NodeFacts)>,
+    pub node: Option<(NodeId, Registration)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sets: Vec<ReplicaSet>,
-    /// When the node was given up, if it is gone.
+    /// The time at which the node was fenced, if it is fenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone_at: Option<WallMs>,
-    /// Shards whose disks are new, and which had partitions that no other node has: see `lost`.
+    /// Shards whose unreplicated partitions were lost with a replaced disk: see `lost`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<ShardId>,
-    /// How far journals are flushed. An older version ignores this.
+    /// The flushed positions of journals. Older releases ignore this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flushed: Vec<FlushMark>,
 }
 
-/// What is known of a node that enrolls, beside what it says of itself.
+/// Information about a registering node that is not stored in its registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// Shards whose journals may lack what they had acknowledged.
+    /// Shards whose journals may have lost acknowledged records.
     pub damaged: Vec<ShardId>,
-    /// An earlier process of the node that has surely ended.
+    /// An earlier incarnation of the node that is known to have exited.
     pub ended: Option<u64>,
 }
 
-/// Which sets a topic needs.
+/// The requested replication of a topic: a factor or a manual assignment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Replicas {
-    /// This number of replicas, spread over all nodes.
+    /// A replication factor. Replicas are spread over all nodes.
     Factor(u16),
-    /// On these nodes, for partition after partition, the preferred leader first.
+    /// The replicas of each partition, with the preferred leader first.
     Listed(Vec<Vec<NodeId>>),
 }
 
 impl Metadata {
-    /// Registers a process of `node`. After a restart it leads in a new epoch only, or one offset
-    /// and epoch could name different bytes. A replica on an empty disk loses its eligibility, and
-    /// any other must report its logs before it leads (`election`).
+    /// Registers an incarnation of `node`. After a restart it leads only in a new epoch, or one
+    /// offset and epoch could identify different records. A replica on an empty disk leaves the ISR
+    /// and the ELR, and a restarted ELR member must report its logs before it leads (`election`).
     ///
     /// # Errors
-    /// `NodeLives` if another process of that node takes part, as far as is known.
-    pub(super) fn enroll(
+    /// `NodeLives` if another incarnation of the node is believed to be alive.
+    pub(super) fn register_incarnation(
         &self,
         node: NodeId,
-        facts: &Arc<NodeFacts>,
+        facts: &Arc<Registration>,
         found: &Findings,
     ) -> Result<ChangeKind, Refusal> {
         let known = self.member(node);
         if known == Some(facts) {
             return Err(Refusal::Unchanged);
         }
-        let lives = |known: &Arc<NodeFacts>| {
+        let is_duplicate = |known: &Arc<Registration>| {
             let has_ended = known.state == NodeState::Gone || found.ended == Some(known.process);
             known.process != facts.process && !has_ended
         };
-        if known.is_some_and(lives) {
+        if known.is_some_and(is_duplicate) {
             return Err(Refusal::NodeLives { node });
         }
         let is_restart = known.is_some_and(|known| known.process != facts.process);
-        let incarnation =
-            |facts: &NodeFacts, shard: ShardId| facts.journals.get(usize::from(shard.0)).copied();
+        let incarnation = |facts: &Registration, shard: ShardId| {
+            facts.journals.get(usize::from(shard.0)).copied()
+        };
         let is_new = |shard: ShardId| {
             let before = known.and_then(|known| incarnation(known, shard));
             found.damaged.contains(&shard) || before != incarnation(facts, shard)
         };
-        let can_compare = self.level().min(facts.level) >= REPAIR_LEVEL;
+        let can_compare = self.metadata_version().min(facts.level) >= REPAIR_VERSION;
         let sets = self.changed_sets(
-            |other| other == node || self.is_there(other),
+            |other| other == node || self.is_live(other),
             |set| {
                 // A set without partitions has nothing to lose.
                 let has_data = self.set_load(set.id) > 0 && set.nodes.contains(&node);
                 if has_data && is_new(set.shard) {
-                    set.forget(node);
+                    set.remove_from_isr_and_elr(node);
                 }
                 if is_restart {
                     set.note_restart(node, has_data);
@@ -146,27 +147,28 @@ impl Metadata {
             },
         );
         Ok(ChangeKind::Membership(Arc::new(Membership {
-            node: Some((node, NodeFacts::clone(facts))),
+            node: Some((node, Registration::clone(facts))),
             sets,
             gone_at: None,
-            lost: self.lost_with(node, facts),
+            lost: self.lost_shards(node, facts),
             flushed: Vec::new(),
         })))
     }
 
-    /// The node's process has ended or is silent: it leads nothing and is waited for nowhere.
+    /// Fences a node that has exited or timed out: removes it from every ISR and elects new
+    /// leaders.
     pub(super) fn fence(
         &self,
         (node, process): (NodeId, u64),
         at: WallMs,
         also: &[NodeId],
     ) -> Result<ChangeKind, Refusal> {
-        let gone = self.with_state(node, process, NodeState::Gone)?;
+        let fenced = self.with_state(node, process, NodeState::Gone)?;
         let all: Vec<NodeId> = also.iter().copied().chain([node]).collect();
-        let is_there = |own| !all.contains(&own) && self.is_there(own);
-        let sets = self.changed_sets(is_there, |set| set.leave_together(&all));
+        let is_live = |other| !all.contains(&other) && self.is_live(other);
+        let sets = self.changed_sets(is_live, |set| set.remove_all_from_isr(&all));
         Ok(ChangeKind::Membership(Arc::new(Membership {
-            node: Some((node, gone)),
+            node: Some((node, fenced)),
             sets,
             gone_at: Some(at),
             lost: Vec::new(),
@@ -174,15 +176,15 @@ impl Metadata {
         })))
     }
 
-    /// The node is about to stop: others lead in its place. Where they are enough without it, they
-    /// do not wait for it either: else every record would, from its end until that is noticed.
+    /// Starts a controlled shutdown, which moves leadership away from `node`. It also leaves every
+    /// ISR that reaches min ISR without it, or writes would stall until its exit is detected.
     pub(super) fn drain(&self, node: NodeId, process: u64) -> Result<ChangeKind, Refusal> {
         let leaving = self.with_state(node, process, NodeState::Leaving)?;
-        let is_there = |own| own != node && self.is_there(own);
-        let sets = self.changed_sets(is_there, |set| {
-            let others = set.in_sync.iter().filter(|own| is_there(**own)).count();
-            if others > 0 && others >= usize::from(set.minimum()) {
-                set.leave(node);
+        let is_live = |other| other != node && self.is_live(other);
+        let sets = self.changed_sets(is_live, |set| {
+            let others = set.in_sync.iter().filter(|other| is_live(**other)).count();
+            if others > 0 && others >= usize::from(set.min_isr()) {
+                set.remove_from_isr(node);
             } else if others > 0 && set.leader == Some(node) {
                 set.leader = None;
             }
@@ -190,8 +192,8 @@ impl Metadata {
         Ok(membership(Some((node, leaving)), sets))
     }
 
-    /// `node` has all that is committed in the set, as its leader saw it at `version`.
-    pub(super) fn enter_in_sync(
+    /// Expands the ISR by `node`, which the leader has seen catch up at this `version` of the set.
+    pub(super) fn expand_isr(
         &self,
         set: SetId,
         version: u32,
@@ -200,20 +202,20 @@ impl Metadata {
         let mut changed = self.set_at(set, version)?;
         let member = self.member(node);
         let is_same = member.is_some_and(|it| it.process == process && it.state == NodeState::Live);
-        let is_fit = is_same && !self.is_troubled(node, changed.shard);
+        let is_fit = is_same && !self.is_storage_offline(node, changed.shard);
         if !is_fit || !changed.nodes.contains(&node) {
             return Err(Refusal::NotAReplica { node });
         }
         if changed.is_in_sync(node) {
             return Err(Refusal::Unchanged);
         }
-        changed.enter(node);
+        changed.add_to_isr(node);
         changed.version += 1;
         Ok(membership(None, vec![changed]))
     }
 
-    /// Replaces a leader that lacks records which `by` has and takes for committed.
-    pub(super) fn distrust(
+    /// Replaces a leader that lacks records which the replica `by` considers committed.
+    pub(super) fn depose_leader(
         &self,
         set: SetId,
         epoch: LeaderEpoch,
@@ -229,10 +231,10 @@ impl Metadata {
         self.disqualify(&mut changed, leader);
         // The two have compared their logs.
         changed.candidates.restarted.retain(|node| *node != by);
-        if self.is_there(by) {
+        if self.is_live(by) {
             // Any other replica may have truncated to the leader's log, and be distrusted next.
-            changed.install(by, self.next_epoch());
-        } else if !changed.elect(self.next_epoch(), |node| self.is_there(node)) {
+            changed.install_leader(by, self.next_epoch());
+        } else if !changed.elect(self.next_epoch(), |node| self.is_live(node)) {
             // An incomplete leader is better than none.
             return Err(Refusal::NotAReplica { node: by });
         }
@@ -240,8 +242,8 @@ impl Metadata {
         Ok(membership(None, vec![changed]))
     }
 
-    /// The set's leader goes on without `node`.
-    pub(super) fn leave_in_sync(
+    /// Shrinks the ISR by `node` at the leader's request. A leader that names itself resigns.
+    pub(super) fn shrink_isr(
         &self,
         set: SetId,
         version: u32,
@@ -249,11 +251,11 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let mut changed = self.set_at(set, version)?;
         if changed.leader == Some(node) {
-            // The leader reaches no follower. Below the minimum it stays eligible.
-            let was_short = !changed.has_minimum();
-            changed.leave(node);
-            let is_other = |other| other != node && self.is_there(other);
-            if !was_short || !changed.elect(self.next_epoch(), is_other) {
+            // The leader cannot reach any follower. Below min ISR it moves to the ELR.
+            let was_under_min_isr = !changed.has_min_isr();
+            changed.remove_from_isr(node);
+            let is_other = |other| other != node && self.is_live(other);
+            if !was_under_min_isr || !changed.elect(self.next_epoch(), is_other) {
                 return Err(Refusal::NotAReplica { node });
             }
             changed.version += 1;
@@ -261,40 +263,40 @@ impl Metadata {
         }
         match has_lost {
             true if changed.may_lead(node) => self.disqualify(&mut changed, node),
-            false if changed.is_in_sync(node) => changed.leave(node),
+            false if changed.is_in_sync(node) => changed.remove_from_isr(node),
             _ => return Err(Refusal::Unchanged),
         }
         changed.version += 1;
         Ok(membership(None, vec![changed]))
     }
 
-    /// Takes the eligibility from a replica that was found to lack records.
+    /// Removes a replica that has lost records from the ISR and the ELR.
     fn disqualify(&self, set: &mut ReplicaSet, node: NodeId) {
-        match self.level() >= REPAIR_LEVEL {
-            true => set.suspect(node),
-            false => set.forget(node),
+        match self.metadata_version() >= REPAIR_VERSION {
+            true => set.mark_suspect(node),
+            false => set.remove_from_isr_and_elr(node),
         }
     }
 
-    /// Leadership goes back to the first node of each set that is led by another, where that node
-    /// is in sync; of all sets, or of these.
-    pub(super) fn prefer(&self, of: Option<&[SetId]>) -> Result<ChangeKind, Refusal> {
+    /// Moves leadership to the preferred replica wherever it is in the ISR. `of` restricts the
+    /// election to the given sets.
+    pub(super) fn elect_preferred(&self, of: Option<&[SetId]>) -> Result<ChangeKind, Refusal> {
         self.change_sets(|set| {
             let first = set.nodes[0];
             let is_meant = of.is_none_or(|of| of.contains(&set.id));
-            let is_fit = self.is_there(first) && !self.is_troubled(first, set.shard);
+            let is_fit = self.is_live(first) && !self.is_storage_offline(first, set.shard);
             if is_meant && is_fit && set.is_in_sync(first) && set.leader != Some(first) {
                 set.leader = None;
             }
         })
     }
 
-    /// As `changed_sets`, for a command that changes no node.
+    /// Applies `change` to every replica set, and returns the result as a metadata change.
     pub(super) fn change_sets(
         &self,
         change: impl Fn(&mut ReplicaSet),
     ) -> Result<ChangeKind, Refusal> {
-        let sets = self.changed_sets(|node| self.is_there(node), change);
+        let sets = self.changed_sets(|node| self.is_live(node), change);
         match sets.is_empty() {
             true => Err(Refusal::Unchanged),
             false => Ok(membership(None, sets)),
@@ -305,26 +307,26 @@ impl Metadata {
     /// differ afterwards.
     pub(super) fn changed_sets(
         &self,
-        is_there: impl Fn(NodeId) -> bool,
+        is_live: impl Fn(NodeId) -> bool,
         change: impl Fn(&mut ReplicaSet),
     ) -> Vec<ReplicaSet> {
         let epoch = self.next_epoch();
-        let can_compare = self.level() >= REPAIR_LEVEL;
+        let can_compare = self.metadata_version() >= REPAIR_VERSION;
         let mut sets = Vec::new();
         for before in self.sets() {
             let mut set = ReplicaSet::clone(before);
             let partitions = self.set_load(set.id);
             if partitions == 0 {
-                set.reset_unused(&is_there);
+                set.reset_unused(&is_live);
             }
             if !can_compare {
                 set.skip_comparison();
             }
-            set.drop_stale_reports(partitions, &is_there);
+            set.drop_stale_reports(partitions, &is_live);
             change(&mut set);
-            set.drop_stale_reports(partitions, &is_there);
+            set.drop_stale_reports(partitions, &is_live);
             if set.leader.is_none() {
-                set.elect(epoch, &is_there);
+                set.elect(epoch, &is_live);
             }
             if set != **before {
                 set.version += 1;
@@ -339,13 +341,13 @@ impl Metadata {
         node: NodeId,
         process: u64,
         state: NodeState,
-    ) -> Result<NodeFacts, Refusal> {
+    ) -> Result<Registration, Refusal> {
         let known = self.member(node).filter(|known| known.process == process);
         let known = known.ok_or(Refusal::NotAReplica { node })?;
         if known.state == state {
             return Err(Refusal::Unchanged);
         }
-        let mut facts = NodeFacts::clone(known);
+        let mut facts = Registration::clone(known);
         facts.state = state;
         Ok(facts)
     }
@@ -359,11 +361,14 @@ impl Metadata {
     }
 
     pub(super) fn next_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.epochs_drawn.0.saturating_add(1))
+        LeaderEpoch(self.highest_epoch.0.saturating_add(1))
     }
 }
 
-pub(super) fn membership(node: Option<(NodeId, NodeFacts)>, sets: Vec<ReplicaSet>) -> ChangeKind {
+pub(super) fn membership(
+    node: Option<(NodeId, Registration)>,
+    sets: Vec<ReplicaSet>,
+) -> ChangeKind {
     ChangeKind::Membership(Arc::new(Membership {
         node,
         sets,
@@ -373,28 +378,28 @@ pub(super) fn membership(node: Option<(NodeId, NodeFacts)>, sets: Vec<ReplicaSet
     }))
 }
 
-/// The nodes that registered with their addresses, and all replica sets.
+/// The node registrations and replica sets of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Members {
-    pub facts: BTreeMap<NodeId, Arc<NodeFacts>>,
-    /// When nodes that are gone were given up. Older logs do not say.
-    pub gone: BTreeMap<NodeId, WallMs>,
+    pub facts: BTreeMap<NodeId, Arc<Registration>>,
+    /// The time at which each fenced node was fenced. Older logs do not record it.
+    pub fenced_at: BTreeMap<NodeId, WallMs>,
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
-    /// Shards on which the founding node has lost the partitions that it alone had.
+    /// Shards on which the founding node has lost its unreplicated partitions.
     pub lost: BTreeSet<ShardId>,
-    /// The latest report of each journal.
+    /// The last reported flushed position of each journal.
     pub flushed: BTreeMap<(NodeId, ShardId), FlushMark>,
 }
 
 impl Members {
-    /// All of it, as changes that lead there.
+    /// Returns membership changes that rebuild this state, for a snapshot.
     pub fn as_memberships(&self) -> Vec<Membership> {
         let facts = self.facts.iter();
         let mut all: Vec<Membership> = facts
             .map(|(node, facts)| Membership {
-                node: Some((*node, NodeFacts::clone(facts))),
+                node: Some((*node, Registration::clone(facts))),
                 sets: Vec::new(),
-                gone_at: self.gone.get(node).copied(),
+                gone_at: self.fenced_at.get(node).copied(),
                 lost: Vec::new(),
                 flushed: Vec::new(),
             })

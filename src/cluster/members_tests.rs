@@ -6,7 +6,7 @@ use crate::log::Overrides;
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
-const GONE_AT: WallMs = WallMs(1_700_000_000_000);
+const FENCED_AT: WallMs = WallMs(1_700_000_000_000);
 
 const KIND: SetKind = SetKind {
     min_in_sync: 2,
@@ -37,10 +37,10 @@ impl World {
         self.metadata.apply(&command).expect("it is possible");
     }
 
-    /// A new process of the node, on the disks that it had.
+    /// Registers a new incarnation of the node, with the same disks.
     fn start(&mut self, node: NodeId, found: &Findings) -> Result<u64, Refusal> {
         self.processes += 1;
-        let facts = Arc::new(NodeFacts {
+        let facts = Arc::new(Registration {
             process: self.processes,
             state: NodeState::Live,
             listeners: Vec::new(),
@@ -63,7 +63,7 @@ impl World {
         self.apply(Command::FenceNode {
             node,
             process,
-            at: GONE_AT,
+            at: FENCED_AT,
             also: Vec::new(),
         });
     }
@@ -142,26 +142,26 @@ fn replicas_are_spread_so_that_each_shard_leads_as_much_as_the_others() {
 }
 
 #[test]
-fn since_when_a_node_is_gone_is_known_until_it_is_back() {
+fn the_fencing_time_is_kept_until_the_node_registers_again() {
     let mut world = World::new();
-    assert_eq!(world.metadata.gone_since(C), None);
+    assert_eq!(world.metadata.fenced_since(C), None);
 
     world.fence(C);
-    assert_eq!(world.metadata.gone_since(C), Some(GONE_AT));
+    assert_eq!(world.metadata.fenced_since(C), Some(FENCED_AT));
 
     let started = world.start(C, &Findings::default());
     started.expect("the former process is gone");
-    assert_eq!(world.metadata.gone_since(C), None);
+    assert_eq!(world.metadata.fenced_since(C), None);
 }
 
 #[test]
-fn a_topic_lies_where_its_creator_says() {
+fn a_manual_replica_assignment_is_honored() {
     let mut world = World::new();
     let lists = vec![vec![C, A], vec![B]];
 
     let topic = world.create("t", 2, &Replicas::Listed(lists));
 
-    let nodes = |place: crate::cluster::PartitionPlace| {
+    let nodes = |place: crate::cluster::PartitionLocation| {
         let set = world
             .metadata
             .set(place.set.expect("replicated"))
@@ -173,10 +173,10 @@ fn a_topic_lies_where_its_creator_says() {
 }
 
 #[test]
-fn a_dead_node_costs_one_change_and_its_partitions_are_led_by_others() {
+fn fencing_a_node_moves_all_its_leaderships_in_one_change() {
     let mut world = World::new();
     let topic = world.create("t", 12, &Replicas::Factor(3));
-    let (version, epoch) = (world.metadata.version(), world.metadata.epochs_drawn);
+    let (version, epoch) = (world.metadata.version(), world.metadata.highest_epoch);
 
     world.fence(A);
 
@@ -187,17 +187,17 @@ fn a_dead_node_costs_one_change_and_its_partitions_are_led_by_others() {
             .iter()
             .all(|it| it.is_some_and(|(node, _)| node != 1))
     );
-    assert!(world.metadata.epochs_drawn > epoch);
+    assert!(world.metadata.highest_epoch > epoch);
     assert!(
         world
             .metadata
             .sets()
-            .all(|set| !set.is_in_sync(A) && set.has_minimum())
+            .all(|set| !set.is_in_sync(A) && set.has_min_isr())
     );
 }
 
 #[test]
-fn a_restarted_leader_goes_on_in_a_new_epoch_only() {
+fn a_restarted_leader_continues_only_in_a_new_epoch() {
     let mut world = World::new();
     world.create("t", 12, &Replicas::Factor(3));
     let before: Vec<Arc<ReplicaSet>> = world.metadata.sets().cloned().collect();
@@ -241,7 +241,7 @@ fn a_wiped_or_damaged_disk_is_a_new_replica() {
 }
 
 #[test]
-fn who_enters_names_the_set_as_it_is_and_the_process_that_has_the_data() {
+fn isr_expansion_requires_the_current_set_version_and_incarnation() {
     let mut world = World::new();
     world.create("t", 1, &Replicas::Factor(3));
     world.fence(B);
@@ -264,7 +264,7 @@ fn who_enters_names_the_set_as_it_is_and_the_process_that_has_the_data() {
 }
 
 #[test]
-fn a_node_that_stops_stays_in_sync_where_the_others_are_too_few_without_it() {
+fn a_draining_node_stays_in_the_isr_if_min_isr_needs_it() {
     let mut world = World::new();
     world.create("t", 6, &Replicas::Factor(3));
     world.fence(C);
@@ -277,7 +277,7 @@ fn a_node_that_stops_stays_in_sync_where_the_others_are_too_few_without_it() {
 }
 
 #[test]
-fn a_node_that_stops_hands_over_and_gets_its_sets_back() {
+fn a_drained_node_regains_leadership_by_a_preferred_election() {
     let mut world = World::new();
     world.create("t", 6, &Replicas::Factor(3));
     let process = world.process(A);
@@ -287,7 +287,7 @@ fn a_node_that_stops_hands_over_and_gets_its_sets_back() {
         world
             .metadata
             .sets()
-            .all(|set| set.leader.is_some() && !set.is_in_sync(A) && set.has_minimum())
+            .all(|set| set.leader.is_some() && !set.is_in_sync(A) && set.has_min_isr())
     );
 
     world.fence(A);
@@ -324,15 +324,14 @@ fn more_replicas_than_nodes_are_refused() {
     assert_eq!(refused, Err(Refusal::TooFewNodes { found: 4, live: 3 }));
 }
 
-/// Nodes come, go and lose disks at random. A set is led by a live node that has all that was
-/// committed, and no epoch is used by two leaders.
+/// Nodes start, stop and lose disks at random.
 #[test]
-fn no_history_of_nodes_lets_one_lead_that_lacks_committed_records() {
+fn the_leader_is_always_in_the_isr_and_no_epoch_has_two_leaders() {
     for seed in 0..100 {
         let mut random = Random::with_seed(seed);
         let mut world = World::new();
         world.create("t", 6, &Replicas::Factor(3));
-        let mut reigns = BTreeMap::<(SetId, LeaderEpoch), NodeId>::new();
+        let mut epoch_leaders = BTreeMap::<(SetId, LeaderEpoch), NodeId>::new();
         for _ in 0..80 {
             let node = [A, B, C][random.below(3) as usize];
             let process = world.process(node);
@@ -340,7 +339,7 @@ fn no_history_of_nodes_lets_one_lead_that_lacks_committed_records() {
                 0 => Command::FenceNode {
                     node,
                     process,
-                    at: GONE_AT,
+                    at: FENCED_AT,
                     also: Vec::new(),
                 },
                 1 => Command::DrainNode { node, process },
@@ -378,7 +377,7 @@ fn no_history_of_nodes_lets_one_lead_that_lacks_committed_records() {
             for set in world.metadata.sets() {
                 let Some(leader) = set.leader else { continue };
                 assert!(set.is_in_sync(leader), "seed {seed}: {set:?}");
-                let first = *reigns.entry((set.id, set.epoch)).or_insert(leader);
+                let first = *epoch_leaders.entry((set.id, set.epoch)).or_insert(leader);
                 assert_eq!(
                     first, leader,
                     "seed {seed}: two leaders in one epoch: {set:?}"
@@ -398,11 +397,11 @@ fn an_empty_disk_loses_nothing_of_a_set_without_partitions() {
 
     world.fence(owner);
     world.processes += 1;
-    let facts = Arc::new(NodeFacts {
+    let facts = Arc::new(Registration {
         process: world.processes,
         journals: vec![9, 10],
         state: NodeState::Live,
-        ..NodeFacts::clone(world.metadata.member(owner).expect("it is known"))
+        ..Registration::clone(world.metadata.member(owner).expect("it is known"))
     });
     let found = Findings::default();
     let node = owner;
@@ -415,7 +414,7 @@ fn an_empty_disk_loses_nothing_of_a_set_without_partitions() {
 }
 
 #[test]
-fn a_leader_that_has_lost_records_is_replaced_on_the_word_of_a_replica_in_sync() {
+fn an_in_sync_replica_can_depose_a_leader_that_has_lost_records() {
     let mut world = World::new();
     world.create("t", 1, &Replicas::Factor(3));
     let set = world.metadata.sets().next().expect("there is one").clone();
@@ -429,9 +428,9 @@ fn a_leader_that_has_lost_records_is_replaced_on_the_word_of_a_replica_in_sync()
 
     let earlier = LeaderEpoch(set.epoch.0 - 1);
     let late = world.metadata.apply(&distrust(earlier, other));
-    let own = world.metadata.apply(&distrust(set.epoch, leader));
+    let by_leader = world.metadata.apply(&distrust(set.epoch, leader));
     assert_eq!(late, Err(Refusal::Outdated));
-    assert_eq!(own, Err(Refusal::NotAReplica { node: leader }));
+    assert_eq!(by_leader, Err(Refusal::NotAReplica { node: leader }));
 
     world.apply(distrust(set.epoch, other));
     let after = world.metadata.set(set.id).expect("it is known");
@@ -439,33 +438,33 @@ fn a_leader_that_has_lost_records_is_replaced_on_the_word_of_a_replica_in_sync()
     assert!(after.epoch > set.epoch && !after.may_lead(leader));
 }
 
-/// One of its shards can take nothing, and the other works.
+/// One of the node's two shards has offline storage.
 #[test]
-fn a_shard_with_a_full_disk_leads_nothing_and_is_not_waited_for_until_it_is_well() {
+fn a_shard_with_a_full_disk_stays_out_of_the_isr_until_it_recovers() {
     let mut world = World::new();
     let topic = world.create("t", 6, &Replicas::Factor(3));
-    let own = |world: &World, shard| {
+    let led_count = |world: &World, shard| {
         let leads = world.leaders(&topic).into_iter().flatten();
         leads.filter(|leader| *leader == (A.0, shard)).count()
     };
-    let say = |world: &mut World, troubled: Vec<ShardId>| {
+    let report_offline = |world: &mut World, offline: Vec<ShardId>| {
         let known = world.metadata.member(A).expect("it is known");
-        let facts = Arc::new(NodeFacts {
-            troubled,
-            ..NodeFacts::clone(known)
+        let facts = Arc::new(Registration {
+            troubled: offline,
+            ..Registration::clone(known)
         });
         let found = Findings::default();
         let node = A;
         world.apply(Command::EnrollNode { node, facts, found });
     };
-    assert_eq!([own(&world, 0), own(&world, 1)], [1, 1]);
+    assert_eq!([led_count(&world, 0), led_count(&world, 1)], [1, 1]);
 
-    say(&mut world, vec![ShardId(1)]);
+    report_offline(&mut world, vec![ShardId(1)]);
 
-    assert_eq!([own(&world, 0), own(&world, 1)], [1, 0]);
+    assert_eq!([led_count(&world, 0), led_count(&world, 1)], [1, 0]);
     let set = world.metadata.sets().find(|set| set.shard == ShardId(1));
     let set = set.expect("there is one").clone();
-    assert!(!set.is_in_sync(A) && set.has_minimum());
+    assert!(!set.is_in_sync(A) && set.has_min_isr());
     let process = world.process(A);
     let enter = Command::EnterInSync {
         set: set.id,
@@ -475,14 +474,14 @@ fn a_shard_with_a_full_disk_leads_nothing_and_is_not_waited_for_until_it_is_well
     };
     let refused = world.metadata.apply(&enter);
     assert_eq!(refused, Err(Refusal::NotAReplica { node: A }));
-    say(&mut world, Vec::new());
+    report_offline(&mut world, Vec::new());
     world.apply(enter);
 }
 
-/// Replicas that are taken away may keep records that the new ones never got. Replicas are compared
-/// by epoch and offset, so records that are written later at those offsets need a higher epoch.
+/// Removed replicas may keep records that the new ones never got. Logs are reconciled by epoch and
+/// offset, so later records at those offsets need a higher epoch.
 #[test]
-fn a_partition_that_changes_its_set_is_in_a_later_epoch_than_ever_before() {
+fn a_partition_that_changes_its_set_gets_a_higher_leader_epoch() {
     for restarts in [0, 5] {
         let mut world = World::new();
         world.create("t", 6, &Replicas::Factor(3));
@@ -515,10 +514,10 @@ fn a_partition_that_changes_its_set_is_in_a_later_epoch_than_ever_before() {
     }
 }
 
-/// One replica is left. What it alone takes of the first topic is acknowledged, and of the second
-/// nothing is: so the others may lead the second without it, and the first not.
+/// The last replica can commit alone with a min ISR of 1, but not of 2. So another replica may lead
+/// only the second topic.
 #[test]
-fn who_may_lead_depends_on_how_many_must_have_a_record() {
+fn elr_membership_depends_on_min_isr() {
     let mut world = World::new();
     let one = SetKind {
         min_in_sync: 1,

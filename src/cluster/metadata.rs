@@ -7,10 +7,10 @@ use uuid::Uuid;
 
 use super::change::{Change, ChangeKind, TopicChange};
 use super::command::BrokerScope;
-use super::members::{Members, Membership, NodeFacts, NodeState};
+use super::members::{Members, Membership, NodeState, Registration};
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
-use super::topic::{PartitionPlace, Topic};
+use super::topic::{PartitionLocation, Topic};
 use crate::base::{NodeId, ShardId, WallMs};
 use crate::journal::StreamId;
 use crate::log::{LeaderEpoch, Overrides, TopicConfig};
@@ -20,37 +20,37 @@ use crate::log::{LeaderEpoch, Overrides, TopicConfig};
 const ELECTIONS_APART_MS: i64 = 5 * 60 * 1_000;
 const ELECTIONS_KEPT: usize = 4;
 
-/// Everything that is decided. Every shard has a copy, brought up to date by `Change`s; topics are
-/// shared between the copies, so that a clone is cheap.
+/// The cluster metadata image. Every shard has a copy, which `Change`s keep up to date. The copies
+/// share their topics, so a clone is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Metadata {
     pub(super) version: u64,
     pub(super) cluster_id: Arc<str>,
     pub(super) nodes: BTreeMap<NodeId, Arc<[ShardId]>>,
-    /// The first node that registered: it has all partitions without a replica set.
+    /// The first node that registered. It hosts all partitions without a replica set.
     pub(super) founder: Option<NodeId>,
-    /// That of partitions without a replica set.
+    /// The leader epoch of all partitions without a replica set.
     pub(super) leader_epoch: LeaderEpoch,
-    /// The highest of all epochs, those of replica sets too: the next one lies above it.
-    pub(super) epochs_drawn: LeaderEpoch,
+    /// The highest leader epoch assigned so far, including those of replica sets.
+    pub(super) highest_epoch: LeaderEpoch,
     pub(super) members: Members,
     pub(super) next_set: u32,
-    /// When some of the last leader epochs began, by the retention clock.
+    /// The start times of some recent leader epochs, by the retention clock.
     pub(super) elections: Vec<(LeaderEpoch, WallMs)>,
     pub(super) topics: BTreeMap<Arc<str>, Arc<Topic>>,
     names_by_id: BTreeMap<Uuid, Arc<str>>,
-    /// Topics whose name has a period or an underscore, by what metrics make of it.
+    /// Topic names that contain a period or an underscore, keyed by their form in metric names.
     collisions: BTreeMap<String, Arc<str>>,
     /// Partitions per shard.
     loads: BTreeMap<ShardId, u32>,
     /// Partitions per replica set.
     set_loads: BTreeMap<SetId, u32>,
     partitions: u32,
-    /// What was set for brokers while they ran; none of them empty.
+    /// Dynamic broker configs. No entry is empty.
     pub(super) broker_configs: BTreeMap<BrokerScope, Arc<Overrides>>,
-    /// What was set for single groups; none of them empty.
+    /// Config overrides by group id. No entry is empty.
     pub(super) group_configs: BTreeMap<Arc<str>, Arc<Overrides>>,
-    /// Rises for ever, so that no stream is used twice.
+    /// The next journal stream id. Ids are never reused.
     pub(super) next_stream: u64,
     pub(super) next_producer_id: i64,
     pub(super) retention_clock: Option<WallMs>,
@@ -64,7 +64,7 @@ impl Default for Metadata {
             nodes: BTreeMap::new(),
             founder: None,
             leader_epoch: LeaderEpoch(0),
-            epochs_drawn: LeaderEpoch(0),
+            highest_epoch: LeaderEpoch(0),
             members: Members::default(),
             next_set: 0,
             elections: Vec::new(),
@@ -84,7 +84,7 @@ impl Default for Metadata {
 }
 
 impl Metadata {
-    /// Takes a change over. Changes come in the order of their versions, without gaps.
+    /// Applies a change. Changes must arrive in version order, without gaps.
     pub fn apply_change(&mut self, change: &Change) {
         let due = self.version + 1;
         assert_eq!(change.version, due, "a change is missing or repeated");
@@ -96,7 +96,7 @@ impl Metadata {
                 self.nodes.insert(*node, shards.clone());
             }
             ChangeKind::Membership(membership) => self.apply_membership(membership),
-            ChangeKind::LeadersElected { epoch } => self.elected(*epoch),
+            ChangeKind::LeadersElected { epoch } => self.apply_election(*epoch),
             ChangeKind::Topic { topic, what } => self.apply_topic(topic, *what),
             ChangeKind::Moved { topic, sets } => {
                 self.apply_sets(sets);
@@ -123,8 +123,8 @@ impl Metadata {
             let facts = Arc::new(facts.clone());
             self.members.facts.insert(*node, facts);
             match membership.gone_at {
-                Some(at) => self.members.gone.insert(*node, at),
-                None => self.members.gone.remove(node),
+                Some(at) => self.members.fenced_at.insert(*node, at),
+                None => self.members.fenced_at.remove(node),
             };
         }
         self.members.lost.extend(&membership.lost);
@@ -136,7 +136,7 @@ impl Metadata {
 
     fn apply_sets(&mut self, sets: &[ReplicaSet]) {
         for set in sets {
-            self.epochs_drawn = self.epochs_drawn.max(set.epoch);
+            self.highest_epoch = self.highest_epoch.max(set.epoch);
             self.next_set = self.next_set.max(set.id.0 + 1);
             match set.is_tombstone() {
                 true => self.members.sets.remove(&set.id),
@@ -145,9 +145,9 @@ impl Metadata {
         }
     }
 
-    fn elected(&mut self, epoch: LeaderEpoch) {
+    fn apply_election(&mut self, epoch: LeaderEpoch) {
         self.leader_epoch = epoch;
-        self.epochs_drawn = self.epochs_drawn.max(epoch);
+        self.highest_epoch = self.highest_epoch.max(epoch);
         let Some(now) = self.retention_clock else {
             return;
         };
@@ -174,7 +174,7 @@ impl Metadata {
             return;
         }
         if what == TopicChange::Replicated {
-            self.fill_sets(topic);
+            self.reset_isr_to_leader(topic);
         }
         self.count(topic, true);
         self.topics.insert(topic.name.clone(), topic.clone());
@@ -184,7 +184,7 @@ impl Metadata {
         }
     }
 
-    /// Puts a topic of a snapshot back.
+    /// Restores a topic from a snapshot.
     pub(super) fn restore_topic(&mut self, topic: Arc<Topic>) {
         self.apply_topic(&topic, TopicChange::Created);
     }
@@ -201,17 +201,17 @@ impl Metadata {
         for (set, count) in topic.runs.iter().flat_map(|run| run.set_counts()) {
             change(self.set_loads.entry(set).or_default(), count);
         }
-        // A shard without partitions is not in it: copies are equal whatever their past.
+        // Drop zero counts, so that copies compare equal regardless of their history.
         self.loads.retain(|_, load| *load > 0);
         self.set_loads.retain(|_, load| *load > 0);
     }
 
-    /// Rises by one with every change; replies can be cached by it.
+    /// Returns the number of applied changes, like KRaft's metadata offset. Usable as a cache key.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Empty before the first start.
+    /// Returns the cluster id, which is empty before the first start.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
@@ -224,18 +224,18 @@ impl Metadata {
         self.topic(self.names_by_id.get(&id)?)
     }
 
-    /// The topic whose name metrics could not tell from `name`, if there is another such.
+    /// Returns another topic whose name collides with `name` in metric names, if there is one.
     pub fn collision(&self, name: &str) -> Option<&str> {
         let other = self.collisions.get(&collision_key(name)?)?;
         (**other != *name).then_some(other)
     }
 
-    /// All topics, by name.
+    /// Returns all topics in name order.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &Arc<Topic>> + '_ {
         self.topics.values()
     }
 
-    /// Topics from this name on, by name: where a list that was cut off goes on.
+    /// Returns the topics from `name` on, in name order, to resume a paginated listing.
     pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> + '_ {
         let from = (std::ops::Bound::Included(name), std::ops::Bound::Unbounded);
         self.topics.range::<str, _>(from).map(|(_, topic)| topic)
@@ -245,12 +245,12 @@ impl Metadata {
         self.topics.len()
     }
 
-    /// Of all topics together.
+    /// Returns the total partition count of all topics.
     pub fn partition_count(&self) -> u32 {
         self.partitions
     }
 
-    pub fn partition(&self, topic: &str, partition: u32) -> Option<PartitionPlace> {
+    pub fn partition(&self, topic: &str, partition: u32) -> Option<PartitionLocation> {
         self.topic(topic)?.partition(partition)
     }
 
@@ -258,60 +258,59 @@ impl Metadata {
         self.nodes.iter().map(|(node, shards)| (*node, &**shards))
     }
 
-    /// What a node of several has said of itself.
-    pub fn member(&self, node: NodeId) -> Option<&Arc<NodeFacts>> {
+    /// Returns the registration of a cluster node.
+    pub fn member(&self, node: NodeId) -> Option<&Arc<Registration>> {
         self.members.facts.get(&node)
     }
 
-    /// True if the node can lead.
-    pub fn is_there(&self, node: NodeId) -> bool {
+    /// Returns true if the node is registered, and neither fenced nor shutting down.
+    pub fn is_live(&self, node: NodeId) -> bool {
         self.member(node)
             .is_some_and(|known| known.state == NodeState::Live)
     }
 
-    /// True if the node stops soon.
+    /// Returns true if the node is in controlled shutdown.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.member(node)
             .is_some_and(|known| known.state == NodeState::Leaving)
     }
 
-    /// When the node was given up, if it is gone and that is known: by the clock of the node that
-    /// led the metadata.
-    pub fn gone_since(&self, node: NodeId) -> Option<WallMs> {
-        self.members.gone.get(&node).copied()
+    /// Returns when a fenced node was fenced, by the controller's clock, if that was recorded.
+    pub fn fenced_since(&self, node: NodeId) -> Option<WallMs> {
+        self.members.fenced_at.get(&node).copied()
     }
 
     pub fn set(&self, id: SetId) -> Option<&Arc<ReplicaSet>> {
         self.members.sets.get(&id)
     }
 
-    /// All replica sets, those without partitions too.
+    /// Returns all replica sets, including those without partitions.
     pub fn sets(&self) -> impl Iterator<Item = &Arc<ReplicaSet>> + '_ {
         self.members.sets.values()
     }
 
-    /// The replica sets that have a partition. Most sets are only prepared for later topics.
+    /// Returns the replica sets that have partitions. Most sets are only prepared for later topics.
     pub fn sets_with_partitions(&self) -> impl Iterator<Item = &Arc<ReplicaSet>> + '_ {
         self.set_loads
             .keys()
             .filter_map(|id| self.members.sets.get(id))
     }
 
-    /// The node that has all partitions without a replica set.
+    /// Returns the first registered node, which hosts all partitions without a replica set.
     pub fn founder(&self) -> Option<NodeId> {
         self.founder
     }
 
-    /// True if `node` has a replica of the partition.
-    pub fn holds(&self, node: NodeId, place: PartitionPlace) -> bool {
+    /// Returns true if `node` has a replica of the partition.
+    pub fn holds(&self, node: NodeId, place: PartitionLocation) -> bool {
         match place.set {
             None => self.founder == Some(node),
             Some(set) => self.set(set).is_some_and(|set| set.nodes.contains(&node)),
         }
     }
 
-    /// The node that leads the partition, and since when.
-    pub fn leader_of(&self, place: PartitionPlace) -> Option<(NodeId, LeaderEpoch)> {
+    /// Returns the partition's leader and leader epoch.
+    pub fn leader_of(&self, place: PartitionLocation) -> Option<(NodeId, LeaderEpoch)> {
         match place.set {
             None if self.is_lost(place) => None,
             None => self.founder.map(|node| (node, self.leader_epoch)),
@@ -322,44 +321,43 @@ impl Metadata {
         }
     }
 
-    /// How many partitions a replica set has.
+    /// Returns the number of partitions in a replica set.
     pub fn set_load(&self, set: SetId) -> u32 {
         self.set_loads.get(&set).copied().unwrap_or(0)
     }
 
-    /// That of every partition without a replica set: one node leads them all, from its start to
-    /// its end. One number, so that a start costs the same for 140,000 partitions, and so does
-    /// following it in the log.
+    /// Returns the leader epoch of all partitions without a replica set. One node leads them all,
+    /// so they share one epoch, and a restart costs one log entry even with 140,000 partitions.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// How many partitions a shard has.
+    /// Returns the number of partitions on a shard.
     pub fn load(&self, shard: ShardId) -> u32 {
         self.loads.get(&shard).copied().unwrap_or(0)
     }
 
-    /// What was set for a broker, or for all of them, while it ran.
+    /// Returns the dynamic configs of a broker, or the cluster-wide defaults.
     pub fn broker_overrides(&self, scope: BrokerScope) -> &Overrides {
         static NOTHING: Overrides = Overrides::new();
         self.broker_configs.get(&scope).map_or(&NOTHING, |set| set)
     }
 
-    /// What was set for a group.
+    /// Returns the config overrides of a group.
     pub fn group_overrides(&self, group: &str) -> &Overrides {
         static NOTHING: Overrides = Overrides::new();
         self.group_configs.get(group).map_or(&NOTHING, |set| set)
     }
 
-    /// The groups for which something was set, and what.
+    /// Returns all groups that have config overrides, with those overrides.
     pub fn configured_groups(&self) -> impl Iterator<Item = (&Arc<str>, &Overrides)> {
         let all = self.group_configs.iter();
         all.map(|(group, configs)| (group, &**configs))
     }
 
-    /// Every record of an earlier leader epoch than this one has been here for `for_ms`, or for a
-    /// quarter of an hour, when the retention clock says `now`. None: nothing is known of such.
-    /// Partitions of a replica set have epochs of their own, of which this tells nothing.
+    /// Returns a leader epoch, if one is known, that started at least `for_ms` (capped at 15
+    /// minutes) before `now` on the retention clock. Records of earlier epochs are at least that
+    /// old. This does not apply to partitions in a replica set, which have their own epochs.
     pub fn old_epoch(&self, now: WallMs, for_ms: i64) -> Option<LeaderEpoch> {
         let known_ms = ELECTIONS_APART_MS * (ELECTIONS_KEPT as i64 - 1);
         let latest = now.0.saturating_sub(for_ms.min(known_ms));
@@ -368,25 +366,24 @@ impl Metadata {
         last.map(|(epoch, _)| *epoch)
     }
 
-    /// What was last noted of the retention clock.
+    /// Returns the last persisted value of the retention clock.
     pub fn retention_clock(&self) -> Option<WallMs> {
         self.retention_clock
     }
 
-    /// The stream of the next new partition. Neither it nor a later one was ever given out.
+    /// Returns the stream id for the next new partition. No id from it on was ever assigned.
     pub fn next_stream(&self) -> StreamId {
         StreamId(self.next_stream)
     }
 
-    /// A mistake that tests must catch: streams from this one on are given out a second time.
+    /// Plants a bug: stream ids starting at `from` are assigned again.
     #[cfg(test)]
-    pub fn use_streams_again(&mut self, from: StreamId) {
+    pub fn reuse_streams(&mut self, from: StreamId) {
         self.next_stream = from.0;
     }
 
-    /// The partitions that a node has on one shard, as `log::Partitions::reconcile` takes them.
-    /// `config` says what is in force for a topic: what was set for it, over what the broker has by
-    /// default.
+    /// Returns a node's partitions on one shard, as input for `log::Partitions::reconcile`.
+    /// `config` returns a topic's effective config: its overrides on top of the broker's defaults.
     pub fn partitions_of<'a>(
         &'a self,
         (node, shard): (NodeId, ShardId),

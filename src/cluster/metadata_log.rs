@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use super::belonging::Belonging;
 use super::change::Change;
 use super::command::Command;
 use super::decide::Refusal;
 use super::encode::{NEWER, encode_change};
 use super::metadata::Metadata;
+use super::ownership::MetadataOwner;
 use super::replay::{Replayed, replay};
 use super::snapshot::Writer;
 use crate::base::crc::crc32c;
@@ -19,17 +19,17 @@ use crate::runtime::Directory;
 const SNAPSHOT_DUE_BYTES: u64 = 256 << 10;
 const SNAPSHOT_DUE_MULTIPLE: u64 = 4;
 
-/// The caller's name for a proposal that waits for its answer.
+/// A caller-chosen id that matches a proposal to its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalToken(pub u64);
 
-/// The end of one proposal.
+/// The result of a metadata proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settlement {
-    /// None: another node proposed it.
+    /// The proposal's token, or `None` if another node proposed the change.
     pub token: Option<ProposalToken>,
-    /// Ok: durable. Shard 0 applies the change to its own copy and sends it to every other shard,
-    /// in this order, before it answers.
+    /// The durable change, or the rejection. Shard 0 applies a change to its own copy, then sends
+    /// it to every other shard, and then responds.
     pub outcome: Result<Change, Refusal>,
 }
 
@@ -37,7 +37,7 @@ pub struct Settlement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetadataError {
     Journal(JournalError),
-    /// The entry is whole but makes no sense: written by a newer version, or not by us.
+    /// The entry is intact but cannot be decoded: a newer release or another program wrote it.
     Unreadable {
         at: Index,
         why: &'static str,
@@ -45,7 +45,7 @@ pub enum MetadataError {
 }
 
 impl MetadataError {
-    /// Nothing is wrong with it: a newer version is to be started again.
+    /// Returns true if the log is intact, but needs the newer release that wrote it.
     pub fn is_newer(&self) -> bool {
         matches!(self, Self::Unreadable { why, .. } if *why == NEWER)
     }
@@ -57,26 +57,26 @@ impl From<JournalError> for MetadataError {
     }
 }
 
-/// The metadata's log. Only it knows what is decided but not yet durable.
+/// The metadata log. Changes that are not yet durable are visible only here.
 pub struct MetadataLog {
-    ahead: Metadata,
-    /// The stream's end.
+    latest: Metadata,
+    /// The index of the next entry in the metadata stream.
     next: Index,
     waiting: VecDeque<Waiting>,
-    /// Bytes of changes since the last snapshot was begun.
+    /// Bytes of changes since the last snapshot was started.
     change_bytes: u64,
     /// Bytes of the last snapshot.
     snapshot_bytes: u64,
-    /// The snapshot under way.
+    /// The snapshot that is being written.
     snapshot: Option<Writer>,
-    /// The last write group with a change that `follow` took over.
-    followed: Sequence,
-    /// Without the snapshot under way the stream has another past than `ahead`.
+    /// The write group of the last change from `append_committed`.
+    last_appended: Sequence,
+    /// Whether the snapshot in progress replaces the stored log, which does not match `latest`.
     replaces: bool,
-    /// Damage took what was here, and nothing has come in its place.
+    /// Whether the log was lost to disk damage, and has not been replaced.
     is_lost: bool,
-    /// To whom it belongs, where the quorum that it once was of does not go on with it.
-    pub(super) belongs: Option<Belonging>,
+    /// The owner of the metadata, if the stored Raft log does not match it.
+    pub(super) owner: Option<MetadataOwner>,
 }
 
 struct Waiting {
@@ -85,7 +85,7 @@ struct Waiting {
 }
 
 impl MetadataLog {
-    /// Reads the log while the machine boots. What it finds is durable.
+    /// Replays the log at startup. The resulting state is durable.
     pub fn open(
         journal: &mut Journal,
         directory: &mut dyn Directory,
@@ -97,7 +97,7 @@ impl MetadataLog {
         Ok(Self::new(replay(&slices)?, end))
     }
 
-    /// What the log held is lost here, and other nodes have it.
+    /// Creates an empty log for a node that has lost its metadata and must get it from its peers.
     pub fn lost(journal: &Journal) -> Self {
         let range = journal.range(StreamId::METADATA);
         let next = range.map_or(Index(0), |(_, end)| end);
@@ -107,45 +107,46 @@ impl MetadataLog {
         }
     }
 
-    /// True if this node must not begin a cluster: there was one, which it has forgotten.
+    /// Returns true if this node has lost a cluster's metadata, and must not bootstrap a new
+    /// cluster.
     pub fn is_lost(&self) -> bool {
         self.is_lost
     }
 
     fn new(replayed: Replayed, next: Index) -> Self {
         Self {
-            ahead: replayed.metadata,
+            latest: replayed.metadata,
             next,
             waiting: VecDeque::new(),
             change_bytes: replayed.change_bytes,
             snapshot_bytes: replayed.snapshot_bytes,
             snapshot: None,
-            followed: Sequence(0),
+            last_appended: Sequence(0),
             replaces: false,
             is_lost: false,
-            belongs: None,
+            owner: None,
         }
     }
 
-    /// To whom the metadata belong, if there are records of a quorum that does not go on with them.
-    pub fn belongs(&self) -> Option<Belonging> {
-        self.belongs
+    /// Returns the owner of the metadata, if the stored Raft log does not match it.
+    pub fn belongs(&self) -> Option<MetadataOwner> {
+        self.owner
     }
 
-    /// After `open`: there are changes behind the last snapshot.
+    /// Returns true if the log has changes after its last snapshot. Valid right after `open`.
     pub(super) fn has_changes(&self) -> bool {
         self.change_bytes > 0
     }
 
-    /// Everything decided so far. After `open`, and only then, all of it is durable: the copy that
-    /// shards start from.
+    /// Returns the state with all accepted changes. It is known to be durable only right after
+    /// `open`, when the shards take their initial copy.
     pub fn metadata(&self) -> &Metadata {
-        &self.ahead
+        &self.latest
     }
 
-    /// Checks and stages. The answer comes from `settle`, refusals too: they may rest on what is
-    /// not durable yet. False: the journal is too busy, nothing was decided, and the same command
-    /// may be proposed again later.
+    /// Validates a command and stages its change. `settle` returns the result, even a rejection,
+    /// which may depend on changes that are not yet durable. Returns false if the journal is busy;
+    /// the command then had no effect and may be retried.
     #[must_use]
     pub fn propose(
         &mut self,
@@ -153,13 +154,13 @@ impl MetadataLog {
         command: &Command,
         token: ProposalToken,
     ) -> bool {
-        // Once the journal has failed, `ahead` may hold changes that will never be durable: no
-        // client may learn of them, not even by a refusal.
+        // After a journal failure, `latest` may hold changes that will never be durable. They must
+        // not leak to clients, even through a rejection.
         let works = match journal.failure() {
             None => Ok(()),
             Some(_) => Err(Refusal::Journal(JournalError::Stopped)),
         };
-        let decided = works.and_then(|()| self.ahead.decide(command));
+        let decided = works.and_then(|()| self.latest.decide(command));
         let outcome = decided.and_then(|change| {
             let payload = encode_change(&change);
             let group = self.stage(journal, &payload).map_err(Refusal::Journal)?;
@@ -170,7 +171,7 @@ impl MetadataLog {
         let (outcome, group) = match outcome {
             Err(Refusal::Journal(JournalError::Busy)) => return false,
             Ok((change, group)) => {
-                self.ahead.apply_change(&change);
+                self.latest.apply_change(&change);
                 (Ok(change), group)
             }
             Err(refusal) => (Err(refusal), last),
@@ -181,8 +182,8 @@ impl MetadataLog {
         true
     }
 
-    /// Proposals that ended, in their order. Goes on with the snapshot, if one is due: call it when
-    /// the journal has moved.
+    /// Returns the completed proposals in order, and continues a snapshot if one is due. Must be
+    /// called whenever the journal has made progress.
     pub fn settle(&mut self, journal: &mut Journal) -> Vec<Settlement> {
         let flushed = journal.flushed();
         let mut settled = Vec::new();
@@ -191,12 +192,12 @@ impl MetadataLog {
         }
         let due = SNAPSHOT_DUE_BYTES.max(self.snapshot_bytes * SNAPSHOT_DUE_MULTIPLE);
         if self.snapshot.is_none() && self.change_bytes >= due {
-            self.snapshot = Some(Writer::new(&self.ahead, self.next));
+            self.snapshot = Some(Writer::new(&self.latest, self.next));
             self.change_bytes = 0;
         }
         if let Some(mut snapshot) = self.snapshot.take() {
-            // If the journal has no room now, the same part is tried again next time, behind
-            // changes that came meanwhile: `replay` knows.
+            // If the journal is busy or full, the part is retried at the next call. `replay`
+            // handles changes that are logged in between.
             if !matches!(self.write_part(journal, &mut snapshot), Ok(true)) {
                 self.snapshot = Some(snapshot);
             }
@@ -204,7 +205,7 @@ impl MetadataLog {
         settled
     }
 
-    /// The journal has failed: nothing that waits will become durable.
+    /// Drops all pending proposals after a journal failure, and returns their tokens.
     pub fn abandon(&mut self) -> Vec<ProposalToken> {
         let waiting = self.waiting.drain(..);
         waiting
@@ -212,46 +213,46 @@ impl MetadataLog {
             .collect()
     }
 
-    /// Takes over a change that a quorum has decided. If there is no room, nothing has happened.
-    pub(super) fn follow(
+    /// Appends and applies a change that the quorum has committed. Has no effect on error.
+    pub(super) fn append_committed(
         &mut self,
         journal: &mut Journal,
         change: &Change,
     ) -> Result<(), JournalError> {
         let payload = encode_change(change);
-        self.followed = self.stage(journal, &payload)?;
+        self.last_appended = self.stage(journal, &payload)?;
         self.change_bytes += payload.len() as u64;
-        self.ahead.apply_change(change);
+        self.latest.apply_change(change);
         Ok(())
     }
 
-    /// Takes over everything that a quorum has decided, in place of what was here.
+    /// Replaces the local state with a snapshot from the quorum, and starts to persist it.
     pub(super) fn replace(&mut self, metadata: Metadata) {
-        self.ahead = metadata;
-        self.snapshot = Some(Writer::new(&self.ahead, self.next));
+        self.latest = metadata;
+        self.snapshot = Some(Writer::new(&self.latest, self.next));
         self.change_bytes = 0;
         self.replaces = true;
     }
 
-    /// True until that is written down whole.
+    /// Returns true until the snapshot passed to `replace` is completely written.
     pub(super) fn is_replacing(&self) -> bool {
         self.replaces
     }
 
-    /// Everything that was taken over is durable.
-    pub(super) fn is_kept(&self, journal: &Journal) -> bool {
-        !self.replaces && self.followed <= journal.flushed()
+    /// Returns true if all changes and snapshots from the quorum are durable.
+    pub(super) fn is_durable(&self, journal: &Journal) -> bool {
+        !self.replaces && self.last_appended <= journal.flushed()
     }
 
-    /// Writes the next part; true if it was the last. Then what came before the first is given up:
-    /// write groups are recovered in order and without gaps, so a start that finds the trim also
-    /// finds the snapshot.
+    /// Writes the next snapshot part. After the last part, trims the log before the snapshot and
+    /// returns true. Write groups are recovered in order and without gaps, so a recovery that finds
+    /// the trim also finds the snapshot.
     fn write_part(
         &mut self,
         journal: &mut Journal,
         snapshot: &mut Writer,
     ) -> Result<bool, JournalError> {
-        if snapshot.is_whole() {
+        if snapshot.is_complete() {
             journal.trim(StreamId::METADATA, snapshot.first)?;
             self.snapshot_bytes = snapshot.bytes;
             self.replaces = false;

@@ -5,21 +5,21 @@ use crate::log::Overrides;
 use crate::log::test_world::World;
 use crate::runtime::BlockPool;
 
-/// Shard 0 with its metadata's log, over a simulated disk.
-struct Decider {
+/// Shard 0 with its metadata log, on a simulated disk.
+struct Fixture {
     world: World,
     log: MetadataLog,
-    /// What every shard has been told.
+    /// The metadata as published to the shards.
     copy: Metadata,
     next: u64,
     refused: Vec<(u64, Refusal)>,
 }
 
-impl Decider {
+impl Fixture {
     fn new() -> Self {
         let mut world = World::empty();
         let log = open(&mut world);
-        let mut decider = Self {
+        let mut fixture = Self {
             world,
             log,
             copy: Metadata::default(),
@@ -27,8 +27,8 @@ impl Decider {
             refused: Vec::new(),
         };
         let (node, shards) = (NodeId(1), vec![ShardId(0), ShardId(1)]);
-        decider.propose(Command::RegisterNode { node, shards });
-        decider
+        fixture.propose(Command::RegisterNode { node, shards });
+        fixture
     }
 
     fn propose(&mut self, command: Command) -> u64 {
@@ -51,7 +51,7 @@ impl Decider {
         })
     }
 
-    /// The tokens that were answered.
+    /// Applies completed proposals, and returns their tokens.
     fn settle(&mut self) -> Vec<u64> {
         let settled = self.log.settle(&mut self.world.journal);
         let mut answered = Vec::new();
@@ -84,139 +84,139 @@ fn open(world: &mut World) -> MetadataLog {
 
 #[test]
 fn a_proposal_is_answered_when_it_is_durable_and_not_before() {
-    let mut decider = Decider::new();
+    let mut fixture = Fixture::new();
 
-    let created = decider.create("t");
-    assert!(decider.settle().is_empty());
-    assert!(decider.copy.topic("t").is_none());
+    let created = fixture.create("t");
+    assert!(fixture.settle().is_empty());
+    assert!(fixture.copy.topic("t").is_none());
 
-    assert!(decider.flush().contains(&created));
-    assert!(decider.copy.topic("t").is_some());
-    assert_eq!(&decider.copy, decider.log.metadata());
+    assert!(fixture.flush().contains(&created));
+    assert!(fixture.copy.topic("t").is_some());
+    assert_eq!(&fixture.copy, fixture.log.metadata());
 }
 
 #[test]
-fn a_refusal_that_rests_on_what_is_not_durable_waits_for_it() {
-    let mut decider = Decider::new();
-    decider.flush();
-    let first = decider.create("t");
+fn a_rejection_waits_until_the_change_it_depends_on_is_durable() {
+    let mut fixture = Fixture::new();
+    fixture.flush();
+    let first = fixture.create("t");
 
-    let second = decider.create("t");
-    assert!(decider.settle().is_empty());
+    let second = fixture.create("t");
+    assert!(fixture.settle().is_empty());
 
-    assert_eq!(decider.flush(), [first, second]);
-    let there = Refusal::TopicExists { name: "t".into() };
-    assert_eq!(decider.refused, [(second, there)]);
-    let third = decider.create("t");
-    assert_eq!(decider.settle(), [third]);
+    assert_eq!(fixture.flush(), [first, second]);
+    let exists = Refusal::TopicExists { name: "t".into() };
+    assert_eq!(fixture.refused, [(second, exists)]);
+    let third = fixture.create("t");
+    assert_eq!(fixture.settle(), [third]);
 }
 
 #[test]
-fn what_was_answered_is_there_after_a_power_cut() {
-    let mut decider = Decider::new();
+fn acknowledged_changes_survive_a_power_cut() {
+    let mut fixture = Fixture::new();
     for n in 0..50 {
-        decider.create(&format!("t{n}"));
+        fixture.create(&format!("t{n}"));
         if n % 7 == 0 {
-            decider.flush();
+            fixture.flush();
         }
     }
-    decider.flush();
+    fixture.flush();
 
-    decider.crash();
+    fixture.crash();
 
-    assert_eq!(decider.log.metadata(), &decider.copy);
-    decider.create("another");
-    decider.flush();
-    assert_eq!(decider.log.metadata(), &decider.copy);
-    assert_eq!(decider.copy.topic_count(), 51);
+    assert_eq!(fixture.log.metadata(), &fixture.copy);
+    fixture.create("another");
+    fixture.flush();
+    assert_eq!(fixture.log.metadata(), &fixture.copy);
+    assert_eq!(fixture.copy.topic_count(), 51);
 }
 
 #[test]
 fn snapshots_keep_the_log_short_and_lose_nothing() {
-    let mut decider = Decider::new();
+    let mut fixture = Fixture::new();
     let long = "x".repeat(200);
     for n in 0..9_000_i64 {
         match n % 3 {
-            0 => decider.create(&format!("{long}{}", n % 1_500)),
-            _ => decider.propose(Command::NoteRetentionClock { at: WallMs(n) }),
+            0 => fixture.create(&format!("{long}{}", n % 1_500)),
+            _ => fixture.propose(Command::NoteRetentionClock { at: WallMs(n) }),
         };
         if n % 100 == 0 {
-            decider.flush();
+            fixture.flush();
         }
         if n % 2_500 == 0 {
-            decider.crash();
+            fixture.crash();
         }
     }
-    decider.flush();
-    decider.flush();
+    fixture.flush();
+    fixture.flush();
 
-    let (first, _) = decider
+    let (first, _) = fixture
         .world
         .journal
         .range(StreamId::METADATA)
         .expect("a log");
     assert!(first.0 > 0, "no snapshot was taken");
-    decider.crash();
-    assert_eq!(decider.log.metadata(), &decider.copy);
-    assert_eq!(decider.copy.topic_count(), 500);
-    assert_eq!(decider.copy.retention_clock(), Some(WallMs(8_999)));
+    fixture.crash();
+    assert_eq!(fixture.log.metadata(), &fixture.copy);
+    assert_eq!(fixture.copy.topic_count(), 500);
+    assert_eq!(fixture.copy.retention_clock(), Some(WallMs(8_999)));
 }
 
 #[test]
-fn a_journal_that_failed_answers_nothing_and_gives_the_tokens_back() {
-    let mut decider = Decider::new();
-    decider.flush();
+fn a_failed_journal_completes_no_pending_proposal_and_returns_the_tokens() {
+    let mut fixture = Fixture::new();
+    fixture.flush();
     let mut faults = crate::runtime::sim::DiskFaults::NONE;
     (faults.write_error, faults.flush_error) = (1, 1);
-    decider.world.disk.set_faults(faults);
+    fixture.world.disk.set_faults(faults);
 
-    let created = decider.create("t");
-    decider.world.step();
-    decider.world.step();
+    let created = fixture.create("t");
+    fixture.world.step();
+    fixture.world.step();
 
-    assert!(decider.world.journal.failure().is_some());
-    assert!(decider.settle().is_empty());
-    assert_eq!(decider.log.abandon(), [ProposalToken(created)]);
-    let refused = decider.create("u");
-    assert_eq!(decider.settle(), [refused]);
+    assert!(fixture.world.journal.failure().is_some());
+    assert!(fixture.settle().is_empty());
+    assert_eq!(fixture.log.abandon(), [ProposalToken(created)]);
+    let refused = fixture.create("u");
+    assert_eq!(fixture.settle(), [refused]);
     assert_eq!(
-        decider.refused,
+        fixture.refused,
         [(refused, Refusal::Journal(JournalError::Stopped))]
     );
-    assert!(decider.copy.topic("t").is_none());
+    assert!(fixture.copy.topic("t").is_none());
 }
 
 #[test]
 fn a_power_cut_between_the_parts_of_a_snapshot_loses_nothing() {
-    let mut decider = Decider::new();
+    let mut fixture = Fixture::new();
     let mut cuts = 0;
     for n in 0..3_000 {
-        decider.create(&format!("t{n}"));
+        fixture.create(&format!("t{n}"));
         if n % 8 == 0 {
-            decider.flush();
+            fixture.flush();
         }
-        if n % 8 == 0 && decider.log.snapshot.is_some() && n % 24 == 0 {
+        if n % 8 == 0 && fixture.log.snapshot.is_some() && n % 24 == 0 {
             cuts += 1;
-            decider.crash();
+            fixture.crash();
             // Not `assert_eq`, which would print thousands of topics.
-            assert!(decider.log.metadata() == &decider.copy, "after {n}");
+            assert!(fixture.log.metadata() == &fixture.copy, "after {n}");
         }
     }
-    decider.flush();
+    fixture.flush();
     for _ in 0..20 {
-        decider.create("t0");
-        decider.flush();
+        fixture.create("t0");
+        fixture.flush();
     }
 
     assert!(cuts > 3, "{cuts} cuts");
-    assert!(decider.log.snapshot.is_none());
-    let (first, _) = decider
+    assert!(fixture.log.snapshot.is_none());
+    let (first, _) = fixture
         .world
         .journal
         .range(StreamId::METADATA)
         .expect("a log");
     assert!(first.0 > 0, "no snapshot was finished");
-    decider.crash();
-    assert!(decider.log.metadata() == &decider.copy);
-    assert_eq!(decider.copy.topic_count(), 3_000);
+    fixture.crash();
+    assert!(fixture.log.metadata() == &fixture.copy);
+    assert_eq!(fixture.copy.topic_count(), 3_000);
 }

@@ -1,19 +1,18 @@
-//! Cluster: the metadata state machine, and the log that makes it durable.
+//! The cluster metadata: its state machine, and the log that makes it durable.
 //!
-//! Knows: nodes, topics, their ids, partitions, shards, replica sets and who leads them, leader
-//! epochs, configurations, blocks of producer ids; which command follows which.
+//! Knows: nodes, topics and their ids, partitions, shards, replica sets with their leader and ISR,
+//! leader epochs, configs, producer id blocks; the order of commands.
 //! Must not know: clients, API versions, sockets, records.
 //! May use: `base`, `wire`, `runtime` (data types), `journal`, `log` (topic configurations).
 //!
-//! Shard 0 decides: `MetadataLog::propose` checks a command against everything decided so far and
-//! stages the `Change` that follows from it; when that is flushed, the change is given to every
-//! shard, which applies it to its own `Metadata`. Of several nodes the quorum's leader decides
-//! (`QuorumLog`). `members`, `replicas` and `election` decide who leads a partition after a
-//! failure, and `placement` where new partitions go. Topics are shared between the copies. What is
-//! logged is the change and not the command, so that a later version, which may decide otherwise,
-//! reads the same state from an old log.
+//! Shard 0 owns the log. `MetadataLog::propose` validates a command against all earlier ones and
+//! stages the resulting `Change`. Once that is flushed, every shard applies it to its copy of the
+//! `Metadata`; the copies share their topics. With several nodes, commands go to the controller,
+//! which is the Raft leader (`QuorumLog`). `members`, `replicas` and `election` change the ISR and
+//! elect partition leaders, and `placement` assigns new partitions. The log stores changes rather
+//! than commands, so that a later release with other rules replays an old log to the same state.
 //!
-//! Begin at `command`, then `Metadata::decide`, then `metadata_log`.
+//! Start reading at `command`, then `Metadata::decide`, then `metadata_log`.
 
 pub mod command;
 
@@ -33,35 +32,38 @@ pub mod replicas;
 pub mod timeouts;
 pub mod topic;
 
-mod belonging;
 mod durability;
 mod encode;
 mod invariants;
 mod lost;
-mod minimum;
-mod moving;
+mod min_isr;
+mod offline_storage;
+mod ownership;
 mod placement;
+mod reassignment;
 mod replay;
 mod replicate;
 mod snapshot;
 #[cfg(test)]
 mod test_world;
-mod troubled;
 
-pub use belonging::Belonging;
 pub use change::{Change, ChangeKind, TopicChange};
 pub use command::{BrokerScope, Command, Placement};
 pub use decide::{PRODUCER_IDS_PER_BLOCK, Refusal};
 pub use edit::{ConfigEdit, Edit, edited};
 pub use election::{Candidates, FlushMark, LogEnd, LogReport, NoCandidate};
-pub use members::{Findings, ListenerAddress, Membership, NodeFacts, NodeState, Replicas};
+pub use members::{Findings, ListenerAddress, Membership, NodeState, Registration, Replicas};
 pub use metadata::Metadata;
 pub use metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
 pub use name::{BadTopicName, check_topic_name};
-pub use quorum_log::{Letter, QuorumLog};
+pub use ownership::MetadataOwner;
+pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use recover::{Recovery, Remains};
-pub use replicas::{Joining, MINIMUM, ReplicaSet, SetId, SetKind};
-pub(crate) use replicate::RELAXED_LEVEL;
-pub use replicate::{ENDS_LEVEL, LEVEL, MOVING_LEVEL, PASSING_LEVEL, RENEWING_LEVEL, REPAIR_LEVEL};
-pub use topic::{INTERNAL_TOPICS, PartitionPlace, Topic};
+pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
+pub(crate) use replicate::RELAXED_VERSION;
+pub use replicate::{
+    END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, METADATA_VERSION,
+    REASSIGNMENT_VERSION, REPAIR_VERSION,
+};
+pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;

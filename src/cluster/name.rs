@@ -1,11 +1,11 @@
-//! Which names topics may have.
+//! Topic name validation.
 
 use std::fmt;
 
 use crate::base::Quoted;
 use crate::base::limits::TOPIC_NAME_BYTES_MAX;
 
-/// A name that no topic can have, and why; written as a sentence for the user.
+/// An invalid topic name and the reason. It displays as a message for the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadTopicName<'a> {
     name: &'a str,
@@ -18,7 +18,7 @@ impl fmt::Display for BadTopicName<'_> {
     }
 }
 
-/// 1 to 249 characters of `[A-Za-z0-9._-]`, not `.` or `..` (INVALID_TOPIC_EXCEPTION).
+/// Checks that a topic name has 1 to 249 characters of `[A-Za-z0-9._-]`, and is not `.` or `..`.
 pub fn check_topic_name(name: &str) -> Result<(), BadTopicName<'_>> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let why = if name.is_empty() {
@@ -35,8 +35,8 @@ pub fn check_topic_name(name: &str) -> Result<(), BadTopicName<'_>> {
     Err(BadTopicName { name, why })
 }
 
-/// What a name becomes in metrics, where a period turns into an underscore. None: it has neither,
-/// so that no other name can become the same.
+/// Returns a topic name as used in metrics, with periods replaced by underscores. Returns `None` if
+/// it has neither character, and so cannot collide.
 pub(super) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

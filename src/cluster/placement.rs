@@ -1,4 +1,4 @@
-//! Which replica sets exist, and which of them take new partitions.
+//! Replica placement: creates replica sets, and assigns new partitions to them.
 //!
 //! The *layout* for a replication factor gives every shard of every node the same number of sets to
 //! lead and to follow. The sets of one leader have different followers, so that the load of a dead
@@ -12,7 +12,7 @@ use super::decide::Refusal;
 use super::members::{Replicas, membership};
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId, SetKind};
-use super::replicate::REPAIR_LEVEL;
+use super::replicate::REPAIR_VERSION;
 use crate::base::{NodeId, ShardId};
 
 /// The partitions that a node leads fail over to this many nodes at least, if there are as many.
@@ -45,10 +45,10 @@ impl Metadata {
             let id = SetId(self.next_set + sets.len() as u32);
             let mut set = ReplicaSet::new(id, *shard, nodes.clone(), kind.clone(), epoch);
             set.is_relaxed = is_relaxed;
-            let absent = nodes.iter().filter(|node| !self.is_there(**node));
-            absent.for_each(|node| set.forget(*node));
+            let absent = nodes.iter().filter(|node| !self.is_live(**node));
+            absent.for_each(|node| set.remove_from_isr_and_elr(*node));
             if set.leader.is_none() {
-                set.elect(epoch, |node| self.is_there(node));
+                set.elect(epoch, |node| self.is_live(node));
             }
             sets.push(set);
         }
@@ -58,8 +58,8 @@ impl Metadata {
         }
     }
 
-    /// Returns the sets without partitions, except for the layouts over all nodes of `usual`, which
-    /// are replication factors and kinds.
+    /// Returns the sets without partitions, except those in the full layout for one of the
+    /// replication factors and kinds in `usual`.
     pub fn unused_sets(&self, usual: &[(u16, SetKind)]) -> BTreeSet<SetId> {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let unused = self.sets().filter(|set| self.set_load(set.id) == 0);
@@ -80,7 +80,7 @@ impl Metadata {
 
     /// Deletes those of these sets that have no partitions.
     pub(super) fn delete_sets(&self, ids: &[SetId]) -> Result<ChangeKind, Refusal> {
-        self.check_level(REPAIR_LEVEL)?;
+        self.require_metadata_version(REPAIR_VERSION)?;
         let unused = BTreeSet::from_iter(ids.iter().filter(|id| self.set_load(**id) == 0));
         let sets = unused.into_iter().filter_map(|id| self.set(*id));
         let tombstones: Vec<ReplicaSet> = sets.map(|set| set.tombstone()).collect();
@@ -90,12 +90,12 @@ impl Metadata {
         }
     }
 
-    /// The id of the next new set. A lower id that names no set is that of a deleted one.
+    /// Returns the id of the next new set. A lower id without a set belongs to a deleted set.
     pub fn next_set(&self) -> SetId {
         SetId(self.next_set)
     }
 
-    /// Chooses the replica sets that take `count` new partitions, in turn.
+    /// Chooses the replica sets to which `count` new partitions are assigned round-robin.
     pub(super) fn sets_for(
         &self,
         count: u32,
@@ -112,7 +112,7 @@ impl Metadata {
         let sets: Vec<&Arc<ReplicaSet>> = sets.filter(|set| self.is_linked(set.shard)).collect();
         let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
             Replicas::Factor(factor) => {
-                let turns = self.in_turn(self.usable(sets, *factor), led);
+                let turns = self.round_robin(self.usable(sets, *factor), led);
                 Some(turns.into_iter().take(count as usize).cloned().collect())
             }
             Replicas::Listed(lists) => {
@@ -139,7 +139,7 @@ impl Metadata {
         let mut by_assignment = BTreeMap::<Assignment, Option<&Arc<ReplicaSet>>>::new();
         for set in sets {
             let first = set.nodes[0];
-            let will_lead = self.is_there(first) && !self.is_troubled(first, set.shard);
+            let will_lead = self.is_live(first) && !self.is_storage_offline(first, set.shard);
             let is_led = set.leader.is_some_and(|node| node == first || will_lead);
             if set.nodes.len() == usize::from(factor) {
                 let best = by_assignment.entry((set.shard, set.nodes.clone()));
@@ -162,7 +162,7 @@ impl Metadata {
 
     /// Orders sets in rounds. Each round has one set of every preferred leader, beginning with the
     /// leader that has the fewest partitions, and with its emptiest set.
-    fn in_turn<'a>(
+    fn round_robin<'a>(
         &self,
         mut sets: Vec<&'a Arc<ReplicaSet>>,
         led: impl Fn(&ReplicaSet) -> u32,
@@ -185,29 +185,29 @@ impl Metadata {
         })
     }
 
-    /// True if every node has this shard. A shard has links only to shards of its number, and the
-    /// leader of a partition must reach every coordinator of transactions and share groups.
+    /// Returns true if every node has this shard. A shard has links only to shards of its number,
+    /// and a partition leader must reach every transaction and share coordinator.
     fn is_linked(&self, shard: ShardId) -> bool {
         self.nodes.values().all(|shards| shards.contains(&shard))
     }
 
-    /// The layout over the running nodes. If they are too few it covers all nodes, and an absent
-    /// node gets its replicas when it returns, as in Kafka.
+    /// Returns the layout over the live nodes. If they are too few it covers all nodes, and an
+    /// offline node gets its replicas when it returns, as in Kafka.
     fn current_layout(&self, factor: u16) -> Result<Vec<Assignment>, Refusal> {
         let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         if factor == 0 || usize::from(factor) > nodes.len() {
             let (found, live) = (factor, nodes.len() as u16);
             return Err(Refusal::TooFewNodes { found, live });
         }
-        if nodes.iter().filter(|it| self.is_there(**it)).count() >= usize::from(factor) {
-            nodes.retain(|node| self.is_there(*node));
+        if nodes.iter().filter(|it| self.is_live(**it)).count() >= usize::from(factor) {
+            nodes.retain(|node| self.is_live(*node));
         }
         Ok(self.layout(&nodes, usize::from(factor)))
     }
 
-    /// The followers of a set are consecutive nodes of the ring without its leader. Where they
-    /// begin differs from set to set and from shard to shard, but not from leader to leader: so all
-    /// nodes hold the same number of sets.
+    /// Computes the replica assignments for a replication factor. A set's followers are consecutive
+    /// nodes of the ring without its leader. Their start varies by set and shard, but not by
+    /// leader, so all nodes host the same number of sets.
     fn layout(&self, nodes: &[NodeId], factor: usize) -> Vec<Assignment> {
         let shard_counts = || self.nodes.values().map(|shards| shards.len());
         let linked = shard_counts().min().unwrap_or(0).max(1);
@@ -235,7 +235,7 @@ impl Metadata {
         layout
     }
 
-    /// Assignments on named nodes: one on each shard that all of them have.
+    /// Returns assignments for manual replica lists: one per shard that all listed nodes have.
     fn listed(&self, lists: &[Vec<NodeId>]) -> Result<Vec<Assignment>, Refusal> {
         let mut wanted = Vec::new();
         for nodes in lists {

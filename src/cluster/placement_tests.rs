@@ -4,7 +4,7 @@ use crate::cluster::test_world::{World, kind};
 use crate::cluster::timeouts::Timeouts;
 use crate::cluster::{Command, snapshot};
 
-/// How many partitions of a topic each node has in the role that `nodes_of` picks.
+/// Counts a topic's partitions per node, in the role that `nodes_of` selects.
 fn counts(world: &World, topic: &str, nodes_of: impl Fn(&ReplicaSet) -> Vec<NodeId>) -> Vec<u32> {
     let mut counts = vec![0; world.metadata.nodes().len()];
     let found = world.metadata.topic(topic).expect("it exists");
@@ -20,7 +20,7 @@ fn leaders(set: &ReplicaSet) -> Vec<NodeId> {
     set.leader.into_iter().collect()
 }
 
-/// A topic is created while node 4 is away, and the node returns.
+/// Creates a topic while node 4 is fenced, then restarts the node.
 fn after_a_restart(nodes: u16, shards: u16) -> World {
     let mut world = World::new(nodes, shards);
     world.fence(&[NodeId(4)]);
@@ -78,7 +78,7 @@ fn a_set_is_deleted_when_two_sweeps_find_it_unused_and_unusual() {
     let mut left = BTreeSet::from_iter(known.current_layout(3).expect("there are five nodes"));
     left.insert((used.shard, used.nodes.clone()));
     assert_eq!(known.sets().count(), left.len());
-    let copy = snapshot::of_bytes(&snapshot::to_bytes(known));
+    let copy = snapshot::from_bytes(&snapshot::to_bytes(known));
     assert_eq!(copy.as_ref(), Ok(known));
     let sets = vec![used.id];
     let refused = known.decide(&Command::DeleteSets { sets });

@@ -1,25 +1,25 @@
-//! The metadata of several nodes: proposed on any of them, decided by the one that leads the
-//! quorum, durable on most, applied on all in the same order.
+//! The replicated metadata log. Any node proposes commands, the controller (the Raft leader)
+//! decides them, a majority persists them, and all nodes apply them in the same order.
 //!
-//! A node that does not lead sends its commands to the one that does. An entry of the quorum names
-//! who asked for it, so that a proposer learns of its success by applying it; only refusals are
-//! answered, with the version that they rest on, and found again by the proposer itself. After a
-//! change of leaders everything that is still open is asked anew, once all that the former leader
-//! had decided is known here: so nothing is done twice.
+//! Each Raft entry names its proposer, which learns of its success by applying it. Only rejections
+//! get a response. It carries the `Metadata::version` that the rejection is based on, and the
+//! proposer recomputes the reason. After a controller change, pending commands are resent once all
+//! entries of earlier terms are applied locally, so that no command runs twice.
 //!
-//! What is decided is kept in the metadata's stream as on a single node; the quorum's own stream
-//! has votes and entries, and begins anew when it has become long.
+//! Committed changes are stored in the metadata stream, as on a single node. The quorum stream
+//! holds votes and Raft entries, and is compacted when it grows long.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::belonging::Belonging;
 use super::change::{Change, ChangeKind};
 use super::command::Command;
 use super::encode::{Logged, change_of, decode, encode_change};
 use super::metadata::Metadata;
 use super::metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
+use super::ownership::MetadataOwner;
 use super::quorum::{
-    Agreed, Change as VoterChange, In, Odd, Out, Quorum, Standing, Voters, split_record,
+    Change as VoterChange, CommittedEntry, In, MessageError, Out, Quorum, RaftLogSummary, Voters,
+    split_record,
 };
 use super::snapshot;
 use crate::base::NodeId;
@@ -28,178 +28,185 @@ use crate::journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Te
 use crate::runtime::Directory;
 
 const RAFT: u8 = 0;
-const ASK: u8 = 1;
+const PROPOSE: u8 = 1;
 const REFUSED: u8 = 2;
 /// A longer record of the Raft log is split into several journal entries.
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// What one node of the quorum sends to another.
-pub type Letter = (NodeId, Vec<u8>);
+/// An encoded message for another quorum node, with its destination.
+pub type QuorumMessage = (NodeId, Vec<u8>);
 
-/// Who asked for an entry: `id` is unique in the life of the node.
+/// The proposer of an entry. `id` is unique on that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Origin {
     node: NodeId,
     id: u64,
 }
 
-/// A command of this node that is not answered.
-struct Open {
+/// A local command that has no result yet.
+struct PendingCommand {
     token: ProposalToken,
     command: Command,
-    /// The term whose leader was asked.
-    asked_in: Option<u64>,
-    /// The ids under which it was sent, the present one last. A success under any of them settles
-    /// it, but a refusal only under the last: a later request may be accepted after an earlier one
-    /// was refused.
+    /// The Raft term in which the command was last sent to the controller.
+    sent_in_term: Option<u64>,
+    /// The request ids under which the command was sent, newest last. A success under any id
+    /// completes it, but a rejection only under the newest, because a retry may be accepted.
     sent_as: Vec<u64>,
 }
 
-/// A refusal that holds once everything it rests on is applied.
+/// A rejection that is delivered once the metadata is applied up to `version`.
 struct Refused {
     version: u64,
     origin: Origin,
 }
 
-/// A step of the quorum on its way to the disk.
-struct Unkept {
+/// A Raft step whose record is not yet durable.
+struct UnflushedStep {
     number: u64,
-    /// None: it waits for room in the journal.
+    /// The write group of the record, or `None` while it waits for journal capacity.
     group: Option<Sequence>,
-    /// The parts of its record that are not staged yet.
+    /// The parts of the record that are not staged yet.
     records: VecDeque<Vec<u8>>,
 }
 
-/// The quorum, what it has decided, and what this node wants of it.
+/// One node's Raft state, its committed metadata, and its pending commands.
 pub struct QuorumLog {
-    own: NodeId,
+    local_node: NodeId,
     quorum: Quorum,
-    /// Everything that is decided and applied here.
-    archive: MetadataLog,
-    /// For the leader: what will be once all that it has proposed is decided.
-    ahead: Option<Metadata>,
-    /// Decided, and not yet in the archive.
-    decided: VecDeque<Agreed>,
-    /// The term of the last entry that is applied here: whatever earlier leaders decided is known.
-    settled_term: u64,
-    /// Commands that came while this leader could not decide.
-    early: Vec<(Origin, Command)>,
-    open: BTreeMap<u64, Open>,
+    /// The log of all committed changes that are applied locally.
+    applied_log: MetadataLog,
+    /// On the active controller, the metadata including its uncommitted proposals.
+    speculative: Option<Metadata>,
+    /// Committed entries that are not yet applied.
+    committed: VecDeque<CommittedEntry>,
+    /// The term of the last applied entry. All commits of earlier terms are applied.
+    applied_term: u64,
+    /// Commands that arrived while this Raft leader could not process them.
+    deferred: Vec<(Origin, Command)>,
+    pending: BTreeMap<u64, PendingCommand>,
     next_id: u64,
     refused: Vec<Refused>,
-    unkept: VecDeque<Unkept>,
-    /// The quorum's stream.
+    unflushed: VecDeque<UnflushedStep>,
+    /// The index of the next record in the quorum stream.
     next: Index,
     records_bytes: u64,
-    /// The stream has records of a former place in the quorum, readable or not.
-    has_past: bool,
-    /// Something was decided that only a newer version understands.
+    /// Whether the stream has records, possibly unreadable, from an earlier quorum membership.
+    has_stale_records: bool,
+    /// Whether the quorum has committed a change that only a newer release understands.
     is_outdated: bool,
-    letters: Vec<Letter>,
+    outbox: Vec<QuorumMessage>,
     settled: Vec<Settlement>,
     is_replaced: bool,
-    /// Planted by a test: what was on its way over a lost link is not asked again.
+    /// Planted bug: commands that were in flight on a lost link are not resent.
     #[cfg(test)]
-    asks_once: bool,
+    never_resends: bool,
 }
 
 impl QuorumLog {
-    /// Goes on where this node was before. Err: it has no place in a quorum.
+    /// Restores the Raft state at startup. The inner `Err` returns the metadata log if this node
+    /// has no usable Raft state.
     pub fn open(
-        own: NodeId,
-        mut archive: MetadataLog,
+        local_node: NodeId,
+        mut applied_log: MetadataLog,
         journal: &mut Journal,
         directory: &mut dyn Directory,
         seed: u64,
     ) -> Result<Result<Self, MetadataLog>, MetadataError> {
         let Some((first, end)) = journal.range(StreamId::QUORUM) else {
-            return Ok(Err(archive));
+            return Ok(Err(applied_log));
         };
         let slices = match journal.read_at_boot(directory, StreamId::QUORUM, first) {
             Ok(slices) => slices,
             Err(error) => {
-                // A lost vote could be given twice.
+                // With a lost vote, this node could vote twice in one term.
                 tracing::error!(
                     ?error,
-                    "this node's votes are damaged: the others take it in again"
+                    "this node's Raft log is damaged: it rejoins the quorum as a learner"
                 );
-                return Ok(Err(archive));
+                return Ok(Err(applied_log));
             }
         };
         let records: Vec<&[u8]> = slices.iter().map(|slice| &slice.payload[..]).collect();
-        let version = archive.metadata().version();
-        let Some(quorum) = Quorum::restored(own, &records, version) else {
-            let belongs = Belonging::judge(own, &archive, Standing::of(&records));
-            archive.belongs = Some(match belongs {
-                // It stopped after it had taken the metadata over, and before it had noted so.
-                Belonging::Strayed if !archive.has_changes() => Belonging::Shared,
-                belongs => belongs,
+        let version = applied_log.metadata().version();
+        let Some(quorum) = Quorum::restored(local_node, &records, version) else {
+            let owner =
+                MetadataOwner::classify(local_node, &applied_log, RaftLogSummary::of(&records));
+            applied_log.owner = Some(match owner {
+                // The node stopped after installing a snapshot, but before recording it in the Raft
+                // log.
+                MetadataOwner::Diverged if !applied_log.has_changes() => MetadataOwner::Shared,
+                owner => owner,
             });
-            return Ok(Err(archive));
+            return Ok(Err(applied_log));
         };
         let bytes = records.iter().map(|record| record.len() as u64).sum();
-        let mut log = Self::new(own, quorum, archive, seed);
+        let mut log = Self::new(local_node, quorum, applied_log, seed);
         (log.next, log.records_bytes) = (end, bytes);
         Ok(Ok(log))
     }
 
-    /// This node begins a cluster of its own, with the metadata that it has. Others join it.
-    pub fn found(
-        own: NodeId,
-        mut archive: MetadataLog,
+    /// Bootstraps a cluster from the local metadata, with this node as the only voter.
+    pub fn bootstrap(
+        local_node: NodeId,
+        mut applied_log: MetadataLog,
         cluster_id: &str,
         journal: &mut Journal,
         seed: u64,
     ) -> Result<Self, JournalError> {
-        if archive.metadata().version() == 0 {
+        if applied_log.metadata().version() == 0 {
             let cluster_id = cluster_id.into();
             let kind = ChangeKind::ClusterNamed { cluster_id };
-            archive.follow(journal, &Change { version: 1, kind })?;
+            applied_log.append_committed(journal, &Change { version: 1, kind })?;
         }
-        let (quorum, record) = Quorum::found(own, archive.metadata().version());
-        let mut log = Self::new(own, quorum, archive, seed);
-        log.follow_past(journal);
+        let (quorum, record) = Quorum::bootstrap(local_node, applied_log.metadata().version());
+        let mut log = Self::new(local_node, quorum, applied_log, seed);
+        log.skip_stale_records(journal);
         log.stage(journal, &record)?;
         Ok(log)
     }
 
-    /// This node has nothing, and waits to be taken in.
-    pub fn join(own: NodeId, archive: MetadataLog, journal: &Journal, seed: u64) -> Self {
-        let mut log = Self::new(own, Quorum::joining(own), archive, seed);
-        log.follow_past(journal);
+    /// Starts without Raft state, and waits for the controller to add this node.
+    pub fn join(
+        local_node: NodeId,
+        applied_log: MetadataLog,
+        journal: &Journal,
+        seed: u64,
+    ) -> Self {
+        let mut log = Self::new(local_node, Quorum::joining(local_node), applied_log, seed);
+        log.skip_stale_records(journal);
         log
     }
 
-    fn new(own: NodeId, quorum: Quorum, archive: MetadataLog, seed: u64) -> Self {
-        let settled_term = quorum.applied_term();
+    fn new(local_node: NodeId, quorum: Quorum, applied_log: MetadataLog, seed: u64) -> Self {
+        let applied_term = quorum.applied_term();
         Self {
-            own,
+            local_node,
             quorum,
-            archive,
-            ahead: None,
-            decided: VecDeque::new(),
-            settled_term,
-            early: Vec::new(),
-            open: BTreeMap::new(),
-            // Of another process of this node, entries may still be on their way.
+            applied_log,
+            speculative: None,
+            committed: VecDeque::new(),
+            applied_term,
+            deferred: Vec::new(),
+            pending: BTreeMap::new(),
+            // Random, because entries from an earlier incarnation may still be in flight.
             next_id: seed & (u64::MAX >> 1),
             refused: Vec::new(),
-            unkept: VecDeque::new(),
+            unflushed: VecDeque::new(),
             next: Index(0),
             records_bytes: 0,
-            has_past: false,
+            has_stale_records: false,
             is_outdated: false,
-            letters: Vec::new(),
+            outbox: Vec::new(),
             settled: Vec::new(),
             is_replaced: false,
             #[cfg(test)]
-            asks_once: false,
+            never_resends: false,
         }
     }
 
-    /// What is decided and applied here.
+    /// Returns the committed metadata, as far as it is applied locally.
     pub fn metadata(&self) -> &Metadata {
-        self.archive.metadata()
+        self.applied_log.metadata()
     }
 
     pub fn leader(&self) -> Option<NodeId> {
@@ -218,12 +225,12 @@ impl QuorumLog {
         self.quorum.voters()
     }
 
-    /// How far a follower's entries reach, as the leader knows.
-    pub fn reached(&self, follower: NodeId) -> Option<u64> {
-        self.quorum.reached(follower)
+    /// Returns a follower's Raft match index, as known to the leader.
+    pub fn match_index(&self, follower: NodeId) -> Option<u64> {
+        self.quorum.match_index(follower)
     }
 
-    /// The last entry here, decided or not.
+    /// Returns the index of the last local Raft entry, committed or not.
     pub fn last(&self) -> u64 {
         self.quorum.last()
     }
@@ -233,15 +240,15 @@ impl QuorumLog {
     }
 
     pub fn change_voters(&mut self, change: VoterChange) -> bool {
-        let Some(ahead) = &mut self.ahead else {
+        let Some(speculative) = &mut self.speculative else {
             return false;
         };
         let changed = self.quorum.propose_voters(change);
         if changed {
-            // Its entry has the version that the next change would have had.
-            let version = ahead.version() + 1;
+            // The voter change occupies a Raft index, and so advances `Metadata::version`.
+            let version = speculative.version() + 1;
             let kind = ChangeKind::QuorumMoved;
-            ahead.apply_change(&Change { version, kind });
+            speculative.apply_change(&Change { version, kind });
         }
         changed
     }
@@ -250,63 +257,69 @@ impl QuorumLog {
         self.quorum.hand_over(to);
     }
 
-    /// This process of the leader has surely ended.
+    /// Starts an early election, because the controller's process is known to have exited.
     pub fn leader_is_gone(&mut self, leader: NodeId) {
         self.quorum.leader_is_gone(leader);
     }
 
-    /// There is a new link to this node: what was sent before may not have arrived. A command that
-    /// it has heard twice is refused the second time, or changes nothing.
+    /// Handles a new link to a node, and resends commands that may have been lost. A duplicate
+    /// command is rejected or has no effect.
     pub fn link_began(&mut self, to: NodeId) {
         self.quorum.link_was_lost(to);
         self.quorum.greet();
-        self.quorum.tell_term(to);
+        self.quorum.announce_term(to);
         #[cfg(test)]
-        if self.asks_once {
+        if self.never_resends {
             return;
         }
-        // It may lead without this node's knowing it again yet.
-        self.open.values_mut().for_each(|open| open.asked_in = None);
+        // The peer may be the controller, even if this node does not know that yet.
+        self.pending
+            .values_mut()
+            .for_each(|open| open.sent_in_term = None);
     }
 
-    /// The answer comes from `settle`, whoever decides.
+    /// Queues a command for the controller. `settle` returns its result.
     pub fn propose(&mut self, command: &Command, token: ProposalToken) {
         self.next_id += 1;
-        let open = Open {
+        let pending = PendingCommand {
             token,
             command: command.clone(),
-            asked_in: None,
+            sent_in_term: None,
             sent_as: Vec::new(),
         };
-        self.open.insert(self.next_id, open);
+        self.pending.insert(self.next_id, pending);
     }
 
-    /// True for a leader that knows all that was decided before.
-    pub fn decides(&self) -> bool {
-        self.ahead.is_some()
+    /// Returns true if this node is the Raft leader and has applied all entries of earlier terms.
+    pub fn is_active_controller(&self) -> bool {
+        self.speculative.is_some()
     }
 
-    /// The leader wants this itself, for what it sees of the others. If it does not lead any more,
-    /// nothing comes of it: the next leader sees for itself. False: it changes nothing.
-    pub fn decree(&mut self, command: &Command) -> bool {
-        let may = self.ahead.as_ref().map(|ahead| ahead.decide(command));
-        if !matches!(may, Some(Ok(_))) {
+    /// Proposes a command that originates in the controller, such as fencing. It is not retried
+    /// after a failover, because the next controller decides for itself. Returns false if it has no
+    /// effect.
+    pub fn propose_as_controller(&mut self, command: &Command) -> bool {
+        let outcome = self
+            .speculative
+            .as_ref()
+            .map(|speculative| speculative.decide(command));
+        if !matches!(outcome, Some(Ok(_))) {
             return false;
         }
         self.next_id += 1;
-        let (node, id) = (self.own, self.next_id);
+        let (node, id) = (self.local_node, self.next_id);
         self.decide(Origin { node, id }, command);
         true
     }
 
-    /// Another node of the cluster has written.
-    pub fn hear(&mut self, from: NodeId, letter: &[u8]) -> Result<(), Odd> {
-        let (kind, rest) = letter.split_first().ok_or(Odd::Malformed)?;
+    /// Handles a Raft message, a forwarded command or a rejection from another node.
+    pub fn on_message(&mut self, from: NodeId, message: &[u8]) -> Result<(), MessageError> {
+        let (kind, rest) = message.split_first().ok_or(MessageError::Malformed)?;
         let mut bytes = In(rest);
         match *kind {
-            RAFT => self.quorum.hear(from, rest),
-            ASK => {
-                let id = bytes.u64().ok_or(Odd::Malformed)?;
+            RAFT => self.quorum.on_message(from, rest),
+            PROPOSE => {
+                let id = bytes.u64().ok_or(MessageError::Malformed)?;
                 let origin = Origin { node: from, id };
                 match serde_json::from_slice(bytes.0) {
                     Ok(command) => self.decide(origin, &command),
@@ -316,126 +329,129 @@ impl QuorumLog {
             }
             REFUSED => {
                 let (id, version) = (bytes.u64(), bytes.u64());
-                let (id, version) = id.zip(version).ok_or(Odd::Malformed)?;
-                let node = self.own;
+                let (id, version) = id.zip(version).ok_or(MessageError::Malformed)?;
+                let node = self.local_node;
                 let origin = Origin { node, id };
                 self.refused.push(Refused { version, origin });
                 Ok(())
             }
-            _ => Err(Odd::Malformed),
+            _ => Err(MessageError::Malformed),
         }
     }
 
-    /// The leader decides. Of a node that does not lead any more nobody hears: the proposer asks
-    /// the next one.
+    /// Validates a command on the controller and proposes its change. A deposed controller drops
+    /// the command, and the proposer resends it to the next one.
     fn decide(&mut self, origin: Origin, command: &Command) {
-        let Some(ahead) = &mut self.ahead else {
+        let Some(speculative) = &mut self.speculative else {
             if self.quorum.leads() {
-                self.early.push((origin, command.clone()));
+                self.deferred.push((origin, command.clone()));
             }
             return;
         };
-        match ahead.decide(command) {
+        match speculative.decide(command) {
             Ok(change) => {
                 let mut data = Out::default();
                 data.u16(origin.node.0);
                 data.u64(origin.id);
                 data.0.extend_from_slice(&encode_change(&change));
                 if self.quorum.propose(data.0) {
-                    ahead.apply_change(&change);
+                    speculative.apply_change(&change);
                 } else {
-                    // It hands over. If nobody takes over, it goes on in the same term.
-                    self.early.push((origin, command.clone()));
+                    // Leadership is being transferred. If that fails, this node continues in the
+                    // same term.
+                    self.deferred.push((origin, command.clone()));
                 }
             }
             Err(_) => {
-                let version = ahead.version();
+                let version = speculative.version();
                 self.refused.push(Refused { version, origin });
             }
         }
     }
 
-    /// A node of a newer version asks for what this one does not know.
+    /// Rejects an unknown command from a node that runs a newer release.
     fn refuse_unknown(&mut self, origin: Origin) {
         tracing::warn!(
             node = origin.node.0,
-            "a node of a newer version wants a change of the metadata that this one does not know: \
-             it is refused until this node runs the newer version, too"
+            "a node of a newer version has proposed an unknown metadata change: it is refused \
+             until this node runs the newer version, too"
         );
-        if let Some(ahead) = &self.ahead {
-            let version = ahead.version();
+        if let Some(speculative) = &self.speculative {
+            let version = speculative.version();
             self.refused.push(Refused { version, origin });
         }
     }
 
-    /// This node can not follow the others: it is to end, and to be started in a newer version.
+    /// Records that this node cannot apply the log, and must exit to be upgraded.
     fn note_outdated(&mut self, why: &'static str) {
         if !std::mem::replace(&mut self.is_outdated, true) {
             tracing::error!(
                 why,
-                "a change of the metadata can not be read: this node ends, and loses nothing"
+                "a metadata change cannot be read: this node exits without losing data"
             );
         }
     }
 
-    /// Goes on with everything: call it whenever the journal has moved or something was heard.
-    /// Returns what was decided, in order; settlements without a token are of other nodes.
+    /// Drives Raft, and returns completed proposals in order; those of other nodes have no token.
+    /// Must be called after journal progress and after each message.
     pub fn settle(&mut self, journal: &mut Journal) -> Vec<Settlement> {
         loop {
-            self.note_kept(journal);
+            self.poll_flushed(journal);
             self.apply(journal);
-            self.lead_or_follow();
-            self.ask();
+            self.update_role();
+            self.forward_commands();
             self.settle_refusals();
             if !self.step(journal) {
                 break;
             }
         }
         let unsent = self.quorum.unsent();
-        self.post(unsent);
-        self.begin_records_anew(journal);
-        // Its own proposals are none: this goes on with snapshots.
-        let none = self.archive.settle(journal);
+        self.send_raft(unsent);
+        self.maybe_compact(journal);
+        // The local log has no proposals of its own. This call only continues snapshots.
+        let none = self.applied_log.settle(journal);
         debug_assert!(none.is_empty(), "{none:?}");
         std::mem::take(&mut self.settled)
     }
 
-    /// True if the metadata came as a whole since the last call, and not as changes.
+    /// Returns true if a snapshot has replaced the metadata since the last call.
     pub fn take_replaced(&mut self) -> bool {
         std::mem::take(&mut self.is_replaced)
     }
 
-    /// What is to be sent since the last call.
-    pub fn letters(&mut self) -> Vec<Letter> {
-        std::mem::take(&mut self.letters)
+    /// Removes and returns the outgoing messages.
+    pub fn take_messages(&mut self) -> Vec<QuorumMessage> {
+        std::mem::take(&mut self.outbox)
     }
 
-    /// Takes one step of the quorum; false if there is none.
+    /// Processes one Raft step. Returns false if there is none.
     fn step(&mut self, journal: &mut Journal) -> bool {
-        if self.quorum.wants_snapshot() && self.decided.is_empty() {
-            let data = snapshot::to_bytes(self.archive.metadata());
+        if self.quorum.wants_snapshot() && self.committed.is_empty() {
+            let data = snapshot::to_bytes(self.applied_log.metadata());
             self.quorum.offer_snapshot(data);
         }
         let Some(step) = self.quorum.step() else {
             return false;
         };
-        self.post(step.messages);
+        self.send_raft(step.messages);
         if let Some(snapshot) = step.snapshot
             && let Some(data) = snapshot.data
         {
-            self.decided.clear();
-            self.settled_term = snapshot.term;
-            // The answers may be in it.
-            self.open.values_mut().for_each(|open| open.asked_in = None);
+            self.committed.clear();
+            self.applied_term = snapshot.term;
+            // The snapshot may hide the results of pending commands, so they are resent.
+            self.pending
+                .values_mut()
+                .for_each(|open| open.sent_in_term = None);
             self.is_replaced = true;
-            match snapshot::of_bytes(&data) {
-                Ok(metadata) => self.archive.replace(metadata),
+            match snapshot::from_bytes(&data) {
+                Ok(metadata) => self.applied_log.replace(metadata),
                 Err(why) => self.note_outdated(why),
             }
         }
-        self.decided.extend(step.committed);
+        self.committed.extend(step.committed);
         let parts = step.record.map(|it| split_record(it, RECORD_BYTES_MAX));
-        self.unkept.push_back(Unkept {
+        self.unflushed.push_back(UnflushedStep {
             number: step.number,
             group: None,
             records: parts.unwrap_or_default().into(),
@@ -444,11 +460,11 @@ impl QuorumLog {
         true
     }
 
-    /// Stages the records of steps, in their order; a snapshot must be whole before its record.
+    /// Stages the records of Raft steps in order. A snapshot must be complete before its record.
     fn write(&mut self, journal: &mut Journal) {
-        let is_replacing = self.archive.is_replacing();
-        let mut unkept = std::mem::take(&mut self.unkept);
-        for step in unkept.iter_mut().filter(|step| step.group.is_none()) {
+        let is_replacing = self.applied_log.is_replacing();
+        let mut unflushed = std::mem::take(&mut self.unflushed);
+        for step in unflushed.iter_mut().filter(|step| step.group.is_none()) {
             let mut group = journal.flushed();
             while let Some(record) = step.records.front().filter(|_| !is_replacing)
                 && let Ok(staged) = self.stage(journal, record)
@@ -461,7 +477,7 @@ impl QuorumLog {
             }
             step.group = Some(group);
         }
-        self.unkept = unkept;
+        self.unflushed = unflushed;
     }
 
     fn stage(&mut self, journal: &mut Journal, record: &[u8]) -> Result<Sequence, JournalError> {
@@ -482,87 +498,93 @@ impl QuorumLog {
         Ok(placed.group)
     }
 
-    fn note_kept(&mut self, journal: &mut Journal) {
+    fn poll_flushed(&mut self, journal: &mut Journal) {
         self.write(journal);
         let flushed = journal.flushed();
-        let is_kept = |step: &mut Unkept| step.group.is_some_and(|group| group <= flushed);
-        while let Some(step) = self.unkept.pop_front_if(|step| is_kept(step)) {
-            let messages = self.quorum.kept(step.number);
-            self.post(messages);
+        let is_flushed =
+            |step: &mut UnflushedStep| step.group.is_some_and(|group| group <= flushed);
+        while let Some(step) = self.unflushed.pop_front_if(|step| is_flushed(step)) {
+            let messages = self.quorum.on_persisted(step.number);
+            self.send_raft(messages);
         }
     }
 
-    fn post(&mut self, messages: Vec<Letter>) {
-        let letters = messages.into_iter().map(|(to, message)| {
-            let mut letter = vec![RAFT];
-            letter.extend_from_slice(&message);
-            (to, letter)
+    fn send_raft(&mut self, messages: Vec<QuorumMessage>) {
+        let framed = messages.into_iter().map(|(to, message)| {
+            let mut frame = vec![RAFT];
+            frame.extend_from_slice(&message);
+            (to, frame)
         });
-        self.letters.extend(letters);
+        self.outbox.extend(framed);
     }
 
-    /// Follows what is decided, and tells whom it concerns.
+    /// Applies committed entries, and completes the local proposals among them.
     fn apply(&mut self, journal: &mut Journal) {
-        // A start must find the entries of the quorum before what was made of them.
-        let is_written = self.unkept.iter().all(|step| step.group.is_some());
-        if self.archive.is_replacing() || !is_written {
+        // Raft entries must precede their metadata changes in the journal, for recovery.
+        let is_written = self.unflushed.iter().all(|step| step.group.is_some());
+        if self.applied_log.is_replacing() || !is_written {
             return;
         }
-        while let Some(agreed) = self.decided.front() {
-            let (origin, change) = match read(agreed, self.archive.metadata()) {
+        while let Some(entry) = self.committed.front() {
+            let (origin, change) = match decode_entry(entry, self.applied_log.metadata()) {
                 Ok(read) => read,
                 Err(why) => return self.note_outdated(why),
             };
-            // It is decided; only the archive has no room yet.
-            if self.archive.follow(journal, &change).is_err() {
+            // The entry stays queued until the journal has capacity.
+            if self.applied_log.append_committed(journal, &change).is_err() {
                 return;
             }
-            self.settled_term = agreed.term;
-            self.decided.pop_front();
-            let own = origin.filter(|origin| origin.node == self.own);
-            let open = own.and_then(|origin| self.take_open(origin.id));
+            self.applied_term = entry.term;
+            self.committed.pop_front();
+            let local = origin.filter(|origin| origin.node == self.local_node);
+            let pending = local.and_then(|origin| self.take_pending(origin.id));
             self.settled.push(Settlement {
-                token: open.map(|open| open.token),
+                token: pending.map(|pending| pending.token),
                 outcome: Ok(change),
             });
         }
     }
 
-    /// A new leader decides once it has applied all that was decided before.
-    fn lead_or_follow(&mut self) {
-        let is_settled = self.quorum.last() == self.archive.metadata().version();
-        let may = self.decided.is_empty() && self.quorum.may_decide() && is_settled;
-        match (&self.ahead, may) {
-            (None, true) if self.settled_term == self.quorum.term() => {
-                self.ahead = Some(self.archive.metadata().clone());
+    /// Activates a new controller once it has applied all earlier entries, or deactivates a deposed
+    /// one.
+    fn update_role(&mut self) {
+        let is_settled = self.quorum.last() == self.applied_log.metadata().version();
+        let is_ready = self.committed.is_empty() && self.quorum.may_decide() && is_settled;
+        match (&self.speculative, is_ready) {
+            (None, true) if self.applied_term == self.quorum.term() => {
+                self.speculative = Some(self.applied_log.metadata().clone());
             }
             _ if !self.quorum.leads() => {
-                if self.ahead.take().is_some() {
-                    // They may rest on changes that are never decided. The next leader is asked.
+                if self.speculative.take().is_some() {
+                    // These rejections may depend on uncommitted changes. The commands go to the
+                    // next controller.
                     self.refused.clear();
                 }
-                self.early.clear();
+                self.deferred.clear();
             }
             _ => {}
         }
-        if self.ahead.is_some() {
-            for (origin, command) in std::mem::take(&mut self.early) {
+        if self.speculative.is_some() {
+            for (origin, command) in std::mem::take(&mut self.deferred) {
                 self.decide(origin, &command);
             }
         }
     }
 
-    /// The journal has failed: nothing that waits is answered by this node.
+    /// Drops all pending commands after a journal failure, and returns their tokens.
     pub fn abandon(&mut self) -> Vec<ProposalToken> {
-        let open = std::mem::take(&mut self.open);
+        let open = std::mem::take(&mut self.pending);
         open.into_values().map(|open| open.token).collect()
     }
 }
 
-/// The change that an entry speaks of, given the state before it, and who asked for it.
-fn read(agreed: &Agreed, before: &Metadata) -> Result<(Option<Origin>, Change), &'static str> {
-    let Some(data) = &agreed.data else {
-        let version = agreed.index;
+/// Decodes a committed entry into its proposer and its change, given the preceding state.
+fn decode_entry(
+    entry: &CommittedEntry,
+    before: &Metadata,
+) -> Result<(Option<Origin>, Change), &'static str> {
+    let Some(data) = &entry.data else {
+        let version = entry.index;
         let kind = ChangeKind::QuorumMoved;
         return Ok((None, Change { version, kind }));
     };
@@ -572,20 +594,20 @@ fn read(agreed: &Agreed, before: &Metadata) -> Result<(Option<Origin>, Change), 
         .zip(bytes.u64())
         .ok_or("the entry is too short")?;
     let Logged::Change(record) = decode(bytes.0)? else {
-        return Err("the entry is no change");
+        return Err("the entry is not a change");
     };
     let change = change_of(record, before)?;
-    if change.version != agreed.index || change.version != before.version() + 1 {
-        return Err("the entry is of another version");
+    if change.version != entry.index || change.version != before.version() + 1 {
+        return Err("the entry has an unexpected version");
     }
     let (node, id) = (NodeId(origin.0), origin.1);
     Ok((Some(Origin { node, id }), change))
 }
 
-#[path = "quorum_asks.rs"]
-mod asks;
 #[path = "quorum_lost.rs"]
 mod lost;
+#[path = "quorum_forward.rs"]
+mod quorum_forward;
 #[path = "quorum_recover.rs"]
 mod recover;
 #[path = "quorum_refused.rs"]

@@ -1,53 +1,55 @@
-//! One node's part in a quorum that is lost becomes a quorum of its own.
+//! Bootstraps a new quorum from one survivor of a lost quorum.
 
 use super::super::metadata_log::MetadataError;
 use super::super::recover::Recovery;
-use super::{Change, Quorum, QuorumLog, read};
+use super::{Change, Quorum, QuorumLog, decode_entry};
 use crate::base::{NodeId, WallMs};
 use crate::cluster::MetadataLog;
 use crate::journal::{Index, Journal, StreamId};
 
 impl QuorumLog {
-    /// All that this node knows, decided or not: nobody is left who could say more of it.
+    /// Applies all local Raft entries, committed or not, and returns the metadata log. No quorum is
+    /// left that could commit or discard them.
     ///
     /// # Errors
-    /// It is of a newer version, or the journal takes nothing.
+    /// An entry needs a newer release, or the journal rejects the write.
     pub fn into_archive(self, journal: &mut Journal) -> Result<MetadataLog, MetadataError> {
-        let mut archive = self.archive;
-        for agreed in self.quorum.rest() {
-            let at = Index(agreed.index as i64);
-            let (_, change) = read(&agreed, archive.metadata())
+        let mut applied_log = self.applied_log;
+        for entry in self.quorum.rest() {
+            let at = Index(entry.index as i64);
+            let (_, change) = decode_entry(&entry, applied_log.metadata())
                 .map_err(|why| MetadataError::Unreadable { at, why })?;
-            archive.follow(journal, &change)?;
+            applied_log.append_committed(journal, &change)?;
         }
-        Ok(archive)
+        Ok(applied_log)
     }
 
-    /// Begins a cluster with what is in `archive`, which was another cluster's.
+    /// Bootstraps a new cluster from the metadata of a lost one.
     ///
     /// # Errors
-    /// The journal takes nothing.
+    /// The journal rejects the write.
     pub fn recover(
-        own: NodeId,
-        archive: MetadataLog,
+        local_node: NodeId,
+        applied_log: MetadataLog,
         recovery: &Recovery,
         (journal, at): (&mut Journal, WallMs),
         seed: u64,
     ) -> Result<Self, MetadataError> {
-        let known = archive.metadata();
-        let kinds = known.recovered(own, recovery, at);
-        let version = known.version() + kinds.len() as u64;
-        let (quorum, record) = Quorum::found(own, version);
-        let mut log = Self::new(own, quorum, archive, seed);
+        let metadata = applied_log.metadata();
+        let kinds = metadata.recovery_changes(local_node, recovery, at);
+        let version = metadata.version() + kinds.len() as u64;
+        let (quorum, record) = Quorum::bootstrap(local_node, version);
+        let mut log = Self::new(local_node, quorum, applied_log, seed);
         let former = journal.range(StreamId::QUORUM);
         log.next = former.map_or(Index(0), |(_, end)| end);
-        log.has_past = true;
-        // Before the changes: if they are not all kept, this record does not fit to what is, and
-        // neither does the old id.
+        log.has_stale_records = true;
+        // The record precedes the changes. If only some of them persist, the record does not match
+        // the metadata, which still has the old cluster id.
         log.stage(journal, &record)?;
         for kind in kinds {
-            let version = log.archive.metadata().version() + 1;
-            log.archive.follow(journal, &Change { version, kind })?;
+            let version = log.applied_log.metadata().version() + 1;
+            log.applied_log
+                .append_committed(journal, &Change { version, kind })?;
         }
         Ok(log)
     }

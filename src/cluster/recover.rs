@@ -11,49 +11,49 @@ use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
 use super::election::{Candidates, FlushMark};
-use super::members::{Membership, NodeFacts, NodeState};
+use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
-use super::topic::{PartitionPlace, Run, Topic};
+use super::topic::{PartitionLocation, Run, Topic};
 use crate::base::{NodeId, ShardId, WallMs, is_planted};
 use crate::journal::StreamId;
 use crate::log::{LeaderEpoch, Overrides};
 
-/// Above all epochs that lost nodes may have drawn: clients do not follow a lower one.
+/// Leader epochs skipped to exceed any that lost nodes assigned. Clients ignore a lower epoch.
 const EPOCHS_SKIPPED: i32 = 1 << 20;
 const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
-/// The metadata is on the disk of shard 0. Other shards may have written partitions that it had not
-/// noted yet, and do not open with a stream that was never given out.
+/// Stream ids skipped in a recovery. Other shards may have written partitions that shard 0 had not
+/// yet persisted in the metadata, and they fail to open with an unassigned stream id.
 const STREAMS_SKIPPED: u64 = 1 << 30;
 
-/// An order for the next start, and without effect once the cluster has its new id.
+/// A recovery request for the next start. It has no effect once the cluster has its new id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The id of the cluster that is lost.
+    /// The id of the lost cluster.
     pub from: String,
-    /// That of the new one.
+    /// The id of the new cluster.
     pub to: String,
     /// Other nodes that still have their records, and will join.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub survivors: Vec<NodeId>,
-    /// Another node restarts the cluster. This one joins it, and keeps only its records.
+    /// Whether this node joins a cluster that another survivor recovers, keeping only its records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joins: bool,
 }
 
-/// What one node has of a partition, as far as is known; the best first.
+/// How much of a partition survives on a node, according to the metadata. Ordered best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Remains {
-    /// It was in sync.
+    /// The replica was in the ISR or the ELR, so it has all committed records.
     All,
-    /// Others went on without it.
+    /// The replica was out of sync, and may lack recent records.
     Older,
     Nothing,
 }
 
 impl Metadata {
-    /// What `node` has of a partition.
-    pub fn remains(&self, node: NodeId, place: PartitionPlace) -> Remains {
+    /// Returns how much of a partition survives on `node`.
+    pub fn remains(&self, node: NodeId, place: PartitionLocation) -> Remains {
         let Some(set) = place.set.and_then(|set| self.set(set)) else {
             return match self.leader_of(place) {
                 Some((leader, _)) if leader == node => Remains::All,
@@ -67,16 +67,21 @@ impl Metadata {
         }
     }
 
-    /// Returns the changes that let `own` go on: all nodes are fenced, and wherever a survivor has
-    /// a replica, only survivors may lead. They do so once they have registered.
-    pub(super) fn recovered(&self, own: NodeId, order: &Recovery, at: WallMs) -> Vec<ChangeKind> {
-        let survivors = [&[own][..], &order.survivors].concat();
-        let gone = self.members.facts.iter().map(|(node, facts)| {
-            let mut facts = NodeFacts::clone(facts);
+    /// Returns the changes that recover the cluster on `local_node`. All nodes are fenced. Wherever
+    /// a survivor has a replica, only survivors may lead, once they have registered.
+    pub(super) fn recovery_changes(
+        &self,
+        local_node: NodeId,
+        recovery: &Recovery,
+        at: WallMs,
+    ) -> Vec<ChangeKind> {
+        let survivors = [&[local_node][..], &recovery.survivors].concat();
+        let fenced = self.members.facts.iter().map(|(node, facts)| {
+            let mut facts = Registration::clone(facts);
             facts.state = NodeState::Gone;
             (*node, facts)
         });
-        let epoch = LeaderEpoch(self.epochs_drawn.0.saturating_add(EPOCHS_SKIPPED));
+        let epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(EPOCHS_SKIPPED));
         let sets = self.sets().map(|set| {
             let mut set = (**set).clone();
             set.leader = None;
@@ -89,7 +94,7 @@ impl Metadata {
         // A survivor may be a restored backup, and is still the best that is left.
         let marks = self.members.flushed.values();
         let mut marks: Vec<_> = marks.map(|mark| FlushMark { group: 0, ..*mark }).collect();
-        let memberships = gone.map(|node| {
+        let memberships = fenced.map(|node| {
             ChangeKind::Membership(Arc::new(Membership {
                 node: Some(node),
                 sets: sets.take().unwrap_or_default(),
@@ -107,13 +112,13 @@ impl Metadata {
             changes.extend(self.skipped_streams());
         }
         changes.push(ChangeKind::ClusterNamed {
-            cluster_id: order.to.as_str().into(),
+            cluster_id: recovery.to.as_str().into(),
         });
         changes
     }
 
-    /// A topic with a far stream comes and goes: older versions understand that, and would not a
-    /// new kind of change. No client can give a topic this name or this id.
+    /// Skips stream ids by creating and deleting a topic with a high one, because older releases
+    /// would not understand a new kind of change. Clients cannot use this topic name or id.
     fn skipped_streams(&self) -> [ChangeKind; 2] {
         let run = Run {
             first: 0,
@@ -162,11 +167,11 @@ mod tests {
     use super::*;
     use crate::cluster::{Change, Command, Findings, Placement, Replicas, SetKind};
 
-    const OWN: NodeId = NodeId(1);
+    const SURVIVOR: NodeId = NodeId(1);
     const OTHERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 
-    fn facts(process: u64) -> Arc<NodeFacts> {
-        Arc::new(NodeFacts {
+    fn facts(process: u64) -> Arc<Registration> {
+        Arc::new(Registration {
             process,
             state: NodeState::Live,
             listeners: Vec::new(),
@@ -180,11 +185,11 @@ mod tests {
         })
     }
 
-    /// Three nodes, and a topic with one partition per list of replicas.
+    /// Builds three nodes, and a topic with one partition per replica list.
     fn cluster(lists: &[&[u16]]) -> Metadata {
         let mut known = Metadata::default();
-        let mut apply = |command: &Command| known.apply(command).expect("it is sound");
-        for node in [OWN, OTHERS[0], OTHERS[1]] {
+        let mut apply = |command: &Command| known.apply(command).expect("the command is valid");
+        for node in [SURVIVOR, OTHERS[0], OTHERS[1]] {
             let shards = vec![ShardId(0)];
             apply(&Command::RegisterNode { node, shards });
             apply(&Command::EnrollNode {
@@ -216,50 +221,50 @@ mod tests {
     fn remains(known: &Metadata) -> Vec<Remains> {
         let topic = known.topic("t").expect("it is there");
         let places = topic.partitions();
-        places.map(|place| known.remains(OWN, place)).collect()
+        places.map(|place| known.remains(SURVIVOR, place)).collect()
     }
 
     #[test]
-    fn one_node_leads_all_that_it_has_and_nothing_else_has_a_leader() {
+    fn the_survivor_leads_its_replicas_and_other_partitions_stay_leaderless() {
         let mut known = cluster(&[&[1, 2, 3], &[2, 3, 1], &[2, 3]]);
         let behind = known.partition("t", 1).and_then(|place| place.set);
         let behind = behind.expect("it is replicated");
         let leaves = Command::LeaveInSync {
             set: behind,
             version: known.set(behind).expect("it is there").version,
-            node: OWN,
+            node: SURVIVOR,
             has_lost: false,
         };
         known.apply(&leaves).expect("it is in sync");
         let expected = [Remains::All, Remains::Older, Remains::Nothing];
         assert_eq!(remains(&known), expected);
-        let before = (known.epochs_drawn, known.next_producer_id);
+        let before = (known.highest_epoch, known.next_producer_id);
         let streams = known.next_stream;
 
         let order = Recovery {
             to: "new".to_owned(),
             ..Recovery::default()
         };
-        for kind in known.recovered(OWN, &order, WallMs(5)) {
+        for kind in known.recovery_changes(SURVIVOR, &order, WallMs(5)) {
             let version = known.version() + 1;
             known.apply_change(&Change { version, kind });
         }
-        let mut back = NodeFacts::clone(&facts(9));
+        let mut back = Registration::clone(&facts(9));
         back.journals = vec![1];
         let found = Findings::default();
         let facts = Arc::new(back);
-        let node = OWN;
+        let node = SURVIVOR;
         let enrolls = Command::EnrollNode { node, facts, found };
         known.apply(&enrolls).expect("nobody else is there");
 
         assert_eq!(known.cluster_id(), "new");
-        assert!(OTHERS.iter().all(|node| !known.is_there(*node)));
+        assert!(OTHERS.iter().all(|node| !known.is_live(*node)));
         let topic = known.topic("t").expect("it is there").clone();
         let leaders = topic.partitions().map(|place| known.leader_of(place));
         let leaders: Vec<_> = leaders.map(|it| it.map(|(node, _)| node)).collect();
-        assert_eq!(leaders, [Some(OWN), Some(OWN), None]);
-        // Lost nodes may have given out more than this one knows.
-        assert!(known.epochs_drawn.0 > before.0.0 + EPOCHS_SKIPPED);
+        assert_eq!(leaders, [Some(SURVIVOR), Some(SURVIVOR), None]);
+        // The lost nodes may have assigned epochs and ids that the survivor does not know.
+        assert!(known.highest_epoch.0 > before.0.0 + EPOCHS_SKIPPED);
         assert!(known.next_producer_id >= before.1 + i64::from(PRODUCER_IDS_SKIPPED));
         assert!(known.next_stream > streams + STREAMS_SKIPPED);
         assert_eq!((known.topic_count(), known.partition_count()), (1, 3));

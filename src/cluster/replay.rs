@@ -1,4 +1,4 @@
-//! The state that a metadata log holds.
+//! Replays the metadata log at startup.
 
 use super::encode::{Logged, Unreadable, change_of, decode};
 use super::metadata::Metadata;
@@ -6,7 +6,7 @@ use super::metadata_log::MetadataError;
 use super::snapshot::Part;
 use crate::journal::Slice;
 
-/// What was read, and how it is spread, so that the next snapshot comes in its time.
+/// The replayed metadata, and the byte counts that determine when the next snapshot is due.
 #[derive(Default)]
 pub(super) struct Replayed {
     pub metadata: Metadata,
@@ -14,7 +14,7 @@ pub(super) struct Replayed {
     pub change_bytes: u64,
 }
 
-/// Loads the newest snapshot that is whole, then follows every change that is newer.
+/// Loads the newest complete snapshot, then applies all newer changes.
 pub(super) fn replay(slices: &[Slice]) -> Result<Replayed, MetadataError> {
     let mut logged = Vec::with_capacity(slices.len());
     for slice in slices {
@@ -22,22 +22,22 @@ pub(super) fn replay(slices: &[Slice]) -> Result<Replayed, MetadataError> {
     }
     let (first, parts) = newest_snapshot(&logged);
     let mut replayed = Replayed::default();
-    for place in parts {
-        if let Entry::Part(part) = &logged[place] {
+    for index in parts {
+        if let Entry::Part(part) = &logged[index] {
             let restored = part.restore(&mut replayed.metadata);
-            restored.map_err(|why| unreadable(&slices[place], why))?;
-            replayed.snapshot_bytes += slices[place].payload.len() as u64;
+            restored.map_err(|why| unreadable(&slices[index], why))?;
+            replayed.snapshot_bytes += slices[index].payload.len() as u64;
         }
     }
-    // A busy journal takes the first part later than changes that the snapshot does not have.
+    // If the journal was busy, changes newer than the snapshot may precede its first part.
     let snapshot = replayed.metadata.version();
-    for (place, (entry, slice)) in logged.into_iter().zip(slices).enumerate() {
+    for (index, (entry, slice)) in logged.into_iter().zip(slices).enumerate() {
         if let Entry::Change(record) = entry {
-            if place < first && record.version <= snapshot {
+            if index < first && record.version <= snapshot {
                 continue;
             }
             replayed.change_bytes += slice.payload.len() as u64;
-            follow(&mut replayed.metadata, record).map_err(|why| unreadable(slice, why))?;
+            apply_record(&mut replayed.metadata, record).map_err(|why| unreadable(slice, why))?;
         }
     }
     Ok(replayed)
@@ -61,12 +61,12 @@ fn unreadable(slice: &Slice, why: Unreadable) -> MetadataError {
     MetadataError::Unreadable { at, why }
 }
 
-/// Where the parts of the newest whole snapshot are, and the place from which all changes follow
-/// it. A snapshot whose last parts are missing was given up and counts for nothing.
+/// Returns the position of the newest complete snapshot, and the positions of all its parts.
+/// Incomplete snapshots are ignored.
 fn newest_snapshot(logged: &[Entry<'_>]) -> (usize, Vec<usize>) {
-    let mut whole = Vec::new();
+    let mut complete = Vec::new();
     let mut parts: Vec<usize> = Vec::new();
-    for (place, entry) in logged.iter().enumerate() {
+    for (index, entry) in logged.iter().enumerate() {
         let Entry::Part(part) = entry else { continue };
         if part.number == 0 {
             parts.clear();
@@ -75,15 +75,18 @@ fn newest_snapshot(logged: &[Entry<'_>]) -> (usize, Vec<usize>) {
             parts.clear();
             continue;
         }
-        parts.push(place);
+        parts.push(index);
         if part.last {
-            whole = std::mem::take(&mut parts);
+            complete = std::mem::take(&mut parts);
         }
     }
-    (whole.first().copied().unwrap_or(0), whole)
+    (complete.first().copied().unwrap_or(0), complete)
 }
 
-fn follow(metadata: &mut Metadata, record: super::encode::ChangeRecord) -> Result<(), Unreadable> {
+fn apply_record(
+    metadata: &mut Metadata,
+    record: super::encode::ChangeRecord,
+) -> Result<(), Unreadable> {
     if record.version <= metadata.version() {
         return Err("a change is older than the snapshot before it");
     }

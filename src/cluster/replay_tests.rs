@@ -25,13 +25,13 @@ fn slice(payload: &[u8]) -> Slice {
     }
 }
 
-/// The payloads of a log of changes, and those of one that begins with a snapshot.
+/// Returns the payloads of two logs: one of changes, and one that starts with a snapshot.
 fn logs() -> [Vec<Vec<u8>>; 2] {
     let (metadata, changes) = world(4, 6);
     let changes: Vec<Vec<u8>> = changes.iter().map(encode_change).collect();
     let mut writer = Writer::new(&metadata, Index(0));
     let mut parts = Vec::new();
-    while !writer.is_whole() {
+    while !writer.is_complete() {
         let (part, last) = writer.part();
         writer.advance(part.len(), last);
         parts.push(part);
@@ -39,8 +39,8 @@ fn logs() -> [Vec<Vec<u8>>; 2] {
     [changes, parts]
 }
 
-/// Puts a number that is as large as they come in the place of one that is there.
-fn exaggerate(bytes: &mut Vec<u8>, random: &mut Random) {
+/// Replaces a random number in the JSON with a very large one.
+fn inflate_number(bytes: &mut Vec<u8>, random: &mut Random) {
     const LARGE: [&str; 5] = [
         "99999",
         "100000",
@@ -61,10 +61,10 @@ fn exaggerate(bytes: &mut Vec<u8>, random: &mut Random) {
     bytes.splice(start..end, large.bytes());
 }
 
-/// Memory for the bytes that are there, never for a count that they claim. The dearest are a
-/// topic's: 100 bytes or so become its name, twice, and a configuration of its own.
+/// Memory use must depend on the input size, never on a count in the input. Topics cost the most:
+/// about 100 bytes expand to two copies of the name and a config.
 #[test]
-fn spoiled_logs_of_metadata_never_panic_and_are_read_in_bounded_memory() {
+fn replaying_a_corrupt_log_never_panics_and_uses_bounded_memory() {
     let bound = |bytes: usize| 8_192 + 32 * bytes;
     let logs = logs();
     let mut random = Random::for_fuzz("metadata");
@@ -73,8 +73,8 @@ fn spoiled_logs_of_metadata_never_panic_and_are_read_in_bounded_memory() {
         let mut log = logs[run as usize % 2].clone();
         let number = random.below(log.len() as u64) as usize;
         match random.one_in(2) {
-            true => random.spoil(&mut log[number]),
-            false => exaggerate(&mut log[number], &mut random),
+            true => random.corrupt(&mut log[number]),
+            false => inflate_number(&mut log[number], &mut random),
         }
         let slices: Vec<Slice> = log.iter().map(|payload| slice(payload)).collect();
         let bytes: usize = log.iter().map(Vec::len).sum();
@@ -90,12 +90,12 @@ fn spoiled_logs_of_metadata_never_panic_and_are_read_in_bounded_memory() {
         refused += u64::from(!is_taken);
     }
     println!("metadata: {taken} taken, {refused} refused");
-    assert!(taken > 0 && refused > 0, "one way only");
+    assert!(taken > 0 && refused > 0, "both outcomes must occur");
 }
 
-/// A part is staged once the journal has room, which it may have for a change before.
+/// A busy journal may accept a newer change before it accepts the snapshot's first part.
 #[test]
-fn a_snapshot_that_stands_behind_changes_it_does_not_have_loses_none_of_them() {
+fn newer_changes_that_precede_a_snapshot_are_replayed() {
     let (whole, changes) = world(4, 6);
     for late in 0..3 {
         let begun = changes.len() / 2;
@@ -105,7 +105,7 @@ fn a_snapshot_that_stands_behind_changes_it_does_not_have_loses_none_of_them() {
         }
         let mut log: Vec<Vec<u8>> = changes[..begun + late].iter().map(encode_change).collect();
         let mut writer = Writer::new(&known, Index(0));
-        while !writer.is_whole() {
+        while !writer.is_complete() {
             let (part, last) = writer.part();
             writer.advance(part.len(), last);
             log.push(part);

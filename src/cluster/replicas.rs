@@ -1,9 +1,9 @@
-//! Replica sets: which nodes hold the same partitions, which of them leads, and which are in sync.
+//! Replica sets: groups of nodes that host the same partitions, with one leader, ISR and ELR.
 //!
-//! Leadership, epoch and the in-sync replicas belong to sets and not to partitions: a node that
-//! dies costs one change for the tens of sets that it was in, not one for each of 140,000
-//! partitions. The rules are Kafka's (KIP-966): a replica that leaves while the others are fewer
-//! than the minimum stays eligible to lead, since nothing was committed without it.
+//! The leader, its epoch and the ISR belong to a set and not to a partition. A node failure thus
+//! changes tens of sets rather than 140,000 partitions. The rules are Kafka's (KIP-966): a replica
+//! whose removal leaves the ISR below min ISR joins the eligible leader replicas (ELR), since
+//! nothing is committed without it.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,71 +11,70 @@ use super::election::Candidates;
 use crate::base::{NodeId, ShardId, is_planted};
 use crate::log::LeaderEpoch;
 
-/// The topic configuration that gives `SetKind::min_in_sync`.
-pub const MINIMUM: &str = "min.insync.replicas";
+/// The config key that determines `SetKind::min_in_sync`.
+pub const MIN_ISR_KEY: &str = "min.insync.replicas";
 
 /// The shard of a tombstone. No node has it.
 const NO_SHARD: ShardId = ShardId(u16::MAX);
 
-/// Names a replica set. Never used again.
+/// The id of a replica set. Ids are never reused.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct SetId(pub u32);
 
-/// What distinguishes the sets that topics ask for.
+/// The properties that topics must have in common to share a replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SetKind {
     /// `min.insync.replicas`, at most the number of replicas.
     pub min_in_sync: u16,
-    /// Internal topics have sets of their own: a returning node gets them first.
+    /// Whether the set is for internal topics, on which a returning node catches up first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_internal: bool,
 }
 
-/// Replicas that are added to partitions which have records already.
+/// The replicas that a reassignment is adding (Kafka's adding replicas).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joining {
     pub nodes: Vec<NodeId>,
-    /// What holds in place of `SetKind::min_in_sync`: producers go on as before meanwhile.
+    /// The min ISR during the reassignment, so that producers are not affected.
     pub min_in_sync: u16,
 }
 
-/// Nodes that hold the same partitions, each on its shard of this number.
+/// A group of nodes that replicate the same partitions, each on the shard `shard`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSet {
     pub id: SetId,
     pub shard: ShardId,
-    /// The preferred leader first. Fixed for the life of the set.
+    /// The replicas, with the preferred leader first. The list never changes.
     pub nodes: Vec<NodeId>,
     pub kind: SetKind,
     /// Records may be committed before they are flushed: see `durability`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_relaxed: bool,
-    /// One of `in_sync`; None while none of those that may lead is there.
+    /// The leader, which is in the ISR, or `None` while no electable replica is live.
     pub leader: Option<NodeId>,
-    /// Drawn anew at each election.
+    /// The leader epoch, which increases with each election.
     pub epoch: LeaderEpoch,
-    /// Replicas that have all that is committed, and without which nothing is.
+    /// The ISR: replicas that have all committed records, and that the high watermark waits for.
     pub in_sync: Vec<NodeId>,
-    /// Replicas that left while the others were fewer than the minimum: they have all that is
-    /// committed, too. Empty while `in_sync` reaches the minimum.
+    /// The ELR (KIP-966): replicas whose removal left the ISR below min ISR, and that therefore
+    /// have all committed records. Empty while the ISR reaches min ISR.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub eligible: Vec<NodeId>,
-    /// What an election needs to know while the ISR is empty.
+    /// The state for a leader election with an empty ISR.
     #[serde(default, skip_serializing_if = "Candidates::is_empty")]
     pub candidates: Candidates,
-    /// Its partitions had fewer replicas before, and the others are being filled. None once all are
-    /// in sync.
+    /// The reassignment in progress, or `None` once all replicas are in the ISR.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joining: Option<Joining>,
-    /// Rises by one with every change. Who proposes a change names the version that it saw.
+    /// A counter of changes, like Kafka's partition epoch. It fences stale ISR change proposals.
     pub version: u32,
 }
 
 impl ReplicaSet {
-    /// A new set, led by the first of its nodes; all of them are in sync, as they hold nothing.
+    /// Creates an empty set, with the first node as leader and all nodes in the ISR.
     pub fn new(
         id: SetId,
         shard: ShardId,
@@ -99,19 +98,19 @@ impl ReplicaSet {
         }
     }
 
-    /// How many replicas must have a record now before it is committed.
-    pub fn minimum(&self) -> u16 {
+    /// Returns the effective `min.insync.replicas`.
+    pub fn min_isr(&self) -> u16 {
         let joining = self.joining.as_ref();
         joining.map_or(self.kind.min_in_sync, |joining| joining.min_in_sync)
     }
 
-    /// True if records can be committed: enough replicas are in sync.
-    pub fn has_minimum(&self) -> bool {
-        self.in_sync.len() >= usize::from(self.minimum())
+    /// Returns true if the ISR reaches min ISR, so that the high watermark can advance.
+    pub fn has_min_isr(&self) -> bool {
+        self.in_sync.len() >= usize::from(self.min_isr())
     }
 
-    /// All replicas are in sync.
-    pub fn is_whole(&self) -> bool {
+    /// Returns true if all replicas are in the ISR.
+    pub fn has_full_isr(&self) -> bool {
         self.in_sync.len() == self.nodes.len()
     }
 
@@ -119,23 +118,23 @@ impl ReplicaSet {
         self.in_sync.contains(&node)
     }
 
-    /// True if the node has all that is committed, and may lead.
+    /// Returns true if the node is in the ISR or the ELR.
     pub fn may_lead(&self, node: NodeId) -> bool {
         self.is_in_sync(node) || self.eligible.contains(&node)
     }
 
-    /// True if no replica is known to have had the committed records.
+    /// Returns true if no replica is known to have had all committed records.
     pub fn is_lost(&self) -> bool {
         self.in_sync.is_empty() && self.eligible.is_empty() && self.candidates.suspect.is_empty()
     }
 
-    /// `minimum`, but at least one and at most the number of replicas, as in Kafka.
+    /// Clamps a min ISR to between one and the replication factor, as Kafka does.
     pub(super) fn clamped(&self, minimum: u16) -> u16 {
         minimum.clamp(1, self.nodes.len().max(1) as u16)
     }
 
-    /// The state that deletes this set. A version that cannot delete sets reads it as a set on a
-    /// shard and a node that do not exist, and never uses it. So a downgrade stays possible.
+    /// Returns the state that deletes this set. Older releases read it as a set on a nonexistent
+    /// shard and node, and never use it, so a downgrade stays possible.
     pub(super) fn tombstone(&self) -> Self {
         let nowhere = vec![NodeId(u16::MAX)];
         Self {
@@ -151,16 +150,16 @@ impl ReplicaSet {
     }
 
     /// Removes a replica from the ISR. If it was the leader, `elect` must follow.
-    pub(super) fn leave(&mut self, node: NodeId) {
-        self.leave_together(&[node]);
+    pub(super) fn remove_from_isr(&mut self, node: NodeId) {
+        self.remove_all_from_isr(&[node]);
     }
 
-    /// Removes several replicas from the ISR. If it falls below the minimum, all of them stay
-    /// eligible leaders (KIP-966).
-    pub(super) fn leave_together(&mut self, nodes: &[NodeId]) {
+    /// Removes several replicas from the ISR. If it falls below min ISR, they join the ELR
+    /// (KIP-966).
+    pub(super) fn remove_all_from_isr(&mut self, nodes: &[NodeId]) {
         let is_gone = |node: &mut NodeId| nodes.contains(node);
         let gone: Vec<NodeId> = self.in_sync.extract_if(.., is_gone).collect();
-        if !self.has_minimum() {
+        if !self.has_min_isr() {
             self.eligible.extend(gone);
         }
         if self.leader.is_some_and(|leader| nodes.contains(&leader)) {
@@ -169,17 +168,17 @@ impl ReplicaSet {
     }
 
     /// Removes a replica with an empty disk from the ISR and from all candidates.
-    pub(super) fn forget(&mut self, node: NodeId) {
-        self.leave(node);
+    pub(super) fn remove_from_isr_and_elr(&mut self, node: NodeId) {
+        self.remove_from_isr(node);
         self.drop_candidate(node);
     }
 
-    /// Takes the eligibility from a replica that may lack committed records. It remains a last
-    /// resort, until records can be committed without it.
-    pub(super) fn suspect(&mut self, node: NodeId) {
+    /// Removes a replica that may lack committed records from the ISR and the ELR. It remains a
+    /// candidate of last resort until the ISR reaches min ISR.
+    pub(super) fn mark_suspect(&mut self, node: NodeId) {
         if self.may_lead(node) {
-            self.forget(node);
-            if !self.has_minimum() {
+            self.remove_from_isr_and_elr(node);
+            if !self.has_min_isr() {
                 self.candidates.suspect.push(node);
             }
         }
@@ -192,50 +191,50 @@ impl ReplicaSet {
     }
 
     /// Resets a set without partitions: whatever its replicas have lost, it can take new ones.
-    pub(super) fn reset_unused(&mut self, is_there: impl Fn(NodeId) -> bool) {
+    pub(super) fn reset_unused(&mut self, is_live: impl Fn(NodeId) -> bool) {
         self.candidates = Candidates::default();
         if self.is_lost() {
             let nodes = self.nodes.iter().copied();
-            self.in_sync = nodes.filter(|node| is_there(*node)).collect();
+            self.in_sync = nodes.filter(|node| is_live(*node)).collect();
             self.joining = None;
         }
     }
 
     /// Adds a replica that has all committed records to the ISR.
-    pub(super) fn enter(&mut self, node: NodeId) {
+    pub(super) fn add_to_isr(&mut self, node: NodeId) {
         self.drop_candidate(node);
         if !self.is_in_sync(node) {
             self.in_sync.push(node);
         }
-        if self.is_whole() {
+        if self.has_full_isr() {
             self.joining = None;
         }
-        self.expire_eligibility();
+        self.maybe_clear_elr();
     }
 
-    /// Once the ISR reaches the minimum, records are committed without the other replicas.
-    pub(super) fn expire_eligibility(&mut self) {
-        if self.has_minimum() {
+    /// Clears the ELR once the ISR reaches min ISR, because records are then committed without it.
+    pub(super) fn maybe_clear_elr(&mut self) {
+        if self.has_min_isr() {
             self.eligible.clear();
             self.candidates = Candidates::default();
         }
     }
 
-    /// Elects the first running replica of the ISR, or else the first eligible one that has not
-    /// restarted. Other candidates must compare their logs first (`election`). Returns false if the
-    /// set stays without a leader.
-    pub(super) fn elect(&mut self, epoch: LeaderEpoch, is_there: impl Fn(NodeId) -> bool) -> bool {
+    /// Elects the first live ISR member, or else the first live ELR member that has not restarted.
+    /// Other candidates must compare their logs first (`election`). Returns false if the set stays
+    /// leaderless.
+    pub(super) fn elect(&mut self, epoch: LeaderEpoch, is_live: impl Fn(NodeId) -> bool) -> bool {
         let first = |is_fit: &dyn Fn(&NodeId) -> bool| {
             let mut nodes = self.nodes.iter().copied();
-            nodes.find(|node| is_fit(node) && is_there(*node))
+            nodes.find(|node| is_fit(node) && is_live(*node))
         };
         let restarted = &self.candidates.restarted;
         let leader = first(&|node| self.in_sync.contains(node))
             .or_else(|| first(&|node| self.eligible.contains(node) && !restarted.contains(node)))
-            .or_else(|| self.compared_leader(&is_there))
+            .or_else(|| self.compared_leader(&is_live))
             .or_else(|| first(&|_| is_planted("stale ISR elected")));
         match leader {
-            Some(leader) => self.install(leader, epoch),
+            Some(leader) => self.install_leader(leader, epoch),
             None => self.leader = None,
         }
         leader.is_some()
@@ -261,10 +260,10 @@ mod tests {
     }
 
     #[test]
-    fn the_first_node_in_sync_leads_after_the_leader_has_left() {
+    fn the_first_isr_member_is_elected_after_the_leader_leaves() {
         let mut set = set(2);
 
-        set.leave(A);
+        set.remove_from_isr(A);
         assert!(set.elect(LeaderEpoch(2), |node| node != A));
 
         assert_eq!((set.leader, set.epoch), (Some(B), LeaderEpoch(2)));
@@ -275,29 +274,29 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_below_the_minimum_stays_eligible_until_it_is_reached_again() {
+    fn a_replica_removed_below_min_isr_stays_in_the_elr_until_min_isr_is_reached() {
         let mut set = set(2);
 
-        set.leave(A);
-        set.leave(B);
+        set.remove_from_isr(A);
+        set.remove_from_isr(B);
         assert_eq!((&set.in_sync[..], &set.eligible[..]), (&[C][..], &[B][..]));
         assert!(!set.may_lead(A), "others went on without it");
 
-        set.leave(C);
+        set.remove_from_isr(C);
         assert!(set.elect(LeaderEpoch(2), |node| node == B));
         assert_eq!((&set.in_sync[..], &set.eligible[..]), (&[B][..], &[C][..]));
 
-        set.enter(A);
+        set.add_to_isr(A);
         assert!(set.eligible.is_empty(), "C lacks what A and B commit now");
     }
 
-    /// One after the other, the first would seem to lack what the others committed without it.
+    /// If they were removed one by one, the first would not join the ELR.
     #[test]
-    fn all_that_lose_their_power_together_may_lead_again() {
+    fn replicas_that_fail_together_all_join_the_elr() {
         let mut set = set(2);
 
-        set.leave_together(&[A, B]);
-        set.leave(C);
+        set.remove_all_from_isr(&[A, B]);
+        set.remove_from_isr(C);
 
         assert!([A, B, C].iter().all(|node| set.may_lead(*node)), "{set:?}");
     }
@@ -306,9 +305,9 @@ mod tests {
     fn a_replica_that_lost_its_data_never_leads_and_neither_does_one_that_lagged() {
         let mut set = set(1);
 
-        set.leave(A);
-        set.forget(B);
-        set.leave(C);
+        set.remove_from_isr(A);
+        set.remove_from_isr_and_elr(B);
+        set.remove_from_isr(C);
 
         assert!(!set.elect(LeaderEpoch(2), |node| node != C));
         assert_eq!(set.leader, None);
@@ -316,30 +315,30 @@ mod tests {
         assert_eq!(set.leader, Some(C));
     }
 
-    /// Whatever happens, the leader is in sync, and no replica is both in sync and merely eligible.
+    /// The leader is always in the ISR, and the ISR and the ELR are disjoint.
     #[test]
-    fn a_set_stays_sound_through_any_history() {
+    fn random_operations_preserve_the_invariants_of_a_set() {
         for seed in 0..200 {
             let mut random = Random::with_seed(seed);
             let mut set = set(1 + random.below(3) as u16);
-            let mut there = vec![A, B, C];
+            let mut live = vec![A, B, C];
             for epoch in 2..60 {
                 let node = [A, B, C][random.below(3) as usize];
                 match random.below(4) {
                     0 => {
-                        there.retain(|own| *own != node);
-                        set.leave(node);
+                        live.retain(|other| *other != node);
+                        set.remove_from_isr(node);
                     }
                     1 => {
-                        there.retain(|own| *own != node);
-                        set.forget(node);
+                        live.retain(|other| *other != node);
+                        set.remove_from_isr_and_elr(node);
                     }
-                    2 if set.leader.is_some() && there.contains(&node) => set.enter(node),
-                    _ if !there.contains(&node) => there.push(node),
+                    2 if set.leader.is_some() && live.contains(&node) => set.add_to_isr(node),
+                    _ if !live.contains(&node) => live.push(node),
                     _ => {}
                 }
                 if set.leader.is_none() {
-                    set.elect(LeaderEpoch(epoch), |node| there.contains(&node));
+                    set.elect(LeaderEpoch(epoch), |node| live.contains(&node));
                 }
 
                 let leader = set.leader;
@@ -348,13 +347,13 @@ mod tests {
                     "{seed}: {set:?}"
                 );
                 assert!(
-                    leader.is_none_or(|node| there.contains(&node)),
+                    leader.is_none_or(|node| live.contains(&node)),
                     "{seed}: {set:?}"
                 );
                 let both = set.eligible.iter().any(|node| set.is_in_sync(*node));
                 assert!(!both, "{seed}: {set:?}");
                 assert!(
-                    !set.has_minimum() || set.eligible.is_empty(),
+                    !set.has_min_isr() || set.eligible.is_empty(),
                     "{seed}: {set:?}"
                 );
             }

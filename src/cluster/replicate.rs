@@ -1,8 +1,8 @@
-//! A topic that the founding node alone has gets replicas: when a single node becomes the first of
-//! several, its internal topics do so at once, or its death would stop every group.
+//! Metadata versions, and the replication of topics that exist only on the founding node.
 //!
-//! The founding node goes on to lead, and alone is in sync at first: the others are filled by it as
-//! after the loss of a disk.
+//! When a standalone node founds a cluster, its internal topics are replicated immediately, or its
+//! failure would stop every group. It stays the leader and is at first alone in the ISR. The other
+//! replicas catch up as after a disk loss.
 
 use std::sync::Arc;
 
@@ -17,37 +17,45 @@ use super::topic::Topic;
 use crate::base::ShardId;
 use crate::log::LeaderEpoch;
 
-/// What this version understands, as `NodeFacts::level`. 1: topics that get replicas later. 2:
-/// transactions that renew their producers. 3: configurations of groups. 4: batches that are passed
-/// on to the next leader. 5: where partitions end, for the lag of share groups. 6: partitions with
-/// records that get more replicas. 7: partitions that were on one disk only, and are lost.
-/// 8: see `REPAIR_LEVEL`. 9: relaxed replica sets.
-pub const LEVEL: u16 = RELAXED_LEVEL;
-const REPLICATING_LEVEL: u16 = 1;
-pub const RENEWING_LEVEL: u16 = 2;
-pub(super) const GROUP_CONFIG_LEVEL: u16 = 3;
-pub const PASSING_LEVEL: u16 = 4;
-pub const ENDS_LEVEL: u16 = 5;
-pub const MOVING_LEVEL: u16 = 6;
-pub(super) const LOST_LEVEL: u16 = 7;
-/// Repair of damaged ranges, detection of rolled-back disks, unclean elections, and the peer frames
-/// and commands that came with them.
-pub const REPAIR_LEVEL: u16 = 8;
-/// Replica sets whose records are committed before they are flushed, and their peer frames.
-pub(crate) const RELAXED_LEVEL: u16 = 9;
+/// The highest metadata version that this release supports, like Kafka's `metadata.version`.
+///
+/// 1. Replication of existing topics.
+/// 2. Transactions that bump the producer epoch.
+/// 3. Group configs.
+/// 4. Produce forwarding to the new leader.
+/// 5. Queries of partition end offsets, for share group lag.
+/// 6. Reassignments that add replicas.
+/// 7. Tracking of lost unreplicated partitions.
+/// 8. See `REPAIR_VERSION`.
+/// 9. Relaxed replica sets.
+pub const METADATA_VERSION: u16 = RELAXED_VERSION;
+const REPLICATION_VERSION: u16 = 1;
+pub const EPOCH_BUMP_VERSION: u16 = 2;
+pub(super) const GROUP_CONFIG_VERSION: u16 = 3;
+pub const FORWARDING_VERSION: u16 = 4;
+pub const END_OFFSETS_VERSION: u16 = 5;
+pub const REASSIGNMENT_VERSION: u16 = 6;
+pub(super) const LOST_DISK_VERSION: u16 = 7;
+/// The metadata version that adds repair of damaged ranges, detection of rolled-back disks, unclean
+/// elections, and their peer frames and commands.
+pub const REPAIR_VERSION: u16 = 8;
+/// The metadata version that adds relaxed replica sets, which commit records before the flush.
+pub(crate) const RELAXED_VERSION: u16 = 9;
 
 impl Metadata {
-    /// What every node understands. A change of a new kind must wait for it: an older node could
-    /// not follow, and would stand still.
-    pub fn level(&self) -> u16 {
+    /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,
+    /// which an older node could not apply.
+    pub fn metadata_version(&self) -> u16 {
         let all = self.members.facts.values();
         all.map(|facts| facts.level).min().unwrap_or(0)
     }
 
+    /// Checks that all nodes support the metadata version `required`.
+    ///
     /// # Errors
-    /// Some node of several could not follow a change of this level.
-    pub(super) fn check_level(&self, level: u16) -> Result<(), Refusal> {
-        if self.members.facts.is_empty() || self.level() >= level {
+    /// `NotPossible` if some node does not.
+    pub(super) fn require_metadata_version(&self, required: u16) -> Result<(), Refusal> {
+        if self.members.facts.is_empty() || self.metadata_version() >= required {
             return Ok(());
         }
         let why = "some nodes run a version that does not know this";
@@ -60,16 +68,17 @@ impl Metadata {
         factor: u16,
         kind: &SetKind,
     ) -> Result<ChangeKind, Refusal> {
-        let mut topic = Topic::clone(self.known(id)?);
+        let mut topic = Topic::clone(self.require_topic(id)?);
         if topic.runs.iter().all(|run| !run.sets.is_empty()) {
             return Err(Refusal::Unchanged);
         }
-        // Groups and transactions begin anew: without these topics there would be none any more.
+        // Lost internal topics restart empty, because groups and transactions cannot work without
+        // them.
         if !topic.is_internal() && topic.partitions().any(|place| self.is_lost(place)) {
-            let why = "the only disk with its records was lost: delete it, and create it anew";
+            let why = "the only disk with its records was lost: delete it, and create it again";
             return Err(Refusal::NotPossible { why: why.into() });
         }
-        self.check_level(REPLICATING_LEVEL)?;
+        self.require_metadata_version(REPLICATION_VERSION)?;
         for run in topic.runs.iter_mut().filter(|run| run.sets.is_empty()) {
             let sets = run.shards.iter();
             let sets = sets.map(|shard| self.set_of_founder(*shard, factor, kind));
@@ -81,30 +90,30 @@ impl Metadata {
         })
     }
 
-    /// A set that the founding node leads with this shard.
+    /// Returns a matching replica set that the founding node leads on this shard.
     fn set_of_founder(&self, shard: ShardId, factor: u16, kind: &SetKind) -> Option<SetId> {
         let founder = self.founder?;
         let mut sets = self.sets().filter(|set| set.leader == Some(founder));
-        let is_such = sets.find(|set| {
+        let found = sets.find(|set| {
             let is_led = set.nodes[0] == founder && set.shard == shard && set.joining.is_none();
             is_led && set.nodes.len() == usize::from(factor) && set.kind == *kind
         });
-        is_such.map(|set| set.id)
+        found.map(|set| set.id)
     }
 
-    /// The leaders of these sets have more to give than the others, which are filled before they
-    /// count again.
-    pub(super) fn fill_sets(&mut self, topic: &Topic) {
-        self.epochs_drawn = LeaderEpoch(self.epochs_drawn.0.saturating_add(1));
+    /// Shrinks the ISR of the topic's sets to their leaders, in a new epoch. The followers must
+    /// catch up on the newly replicated partitions before they rejoin.
+    pub(super) fn reset_isr_to_leader(&mut self, topic: &Topic) {
+        self.highest_epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(1));
         for id in topic.runs.iter().flat_map(|run| &run.sets) {
             if let Some(set) = self.members.sets.get_mut(id)
-                && set.epoch < self.epochs_drawn
+                && set.epoch < self.highest_epoch
             {
                 let set = Arc::make_mut(set);
                 set.in_sync = set.leader.into_iter().collect();
                 set.eligible.clear();
                 set.candidates = Candidates::default();
-                set.epoch = self.epochs_drawn;
+                set.epoch = self.highest_epoch;
                 set.version += 1;
             }
         }

@@ -1,8 +1,8 @@
-//! Snapshots: everything that is decided, written in parts while decisions go on.
+//! Metadata snapshots, written in parts while changes continue.
 //!
-//! A part, after kind and format: its number u32 little-endian, whether it is the last u8, then
-//! JSON. Part 0 begins with what is not a topic. Changes may lie between the parts; those that are
-//! newer than the snapshot follow from it, whichever side of the last part they lie on.
+//! After kind and format, a part has its number (u32, little-endian), a last-part flag (u8), and
+//! JSON. Part 0 starts with the cluster-wide state. Changes may be logged between the parts; all
+//! that are newer than the snapshot are replayed on top of it.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use crate::base::{NodeId, ShardId, WallMs};
 use crate::journal::Index;
 use crate::log::{LeaderEpoch, Overrides};
 
-/// The topics of one part, and groups as many: about 50 KB and a third of a millisecond, lest a
-/// core that serves clients stand still while it writes down 100,000 topics.
+/// Maximum topics, and groups, per snapshot part: about 50 KB and 0.3 ms. This keeps a snapshot of
+/// 100,000 topics from stalling a core that serves clients.
 const TOPICS_PER_PART: usize = 256;
 
 #[derive(Serialize, Deserialize)]
@@ -28,7 +28,7 @@ struct PartRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     head: Option<HeadRecord>,
     topics: Vec<TopicRecord>,
-    /// Those that have a configuration of their own.
+    /// The groups that have config overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     groups: Vec<GroupConfigRecord>,
 }
@@ -40,7 +40,7 @@ struct HeadRecord {
     nodes: Vec<(NodeId, Vec<ShardId>)>,
     #[serde(default)]
     leader_epoch: i32,
-    /// Epochs, and when they began; older versions have none.
+    /// Leader epochs and their start times. Older releases did not write them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     elections_ms: Vec<(i32, i64)>,
     next_stream: u64,
@@ -48,13 +48,13 @@ struct HeadRecord {
     retention_clock_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     brokers: Vec<BrokerConfigRecord>,
-    /// None: the only node that there is.
+    /// The founding node. Omitted if there is only one node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     founder: Option<NodeId>,
-    /// One for each node that enrolled, and one with all replica sets.
+    /// One record per registered node, and one with all replica sets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     members: Vec<Membership>,
-    /// Replica sets that are gone have their ids for ever.
+    /// The next replica set id, stored so that the ids of deleted sets are not reused.
     #[serde(default, skip_serializing_if = "is_zero")]
     next_set: u32,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -67,7 +67,7 @@ fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
 
 /// A snapshot being written.
 pub(super) struct Writer {
-    /// Where part 0 is, or will be.
+    /// The log index of part 0.
     pub first: Index,
     /// Bytes of the parts so far.
     pub bytes: u64,
@@ -75,11 +75,11 @@ pub(super) struct Writer {
     topics: Vec<Arc<Topic>>,
     groups: Vec<(Arc<str>, Arc<Overrides>)>,
     part: u32,
-    whole: bool,
+    complete: bool,
 }
 
 impl Writer {
-    /// Of everything in `metadata` now; part 0 will be at `first`.
+    /// Starts a snapshot of `metadata`, whose part 0 will be at the index `first`.
     pub fn new(metadata: &Metadata, first: Index) -> Self {
         let nodes = metadata.nodes();
         let head = HeadRecord {
@@ -101,9 +101,9 @@ impl Writer {
             founder: metadata.founder.filter(|_| metadata.nodes.len() > 1),
             members: metadata.members.as_memberships(),
             next_set: metadata.next_set,
-            epochs_drawn: match metadata.epochs_drawn == metadata.leader_epoch {
+            epochs_drawn: match metadata.highest_epoch == metadata.leader_epoch {
                 true => 0,
-                false => metadata.epochs_drawn.0,
+                false => metadata.highest_epoch.0,
             },
         };
         Self {
@@ -115,16 +115,16 @@ impl Writer {
                 .map(|(group, configs)| (group.clone(), configs.clone()))
                 .collect(),
             part: 0,
-            whole: false,
+            complete: false,
         }
     }
 
-    /// All parts are written.
-    pub fn is_whole(&self) -> bool {
-        self.whole
+    /// Returns true once all parts are written.
+    pub fn is_complete(&self) -> bool {
+        self.complete
     }
 
-    /// The next part as an entry, and whether it is the last. The same again until `advance`.
+    /// Encodes the current part, and returns whether it is the last. Repeatable until `advance`.
     pub fn part(&self) -> (Vec<u8>, bool) {
         let from = self.part as usize * TOPICS_PER_PART;
         let last = from + TOPICS_PER_PART >= self.topics.len().max(self.groups.len());
@@ -145,19 +145,19 @@ impl Writer {
         (out, last)
     }
 
-    /// The part, of this many bytes, is staged.
+    /// Moves to the next part, after the current one was staged with this size.
     pub fn advance(&mut self, bytes: usize, last: bool) {
         self.bytes += bytes as u64;
         self.part += 1;
-        self.whole = last;
+        self.complete = last;
     }
 }
 
-/// Everything at once, for a node that joins: the parts, each behind its length, u32 little-endian.
+/// Encodes a whole snapshot for a joining node. Each part has a u32 little-endian length prefix.
 pub(super) fn to_bytes(metadata: &Metadata) -> Vec<u8> {
     let mut writer = Writer::new(metadata, Index(0));
     let mut out = Vec::new();
-    while !writer.is_whole() {
+    while !writer.is_complete() {
         let (part, last) = writer.part();
         out.extend_from_slice(&(part.len() as u32).to_le_bytes());
         out.extend_from_slice(&part);
@@ -166,25 +166,25 @@ pub(super) fn to_bytes(metadata: &Metadata) -> Vec<u8> {
     out
 }
 
-pub(super) fn of_bytes(mut bytes: &[u8]) -> Result<Metadata, Unreadable> {
-    let cut = "the metadata ends too early";
+pub(super) fn from_bytes(mut bytes: &[u8]) -> Result<Metadata, Unreadable> {
+    let truncated = "the metadata snapshot is truncated";
     let mut metadata = Metadata::default();
-    let mut is_whole = false;
+    let mut is_complete = false;
     while let Some((length, rest)) = bytes.split_first_chunk() {
         let length = u32::from_le_bytes(*length) as usize;
-        let (part, rest) = rest.split_at_checked(length).ok_or(cut)?;
+        let (part, rest) = rest.split_at_checked(length).ok_or(truncated)?;
         let Logged::Part(part) = decode(part)? else {
-            return Err("a part of the metadata is none");
+            return Err("an entry of the metadata snapshot is not a part");
         };
         let part = Part::decode(part)?;
         part.restore(&mut metadata)?;
-        is_whole = part.last;
+        is_complete = part.last;
         bytes = rest;
     }
-    is_whole.then_some(metadata).ok_or(cut)
+    is_complete.then_some(metadata).ok_or(truncated)
 }
 
-/// A part that was read, as bytes.
+/// A snapshot part whose JSON is not yet parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Part<'a> {
     pub number: u32,
@@ -194,9 +194,9 @@ pub(super) struct Part<'a> {
 
 impl<'a> Part<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Unreadable> {
-        let cut = "the part of a snapshot has no head";
-        let (number, rest) = bytes.split_first_chunk().ok_or(cut)?;
-        let (last, json) = rest.split_first().ok_or(cut)?;
+        let truncated = "the snapshot part has no header";
+        let (number, rest) = bytes.split_first_chunk().ok_or(truncated)?;
+        let (last, json) = rest.split_first().ok_or(truncated)?;
         Ok(Self {
             number: u32::from_le_bytes(*number),
             last: *last != 0,
@@ -204,7 +204,7 @@ impl<'a> Part<'a> {
         })
     }
 
-    /// Adds what the part says to the state that the parts before it have made.
+    /// Applies this part to the state restored from the preceding parts.
     pub fn restore(&self, metadata: &mut Metadata) -> Result<(), Unreadable> {
         let record: PartRecord =
             serde_json::from_slice(self.json).map_err(|_| "the snapshot is malformed")?;
@@ -217,7 +217,7 @@ impl<'a> Part<'a> {
                 metadata.nodes = nodes.map(|(node, shards)| (node, shards.into())).collect();
                 metadata.founder = head.founder.or(metadata.nodes.keys().next().copied());
                 metadata.leader_epoch = LeaderEpoch(head.leader_epoch);
-                metadata.epochs_drawn = LeaderEpoch(head.epochs_drawn.max(head.leader_epoch));
+                metadata.highest_epoch = LeaderEpoch(head.epochs_drawn.max(head.leader_epoch));
                 metadata.next_set = head.next_set;
                 for membership in &head.members {
                     metadata.apply_membership(membership);

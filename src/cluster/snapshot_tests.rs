@@ -2,11 +2,11 @@ use super::super::encode::tests::{replicated_world, world};
 use super::*;
 use crate::base::random::Random;
 
-/// Every part of a snapshot, without kind and format.
+/// Returns all parts of a snapshot, without their kind and format bytes.
 fn parts(metadata: &Metadata) -> Vec<Vec<u8>> {
     let mut writer = Writer::new(metadata, Index(0));
     let mut parts = Vec::new();
-    while !writer.is_whole() {
+    while !writer.is_complete() {
         let (part, last) = writer.part();
         assert_eq!((part[0], part[1]), (KIND_SNAPSHOT, FORMAT));
         writer.advance(part.len(), last);
@@ -29,7 +29,7 @@ fn restored(parts: &[Vec<u8>]) -> Result<Metadata, Unreadable> {
 }
 
 #[test]
-fn a_snapshot_in_many_parts_comes_back_as_it_was_written() {
+fn a_snapshot_with_many_parts_round_trips() {
     for topics in [0, 1, 340, 342, 4_000] {
         let (metadata, _) = world(topics, 3);
 
@@ -75,7 +75,7 @@ fn parts_in_another_order_are_refused() {
 }
 
 #[test]
-fn bytes_that_were_changed_never_panic() {
+fn restoring_corrupt_bytes_never_panics() {
     let (metadata, _) = world(20, 6);
     let mut random = Random::with_seed(3);
     let part = parts(&metadata).swap_remove(0);
@@ -91,7 +91,7 @@ fn bytes_that_were_changed_never_panic() {
 }
 
 #[test]
-fn a_snapshot_of_a_version_that_dated_no_elections_is_read() {
+fn an_old_snapshot_without_election_times_is_restored() {
     let head = r#"{"head":{"version":9,"cluster_id":"c","nodes":[[1,[0]]],"leader_epoch":3,
         "next_stream":16,"next_producer_id":0,"retention_clock_ms":77},"topics":[]}"#;
     let bytes = [&[0, 0, 0, 0, 1], head.as_bytes()].concat();

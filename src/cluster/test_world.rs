@@ -12,7 +12,7 @@ pub struct World {
     pub metadata: Metadata,
     shards: u16,
     processes: u64,
-    /// The last write group of each journal. It only moves when a test says so.
+    /// The last flushed write group of each journal, set explicitly by tests.
     pub flushed: BTreeMap<(NodeId, ShardId), u64>,
 }
 
@@ -24,7 +24,7 @@ pub fn kind(min_in_sync: u16) -> SetKind {
 }
 
 impl World {
-    /// Nodes 1 to `nodes`, all running.
+    /// Creates a cluster with the live nodes 1 to `nodes`.
     pub fn new(nodes: u16, shards: u16) -> Self {
         let mut world = Self {
             shards,
@@ -47,12 +47,12 @@ impl World {
         self.start_with(node, |_| {});
     }
 
-    /// Registers a new process with sound disks, unless `change` says otherwise.
-    pub fn start_with(&mut self, node: NodeId, change: impl FnOnce(&mut NodeFacts)) {
+    /// Registers a new incarnation with intact disks. `change` can modify the registration.
+    pub fn start_with(&mut self, node: NodeId, change: impl FnOnce(&mut Registration)) {
         self.processes += 1;
         let shards = usize::from(self.shards);
         let known = self.metadata.member(node);
-        let mut facts = NodeFacts {
+        let mut facts = Registration {
             process: self.processes,
             state: NodeState::Live,
             listeners: Vec::new(),
@@ -60,7 +60,7 @@ impl World {
             journals: known.map_or(vec![1; shards], |known| known.journals.clone()),
             troubled: Vec::new(),
             room: None,
-            level: LEVEL,
+            level: METADATA_VERSION,
             rack: None,
             relaxes_by_default: false,
         };
@@ -111,7 +111,7 @@ impl World {
         set.expect("it is replicated").clone()
     }
 
-    /// The node reports that its logs of this set end at `offsets`, in `epoch`.
+    /// Reports that the node's logs in this set end at `offsets`, in `epoch`.
     pub fn report(&mut self, node: NodeId, set: &ReplicaSet, (epoch, offsets): (i32, u64)) {
         let end = LogEnd {
             partitions: self.metadata.set_load(set.id),

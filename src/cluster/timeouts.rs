@@ -11,22 +11,22 @@ use crate::base::{Span, Ticks};
 
 /// Fencing waits at most this long for nodes whose state is undecided.
 const FENCING_DELAY_MAX: Span = Span::seconds(2);
-/// A restarted eligible replica waits for the others, to compare its log with theirs, until no node
-/// has returned for this long: after a power cut, machines start one by one.
+/// An election waits for log reports from the rest of the ELR until no node has returned for this
+/// long. After a power cut, machines start one by one.
 const REPORTS_WAIT: Span = Span::seconds(5);
-/// It never waits longer than this, lest a node that keeps restarting prevent the election.
+/// The maximum wait for log reports, so that a crash-looping node cannot block an election.
 const REPORTS_WAIT_MAX: Span = Span::seconds(20);
-/// Unused sets are looked for at this interval, and deleted when they are found twice in a row. So
-/// a set that was just prepared for a topic stays.
+/// The interval between scans for unused sets. A set is deleted when two consecutive scans find it,
+/// which spares a set that was just prepared for a topic.
 const SWEEP_INTERVAL: Span = Span::seconds(30);
 
-/// The running timeouts of the node that leads the metadata.
+/// The controller's running timers.
 #[derive(Debug, Default)]
 pub struct Timeouts {
     fencing_delayed_since: Option<Ticks>,
-    /// Sets without a leader, and since when an eligible replica's report has been there.
+    /// For each leaderless set, the time of the first log report from an ELR member.
     reported_since: BTreeMap<SetId, Ticks>,
-    /// How many nodes were running at the last look, and when that number last rose.
+    /// The number of live nodes at the last check, and the time at which it last rose.
     live_nodes: usize,
     node_returned: Ticks,
     swept: Option<Ticks>,
@@ -47,15 +47,15 @@ impl Timeouts {
     }
 
     /// Returns the election for sets that have waited long enough for their eligible replicas.
-    pub fn overdue_election(&mut self, known: &Metadata, now: Ticks) -> Option<Command> {
-        let live = known.nodes().filter(|(node, _)| known.is_there(*node));
+    pub fn overdue_election(&mut self, metadata: &Metadata, now: Ticks) -> Option<Command> {
+        let live = metadata.nodes().filter(|(node, _)| metadata.is_live(*node));
         let live = live.count();
         if std::mem::replace(&mut self.live_nodes, live) < live {
             self.node_returned = now;
         }
         let before = std::mem::take(&mut self.reported_since);
         let mut overdue = Vec::new();
-        for set in known.sets().filter(|set| set.leader.is_none()) {
+        for set in metadata.sets().filter(|set| set.leader.is_none()) {
             // In a relaxed set the missing replica may be the only one with all committed records.
             let must_wait = set.is_relaxed && !crate::base::is_planted("relaxed sets do not wait");
             if must_wait || set.reported_eligible().is_empty() {
@@ -75,7 +75,7 @@ impl Timeouts {
     /// `Metadata::unused_sets`.
     pub fn sweep(
         &mut self,
-        known: &Metadata,
+        metadata: &Metadata,
         usual: &[(u16, SetKind)],
         now: Ticks,
     ) -> Option<Command> {
@@ -83,7 +83,7 @@ impl Timeouts {
             return None;
         }
         self.swept = Some(now);
-        let before = std::mem::replace(&mut self.unused, known.unused_sets(usual));
+        let before = std::mem::replace(&mut self.unused, metadata.unused_sets(usual));
         let sets: Vec<SetId> = before.intersection(&self.unused).copied().collect();
         (!sets.is_empty()).then_some(Command::DeleteSets { sets })
     }

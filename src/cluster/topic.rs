@@ -1,4 +1,4 @@
-//! A topic and where its partitions are.
+//! Topic metadata and partition locations.
 
 use std::sync::Arc;
 
@@ -9,47 +9,47 @@ use crate::base::ShardId;
 use crate::journal::StreamId;
 use crate::log::{Overrides, TopicConfig};
 
-/// The broker's own topics, by Kafka's names.
+/// The names of Kafka's internal topics.
 pub const INTERNAL_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__share_group_state",
     "__transaction_state",
 ];
 
-/// One topic. Shared between the copies of the metadata; never changed in place.
+/// The metadata of one topic. Immutable, and shared between the copies of `Metadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
     pub name: Arc<str>,
     pub id: Uuid,
-    /// What was set for the topic.
+    /// The topic's config overrides.
     pub overrides: Overrides,
-    /// What follows from it.
+    /// The config parsed from `overrides`.
     pub config: Arc<TopicConfig>,
-    /// In order, without gaps, none empty.
+    /// The partitions, as consecutive non-empty ranges.
     pub(super) runs: Vec<Run>,
 }
 
-/// Where one partition lives.
+/// The location of a partition: its journal stream, shard and replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartitionPlace {
+pub struct PartitionLocation {
     pub partition: u32,
     pub stream: StreamId,
-    /// The same on every node that has the partition.
+    /// The owning shard, which is the same on every replica.
     pub shard: ShardId,
-    /// The nodes that have it. None: the founding node alone.
+    /// The replica set, or `None` if the partition exists only on the founding node.
     pub set: Option<SetId>,
 }
 
-/// Partitions that were created together: 100,000 of them take as much room as one. Their streams
-/// are consecutive.
+/// A range of partitions that were created together, with consecutive stream ids. Its size does not
+/// depend on the partition count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub first: u32,
     pub count: u32,
     pub first_stream: StreamId,
-    /// Taken in turn, over and over; never empty.
+    /// The shards to which the partitions are assigned round-robin. Never empty.
     pub shards: Vec<ShardId>,
-    /// The replica set that belongs to each of `shards`; empty if the founding node alone has them.
+    /// The replica set for each entry of `shards`. Empty if the partitions are unreplicated.
     pub sets: Vec<SetId>,
 }
 
@@ -58,14 +58,14 @@ impl Run {
         self.first + self.count
     }
 
-    fn place(&self, partition: u32) -> PartitionPlace {
+    fn location(&self, partition: u32) -> PartitionLocation {
         let step = partition - self.first;
-        let turn = step as usize % self.shards.len();
-        PartitionPlace {
+        let slot = step as usize % self.shards.len();
+        PartitionLocation {
             partition,
             stream: StreamId(self.first_stream.0 + u64::from(step)),
-            shard: self.shards[turn],
-            set: self.sets.get(turn).copied(),
+            shard: self.shards[slot],
+            set: self.sets.get(slot).copied(),
         }
     }
 
@@ -73,7 +73,7 @@ impl Run {
         (self.first..self.end()).contains(&partition)
     }
 
-    /// Its partitions `from .. until`, as far as it has them. None: it has none.
+    /// Returns the intersection with the partitions `from .. until`, or `None` if it is empty.
     fn part(&self, from: u32, until: u32) -> Option<Self> {
         let (from, until) = (from.max(self.first), until.min(self.end()));
         if from >= until {
@@ -81,10 +81,10 @@ impl Run {
         }
         let step = from - self.first;
         let (mut shards, mut sets) = (self.shards.clone(), self.sets.clone());
-        let turn = step as usize % shards.len();
-        shards.rotate_left(turn);
+        let slot = step as usize % shards.len();
+        shards.rotate_left(slot);
         if !sets.is_empty() {
-            sets.rotate_left(turn);
+            sets.rotate_left(slot);
         }
         Some(Self {
             first: from,
@@ -95,38 +95,38 @@ impl Run {
         })
     }
 
-    /// Partitions that follow each other, with a set each or none at all.
-    fn of(places: &[PartitionPlace]) -> Self {
-        let turn = |place: &PartitionPlace| (place.shard, place.set);
-        let all: Vec<_> = places.iter().map(turn).collect();
-        // What repeats itself is written once.
-        let repeats = |turns: &usize| all[*turns..].iter().eq(&all[..all.len() - turns]);
-        let turns = (1..all.len()).find(repeats).unwrap_or(all.len());
+    /// Builds a run from consecutive partitions, of which all or none have a replica set.
+    fn of(locations: &[PartitionLocation]) -> Self {
+        let slot = |location: &PartitionLocation| (location.shard, location.set);
+        let all: Vec<_> = locations.iter().map(slot).collect();
+        // A repeating assignment is stored only once.
+        let repeats = |period: &usize| all[*period..].iter().eq(&all[..all.len() - period]);
+        let period = (1..all.len()).find(repeats).unwrap_or(all.len());
         Self {
-            first: places[0].partition,
-            count: places.len() as u32,
-            first_stream: places[0].stream,
-            shards: all[..turns].iter().map(|(shard, _)| *shard).collect(),
-            sets: all[..turns].iter().filter_map(|(_, set)| *set).collect(),
+            first: locations[0].partition,
+            count: locations.len() as u32,
+            first_stream: locations[0].stream,
+            shards: all[..period].iter().map(|(shard, _)| *shard).collect(),
+            sets: all[..period].iter().filter_map(|(_, set)| *set).collect(),
         }
     }
 
-    /// How many of its partitions each shard has, with repetitions of a shard.
+    /// Returns the partition count for each entry of `shards`. A shard may occur more than once.
     pub fn counts(&self) -> impl Iterator<Item = (ShardId, u32)> + '_ {
         let shards = self.shards.iter().enumerate();
-        shards.map(|(turn, shard)| (*shard, self.count_of(turn)))
+        shards.map(|(slot, shard)| (*shard, self.count_of(slot)))
     }
 
-    /// The same for replica sets.
+    /// Returns the partition count for each entry of `sets`. A set may occur more than once.
     pub fn set_counts(&self) -> impl Iterator<Item = (SetId, u32)> + '_ {
         let sets = self.sets.iter().enumerate();
-        sets.map(|(turn, set)| (*set, self.count_of(turn)))
+        sets.map(|(slot, set)| (*set, self.count_of(slot)))
     }
 
-    fn count_of(&self, turn: usize) -> u32 {
-        let turns = self.shards.len() as u32;
-        let (each, rest) = (self.count / turns, self.count % turns);
-        each + u32::from((turn as u32) < rest)
+    fn count_of(&self, slot: usize) -> u32 {
+        let period = self.shards.len() as u32;
+        let (each, rest) = (self.count / period, self.count % period);
+        each + u32::from((slot as u32) < rest)
     }
 }
 
@@ -135,25 +135,25 @@ impl Topic {
         self.runs.last().map_or(0, Run::end)
     }
 
-    pub fn partition(&self, partition: u32) -> Option<PartitionPlace> {
+    pub fn partition(&self, partition: u32) -> Option<PartitionLocation> {
         let after = self.runs.partition_point(|run| run.first <= partition);
         let run = &self.runs[after.checked_sub(1)?];
-        (partition < run.end()).then(|| run.place(partition))
+        (partition < run.end()).then(|| run.location(partition))
     }
 
-    /// All partitions, in order.
-    pub fn partitions(&self) -> impl Iterator<Item = PartitionPlace> + '_ {
+    /// Returns all partitions in order.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionLocation> + '_ {
         self.partitions_from(0)
     }
 
-    /// Partitions from `first` on, in order.
-    pub fn partitions_from(&self, first: u32) -> impl Iterator<Item = PartitionPlace> + '_ {
+    /// Returns the partitions from `first` on, in order.
+    pub fn partitions_from(&self, first: u32) -> impl Iterator<Item = PartitionLocation> + '_ {
         self.runs.iter().flat_map(move |run| {
-            (run.first.max(first)..run.end()).map(move |partition| run.place(partition))
+            (run.first.max(first)..run.end()).map(move |partition| run.location(partition))
         })
     }
 
-    /// A topic of no partitions, for which this was set.
+    /// Creates a topic with these config overrides and no partitions.
     #[cfg(test)]
     pub fn for_test(overrides: Overrides) -> Self {
         let config = TopicConfig::from_overrides(&overrides).expect("valid");
@@ -166,32 +166,34 @@ impl Topic {
         }
     }
 
-    /// These partitions, which follow each other, are on other replica sets from now on.
-    pub(super) fn place_anew(&mut self, places: &[PartitionPlace]) {
-        let (Some(first), Some(last)) = (places.first(), places.last()) else {
+    /// Replaces the locations of consecutive partitions, to move them to other replica sets.
+    pub(super) fn reassign(&mut self, locations: &[PartitionLocation]) {
+        let (Some(first), Some(last)) = (locations.first(), locations.last()) else {
             return;
         };
         let (from, until) = (first.partition, last.partition + 1);
         let mut runs: Vec<Run> = Vec::new();
         for run in &self.runs {
             runs.extend(run.part(run.first, from));
-            let own = places.iter().filter(|place| run.has(place.partition));
-            let own: Vec<PartitionPlace> = own.copied().collect();
-            let alike = own.chunk_by(|one, next| one.set.is_some() == next.set.is_some());
+            let in_run = locations
+                .iter()
+                .filter(|location| run.has(location.partition));
+            let in_run: Vec<PartitionLocation> = in_run.copied().collect();
+            let alike = in_run.chunk_by(|one, next| one.set.is_some() == next.set.is_some());
             runs.extend(alike.map(Run::of));
             runs.extend(run.part(until, run.end()));
         }
         self.runs = runs;
     }
 
-    /// The stream after the last that this topic has.
+    /// Returns one more than the topic's highest stream id.
     pub(super) fn streams_end(&self) -> u64 {
         let end = |run: &Run| run.first_stream.0 + u64::from(run.count);
         self.runs.iter().map(end).max().unwrap_or(0)
     }
 
-    /// True for the broker's own topics. Consumers by pattern pass over them, so
-    /// a user's topic must not become one by its underscores.
+    /// Returns true for Kafka's internal topics. Pattern subscriptions skip them, so leading
+    /// underscores alone must not make a topic internal.
     pub fn is_internal(&self) -> bool {
         INTERNAL_TOPICS.contains(&&*self.name)
     }
@@ -222,12 +224,12 @@ mod tests {
     }
 
     #[test]
-    fn partitions_take_their_shards_in_turn_and_their_streams_in_order() {
+    fn partitions_get_shards_round_robin_and_consecutive_streams() {
         let topic = topic();
 
         let found: Vec<_> = topic
             .partitions()
-            .map(|place| (place.stream.0, place.shard.0))
+            .map(|location| (location.stream.0, location.shard.0))
             .collect();
 
         let expected = [
@@ -240,7 +242,11 @@ mod tests {
             (41, 3),
         ];
         assert_eq!(found, expected);
-        assert!((0..7).all(|n| topic.partition(n).is_some_and(|place| place.partition == n)));
+        assert!((0..7).all(|n| {
+            topic
+                .partition(n)
+                .is_some_and(|location| location.partition == n)
+        }));
         assert_eq!(topic.partition(7), None);
         assert_eq!(topic.partitions_from(6).count(), 1);
         assert_eq!(topic.streams_end(), 42);

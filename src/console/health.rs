@@ -1,25 +1,30 @@
-//! Whether the broker can serve, and what is missing.
+//! The readiness check: whether the broker can serve, and why not.
 
 use crate::base::{NodeId, Reading, ReadingValue, ShardId};
 use crate::runtime::real::ShardPhase;
 
-/// The reading that tells of a failed disk, by its name.
+/// The metric that is 1 after a disk failure.
 const FAILED: &str = "thalweg_journal_failed";
-/// The one that tells whether there is a link to another node.
+/// The metric that is 1 while the link to a peer is up.
 const PEER_UP: &str = "thalweg_peer_up";
 /// The reading that is 1 while this node is cut off from the metadata quorum.
 const QUORUM_LOST: &str = "thalweg_quorum_lost";
 
-/// A sentence for each shard that does not serve.
-pub(super) fn missing(
+/// Returns a reason for each shard that is not ready.
+pub(super) fn not_ready_reasons(
     shards: impl Iterator<Item = (ShardId, ShardPhase, Vec<Reading>)>,
 ) -> Vec<String> {
     shards
-        .filter_map(|(id, phase, readings)| Some(format!("shard {id}: {}", why(phase, &readings)?)))
+        .filter_map(|(id, phase, readings)| {
+            Some(format!(
+                "shard {id}: {}",
+                not_ready_reason(phase, &readings)?
+            ))
+        })
         .collect()
 }
 
-fn why(phase: ShardPhase, readings: &[Reading]) -> Option<String> {
+fn not_ready_reason(phase: ShardPhase, readings: &[Reading]) -> Option<String> {
     match phase {
         ShardPhase::Boots(100) => Some(format!(
             "starting, its journal is read; waits for {}",
@@ -91,35 +96,38 @@ mod tests {
             ),
         ];
 
-        let words = missing(shards.into_iter()).join("; ");
+        let message = not_ready_reasons(shards.into_iter()).join("; ");
 
-        assert!(words.contains("shard 0: starting, 40 %"), "{words}");
-        assert!(!words.contains("shard 1"), "{words}");
-        assert!(words.contains("shard 2: its disk has failed"), "{words}");
-        assert!(words.contains("shard 3: stopping"), "{words}");
+        assert!(message.contains("shard 0: starting, 40 %"), "{message}");
+        assert!(!message.contains("shard 1"), "{message}");
         assert!(
-            words.contains("shard 4: starting, its journal is read"),
-            "{words}"
+            message.contains("shard 2: its disk has failed"),
+            "{message}"
         );
-        assert!(words.ends_with("no link to node 3"), "{words}");
+        assert!(message.contains("shard 3: stopping"), "{message}");
+        assert!(
+            message.contains("shard 4: starting, its journal is read"),
+            "{message}"
+        );
+        assert!(message.ends_with("no link to node 3"), "{message}");
     }
 
     #[test]
     fn a_node_without_its_quorum_is_not_ready_and_one_that_only_misses_a_peer_is() {
         let reason = |is_lost| {
             let peer = Reading::whole(&PEER_METRIC, 0).of("node", "2000");
-            why(
+            not_ready_reason(
                 ShardPhase::Serves,
                 &[peer, Reading::whole(&QUORUM_METRIC, is_lost)],
             )
         };
 
         assert_eq!(reason(0), None);
-        let words = reason(1).expect("it is not ready");
+        let message = reason(1).expect("it is not ready");
         assert!(
-            words.starts_with("cut off from the metadata quorum"),
-            "{words}"
+            message.starts_with("cut off from the metadata quorum"),
+            "{message}"
         );
-        assert!(words.ends_with("no link to node 2"), "{words}");
+        assert!(message.ends_with("no link to node 2"), "{message}");
     }
 }

@@ -1,13 +1,13 @@
-//! Console: HTTP on a thread of its own, for metrics and health.
+//! Console: the HTTP server for metrics and health checks, on a dedicated thread.
 //!
-//! Knows: HTTP, Prometheus' text format, the readings that shards publish.
-//! Must not know: any room's insides; how a reading comes about.
+//! Knows: HTTP, the Prometheus text format, the readings that shards publish.
+//! Must not know: the internals of other modules; how a reading is computed.
 //! May use: `base`, `runtime` (its published readings). Used by: `cli`.
 //!
-//! `/metrics` has every shard's readings. `/livez` answers while the process does. `/readyz` is 200
-//! while every shard serves, and says what is missing otherwise. A connection is there for one
-//! request, so that none can be held for long.
-//! Begin at `serve`.
+//! `/metrics` reports every shard's readings. `/livez` responds while the process runs. `/readyz`
+//! returns 200 while every shard is serving, and otherwise the reasons. Each connection serves one
+//! request, so that none stays open for long.
+//! Start reading at `serve`.
 
 mod health;
 mod text;
@@ -29,22 +29,22 @@ use crate::base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
 use crate::runtime::real::Stats;
 
 const TEXT: &str = "text/plain; charset=utf-8";
-/// Prometheus' text format, by its version.
+/// The content type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The pause after a connection could not be taken: no descriptor is free, or the peer has gone.
+/// The backoff after a failed `accept` (out of descriptors, or the peer disconnected).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves until the process ends, on a thread of its own. Returns where it listens.
+/// Starts the HTTP server thread, which runs until the process exits. Returns its address.
 ///
-/// An error when the socket refuses, or no thread can be started.
+/// Fails on a socket error or if the thread cannot be spawned.
 pub fn serve(listener: TcpListener, stats: Arc<Stats>) -> std::io::Result<SocketAddr> {
     let wait = Duration::from_nanos(CONSOLE_WAIT.0);
-    begin(listener, stats, CONSOLE_CONNECTIONS_MAX, wait)
+    spawn_server(listener, stats, CONSOLE_CONNECTIONS_MAX, wait)
 }
 
-/// As `serve`, with these bounds: see `answer`.
-fn begin(
+/// Like `serve`, with an explicit connection limit and timeout; see `accept_loop`.
+fn spawn_server(
     listener: TcpListener,
     stats: Arc<Stats>,
     connections_max: usize,
@@ -58,8 +58,8 @@ fn begin(
     stats.will_be_read();
     let thread = std::thread::Builder::new().name("console".to_owned());
     thread.spawn(move || {
-        let answering = answer(listener, stats, connections_max, wait);
-        if let Err(error) = runtime.block_on(answering) {
+        let server = accept_loop(listener, stats, connections_max, wait);
+        if let Err(error) = runtime.block_on(server) {
             tracing::error!(
                 %error,
                 "the HTTP server of metrics and health checks has stopped; restart the broker"
@@ -69,18 +69,18 @@ fn begin(
     Ok(address)
 }
 
-/// Answers one request of each connection, which is closed after `wait` at the latest. One
-/// connection too many closes the oldest, so that idle ones keep no client out.
+/// Serves one request per connection and closes it after at most `wait`. At the connection limit,
+/// closes the oldest connection, so that idle ones cannot lock clients out.
 ///
-/// Ends only if the listener can not be used.
-async fn answer(
+/// Returns only if the listener is unusable.
+async fn accept_loop(
     listener: TcpListener,
     stats: Arc<Stats>,
     connections_max: usize,
     wait: Duration,
 ) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    // The newest ones; some have ended.
+    // The most recent connections, some of which have already closed.
     let mut connections = VecDeque::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
@@ -121,7 +121,7 @@ fn respond(method: &Method, path: &str, stats: &Stats) -> Response<String> {
     response
 }
 
-/// Status, content type and text.
+/// An HTTP response: status, content type and body.
 type Page = (StatusCode, &'static str, String);
 
 fn page(path: &str, stats: &Stats) -> Option<Page> {
@@ -130,7 +130,7 @@ fn page(path: &str, stats: &Stats) -> Option<Page> {
         "/" => ok(TEXT, "/metrics\n/livez\n/readyz\n".to_owned()),
         "/metrics" => {
             let shards = stats.all().map(|(id, stats)| (id, stats.readings()));
-            ok(PROMETHEUS, text::of(&shards.collect::<Vec<_>>()))
+            ok(PROMETHEUS, text::render(&shards.collect::<Vec<_>>()))
         }
         "/livez" => ok(TEXT, "ok\n".to_owned()),
         "/readyz" => Some(ready(stats)),
@@ -142,7 +142,7 @@ fn ready(stats: &Stats) -> Page {
     let shards = stats
         .all()
         .map(|(id, stats)| (id, stats.phase(), stats.readings()));
-    let missing = health::missing(shards);
+    let missing = health::not_ready_reasons(shards);
     match missing.is_empty() {
         true => (StatusCode::OK, TEXT, "ready\n".to_owned()),
         false => {
@@ -162,22 +162,22 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
-    /// A console with these bounds, which serves until the process ends.
+    /// Starts a console with these limits, which runs until the process exits.
     fn console(connections_max: usize, wait: Duration) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let stats = Arc::new(Stats::new([ShardId(0)]));
-        begin(listener, stats, connections_max, wait).expect("it serves")
+        spawn_server(listener, stats, connections_max, wait).expect("it serves")
     }
 
     fn connect(at: SocketAddr) -> TcpStream {
         let stream = TcpStream::connect(at).expect("it listens");
         let set = stream.set_read_timeout(Some(LONG / 2));
-        set.expect("a time-out");
+        set.expect("a timeout");
         stream
     }
 
     #[test]
-    fn pages_are_only_read_and_others_are_not_found() {
+    fn pages_are_read_only_and_unknown_paths_return_404() {
         let stats = Stats::new([ShardId(0)]);
         let status = |method, path| respond(&method, path, &stats).status().as_u16();
 
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_asks_nothing_is_closed_in_time() {
+    fn an_idle_connection_is_closed_after_the_timeout() {
         let mut silent = connect(console(8, Duration::from_millis(20)));
 
         assert_eq!(silent.read(&mut [0]).expect("the end"), 0);
@@ -203,11 +203,11 @@ mod tests {
         let request = next.write_all(b"GET /livez HTTP/1.1\r\nHost: here\r\n\r\n");
         request.expect("it is read");
 
-        let mut answer = String::new();
-        let read = next.read_to_string(&mut answer);
+        let mut response = String::new();
+        let read = next.read_to_string(&mut response);
 
         read.expect("one answer, and the end");
-        assert!(answer.ends_with("\r\n\r\nok\n"), "{answer}");
+        assert!(response.ends_with("\r\n\r\nok\n"), "{response}");
         assert_eq!(oldest.read(&mut [0]).expect("the end"), 0);
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::base::reading::SPREAD_BOUNDS;
-use crate::base::{Metric, MetricKind, Reading, ReadingValue, ShardId, Spread};
+use crate::base::reading::BUCKET_BOUNDS;
+use crate::base::{Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram};
 
-/// Every reading of every shard, those of one metric together, as the format wants.
-pub(super) fn of(shards: &[(ShardId, Vec<Reading>)]) -> String {
+/// Renders the readings of all shards, grouped by metric as the format requires.
+pub(super) fn render(shards: &[(ShardId, Vec<Reading>)]) -> String {
     let mut metrics: BTreeMap<&str, (&Metric, String)> = BTreeMap::new();
     for (shard, readings) in shards {
         for reading in readings {
@@ -47,15 +47,15 @@ fn add(out: &mut String, shard: ShardId, reading: &Reading) {
             writeln!(out, "{name}{{{labels}}} {}", seconds(span.0))
         }
         ReadingValue::Spread(spread) => {
-            add_spread(out, name, &labels, spread);
+            add_histogram(out, name, &labels, spread);
             Ok(())
         }
     };
 }
 
-fn add_spread(out: &mut String, name: &str, labels: &str, spread: &Spread) {
+fn add_histogram(out: &mut String, name: &str, labels: &str, spread: &SpanHistogram) {
     let mut below = 0;
-    for (bound, count) in SPREAD_BOUNDS.iter().zip(spread.counts) {
+    for (bound, count) in BUCKET_BOUNDS.iter().zip(spread.counts) {
         below += count;
         let bound = seconds(bound.0);
         let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {below}");
@@ -87,7 +87,7 @@ mod tests {
     static LONGEST: Metric = Metric::gauge("longest_seconds", "The longest.");
 
     #[test]
-    fn readings_of_one_metric_stand_together_under_one_head() {
+    fn readings_of_one_metric_are_grouped_under_one_header() {
         let readings = |count| {
             vec![
                 Reading::whole(&REQUESTS, count).of("api", "Fetch"),
@@ -95,7 +95,7 @@ mod tests {
             ]
         };
 
-        let text = of(&[(ShardId(0), readings(3)), (ShardId(1), readings(4))]);
+        let text = render(&[(ShardId(0), readings(3)), (ShardId(1), readings(4))]);
 
         let expected = "# HELP longest_seconds The longest.\n\
             # TYPE longest_seconds gauge\n\
@@ -109,13 +109,13 @@ mod tests {
     }
 
     #[test]
-    fn a_spread_has_cumulative_buckets_a_sum_and_a_count() {
-        let mut spread = Spread::default();
+    fn a_histogram_has_cumulative_buckets_a_sum_and_a_count() {
+        let mut spread = SpanHistogram::default();
         for span in [Span(40_000), Span(60_000), Span::seconds(7)] {
             spread.note(span);
         }
 
-        let text = of(&[(ShardId(0), vec![Reading::spread(&TIMES, spread)])]);
+        let text = render(&[(ShardId(0), vec![Reading::spread(&TIMES, spread)])]);
 
         assert!(
             text.contains("request_seconds_bucket{shard=\"0\",le=\"0.00005\"} 1\n"),
@@ -135,10 +135,10 @@ mod tests {
     }
 
     #[test]
-    fn labels_can_not_break_out_of_their_quotes() {
+    fn label_values_are_escaped() {
         let reading = Reading::whole(&REQUESTS, 1).of("api", "a\"b\\c\n");
 
-        let text = of(&[(ShardId(0), vec![reading])]);
+        let text = render(&[(ShardId(0), vec![reading])]);
 
         assert!(
             text.ends_with("requests_total{shard=\"0\",api=\"a\\\"b\\\\c\\n\"} 1\n"),

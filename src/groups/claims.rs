@@ -1,83 +1,89 @@
-//! Ids that belong to share groups. Those groups are coordinated elsewhere (`shares`), but an id is
-//! that of one group: who wants it for a share group claims it here first, and no consumer can have
-//! it until that group is deleted.
+//! Group ids reserved for share groups. Share groups are coordinated in `shares`, but all group
+//! types use one namespace. A share group therefore claims its id here first, which keeps other
+//! groups from using it until the share group is deleted.
 //!
-//! A claim is durable before it is answered, as Kafka's `ShareGroupMetadata`.
+//! A claim is persisted as Kafka's `ShareGroupMetadata` record before it is acknowledged.
 
 use std::collections::BTreeMap;
 
-use super::ask::{Answer, Ask, Caller, GroupId, Joined};
-use super::context::{After, Context, Usage, WriteId};
+use super::context::{Context, OnWritten, Usage, WriteId};
 use super::error::GroupError;
 use super::records::Change;
+use super::request::{Caller, GroupId, GroupRequest, GroupResponse, Joined};
 
-/// What a claim takes in memory besides its id.
+/// Estimated memory of a claim, excluding the group id.
 const CLAIM_BYTES: usize = 128;
 
-/// The ids that share groups have.
+/// The group ids reserved for share groups.
 #[derive(Debug, Default)]
 pub(super) struct Claims(BTreeMap<GroupId, Claim>);
 
 #[derive(Debug)]
 struct Claim {
-    /// That of `__consumer_offsets` to which the id belongs.
+    /// The `__consumer_offsets` partition of the group id.
     partition: u32,
-    /// The write that makes it durable.
+    /// The write that persists the claim.
     write: Option<WriteId>,
-    /// The share group is being deleted.
-    is_going: bool,
+    /// Whether the share group is being deleted.
+    is_deleting: bool,
 }
 
 impl Claims {
-    /// Answers a question about the id of a share group, or about one that is to be that. None: it
-    /// is about neither. `taken`: why no share group can have the id.
-    pub fn ask(
+    /// Handles claims, releases and requests for a claimed id. Returns `None` for other requests.
+    /// `conflict` is the error to return if another group type already uses the id.
+    pub fn handle(
         &mut self,
         (caller, partition): (Caller, u32),
-        ask: &Ask,
-        taken: Option<GroupError>,
+        request: &GroupRequest,
+        conflict: Option<GroupError>,
         cx: &mut Context<'_>,
     ) -> Option<()> {
-        let group = ask.group()?;
+        let group = request.group()?;
         let is_claimed = self.0.contains_key(group);
-        let refused = match (ask, taken) {
-            (Ask::Claim { .. }, Some(error)) => ask.refused(error),
-            (Ask::Claim { .. }, None) => {
+        let refused = match (request, conflict) {
+            (GroupRequest::Claim { .. }, Some(error)) => request.refused(error),
+            (GroupRequest::Claim { .. }, None) => {
                 self.claim((caller, partition), group, cx);
                 return Some(());
             }
-            (Ask::Release { .. }, _) => {
+            (GroupRequest::Release { .. }, _) => {
                 self.release(caller, group, cx);
                 return Some(());
             }
             _ if !is_claimed => return None,
-            (Ask::Delete { .. }, _) => {
+            (GroupRequest::Delete { .. }, _) => {
                 self.release(caller, group, cx);
                 return Some(());
             }
-            // These are answered as if the group was not there.
-            (Ask::Sync(_) | Ask::Heartbeat(_) | Ask::Leave { .. } | Ask::Fetch { .. }, _) => {
+            // Handle these as if the group did not exist.
+            (
+                GroupRequest::Sync(_)
+                | GroupRequest::Heartbeat(_)
+                | GroupRequest::Leave { .. }
+                | GroupRequest::Fetch { .. },
+                _,
+            ) => {
                 return None;
             }
-            (Ask::Join(_), _) => {
+            (GroupRequest::Join(_), _) => {
                 let refused = Joined::refused("", GroupError::InconsistentProtocol);
-                Answer::Joined(Box::new(refused))
+                GroupResponse::Joined(Box::new(refused))
             }
-            _ => ask.refused(GroupError::OtherKind),
+            _ => request.refused(GroupError::OtherKind),
         };
-        cx.answer(caller, refused);
+        cx.respond(caller, refused);
         Some(())
     }
 
     fn claim(&mut self, (caller, partition): (Caller, u32), group: &GroupId, cx: &mut Context<'_>) {
-        let claimed = Answer::Claimed(Ok(()));
+        let claimed = GroupResponse::Claimed(Ok(()));
         match self.0.get(group) {
-            Some(own) if own.is_going => {
-                return cx.answer(caller, claimed.failed(GroupError::NotAvailable));
+            Some(claim) if claim.is_deleting => {
+                return cx.respond(caller, claimed.failed(GroupError::NotAvailable));
             }
-            Some(own) => return cx.answer_after(own.write, caller, claimed),
+            Some(claim) => return cx.respond_after(claim.write, caller, claimed),
             None if cx.is_full() => {
-                return cx.answer(caller, claimed.failed(GroupError::GroupFull));
+                return cx.respond(caller, claimed.failed(GroupError::GroupFull));
             }
             None => {}
         }
@@ -85,39 +91,45 @@ impl Claims {
         self.put(group, partition, Some(write), cx.usage);
     }
 
-    /// The share group is gone.
+    /// Writes the tombstone that releases the id of a deleted share group.
     fn release(&mut self, caller: Caller, group: &GroupId, cx: &mut Context<'_>) {
-        let deleted = Answer::Deleted(Ok(()));
+        let deleted = GroupResponse::Deleted(Ok(()));
         match self.0.get_mut(group) {
-            Some(own) => {
-                own.is_going = true;
-                write(cx, (caller, own.partition), (group, false), deleted);
+            Some(claim) => {
+                claim.is_deleting = true;
+                write(cx, (caller, claim.partition), (group, false), deleted);
             }
-            None => cx.answer(caller, deleted),
+            None => cx.respond(caller, deleted),
         }
     }
 
-    /// The record of a claim is durable, or could not be written: then all is as before.
-    pub fn settle(&mut self, group: &GroupId, is_there: bool, is_durable: bool, usage: &mut Usage) {
-        if is_there != is_durable {
-            self.forget(group, usage);
-        } else if let Some(own) = self.0.get_mut(group) {
-            own.is_going = false;
+    /// Completes the write of a claim or its tombstone, rolling back on failure.
+    pub fn on_written(
+        &mut self,
+        group: &GroupId,
+        exists: bool,
+        is_durable: bool,
+        usage: &mut Usage,
+    ) {
+        if exists != is_durable {
+            self.remove(group, usage);
+        } else if let Some(claim) = self.0.get_mut(group) {
+            claim.is_deleting = false;
         }
     }
 
-    /// The record is read again.
-    pub fn replay(&mut self, group: &GroupId, partition: u32, is_there: bool, usage: &mut Usage) {
-        self.forget(group, usage);
-        if is_there {
+    /// Replays a claim record or its tombstone.
+    pub fn replay(&mut self, group: &GroupId, partition: u32, exists: bool, usage: &mut Usage) {
+        self.remove(group, usage);
+        if exists {
             self.put(group, partition, None, usage);
         }
     }
 
-    /// Another coordinator has this partition now.
+    /// Drops the claims of a partition that moved to another coordinator.
     pub fn close(&mut self, partition: u32, usage: &mut Usage) {
-        let is_there = |_: &GroupId, own: &mut Claim| own.partition == partition;
-        for (group, _) in self.0.extract_if(.., is_there) {
+        let in_partition = |_: &GroupId, claim: &mut Claim| claim.partition == partition;
+        for (group, _) in self.0.extract_if(.., in_partition) {
             usage.sub(bytes(&group));
         }
     }
@@ -132,12 +144,12 @@ impl Claims {
         let claim = Claim {
             partition,
             write,
-            is_going: false,
+            is_deleting: false,
         };
         self.0.insert(group.clone(), claim);
     }
 
-    fn forget(&mut self, group: &GroupId, usage: &mut Usage) {
+    fn remove(&mut self, group: &GroupId, usage: &mut Usage) {
         if self.0.remove(group).is_some() {
             usage.sub(bytes(group));
         }
@@ -151,10 +163,18 @@ fn bytes(group: &GroupId) -> usize {
 fn write(
     cx: &mut Context<'_>,
     (caller, partition): (Caller, u32),
-    (group, is_there): (&GroupId, bool),
-    answer: Answer,
+    (group, exists): (&GroupId, bool),
+    response: GroupResponse,
 ) -> WriteId {
     let group = group.clone();
-    let changes = vec![Change::Claim { group, is_there }];
-    cx.write(partition, changes, None, After::Answer { caller, answer })
+    let changes = vec![Change::Claim {
+        group,
+        is_there: exists,
+    }];
+    cx.write(
+        partition,
+        changes,
+        None,
+        OnWritten::Respond { caller, response },
+    )
 }

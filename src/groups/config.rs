@@ -1,11 +1,11 @@
-//! What an operator may set, under Kafka's names, and where a group belongs.
+//! Group coordinator configuration, and the mapping from groups to partitions.
 
 use crate::base::ByteCount;
 use crate::base::limits::{GROUP_MEMORY_BYTES, MEMBER_PROTOCOLS_MAX};
 
-use super::ask::Ask;
 use super::consumer::assign::Assignor;
 use super::error::GroupError;
+use super::request::GroupRequest;
 
 /// The topic that holds groups and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -29,13 +29,13 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`
     pub retention_check_ms: u32,
-    /// Memory that groups and offsets of one shard may take; more of them are refused beyond it.
+    /// Memory limit per shard. New members and offsets are rejected beyond it.
     pub memory: ByteCount,
     pub consumer: ConsumerConfig,
     pub streams: StreamsConfig,
 }
 
-/// What is for streams groups alone. Times in milliseconds.
+/// Settings of streams groups. Times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamsConfig {
     /// `group.streams.session.timeout.ms`
@@ -52,7 +52,7 @@ pub struct StreamsConfig {
     pub assignment_interval_ms: i32,
     /// `group.streams.task.offset.interval.ms`
     pub task_offset_interval_ms: i32,
-    /// `group.streams.acceptable.recovery.lag`: for the members, which say when they are that near.
+    /// `group.streams.acceptable.recovery.lag`, which is passed on to the members.
     pub acceptable_recovery_lag: i64,
 }
 
@@ -71,7 +71,7 @@ impl Default for StreamsConfig {
     }
 }
 
-/// What is for consumer groups alone. Times in milliseconds.
+/// Settings of consumer groups (KIP-848). Times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerConfig {
     /// `group.consumer.session.timeout.ms`
@@ -80,37 +80,37 @@ pub struct ConsumerConfig {
     pub heartbeat_interval_ms: i32,
     /// `group.consumer.max.size`
     pub members_max: u32,
-    /// `group.consumer.assignors`: those there are, the default first.
+    /// `group.consumer.assignors`: the enabled assignors, the default first.
     pub assignors: [Option<Assignor>; Assignor::ALL.len()],
     /// `group.consumer.migration.policy`
     pub migration: Migration,
 }
 
 impl ConsumerConfig {
-    /// The assignor of groups whose members ask for none.
+    /// Returns the default assignor, used when no member requests one.
     pub fn assignor(&self) -> Assignor {
         let first = self.assignors.iter().flatten().next();
         first.copied().unwrap_or(Assignor::Uniform)
     }
 
-    /// Reads a list of names, the default first.
+    /// Parses a comma-separated list of assignor names, the default first.
     pub fn assignors_of(names: &str) -> [Option<Assignor>; Assignor::ALL.len()] {
         let mut found = [None; Assignor::ALL.len()];
         let named = names
             .split(',')
             .filter_map(|name| Assignor::named(name.trim()));
         for assignor in named {
-            let mut places = found.iter_mut();
-            let place = places.find(|place| place.is_none_or(|own| own == assignor));
-            if let Some(place) = place {
-                *place = Some(assignor);
+            let mut slots = found.iter_mut();
+            let slot = slots.find(|slot| slot.is_none_or(|it| it == assignor));
+            if let Some(slot) = slot {
+                *slot = Some(assignor);
             }
         }
         found
     }
 }
 
-/// Which groups may change their kind while they have members.
+/// The policy for online migration between classic and consumer groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Migration {
     Both,
@@ -122,7 +122,7 @@ pub enum Migration {
 }
 
 impl Migration {
-    /// By Kafka's names.
+    /// Parses a value of `group.consumer.migration.policy`.
     pub fn named(name: &str) -> Option<Self> {
         match name {
             "bidirectional" => Some(Self::Both),
@@ -143,44 +143,46 @@ impl Migration {
 }
 
 impl GroupConfig {
-    /// What every coordinator refuses, whatever it knows of the group.
-    pub fn check(&self, ask: &Ask) -> Result<(), GroupError> {
-        let unnamed = ask.group().is_some_and(|group| group.is_empty());
-        let needs_name = match ask {
-            Ask::Join(_) | Ask::Sync(_) | Ask::Heartbeat(_) => true,
-            Ask::Leave { .. } | Ask::DeleteOffsets { .. } => true,
-            // It has an error of its own.
-            Ask::Beat(_) | Ask::StreamsBeat(_) => false,
-            // Kafka lets old consumers keep offsets under no name at all.
-            Ask::Commit(_) | Ask::Fetch { .. } | Ask::Describe { .. } => false,
-            Ask::DescribeConsumers { .. } | Ask::DescribeStreams { .. } => true,
-            Ask::Delete { .. } | Ask::List { .. } => false,
-            Ask::Claim { .. } | Ask::Release { .. } => true,
+    /// Runs the request validations that do not depend on group state.
+    pub fn check(&self, request: &GroupRequest) -> Result<(), GroupError> {
+        let unnamed = request.group().is_some_and(|group| group.is_empty());
+        let needs_name = match request {
+            GroupRequest::Join(_) | GroupRequest::Sync(_) | GroupRequest::Heartbeat(_) => true,
+            GroupRequest::Leave { .. } | GroupRequest::DeleteOffsets { .. } => true,
+            // Heartbeat validation reports an empty group id as INVALID_REQUEST.
+            GroupRequest::Beat(_) | GroupRequest::StreamsBeat(_) => false,
+            // Kafka lets old consumers commit offsets with an empty group id.
+            GroupRequest::Commit(_)
+            | GroupRequest::Fetch { .. }
+            | GroupRequest::Describe { .. } => false,
+            GroupRequest::DescribeConsumers { .. } | GroupRequest::DescribeStreams { .. } => true,
+            GroupRequest::Delete { .. } | GroupRequest::List { .. } => false,
+            GroupRequest::Claim { .. } | GroupRequest::Release { .. } => true,
         };
         if unnamed && needs_name {
             return Err(GroupError::InvalidGroupId);
         }
-        if let Ask::StreamsBeat(ask) = ask {
-            return ask.check();
+        if let GroupRequest::StreamsBeat(request) = request {
+            return request.check();
         }
-        if let Ask::Beat(ask) = ask {
-            ask.check()?;
-            let assignor = ask.assignor.as_ref().map(|name| Assignor::named(name));
+        if let GroupRequest::Beat(request) = request {
+            request.check()?;
+            let assignor = request.assignor.as_ref().map(|name| Assignor::named(name));
             let is_known =
-                assignor.is_none_or(|own| own.is_some() && self.consumer.assignors.contains(&own));
+                assignor.is_none_or(|it| it.is_some() && self.consumer.assignors.contains(&it));
             return is_known
                 .then_some(())
                 .ok_or(GroupError::UnsupportedAssignor);
         }
-        let Ask::Join(ask) = ask else {
+        let GroupRequest::Join(request) = request else {
             return Ok(());
         };
         let allowed = self.session_timeout_ms_min..=self.session_timeout_ms_max;
-        if !allowed.contains(&ask.session_timeout_ms) {
+        if !allowed.contains(&request.session_timeout_ms) {
             return Err(GroupError::InvalidSessionTimeout);
         }
-        // They are compared with those of every member.
-        if ask.protocols.len() > MEMBER_PROTOCOLS_MAX {
+        // Limit the count, because each protocol is compared with those of every member.
+        if request.protocols.len() > MEMBER_PROTOCOLS_MAX {
             return Err(GroupError::InconsistentProtocol);
         }
         Ok(())
@@ -211,13 +213,13 @@ impl Default for GroupConfig {
     }
 }
 
-/// The partition of `__consumer_offsets` that a group belongs to: Java's `String.hashCode` (over
-/// UTF-16 units), made positive as Kafka does, modulo `partitions`.
+/// Returns the `__consumer_offsets` partition of a group: Java's `String.hashCode` (over UTF-16
+/// units), made non-negative as in Kafka, modulo `partitions`.
 pub fn partition_of(group: &str, partitions: u32) -> u32 {
     let hash = group.encode_utf16().fold(0_i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))
     });
-    // Kafka's `Utils.abs`: the smallest number has no positive twin.
+    // Kafka's `Utils.abs` maps `i32::MIN` to 0.
     let positive = if hash == i32::MIN {
         0
     } else {
@@ -231,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_belong_to_the_partitions_that_java_gives_them() {
+    fn groups_map_to_the_same_partitions_as_in_kafka() {
         // `"hello".hashCode()` is 99162322, and "polygenelubricants" hashes to the smallest i32.
         assert_eq!(partition_of("hello", 50), 99_162_322 % 50);
         assert_eq!(partition_of("polygenelubricants", 50), 0);

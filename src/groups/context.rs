@@ -1,31 +1,33 @@
-//! What a decision may use besides the group itself: time, alarms, records, answers.
+//! The context of a group operation: the clock, timers, pending writes and responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
 
-use super::ask::{Answer, Caller, GroupId, Holder, JoinAsk, Joined, MemberId, Synced};
 use super::config::{ConsumerConfig, GroupConfig, StreamsConfig};
 use super::error::GroupError;
+use super::rebalance_reason::Rebalanced;
 use super::records::{Change, Record};
-use super::story::Rebalanced;
+use super::request::{
+    Caller, GroupId, GroupResponse, JoinRequest, Joined, MemberId, Synced, TxnProducer,
+};
 use super::topics::Topics;
 use crate::base::limits::MEMBER_ID_BYTES_MAX;
 use crate::base::random::Random;
 use crate::base::{ByName, Now, Span, Ticks};
 
-/// The results of a question or of time passing.
+/// The output of handling a request or a timer.
 #[derive(Debug, Default)]
 pub struct Effects {
-    pub answers: Vec<(Caller, Answer)>,
-    /// To be appended to `__consumer_offsets` in this order; `Groups::written` tells of each.
+    pub answers: Vec<(Caller, GroupResponse)>,
+    /// Batches to append to `__consumer_offsets` in order. Report each to `Groups::written`.
     pub writes: Vec<Write>,
-    /// Rebalances that are over, to be told in the log.
+    /// Completed rebalances, to be logged.
     pub rebalanced: Vec<Rebalanced>,
 }
 
-/// Names one write. Given in order.
+/// A monotonically increasing identifier of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
@@ -35,81 +37,81 @@ pub struct Write {
     pub id: WriteId,
     pub partition: u32,
     pub records: Vec<Record>,
-    /// The records belong to a transaction of this producer.
-    pub held_by: Option<Holder>,
+    /// The producer, if the batch is transactional.
+    pub held_by: Option<TxnProducer>,
 }
 
-/// A write under way: what it changes, and what follows when it is durable.
+/// An in-flight write: its changes, and the action to run when it completes.
 #[derive(Debug)]
-pub(super) struct OpenWrite {
+pub(super) struct PendingWrite {
     pub partition: u32,
     pub changes: Vec<Change>,
-    /// For each change that commits an offset: the id that its topic had then.
+    /// For each change that commits an offset, the topic id at the time of the commit.
     pub topic_ids: Vec<Option<Uuid>>,
-    pub held_by: Option<Holder>,
-    pub after: After,
-    /// Answers that do not rest on it, but on what was decided before them.
-    pub also: Vec<(Caller, Answer)>,
+    pub held_by: Option<TxnProducer>,
+    pub after: OnWritten,
+    /// Responses to other requests, deferred because they expose the state being written.
+    pub deferred: Vec<(Caller, GroupResponse)>,
 }
 
-/// What follows when a write is durable, or has failed.
+/// The action to run when a write becomes durable or fails.
 #[derive(Debug)]
-pub(super) enum After {
+pub(super) enum OnWritten {
     Nothing,
-    /// More of the same follows at once. The last write of the row is told if this one failed.
+    /// Another batch of the same operation follows. A failure is reported with the last batch.
     More,
-    /// The leader's assignment is durable: all members that wait for it get it.
+    /// Sends the leader's assignment to all members waiting in SyncGroup.
     Assigned {
         group: GroupId,
         generation: i32,
         assignments: BTreeMap<MemberId, bytes::Bytes>,
     },
-    /// A static member has come back without a rebalance.
-    Returned {
+    /// Responds to a static member that rejoined without a rebalance.
+    Rejoined {
         caller: Caller,
         group: GroupId,
         joined: Box<Joined>,
     },
-    /// An answer that rests on this write alone.
-    Answer {
+    /// Sends a response that depends only on this write.
+    Respond {
         caller: Caller,
-        answer: Answer,
+        response: GroupResponse,
     },
-    /// A group's tombstones.
+    /// Completes the deletion of a group.
     Deleted {
         group: GroupId,
         caller: Option<Caller>,
     },
 }
 
-/// The reason for an alarm.
+/// The timeout that a timer enforces.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum What {
-    /// A member, or one that was given an id, has not been heard of.
+pub(super) enum TimerKind {
+    /// The session timeout of a member or a pending member.
     Session(MemberId),
-    /// The join phase ends.
+    /// The end of the join phase.
     Join,
-    /// Members that have joined must have synced.
+    /// The deadline for joined members to send SyncGroup.
     Sync,
-    /// A member of a consumer group must have done what it was asked to.
-    Duty(MemberId),
+    /// The rebalance timeout of a consumer or streams group member.
+    Rebalance(MemberId),
 }
 
-/// Alarms of all groups. The group that is woken checks whether the reason still holds.
+/// The timers of all groups. A group checks whether a timer is stale when it fires.
 #[derive(Debug, Default)]
-pub(super) struct Alarms {
-    set: BTreeSet<(Ticks, GroupId, What)>,
+pub(super) struct Timers {
+    set: BTreeSet<(Ticks, GroupId, TimerKind)>,
 }
 
-impl Alarms {
-    pub fn set(&mut self, at: Ticks, group: &GroupId, what: What) {
-        self.set.insert((at, group.clone(), what));
+impl Timers {
+    pub fn set(&mut self, at: Ticks, group: &GroupId, kind: TimerKind) {
+        self.set.insert((at, group.clone(), kind));
     }
 
-    /// Removes an alarm that has lost its reason: it may be days ahead, and there may be many.
-    pub fn cancel(&mut self, at: Option<Ticks>, group: &GroupId, what: What) {
+    /// Cancels a timer. Stale timers would otherwise accumulate, as they can be days ahead.
+    pub fn cancel(&mut self, at: Option<Ticks>, group: &GroupId, kind: TimerKind) {
         if let Some(at) = at {
-            self.set.remove(&(at, group.clone(), what));
+            self.set.remove(&(at, group.clone(), kind));
         }
     }
 
@@ -119,11 +121,11 @@ impl Alarms {
     }
 
     #[cfg(test)]
-    pub fn is_set(&self, at: Ticks, group: &GroupId, what: What) -> bool {
-        self.set.contains(&(at, group.clone(), what))
+    pub fn is_set(&self, at: Ticks, group: &GroupId, kind: TimerKind) -> bool {
+        self.set.contains(&(at, group.clone(), kind))
     }
 
-    pub fn pop_due(&mut self, now: Ticks) -> Option<(Ticks, GroupId, What)> {
+    pub fn pop_due(&mut self, now: Ticks) -> Option<(Ticks, GroupId, TimerKind)> {
         if self.next()? > now {
             return None;
         }
@@ -139,10 +141,10 @@ impl Alarms {
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     next: u64,
-    pub open: BTreeMap<WriteId, OpenWrite>,
+    pub open: BTreeMap<WriteId, PendingWrite>,
 }
 
-/// Memory that groups and offsets take, roughly.
+/// Estimated memory used by groups and offsets.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub bytes: usize,
@@ -158,14 +160,14 @@ impl Usage {
     }
 }
 
-/// All that a decision may use, borrowed for it.
+/// The coordinator state borrowed for one operation on a group.
 pub(super) struct Context<'a> {
     pub config: &'a GroupConfig,
     pub consumers: &'a ByName<ConsumerConfig>,
     pub streams: &'a ByName<StreamsConfig>,
     pub now: Now,
     pub out: &'a mut Effects,
-    pub alarms: &'a mut Alarms,
+    pub timers: &'a mut Timers,
     pub writes: &'a mut Writes,
     pub usage: &'a mut Usage,
     pub random: &'a mut Random,
@@ -173,12 +175,12 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    pub fn answer(&mut self, caller: Caller, answer: Answer) {
-        self.out.answers.push((caller, answer));
+    pub fn respond(&mut self, caller: Caller, response: GroupResponse) {
+        self.out.answers.push((caller, response));
     }
 
     pub fn joined(&mut self, caller: Caller, joined: Joined) {
-        self.answer(caller, Answer::Joined(Box::new(joined)));
+        self.respond(caller, GroupResponse::Joined(Box::new(joined)));
     }
 
     pub fn refuse_join(&mut self, caller: Caller, member: &str, error: GroupError) {
@@ -186,15 +188,15 @@ impl Context<'_> {
     }
 
     pub fn synced(&mut self, caller: Caller, synced: Synced) {
-        self.answer(caller, Answer::Synced(synced));
+        self.respond(caller, GroupResponse::Synced(synced));
     }
 
     pub fn write(
         &mut self,
         partition: u32,
         changes: Vec<Change>,
-        held_by: Option<Holder>,
-        after: After,
+        held_by: Option<TxnProducer>,
+        after: OnWritten,
     ) -> WriteId {
         self.writes.next += 1;
         let id = WriteId(self.writes.next);
@@ -207,48 +209,53 @@ impl Context<'_> {
             records: records.map(|(it, id)| it.encode_with(*id)).collect(),
             held_by: held_by.clone(),
         });
-        let open = OpenWrite {
+        let open = PendingWrite {
             partition,
             changes,
             topic_ids,
             held_by,
             after,
-            also: Vec::new(),
+            deferred: Vec::new(),
         };
         self.writes.open.insert(id, open);
         id
     }
 
-    /// Answers when that write is durable, or at once if it is: the answer may tell what it says.
-    pub fn answer_after(&mut self, write: Option<WriteId>, caller: Caller, answer: Answer) {
+    /// Responds once `write` is durable, so that the response exposes no uncommitted state.
+    pub fn respond_after(
+        &mut self,
+        write: Option<WriteId>,
+        caller: Caller,
+        response: GroupResponse,
+    ) {
         let open = write.and_then(|write| self.writes.open.get_mut(&write));
         match open {
-            Some(open) => open.also.push((caller, answer)),
-            None => self.answer(caller, answer),
+            Some(open) => open.deferred.push((caller, response)),
+            None => self.respond(caller, response),
         }
     }
 
-    pub fn draw_uuid(&mut self) -> Uuid {
+    pub fn random_uuid(&mut self) -> Uuid {
         let mut bytes = [0; 16];
         self.random.fill(&mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// `group.instance.id` or client id, and a random UUID, as Kafka's member ids are. A client id
-    /// may be as long as any string of the protocol, and the member id has to fit into one as well.
-    pub fn draw_member_id(&mut self, ask: &JoinAsk) -> MemberId {
-        let uuid = self.draw_uuid();
-        let name = ask.instance.as_ref().unwrap_or(&ask.client_id);
+    /// Generates a member id as Kafka does: the instance id or client id, plus a random UUID. The
+    /// prefix is truncated so that the result fits in a protocol string.
+    pub fn new_member_id(&mut self, request: &JoinRequest) -> MemberId {
+        let uuid = self.random_uuid();
+        let name = request.instance.as_ref().unwrap_or(&request.client_id);
         let end = name.floor_char_boundary(MEMBER_ID_BYTES_MAX - Hyphenated::LENGTH - 1);
         format!("{}-{uuid}", &name[..end]).into()
     }
 
-    /// The moment `ms` milliseconds from now.
+    /// Returns the time `ms` milliseconds from now.
     pub fn after_ms(&self, ms: i64) -> Ticks {
         self.now.ticks + Span::millis(u64::try_from(ms).unwrap_or(0))
     }
 
-    /// True when the memory for groups is used up.
+    /// Returns true if the memory limit for groups is reached.
     pub fn is_full(&self) -> bool {
         self.usage.bytes as u64 >= self.config.memory.0
     }

@@ -2,62 +2,65 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ask::{Answer, Ask, BeatAsk, Caller, CommitAsk, GroupId, JoinAsk, Joined};
 use super::claims::Claims;
 use super::config::{ConsumerConfig, GroupConfig, StreamsConfig};
-use super::context::{After, Alarms, Context, Effects, Usage, Writes};
+use super::context::{Context, Effects, OnWritten, Timers, Usage, Writes};
 use super::error::GroupError;
 use super::group::Group;
 use super::offsets;
 use super::records::{Change, GroupRecord};
+use super::request::{
+    Caller, CommitRequest, ConsumerHeartbeat, GroupId, GroupRequest, GroupResponse, JoinRequest,
+    Joined,
+};
 use super::state::State;
-use super::streams::StreamsBeat;
+use super::streams::StreamsHeartbeat;
 use super::topics::Topics;
 use crate::base::random::Random;
 use crate::base::{ByName, Now, Ticks, WallMs, is_planted};
 
-/// Groups that a tick looks at for offsets whose time is over.
+/// The maximum number of groups checked for expired offsets per tick.
 const EXPIRY_GROUPS_PER_TICK: usize = 1_000;
 
-/// One partition of `__consumer_offsets`.
+/// The state of a `__consumer_offsets` partition that this coordinator leads.
 #[derive(Debug, Default)]
-pub(super) struct Shelf {
-    /// Its log has been read: its groups may be asked.
+pub(super) struct OffsetsPartition {
+    /// Whether the log has been replayed, so that requests can be served.
     pub is_loaded: bool,
-    /// One of several writes that belong together has failed, and the last has not ended.
+    /// The first error of a multi-batch write whose last batch is still in flight.
     pub failed: Option<GroupError>,
 }
 
-/// The coordinator of one shard.
+/// The group coordinator of one shard.
 #[derive(Debug)]
 pub struct Groups {
     pub(super) config: GroupConfig,
-    /// What is for consumer groups, some of which have settings of their own.
+    /// Consumer group settings, with per-group overrides.
     consumers: ByName<ConsumerConfig>,
-    /// The same of streams groups.
+    /// Streams group settings, with per-group overrides.
     pub(super) streams: ByName<StreamsConfig>,
     pub(super) groups: BTreeMap<GroupId, Group>,
     pub(super) claims: Claims,
-    pub(super) shelves: BTreeMap<u32, Shelf>,
-    pub(super) alarms: Alarms,
+    pub(super) partitions: BTreeMap<u32, OffsetsPartition>,
+    pub(super) timers: Timers,
     pub(super) writes: Writes,
     pub(super) usage: Usage,
     pub(super) random: Random,
-    /// What there is to read. Whoever owns this says what changes.
+    /// Topic metadata, which the shard keeps up to date.
     pub topics: Topics,
-    /// Groups with offsets that await a decision, by partition and holder.
-    pub(super) held: BTreeMap<(u32, i64), BTreeSet<GroupId>>,
-    /// When offsets are next checked for their age.
+    /// Groups with pending transactional offsets, by offsets partition and producer id.
+    pub(super) txn_groups: BTreeMap<(u32, i64), BTreeSet<GroupId>>,
+    /// The time of the next offset expiration check.
     expiry_due: Ticks,
-    /// The group with which that check goes on; None: no check is under way.
-    expiry_at: Option<GroupId>,
+    /// The next group of the expiration check, or `None` if no check is in progress.
+    expiry_cursor: Option<GroupId>,
 }
 
-/// The groups, and apart from them all that a decision about one may use.
+/// A split borrow of the coordinator: the groups and the operation context.
 pub(super) type Parts<'a> = (&'a mut BTreeMap<GroupId, Group>, Context<'a>);
 
 impl Groups {
-    /// No groups. `random` draws member ids.
+    /// Creates an empty coordinator. `random` generates member ids.
     pub fn new(config: GroupConfig, random: Random) -> Self {
         Self {
             config,
@@ -65,22 +68,25 @@ impl Groups {
             streams: ByName::new(config.streams),
             groups: BTreeMap::new(),
             claims: Claims::default(),
-            shelves: BTreeMap::new(),
-            alarms: Alarms::default(),
+            partitions: BTreeMap::new(),
+            timers: Timers::default(),
             writes: Writes::default(),
             usage: Usage::default(),
             random,
             topics: Topics::default(),
-            held: BTreeMap::new(),
+            txn_groups: BTreeMap::new(),
             expiry_due: Ticks(0),
-            expiry_at: None,
+            expiry_cursor: None,
         }
     }
 
-    /// What is set for one group from now on; None: nothing. Members learn of it with their next
-    /// heartbeats.
-    pub fn configure(&mut self, group: &GroupId, own: Option<(ConsumerConfig, StreamsConfig)>) {
-        let (consumer, streams) = own.unzip();
+    /// Sets or clears a group's config overrides. They apply from each member's next heartbeat.
+    pub fn configure(
+        &mut self,
+        group: &GroupId,
+        overrides: Option<(ConsumerConfig, StreamsConfig)>,
+    ) {
+        let (consumer, streams) = overrides.unzip();
         self.consumers.set(group, consumer);
         self.streams.set(group, streams);
     }
@@ -92,7 +98,7 @@ impl Groups {
             streams: &self.streams,
             now,
             out,
-            alarms: &mut self.alarms,
+            timers: &mut self.timers,
             writes: &mut self.writes,
             usage: &mut self.usage,
             random: &mut self.random,
@@ -101,79 +107,98 @@ impl Groups {
         (&mut self.groups, context)
     }
 
-    /// Answers a question about a group of this partition, now or later.
-    pub fn ask(&mut self, caller: Caller, partition: u32, ask: Ask, now: Now, out: &mut Effects) {
-        if let Err(error) = self.check(partition, &ask) {
-            // While groups are loaded, a heartbeat can not be judged: the member is told that all
-            // is well.
-            let answer = match (&ask, error) {
-                (Ask::Heartbeat(_), GroupError::Loading) => Answer::Heartbeat(Ok(())),
-                _ => ask.refused(error),
+    /// Handles a request for a group of `partition`. The response may be deferred.
+    pub fn handle(
+        &mut self,
+        caller: Caller,
+        partition: u32,
+        request: GroupRequest,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        if let Err(error) = self.check(partition, &request) {
+            // A heartbeat cannot be validated during loading, so report success.
+            let response = match (&request, error) {
+                (GroupRequest::Heartbeat(_), GroupError::Loading) => {
+                    GroupResponse::Heartbeat(Ok(()))
+                }
+                _ => request.refused(error),
             };
-            return out.answers.push((caller, answer));
+            return out.answers.push((caller, response));
         }
-        if self.ask_of_claims((caller, partition), &ask, now, out) {
+        if self.handle_claims((caller, partition), &request, now, out) {
             return;
         }
-        match ask {
-            Ask::Join(ask) => self.join(caller, partition, *ask, now, out),
-            Ask::Beat(ask) => self.beat(caller, partition, &ask, now, out),
-            Ask::StreamsBeat(ask) => self.beat_streams(caller, partition, &ask, now, out),
-            Ask::Commit(ask) => self.commit(caller, partition, ask, now, out),
-            Ask::List { states, types } => {
+        match request {
+            GroupRequest::Join(request) => self.join(caller, partition, *request, now, out),
+            GroupRequest::Beat(request) => {
+                self.consumer_heartbeat(caller, partition, &request, now, out)
+            }
+            GroupRequest::StreamsBeat(request) => {
+                self.streams_heartbeat(caller, partition, &request, now, out)
+            }
+            GroupRequest::Commit(request) => self.commit(caller, partition, request, now, out),
+            GroupRequest::List { states, types } => {
                 let seen = self.groups.values().filter(|group| group.is_visible());
                 let listed = seen.filter_map(|group| group.listed(&states, &types));
-                let answer = Answer::Listed(Ok(listed.collect()));
-                out.answers.push((caller, answer));
+                let response = GroupResponse::Listed(Ok(listed.collect()));
+                out.answers.push((caller, response));
             }
-            ask => self.ask_known(caller, ask, now, out),
+            request => self.handle_existing(caller, request, now, out),
         }
     }
 
-    /// Answers a question about the id of a share group. False: it is about none.
-    fn ask_of_claims(
+    /// Handles a request that concerns a share group's id. Returns false for any other request.
+    fn handle_claims(
         &mut self,
-        asked: (Caller, u32),
-        ask: &Ask,
+        origin: (Caller, u32),
+        request: &GroupRequest,
         now: Now,
         out: &mut Effects,
     ) -> bool {
-        let own = ask.group().and_then(|group| self.groups.get(group));
-        let taken = own.map(|own| match own.state {
+        let group = request.group().and_then(|group| self.groups.get(group));
+        let conflict = group.map(|group| match group.state {
             State::Dead => GroupError::NotAvailable,
             _ => GroupError::OtherKind,
         });
         let mut claims = std::mem::take(&mut self.claims);
         let (_, mut cx) = self.parts(now, out);
-        let answered = claims.ask(asked, ask, taken, &mut cx);
+        let answered = claims.handle(origin, request, conflict, &mut cx);
         self.claims = claims;
         answered.is_some()
     }
 
-    /// Whether the question may be asked here and now.
-    fn check(&self, partition: u32, ask: &Ask) -> Result<(), GroupError> {
-        self.config.check(ask)?;
-        if ask.group().is_none() {
-            let loaded = self.shelves.values().all(|shelf| shelf.is_loaded);
+    /// Validates the request, and checks that its partition is led here and loaded.
+    fn check(&self, partition: u32, request: &GroupRequest) -> Result<(), GroupError> {
+        self.config.check(request)?;
+        if request.group().is_none() {
+            let loaded = self.partitions.values().all(|hosted| hosted.is_loaded);
             return if loaded {
                 Ok(())
             } else {
                 Err(GroupError::Loading)
             };
         }
-        match self.shelves.get(&partition) {
+        match self.partitions.get(&partition) {
             None => Err(GroupError::NotCoordinator),
             _ if is_planted("coordinator answers before it has loaded") => Ok(()),
-            Some(shelf) if !shelf.is_loaded => Err(GroupError::Loading),
+            Some(hosted) if !hosted.is_loaded => Err(GroupError::Loading),
             Some(_) => Ok(()),
         }
     }
 
-    fn beat(&mut self, caller: Caller, partition: u32, ask: &BeatAsk, now: Now, out: &mut Effects) {
-        let id = ask.group.clone();
+    fn consumer_heartbeat(
+        &mut self,
+        caller: Caller,
+        partition: u32,
+        request: &ConsumerHeartbeat,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let id = request.group.clone();
         if !self.groups.contains_key(&id) {
-            if ask.epoch != 0 {
-                let refused = Answer::Beaten(Err(GroupError::GroupNotFound));
+            if request.epoch != 0 {
+                let refused = GroupResponse::Beaten(Err(GroupError::GroupNotFound));
                 return out.answers.push((caller, refused));
             }
             self.create(&id, partition, now);
@@ -181,41 +206,48 @@ impl Groups {
         let (groups, mut cx) = self.parts(now, out);
         match groups.get_mut(&id) {
             Some(group) if group.streams.is_some() => {
-                cx.answer(caller, Answer::Beaten(Err(GroupError::OtherKind)));
+                cx.respond(caller, GroupResponse::Beaten(Err(GroupError::OtherKind)));
             }
-            Some(group) => group.beat(caller, ask, &mut cx),
+            Some(group) => group.consumer_heartbeat(caller, request, &mut cx),
             None => {}
         }
-        self.forget_if_vacant(&id);
+        self.remove_if_unused(&id);
     }
 
-    fn beat_streams(
+    fn streams_heartbeat(
         &mut self,
         caller: Caller,
         partition: u32,
-        ask: &StreamsBeat,
+        request: &StreamsHeartbeat,
         now: Now,
         out: &mut Effects,
     ) {
-        if !self.groups.contains_key(&ask.group) && ask.epoch != 0 {
-            let refused = Answer::StreamsBeaten(Err(GroupError::GroupNotFound));
+        if !self.groups.contains_key(&request.group) && request.epoch != 0 {
+            let refused = GroupResponse::StreamsBeaten(Err(GroupError::GroupNotFound));
             return out.answers.push((caller, refused));
         }
-        self.create(&ask.group, partition, now);
+        self.create(&request.group, partition, now);
         let (groups, mut cx) = self.parts(now, out);
-        if let Some(group) = groups.get_mut(&ask.group) {
-            group.beat_streams(caller, ask, &mut cx);
+        if let Some(group) = groups.get_mut(&request.group) {
+            group.streams_heartbeat(caller, request, &mut cx);
         }
-        self.forget_if_vacant(&ask.group);
+        self.remove_if_unused(&request.group);
     }
 
-    fn join(&mut self, caller: Caller, partition: u32, ask: JoinAsk, now: Now, out: &mut Effects) {
-        let id = ask.group.clone();
+    fn join(
+        &mut self,
+        caller: Caller,
+        partition: u32,
+        request: JoinRequest,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let id = request.group.clone();
         let is_new = !self.groups.contains_key(&id);
-        if is_new && !ask.member.is_empty() {
-            let refused = Joined::refused(&ask.member, GroupError::UnknownMember);
-            let answer = Answer::Joined(Box::new(refused));
-            return out.answers.push((caller, answer));
+        if is_new && !request.member.is_empty() {
+            let refused = Joined::refused(&request.member, GroupError::UnknownMember);
+            let response = GroupResponse::Joined(Box::new(refused));
+            return out.answers.push((caller, response));
         }
         self.create(&id, partition, now);
         let (groups, mut cx) = self.parts(now, out);
@@ -225,101 +257,119 @@ impl Groups {
         group.drop_empty_consumer(&mut cx);
         group.drop_empty_streams(&mut cx);
         if group.streams.is_some() {
-            return group.refuse_others(caller, &Ask::Join(Box::new(ask)), &mut cx);
+            return group.refuse_other_protocol(
+                caller,
+                &GroupRequest::Join(Box::new(request)),
+                &mut cx,
+            );
         }
         if group.consumer.is_some() && group.state != State::Dead {
-            return group.join_consumer(caller, &ask, &mut cx);
+            return group.join_consumer(caller, &request, &mut cx);
         }
-        group.join(caller, ask, &mut cx);
-        if is_new && !group.is_vacant() && group.unwritten == 0 {
-            // The group is to be seen from now on, and to be there after a restart.
+        group.join(caller, request, &mut cx);
+        if is_new && !group.is_unused() && group.unwritten == 0 {
+            // Persist the new group, so that it is visible and survives a restart.
             let value = Some(GroupRecord::default().encode());
             let group_id = id.clone();
             let change = Change::Group {
                 group: group_id,
                 value,
             };
-            group.stage(vec![change], After::Nothing, &mut cx);
+            group.stage(vec![change], OnWritten::Nothing, &mut cx);
         }
-        self.forget_if_vacant(&id);
+        self.remove_if_unused(&id);
     }
 
     fn commit(
         &mut self,
         caller: Caller,
         partition: u32,
-        ask: CommitAsk,
+        request: CommitRequest,
         now: Now,
         out: &mut Effects,
     ) {
-        let id = ask.member.group.clone();
+        let id = request.member.group.clone();
         if !self.groups.contains_key(&id) {
-            if ask.member.generation >= 0 {
-                let refused = Ask::Commit(ask).refused(GroupError::GroupNotFound);
+            if request.member.generation >= 0 {
+                let refused = GroupRequest::Commit(request).refused(GroupError::GroupNotFound);
                 return out.answers.push((caller, refused));
             }
             self.create(&id, partition, now);
         }
         let (groups, mut cx) = self.parts(now, out);
         if let Some(group) = groups.get_mut(&id) {
-            group.commit(caller, ask, &mut cx);
+            group.commit(caller, request, &mut cx);
         }
-        self.forget_if_vacant(&id);
+        self.remove_if_unused(&id);
     }
 
-    /// Questions that create no group.
-    fn ask_known(&mut self, caller: Caller, ask: Ask, now: Now, out: &mut Effects) {
-        let id = ask.group().cloned();
+    /// Handles the requests that never create a group.
+    fn handle_existing(
+        &mut self,
+        caller: Caller,
+        request: GroupRequest,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let id = request.group().cloned();
         let (groups, mut cx) = self.parts(now, out);
         let Some(group) = id.as_ref().and_then(|id| groups.get_mut(id)) else {
-            return cx.answer(caller, without_group(ask));
+            return cx.respond(caller, unknown_group_response(request));
         };
         let is_consumer = group.consumer.is_some() && group.state != State::Dead;
-        match ask {
-            ask @ (Ask::Sync(_) | Ask::Heartbeat(_) | Ask::Leave { .. })
+        match request {
+            request @ (GroupRequest::Sync(_)
+            | GroupRequest::Heartbeat(_)
+            | GroupRequest::Leave { .. })
                 if group.streams.is_some() =>
             {
-                group.refuse_others(caller, &ask, &mut cx);
+                group.refuse_other_protocol(caller, &request, &mut cx);
             }
-            ask @ (Ask::Sync(_) | Ask::Heartbeat(_) | Ask::Leave { .. }) if is_consumer => {
-                group.ask_consumer(caller, ask, &mut cx);
+            request @ (GroupRequest::Sync(_)
+            | GroupRequest::Heartbeat(_)
+            | GroupRequest::Leave { .. })
+                if is_consumer =>
+            {
+                group.handle_classic_member(caller, request, &mut cx);
             }
-            Ask::Sync(ask) => group.sync(caller, *ask, &mut cx),
-            Ask::Heartbeat(ask) => group.heartbeat(caller, &ask, &mut cx),
-            Ask::Leave { members, .. } => group.leave(caller, &members, &mut cx),
-            Ask::Fetch { places, member, .. } => {
+            GroupRequest::Sync(request) => group.sync(caller, *request, &mut cx),
+            GroupRequest::Heartbeat(request) => group.heartbeat(caller, &request, &mut cx),
+            GroupRequest::Leave { members, .. } => group.leave(caller, &members, &mut cx),
+            GroupRequest::Fetch { places, member, .. } => {
                 let may_fetch = group.check_fetch(member.as_ref());
                 let found = may_fetch.map(|()| group.fetch(places, cx.topics));
-                cx.answer(caller, Answer::Fetched(found));
+                cx.respond(caller, GroupResponse::Fetched(found));
             }
-            Ask::Describe { .. } => {
+            GroupRequest::Describe { .. } => {
                 let described = match group.is_visible() {
                     _ if is_consumer || group.streams.is_some() => Err(GroupError::OtherKind),
                     true => Ok(group.described()),
                     false => Err(GroupError::GroupNotFound),
                 };
-                cx.answer(caller, Answer::Described(described));
+                cx.respond(caller, GroupResponse::Described(described));
             }
-            Ask::DescribeConsumers { .. } => {
+            GroupRequest::DescribeConsumers { .. } => {
                 let described = group.described_consumers(&cx);
-                cx.answer_after(
+                cx.respond_after(
                     group.last_write,
                     caller,
-                    Answer::DescribedConsumers(described),
+                    GroupResponse::DescribedConsumers(described),
                 );
             }
-            Ask::DescribeStreams { .. } => {
-                let described = Answer::DescribedStreams(group.described_streams(&cx));
-                cx.answer_after(group.last_write, caller, described);
+            GroupRequest::DescribeStreams { .. } => {
+                let described = GroupResponse::DescribedStreams(group.described_streams(&cx));
+                cx.respond_after(group.last_write, caller, described);
             }
-            Ask::Delete { .. } => group.delete(Some(caller), &mut cx),
-            Ask::DeleteOffsets { places, .. } => group.delete_offsets(caller, places, &mut cx),
-            Ask::Join(_) | Ask::Beat(_) | Ask::StreamsBeat(_) => {}
-            Ask::Commit(_) | Ask::List { .. } => {}
-            Ask::Claim { .. } | Ask::Release { .. } => {}
+            GroupRequest::Delete { .. } => group.delete(Some(caller), &mut cx),
+            GroupRequest::DeleteOffsets { places, .. } => {
+                group.delete_offsets(caller, places, &mut cx)
+            }
+            GroupRequest::Join(_) | GroupRequest::Beat(_) | GroupRequest::StreamsBeat(_) => {}
+            GroupRequest::Commit(_) | GroupRequest::List { .. } => {}
+            GroupRequest::Claim { .. } | GroupRequest::Release { .. } => {}
         }
         if let Some(id) = id {
-            self.forget_if_vacant(&id);
+            self.remove_if_unused(&id);
         }
     }
 
@@ -328,38 +378,37 @@ impl Groups {
             return;
         }
         let group = Group::new(id.clone(), partition, Some(now.wall));
-        self.usage.add(group.own_bytes());
+        self.usage.add(group.base_bytes());
         self.groups.insert(id.clone(), group);
     }
 
-    pub(super) fn forget_if_vacant(&mut self, id: &GroupId) {
-        if self.groups.get(id).is_some_and(Group::is_vacant)
+    pub(super) fn remove_if_unused(&mut self, id: &GroupId) {
+        if self.groups.get(id).is_some_and(Group::is_unused)
             && let Some(group) = self.groups.remove(id)
         {
-            self.usage.sub(group.own_bytes());
+            self.usage.sub(group.base_bytes());
         }
     }
 
-    /// Lets time pass: sessions end, phases end.
+    /// Fires the session and rebalance timers that are due.
     pub fn wake(&mut self, now: Now, out: &mut Effects) {
-        while let Some((at, id, what)) = self.alarms.pop_due(now.ticks) {
+        while let Some((at, id, kind)) = self.timers.pop_due(now.ticks) {
             let (groups, mut cx) = self.parts(now, out);
             if let Some(group) = groups.get_mut(&id) {
-                group.ring(at, what, &mut cx);
+                group.on_timer(at, kind, &mut cx);
             }
-            self.forget_if_vacant(&id);
+            self.remove_if_unused(&id);
         }
     }
 
-    /// When `wake` has something to do.
+    /// Returns the time of the next timer, when `wake` must be called.
     pub fn wake_at(&self) -> Option<Ticks> {
-        self.alarms.next()
+        self.timers.next()
     }
 
-    /// Looks after offsets whose time is over, a part at a time. `wall` is a clock that can not be
-    /// pushed forward.
+    /// Expires offsets incrementally. `wall` must come from a clock that cannot jump forward.
     pub fn tick(&mut self, wall: WallMs, now: Now, out: &mut Effects) {
-        if self.expiry_at.is_none() {
+        if self.expiry_cursor.is_none() {
             if now.ticks < self.expiry_due {
                 return;
             }
@@ -369,35 +418,38 @@ impl Groups {
             if is_first {
                 return;
             }
-            self.expiry_at = Some("".into());
+            self.expiry_cursor = Some("".into());
         }
-        let Some(from) = self.expiry_at.take() else {
+        let Some(from) = self.expiry_cursor.take() else {
             return;
         };
-        let loaded = self.shelves.iter().filter(|(_, shelf)| shelf.is_loaded);
+        let loaded = self
+            .partitions
+            .iter()
+            .filter(|(_, hosted)| hosted.is_loaded);
         let loaded: BTreeSet<u32> = loaded.map(|(partition, _)| *partition).collect();
         let (groups, mut cx) = self.parts(now, out);
         let mut rest = groups.range_mut(from..);
         for (_, group) in rest.by_ref().take(EXPIRY_GROUPS_PER_TICK) {
-            // While a log is being read, a newer commit may follow in it.
+            // Skip partitions that are loading: a newer commit may follow in the log.
             if loaded.contains(&group.partition) {
                 group.expire(wall, &mut cx);
             }
         }
         let next = rest.next().map(|(id, _)| id.clone());
-        self.expiry_at = next;
+        self.expiry_cursor = next;
     }
 
-    /// A topic is gone, and so are the offsets in it.
+    /// Deletes all committed offsets of a deleted topic.
     pub fn topic_deleted(&mut self, topic: &str, now: Now, out: &mut Effects) {
         let (groups, mut cx) = self.parts(now, out);
         for group in groups.values_mut() {
-            let gone = group.offsets.places_of(topic);
-            group.give_up(gone, Vec::new(), After::Nothing, &mut cx);
+            let removed = group.offsets.partitions_of(topic);
+            group.write_tombstones(removed, Vec::new(), OnWritten::Nothing, &mut cx);
         }
     }
 
-    /// The broker stops: members that wait are told to look for another coordinator.
+    /// Fails pending JoinGroup and SyncGroup requests with NOT_COORDINATOR at shutdown.
     pub fn stop(&mut self, now: Now, out: &mut Effects) {
         let (groups, mut cx) = self.parts(now, out);
         for group in groups.values_mut() {
@@ -406,8 +458,8 @@ impl Groups {
         }
     }
 
-    /// Another node coordinates the groups of this partition: they are forgotten here, and members
-    /// that wait are told to look for it.
+    /// Unloads the groups of a partition that moved to another node. Pending JoinGroup and
+    /// SyncGroup requests fail with NOT_COORDINATOR.
     pub fn close(&mut self, partition: u32, now: Now, out: &mut Effects) {
         let (groups, mut cx) = self.parts(now, out);
         let is_here = |group: &Group| group.partition == partition;
@@ -417,39 +469,46 @@ impl Groups {
             cx.usage.sub(group.bytes());
         }
         groups.retain(|_, group| !is_here(group));
-        self.shelves.remove(&partition);
+        self.partitions.remove(&partition);
         self.claims.close(partition, &mut self.usage);
-        self.held.retain(|(own, _), _| *own != partition);
+        self.txn_groups.retain(|(index, _), _| *index != partition);
     }
 
-    /// Bytes that groups and offsets take, roughly.
+    /// Returns the estimated memory used by groups and offsets.
     pub fn memory_bytes(&self) -> usize {
         self.usage.bytes
     }
 }
 
-/// The answer about a group that does not exist.
-fn without_group(ask: Ask) -> Answer {
-    match ask {
-        Ask::Leave { members, .. } => {
+/// Builds the response for a group that does not exist.
+fn unknown_group_response(request: GroupRequest) -> GroupResponse {
+    match request {
+        GroupRequest::Leave { members, .. } => {
             let unknown = vec![Err(GroupError::UnknownMember); members.len()];
-            Answer::Left(Ok(unknown))
+            GroupResponse::Left(Ok(unknown))
         }
-        Ask::Fetch { places, .. } => {
+        GroupRequest::Fetch { places, .. } => {
             let places = places.unwrap_or_default().into_iter();
-            Answer::Fetched(Ok(places
+            GroupResponse::Fetched(Ok(places
                 .map(|place| offsets::fetched(place, None))
                 .collect()))
         }
-        Ask::Sync(_) | Ask::Heartbeat(_) | Ask::Join(_) | Ask::Commit(_) => {
-            ask.refused(GroupError::UnknownMember)
+        GroupRequest::Sync(_)
+        | GroupRequest::Heartbeat(_)
+        | GroupRequest::Join(_)
+        | GroupRequest::Commit(_) => request.refused(GroupError::UnknownMember),
+        GroupRequest::Beat(_) | GroupRequest::DescribeConsumers { .. } => {
+            request.refused(GroupError::GroupNotFound)
         }
-        Ask::Beat(_) | Ask::DescribeConsumers { .. } => ask.refused(GroupError::GroupNotFound),
-        Ask::StreamsBeat(_) | Ask::DescribeStreams { .. } => ask.refused(GroupError::GroupNotFound),
-        Ask::Describe { .. } | Ask::Delete { .. } | Ask::DeleteOffsets { .. } => {
-            ask.refused(GroupError::GroupNotFound)
+        GroupRequest::StreamsBeat(_) | GroupRequest::DescribeStreams { .. } => {
+            request.refused(GroupError::GroupNotFound)
         }
-        Ask::Claim { .. } | Ask::Release { .. } => ask.refused(GroupError::GroupNotFound),
-        Ask::List { .. } => Answer::Listed(Ok(Vec::new())),
+        GroupRequest::Describe { .. }
+        | GroupRequest::Delete { .. }
+        | GroupRequest::DeleteOffsets { .. } => request.refused(GroupError::GroupNotFound),
+        GroupRequest::Claim { .. } | GroupRequest::Release { .. } => {
+            request.refused(GroupError::GroupNotFound)
+        }
+        GroupRequest::List { .. } => GroupResponse::Listed(Ok(Vec::new())),
     }
 }

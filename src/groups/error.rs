@@ -1,9 +1,9 @@
-//! What a coordinator refuses, and why.
+//! Group coordinator errors.
 
-/// One error of a group. `shard` turns each variant into its Kafka error code.
+/// A group coordinator error. `shard` maps each variant to its Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupError {
-    /// An empty group id where a group must have a name (INVALID_GROUP_ID).
+    /// The group id is required but empty (INVALID_GROUP_ID).
     InvalidGroupId,
     /// UNKNOWN_MEMBER_ID
     UnknownMember,
@@ -11,16 +11,15 @@ pub enum GroupError {
     IllegalGeneration,
     /// REBALANCE_IN_PROGRESS: the member must join again.
     RebalanceInProgress,
-    /// A later member has this `group.instance.id` (FENCED_INSTANCE_ID).
+    /// A newer member has this `group.instance.id` (FENCED_INSTANCE_ID).
     FencedInstance,
-    /// No protocol is common to all members, or another than the group's is named
-    /// (INCONSISTENT_GROUP_PROTOCOL).
+    /// The member's protocols do not match the group's (INCONSISTENT_GROUP_PROTOCOL).
     InconsistentProtocol,
-    /// Outside `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+    /// The session timeout is outside the configured range (INVALID_SESSION_TIMEOUT).
     InvalidSessionTimeout,
-    /// Join again under the id that comes with this (KIP-394).
+    /// The member must rejoin with the id in the response (MEMBER_ID_REQUIRED, KIP-394).
     MemberIdRequired,
-    /// `group.max.size`, or the coordinator's memory (GROUP_MAX_SIZE_REACHED).
+    /// `group.max.size` or the coordinator's memory limit is reached (GROUP_MAX_SIZE_REACHED).
     GroupFull,
     /// GROUP_ID_NOT_FOUND
     GroupNotFound,
@@ -28,28 +27,26 @@ pub enum GroupError {
     NonEmptyGroup,
     /// GROUP_SUBSCRIBED_TO_TOPIC
     SubscribedToTopic,
-    /// `offset.metadata.max.bytes` (OFFSET_METADATA_TOO_LARGE).
+    /// The metadata exceeds `offset.metadata.max.bytes` (OFFSET_METADATA_TOO_LARGE).
     MetadataTooLarge,
-    /// More offsets than one batch, or the coordinator's memory, can take
-    /// (INVALID_COMMIT_OFFSET_SIZE).
+    /// The commit exceeds the batch size or the memory limit (INVALID_COMMIT_OFFSET_SIZE).
     CommitTooLarge,
-    /// The group's own record is larger than the topic takes (UNKNOWN_SERVER_ERROR, as in Kafka).
+    /// The group metadata exceeds the topic's size limit (UNKNOWN_SERVER_ERROR, as in Kafka).
     RecordTooLarge,
-    /// What the offsets are to be committed with has ended, or never began (INVALID_TXN_STATE).
-    HolderIsDone,
-    /// A later producer has taken the holder's place (INVALID_PRODUCER_EPOCH).
-    HolderIsOld,
-    /// The holder is not who it says (INVALID_PRODUCER_ID_MAPPING).
-    HolderIsAnother,
-    /// The request contradicts itself, or says too little (INVALID_REQUEST).
+    /// The commit's transaction has ended or was never started (INVALID_TXN_STATE).
+    InvalidTxnState,
+    /// The transactional producer was fenced (INVALID_PRODUCER_EPOCH).
+    InvalidProducerEpoch,
+    /// The producer id does not match the transactional id (INVALID_PRODUCER_ID_MAPPING).
+    InvalidProducerIdMapping,
+    /// The request is inconsistent or incomplete (INVALID_REQUEST).
     InvalidRequest(&'static str),
-    /// No topics would make sense of the topology of a streams application
-    /// (STREAMS_INVALID_TOPOLOGY).
+    /// The topology is invalid regardless of which topics exist (STREAMS_INVALID_TOPOLOGY).
     InvalidTopology(&'static str),
-    /// The member's epoch is not the coordinator's: it must let go of everything and join again
+    /// The member epoch is wrong: the member must drop its assignment and rejoin
     /// (FENCED_MEMBER_EPOCH).
     FencedMemberEpoch,
-    /// The same of a commit or a fetch of offsets: the member asks again with its newer epoch
+    /// An offset commit or fetch has an old member epoch and should be retried with the new one
     /// (STALE_MEMBER_EPOCH).
     StaleMemberEpoch,
     /// Another member has this `group.instance.id` and has not left (UNRELEASED_INSTANCE_ID).
@@ -58,23 +55,21 @@ pub enum GroupError {
     UnsupportedAssignor,
     /// INVALID_REGULAR_EXPRESSION
     InvalidPattern,
-    /// The request is of a version that members of consumer and streams groups do not use
-    /// (UNSUPPORTED_VERSION).
+    /// The request version is too old for consumer and streams groups (UNSUPPORTED_VERSION).
     TooOldForConsumers,
-    /// The group is there, but is of another kind (GROUP_ID_NOT_FOUND, as in Kafka).
+    /// The group exists but has a different type (GROUP_ID_NOT_FOUND, as in Kafka).
     OtherKind,
-    /// The groups of this partition are being read (COORDINATOR_LOAD_IN_PROGRESS).
+    /// The group's partition is being loaded (COORDINATOR_LOAD_IN_PROGRESS).
     Loading,
-    /// The group's partition is not here (NOT_COORDINATOR).
+    /// This node does not lead the group's partition (NOT_COORDINATOR).
     NotCoordinator,
-    /// The group is being deleted, or its partition can not be written now
-    /// (COORDINATOR_NOT_AVAILABLE).
+    /// The group is being deleted, or its partition is not writable (COORDINATOR_NOT_AVAILABLE).
     NotAvailable,
 }
 
 impl GroupError {
-    /// The error in words, for messages and logs.
-    pub fn words(self) -> &'static str {
+    /// Returns the error message for responses and logs.
+    pub fn message(self) -> &'static str {
         match self {
             Self::InvalidGroupId => "a group must have a name",
             Self::UnknownMember => "the group has no such member; it may have been removed",
@@ -83,10 +78,10 @@ impl GroupError {
             Self::FencedInstance => "a later member has this group.instance.id",
             Self::InconsistentProtocol => "no protocol is common to all members of the group",
             Self::InvalidSessionTimeout => {
-                "the session time-out is outside group.min.session.timeout.ms and \
+                "the session timeout is outside group.min.session.timeout.ms and \
                  group.max.session.timeout.ms"
             }
-            Self::MemberIdRequired => "join again under the id that comes with this",
+            Self::MemberIdRequired => "rejoin with the member id in this response",
             Self::GroupFull => {
                 "the group has group.max.size members, or the coordinator's memory is full"
             }
@@ -96,12 +91,14 @@ impl GroupError {
             Self::MetadataTooLarge => "longer than offset.metadata.max.bytes",
             Self::CommitTooLarge => "more offsets than one batch or the coordinator can take",
             Self::RecordTooLarge => "the group's record is larger than __consumer_offsets takes",
-            Self::HolderIsDone => "the transaction has ended, or does not include the group",
-            Self::HolderIsOld => "a later producer has the transactional id",
-            Self::HolderIsAnother => "the transactional id has another producer id, or none",
-            Self::InvalidRequest(why) | Self::InvalidTopology(why) => why,
+            Self::InvalidTxnState => "the transaction has ended, or does not include the group",
+            Self::InvalidProducerEpoch => "a later producer has the transactional id",
+            Self::InvalidProducerIdMapping => {
+                "the transactional id has another producer id, or none"
+            }
+            Self::InvalidRequest(reason) | Self::InvalidTopology(reason) => reason,
             Self::FencedMemberEpoch => {
-                "the member's epoch is not the coordinator's; it must let go of its partitions and \
+                "the member's epoch is not the coordinator's; it must abandon its partitions and \
                  join again"
             }
             Self::StaleMemberEpoch => "the member's epoch has changed since",
@@ -115,11 +112,11 @@ impl GroupError {
             Self::TooOldForConsumers => {
                 "members of such a group commit with version 9 of OffsetCommit or a later one"
             }
-            Self::OtherKind => "the group is of another kind, and can not change now",
-            Self::Loading => "the coordinator is still reading the group's partition; ask again",
+            Self::OtherKind => "the group has a different type and cannot be converted now",
+            Self::Loading => "the coordinator is still loading the group's partition; retry",
             Self::NotCoordinator => {
-                "the group's partition of __consumer_offsets is not here; FindCoordinator tells \
-                 where it is, and makes it"
+                "the group's partition of __consumer_offsets is not here; FindCoordinator \
+                 locates it, and creates the topic if needed"
             }
             Self::NotAvailable => {
                 "the group is being deleted, or the disk of its partition has failed"

@@ -1,43 +1,50 @@
-//! Committed offsets that are no longer of use (KIP-211).
+//! Expiration of committed offsets (KIP-211).
 
-use super::ask::Place;
-use super::context::{After, Context};
+use super::context::{Context, OnWritten};
 use super::group::Group;
 use super::records::Committed;
+use super::request::TopicPartition;
 use super::state::State;
 use crate::base::WallMs;
 
 impl Group {
-    /// Gives up the offsets whose time is over at `now`, and the group with them if nothing else
-    /// is left of it.
+    /// Deletes expired offsets, and the group too if it is empty and has no offsets left.
     pub fn expire(&mut self, now: WallMs, cx: &mut Context<'_>) {
-        let places = self.offsets.settled();
-        let over = places.filter(|(place, it)| self.is_over(place, &it.committed, now, cx));
-        let over: Vec<Place> = over.map(|(place, _)| place).collect();
-        let all = over.len() == self.offsets.places().len();
-        let is_idle =
-            !self.has_own_members() && self.state == State::Empty && self.invited.is_empty();
+        let offsets = self.offsets.settled();
+        let expired =
+            offsets.filter(|(partition, it)| self.is_expired(partition, &it.committed, now, cx));
+        let expired: Vec<TopicPartition> = expired.map(|(partition, _)| partition).collect();
+        let all = expired.len() == self.offsets.keys().len();
+        let is_idle = !self.has_modern_members()
+            && self.state == State::Empty
+            && self.pending_members.is_empty();
         if all && is_idle && self.is_visible() {
             return self.delete(None, cx);
         }
-        self.give_up(over, Vec::new(), After::Nothing, cx);
+        self.write_tombstones(expired, Vec::new(), OnWritten::Nothing, cx);
     }
 
-    fn is_over(&self, place: &Place, committed: &Committed, now: WallMs, cx: &Context<'_>) -> bool {
+    fn is_expired(
+        &self,
+        partition: &TopicPartition,
+        committed: &Committed,
+        now: WallMs,
+        cx: &Context<'_>,
+    ) -> bool {
         if let Some(expires) = committed.expires {
-            return self.counts_from(place, committed).is_some() && now >= expires;
+            return self.retention_start(partition, committed).is_some() && now >= expires;
         }
         let allowed = cx.config.offsets_retention_ms;
-        let from = self.counts_from(place, committed);
+        let from = self.retention_start(partition, committed);
         from.is_some_and(|from| now.0.saturating_sub(from.0) >= allowed)
     }
 
-    /// When an offset ceased to be of use; None: it may still be. For an empty group, that is when
-    /// it became empty. For topics that a stable group is not subscribed to, and for consumers that
-    /// only keep their offsets here, it is the time of the commit.
-    fn counts_from(&self, place: &Place, committed: &Committed) -> Option<WallMs> {
+    /// Returns when an offset's retention period started, or `None` if it cannot expire. For an
+    /// empty group, that is when it became empty. For unsubscribed topics and standalone consumers,
+    /// it is the commit time.
+    fn retention_start(&self, partition: &TopicPartition, committed: &Committed) -> Option<WallMs> {
         if self.consumer.is_some() || self.streams.is_some() {
-            return (!self.is_subscribed_to(&place.0)).then_some(committed.at);
+            return (!self.is_subscribed_to(&partition.0)).then_some(committed.at);
         }
         if self.protocol_type.is_none() {
             return Some(committed.at);
@@ -45,7 +52,7 @@ impl Group {
         match (&self.state, &self.topics) {
             (State::Empty, _) => Some(self.since.unwrap_or(committed.at)),
             (State::Stable { .. }, Some(topics)) if self.uses_consumer_protocol() => {
-                (!topics.contains(&place.0)).then_some(committed.at)
+                (!topics.contains(&partition.0)).then_some(committed.at)
             }
             _ => None,
         }

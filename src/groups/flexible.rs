@@ -1,28 +1,27 @@
-//! How the values of the newer groups' records are written: as flexible versions of messages are,
-//! with short lengths and tagged fields.
+//! Flexible encoding (compact lengths, tagged fields) for consumer and streams group records.
 
 use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::ask::GroupId;
 use super::records::{Reader, put_text};
+use super::request::GroupId;
 use crate::base::varint;
 
-/// The key of a record: its kind, its group, and the member, say, of which it tells.
-pub fn key_of(kind: i16, group: &GroupId, of: Option<&str>) -> Vec<u8> {
-    let mut key = Vec::with_capacity(6 + group.len() + of.map_or(0, str::len));
+/// Encodes a record key: the record type, the group id, and an optional member id or regex.
+pub fn key_of(kind: i16, group: &GroupId, suffix: Option<&str>) -> Vec<u8> {
+    let mut key = Vec::with_capacity(6 + group.len() + suffix.map_or(0, str::len));
     key.put_i16(kind);
     put_text(&mut key, group);
-    if let Some(of) = of {
-        put_text(&mut key, of);
+    if let Some(suffix) = suffix {
+        put_text(&mut key, suffix);
     }
     key
 }
 
-/// What stands behind the version of a value; the inner None is a tombstone. None: it is of another
-/// version.
-pub fn behind_version(value: Option<&[u8]>, version: i16) -> Option<Option<Reader<'_>>> {
+/// Returns a reader positioned after the version, `Some(None)` for a tombstone, or `None` if the
+/// version differs.
+pub fn value_reader(value: Option<&[u8]>, version: i16) -> Option<Option<Reader<'_>>> {
     let Some(value) = value else {
         return Some(None);
     };
@@ -30,11 +29,11 @@ pub fn behind_version(value: Option<&[u8]>, version: i16) -> Option<Option<Reade
     (value.i16()? == version).then_some(Some(value))
 }
 
-/// What is written like a value of its own, such as a tagged field.
+/// Returns a flexible reader for a nested value, such as a tagged field.
 pub fn nested(bytes: &[u8]) -> Reader<'_> {
-    let mut at = Reader::new(bytes);
-    at.flexible = true;
-    at
+    let mut reader = Reader::new(bytes);
+    reader.flexible = true;
+    reader
 }
 
 pub fn put_names<'a>(
@@ -46,11 +45,11 @@ pub fn put_names<'a>(
     names.for_each(|name| put_compact(out, name.as_bytes()));
 }
 
-pub fn read_names<C: FromIterator<Arc<str>>>(at: &mut Reader<'_>) -> Option<C> {
-    read_list(at, |at| Some(at.text()??.into()))
+pub fn read_names<C: FromIterator<Arc<str>>>(reader: &mut Reader<'_>) -> Option<C> {
+    read_list(reader, |reader| Some(reader.text()??.into()))
 }
 
-/// The outer None is an error, the inner one a tombstone.
+/// Decodes a record value. Returns `None` on error and `Some(None)` for a tombstone.
 pub fn read<'a, T>(
     value: Option<&mut Reader<'a>>,
     read: impl FnOnce(&mut Reader<'a>) -> Option<T>,
@@ -61,19 +60,19 @@ pub fn read<'a, T>(
     }
 }
 
-/// The same for a value whose tagged fields say nothing to us.
+/// Decodes a record value like `read`, then skips its tagged fields.
 pub fn read_plain<'a, T>(
     value: Option<&mut Reader<'a>>,
-    read_own: impl FnOnce(&mut Reader<'a>) -> Option<T>,
+    read_fields: impl FnOnce(&mut Reader<'a>) -> Option<T>,
 ) -> Option<Option<T>> {
-    read(value, |at| {
-        let own = read_own(at)?;
-        at.skip_tags()?;
-        Some(own)
+    read(value, |reader| {
+        let fields = read_fields(reader)?;
+        reader.skip_tags()?;
+        Some(fields)
     })
 }
 
-/// Lengths are one more than they say; 0 is a null.
+/// Writes a compact length: the length plus one, because 0 means null.
 pub fn put_compact_length(out: &mut Vec<u8>, length: usize) {
     varint::put(out, length as u32 + 1);
 }
@@ -101,10 +100,10 @@ pub fn put_tag(out: &mut Vec<u8>, tag: u32, bytes: &[u8]) {
 }
 
 pub fn read_list<'a, T, L: FromIterator<T>>(
-    at: &mut Reader<'a>,
+    reader: &mut Reader<'a>,
     read: impl Fn(&mut Reader<'a>) -> Option<T>,
 ) -> Option<L> {
-    (0..at.count()?).map(|_| read(at)).collect()
+    (0..reader.count()?).map(|_| read(reader)).collect()
 }
 
 pub fn put_no_tags(out: &mut Vec<u8>) {

@@ -1,66 +1,65 @@
-//! One group: its members, and what they have in common.
+//! The state of one group, and classic group membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ask::{Caller, GroupId, Holder, Joined, JoinedMember, MemberId, Synced};
 use super::consumer::ConsumerGroup;
-use super::context::{After, Context, What, WriteId};
+use super::context::{Context, OnWritten, TimerKind, WriteId};
 use super::error::GroupError;
 use super::member::Member;
 use super::offset_store::Offsets;
+use super::rebalance_reason::RebalanceReason;
 use super::records::{Change, GroupRecord, MemberRecord};
+use super::request::{Caller, GroupId, Joined, JoinedMember, MemberId, Synced, TxnProducer};
 use super::state::State;
-use super::story::Story;
 use super::streams::StreamsGroup;
 use super::subscription;
 use crate::base::limits::{GROUP_BATCH_BYTES, GROUP_BATCH_RECORDS};
 use crate::base::{Ticks, WallMs};
 
-/// The only type of protocol whose metadata the broker reads: it names the topics that a member
-/// subscribes to.
+/// The only protocol type whose metadata the broker parses, to find the subscribed topics.
 const CONSUMER: &str = "consumer";
-/// What a group takes in memory besides its members and offsets.
+/// Estimated memory of a group, excluding members and offsets.
 const GROUP_BYTES: usize = 512;
 
-/// A group: a classic one, unless it says otherwise.
+/// A group of any type. It is a classic group unless `consumer` or `streams` is set.
 #[derive(Debug)]
 pub(super) struct Group {
     pub id: GroupId,
-    /// Of `__consumer_offsets`.
+    /// The group's `__consumer_offsets` partition.
     pub partition: u32,
-    /// Changed by `move_to` only.
+    /// The classic group state. Only `transition_to` changes it.
     pub state: State,
-    /// When it entered its state; None for a group that was read from an old record.
+    /// The time of the last state change, or `None` if loaded from an old record version.
     pub since: Option<WallMs>,
     pub protocol_type: Option<Arc<str>>,
     pub protocol: Option<Arc<str>>,
-    /// What the members subscribe to, if that is known.
+    /// The subscribed topics, if known.
     pub topics: Option<BTreeSet<Arc<str>>>,
     pub generation: i32,
     pub leader: Option<MemberId>,
     pub members: BTreeMap<MemberId, Member>,
-    /// By `group.instance.id`.
+    /// Static member ids by `group.instance.id`.
     pub instances: BTreeMap<Arc<str>, MemberId>,
-    /// Member ids that were given out and have not joined yet, each with its time limit.
-    pub invited: BTreeMap<MemberId, Ticks>,
+    /// Member ids that were issued but have not joined yet, with their deadlines (KIP-394).
+    pub pending_members: BTreeMap<MemberId, Ticks>,
     pub offsets: Offsets,
-    /// The group has a durable record of its own.
+    /// Whether the group has a durable GroupMetadata record.
     pub has_record: bool,
-    /// It stays after its last offset is gone, until the next check for expired offsets, as in
-    /// Kafka. So a script may delete a topic first, and then the group that read it.
+    /// Keeps a group whose last offset was deleted until the next expiration check, as in Kafka. A
+    /// script can therefore delete a topic first and then its consumer group.
     pub has_had_offsets: bool,
-    /// Records of the group that are not durable yet.
+    /// The number of group metadata records that are not yet durable.
     pub unwritten: u32,
-    /// The last write of the group's own records.
+    /// The latest write that contains group metadata rather than only offsets.
     pub last_write: Option<WriteId>,
-    /// Why it rebalances.
-    pub story: Option<Story>,
-    /// Set if it is a consumer group: then it has no classic members.
+    /// The reason for the rebalance in progress.
+    pub reason: Option<RebalanceReason>,
+    /// The KIP-848 state, if this is a consumer group. `members` is then empty.
     pub consumer: Option<Box<ConsumerGroup>>,
-    /// Set if it is a streams group: then it has no other members.
+    /// The KIP-1071 state, if this is a streams group. `members` is then empty.
     pub streams: Option<Box<StreamsGroup>>,
 }
 
@@ -78,24 +77,24 @@ impl Group {
             leader: None,
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
-            invited: BTreeMap::new(),
+            pending_members: BTreeMap::new(),
             offsets: Offsets::default(),
             has_record: false,
             has_had_offsets: false,
             unwritten: 0,
             last_write: None,
-            story: None,
+            reason: None,
             consumer: None,
             streams: None,
         }
     }
 
-    /// What is left of the group when its kind changes, or its records are gone: offsets, ids that
-    /// were given out, and what is on its way to the log.
-    pub fn anew(&mut self, now: WallMs) -> Self {
+    /// Returns an empty group that takes over the offsets, pending members and in-flight writes.
+    /// Used when the group changes type or is deleted.
+    pub fn take_reset(&mut self, now: WallMs) -> Self {
         Self {
             offsets: std::mem::take(&mut self.offsets),
-            invited: std::mem::take(&mut self.invited),
+            pending_members: std::mem::take(&mut self.pending_members),
             has_record: std::mem::take(&mut self.has_record),
             unwritten: self.unwritten,
             last_write: self.last_write,
@@ -103,45 +102,49 @@ impl Group {
         }
     }
 
-    /// Takes all classic members away, with their alarms.
-    pub fn forget_members(&mut self, cx: &mut Context<'_>) {
+    /// Removes all classic members and cancels their timers.
+    pub fn clear_members(&mut self, cx: &mut Context<'_>) {
         for member in self.members.values() {
             cx.usage.sub(member.bytes());
-            let alarm = What::Session(member.id.clone());
-            cx.alarms.cancel(member.alarm, &self.id, alarm);
+            let timer = TimerKind::Session(member.id.clone());
+            cx.timers.cancel(member.timer, &self.id, timer);
         }
         if let State::PreparingRebalance { ends_at, .. } = &self.state {
-            cx.alarms.cancel(Some(*ends_at), &self.id, What::Join);
+            cx.timers.cancel(Some(*ends_at), &self.id, TimerKind::Join);
         }
         if let Some(unsynced) = self.state.unsynced() {
             let due = Some(unsynced.ends_at);
-            cx.alarms.cancel(due, &self.id, What::Sync);
+            cx.timers.cancel(due, &self.id, TimerKind::Sync);
         }
-        *self = self.anew(cx.now.wall);
+        *self = self.take_reset(cx.now.wall);
     }
 
-    pub fn own_bytes(&self) -> usize {
+    pub fn base_bytes(&self) -> usize {
         GROUP_BYTES + 2 * self.id.len()
     }
 
-    /// What the group has taken of `Usage`.
+    /// Returns the memory charged to `Usage` for this group.
     pub fn bytes(&self) -> usize {
         let members: usize = self.members.values().map(Member::bytes).sum();
-        let invited: usize = self.invited.keys().map(|id| INVITED_BYTES + id.len()).sum();
-        let consumer = self.consumer.as_ref().map_or(0, |own| own.bytes());
-        let streams = self.streams.as_ref().map_or(0, |own| own.bytes());
-        self.own_bytes() + members + invited + consumer + streams + self.offsets.bytes()
+        let pending_members: usize = self
+            .pending_members
+            .keys()
+            .map(|id| PENDING_MEMBER_BYTES + id.len())
+            .sum();
+        let consumer = self.consumer.as_ref().map_or(0, |group| group.bytes());
+        let streams = self.streams.as_ref().map_or(0, |group| group.bytes());
+        self.base_bytes() + members + pending_members + consumer + streams + self.offsets.bytes()
     }
 
-    /// The only way from one state to another.
-    pub fn move_to(&mut self, next: State, cx: &Context<'_>) {
+    /// Changes the group state, asserting that the transition is valid.
+    pub fn transition_to(&mut self, next: State, cx: &Context<'_>) {
         assert!(
-            self.state.may_become(&next),
+            self.state.can_transition_to(&next),
             "group {}: {:?} -> {next:?}",
             self.id,
             self.state
         );
-        // A group whose deletion fails has been empty for as long as before.
+        // A failed deletion must not reset the time since the group became empty.
         if self.state != State::Dead && next != State::Dead {
             self.since = Some(cx.now.wall);
         }
@@ -156,26 +159,26 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Other clients are shown only what is durable.
+    /// Returns true if the group has durable state, and so may be listed and described.
     pub fn is_visible(&self) -> bool {
-        let consumer = self.consumer.as_ref().is_some_and(|own| own.is_visible);
-        let streams = self.streams.as_ref().is_some_and(|own| own.is_visible);
+        let consumer = self.consumer.as_ref().is_some_and(|group| group.is_visible);
+        let streams = self.streams.as_ref().is_some_and(|group| group.is_visible);
         let has_offsets = self.has_had_offsets || self.offsets.has_visible();
         self.has_record || has_offsets || consumer || streams
     }
 
-    /// Members of the newer protocols.
-    pub fn has_own_members(&self) -> bool {
+    /// Returns true if this is a consumer or streams group with members.
+    pub fn has_modern_members(&self) -> bool {
         let consumer = self.consumer.as_ref();
         let streams = self.streams.as_ref();
-        consumer.is_some_and(|own| !own.members.is_empty())
-            || streams.is_some_and(|own| !own.members.is_empty())
+        consumer.is_some_and(|group| !group.members.is_empty())
+            || streams.is_some_and(|group| !group.members.is_empty())
     }
 
-    /// There is nothing left to remember.
-    pub fn is_vacant(&self) -> bool {
+    /// Returns true if the group has no state and can be dropped from memory.
+    pub fn is_unused(&self) -> bool {
         self.members.is_empty()
-            && self.invited.is_empty()
+            && self.pending_members.is_empty()
             && self.unwritten == 0
             && !self.has_record
             && !self.has_had_offsets
@@ -184,7 +187,7 @@ impl Group {
             && self.offsets.is_empty()
     }
 
-    /// The longest rebalance time-out of any member, in milliseconds.
+    /// Returns the longest rebalance timeout of any member, in milliseconds.
     pub fn rebalance_timeout_ms(&self) -> i64 {
         let members = self.members.values();
         let longest = members.map(|member| member.rebalance_timeout_ms).max();
@@ -197,10 +200,11 @@ impl Group {
     }
 
     pub fn all_joined(&self) -> bool {
-        self.invited.is_empty() && self.members.values().all(|member| member.joining.is_some())
+        self.pending_members.is_empty()
+            && self.members.values().all(|member| member.joining.is_some())
     }
 
-    /// Whether a member with these protocols can join.
+    /// Returns true if a member with these protocols can join.
     pub fn supports(&self, protocol_type: &str, protocols: &[(Arc<str>, Bytes)]) -> bool {
         if matches!(self.state, State::Empty | State::Dead) {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -210,8 +214,8 @@ impl Group {
             && protocols.iter().any(|(name, _)| common(name))
     }
 
-    /// Each member votes for the first protocol of its own that all know; the most votes win, and
-    /// among equals the name that comes first.
+    /// Selects the protocol by vote: each member votes for its preferred protocol among those that
+    /// all support. Ties are broken by name.
     pub fn select_protocol(&self) -> Option<Arc<str>> {
         let first = self.members.values().next()?;
         let mut common: BTreeSet<&Arc<str>> =
@@ -224,15 +228,15 @@ impl Group {
                 *votes.entry(name.clone()).or_default() += 1;
             }
         }
-        let most = votes.values().copied().max()?;
+        let max_votes = votes.values().copied().max()?;
         votes
             .into_iter()
-            .find(|(_, count)| *count == most)
+            .find(|(_, count)| *count == max_votes)
             .map(|(name, _)| name)
     }
 
-    /// Notes the topics that the members subscribe to under the chosen protocol.
-    pub fn look_at_subscriptions(&mut self) {
+    /// Recomputes the subscribed topics from the members' metadata for the selected protocol.
+    pub fn update_subscriptions(&mut self) {
         self.topics = match &self.protocol {
             _ if !self.uses_consumer_protocol() => None,
             Some(protocol) if !self.members.is_empty() => {
@@ -247,7 +251,7 @@ impl Group {
         };
     }
 
-    /// Whether the member belongs to the group, under this instance.
+    /// Checks that the member exists and, if static, has not been fenced.
     pub fn check_member(&self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
         if let Some(instance) = instance {
             match self.instances.get(instance) {
@@ -262,7 +266,7 @@ impl Group {
         }
     }
 
-    /// Puts a new member in; its JoinGroup awaits the end of the join phase.
+    /// Adds a member, whose JoinGroup then waits for the end of the join phase.
     pub fn add(
         &mut self,
         mut member: Member,
@@ -279,31 +283,31 @@ impl Group {
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), member.id.clone());
         }
-        self.uninvite(&member.id, cx);
+        self.remove_pending(&member.id, cx);
         member.joining = Some(caller);
         cx.usage.add(member.bytes());
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Removes a member. Whatever it waits for, it is told that it is no member.
+    /// Removes a member and fails its pending requests with UNKNOWN_MEMBER_ID.
     pub fn remove(&mut self, member: &str, cx: &mut Context<'_>) {
-        self.uninvite(member, cx);
+        self.remove_pending(member, cx);
         if let Some(unsynced) = self.state.unsynced() {
             unsynced.members.remove(member);
         }
-        let Some(gone) = self.members.remove(member) else {
+        let Some(removed) = self.members.remove(member) else {
             return;
         };
-        cx.usage.sub(gone.bytes());
-        let alarm = What::Session(gone.id.clone());
-        cx.alarms.cancel(gone.alarm, &self.id, alarm);
-        if let Some(caller) = gone.joining {
+        cx.usage.sub(removed.bytes());
+        let timer = TimerKind::Session(removed.id.clone());
+        cx.timers.cancel(removed.timer, &self.id, timer);
+        if let Some(caller) = removed.joining {
             cx.refuse_join(caller, "", GroupError::UnknownMember);
         }
-        if let Some(caller) = gone.syncing {
+        if let Some(caller) = removed.syncing {
             cx.synced(caller, Synced::refused(GroupError::UnknownMember));
         }
-        if let Some(instance) = &gone.instance {
+        if let Some(instance) = &removed.instance {
             self.instances.remove(instance);
         }
         if self.is_leader(member) {
@@ -311,22 +315,24 @@ impl Group {
         }
     }
 
-    /// The id was given out. It is forgotten unless it joins until then.
-    pub fn invite(&mut self, id: MemberId, until: Ticks, cx: &mut Context<'_>) {
-        cx.alarms.set(until, &self.id, What::Session(id.clone()));
-        cx.usage.add(INVITED_BYTES + id.len());
-        self.invited.insert(id, until);
+    /// Adds a pending member id, which expires unless the member joins by `until`.
+    pub fn add_pending(&mut self, id: MemberId, until: Ticks, cx: &mut Context<'_>) {
+        cx.timers
+            .set(until, &self.id, TimerKind::Session(id.clone()));
+        cx.usage.add(PENDING_MEMBER_BYTES + id.len());
+        self.pending_members.insert(id, until);
     }
 
-    pub fn uninvite(&mut self, id: &str, cx: &mut Context<'_>) {
-        if let Some((id, until)) = self.invited.remove_entry(id) {
-            cx.usage.sub(INVITED_BYTES + id.len());
-            cx.alarms.cancel(Some(until), &self.id, What::Session(id));
+    pub fn remove_pending(&mut self, id: &str, cx: &mut Context<'_>) {
+        if let Some((id, until)) = self.pending_members.remove_entry(id) {
+            cx.usage.sub(PENDING_MEMBER_BYTES + id.len());
+            cx.timers
+                .cancel(Some(until), &self.id, TimerKind::Session(id));
         }
     }
 
-    /// The answer to a JoinGroup when the join phase is over.
-    pub fn joined(&self, member: &MemberId) -> Joined {
+    /// Builds a member's JoinGroup response for the current generation.
+    pub fn join_response(&self, member: &MemberId) -> Joined {
         let members = match self.is_leader(member) {
             true => self.all_members(),
             false => Vec::new(),
@@ -343,42 +349,42 @@ impl Group {
         }
     }
 
-    /// All members with their metadata under the chosen protocol: for the leader.
+    /// Lists all members with their metadata, for the leader's JoinGroup response.
     pub fn all_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or("");
-        let shown = |member: &Member| JoinedMember {
+        let describe = |member: &Member| JoinedMember {
             member: member.id.clone(),
             instance: member.instance.clone(),
             metadata: member.metadata(protocol),
         };
-        self.members.values().map(shown).collect()
+        self.members.values().map(describe).collect()
     }
 
-    /// The member has sent something: its session begins anew.
-    pub fn heard(&mut self, member: &str, cx: &mut Context<'_>) {
+    /// Restarts the member's session timeout.
+    pub fn renew_session(&mut self, member: &str, cx: &mut Context<'_>) {
         if let Some(member) = self.members.get(member) {
             let ms = i64::from(member.session_timeout_ms);
             let id = member.id.clone();
-            self.allow_silence(&id, ms, cx);
+            self.set_deadline(&id, ms, cx);
         }
     }
 
-    /// The member may be silent for `ms` milliseconds from now.
-    pub fn allow_silence(&mut self, id: &MemberId, ms: i64, cx: &mut Context<'_>) {
+    /// Sets the member's session to expire `ms` milliseconds from now.
+    pub fn set_deadline(&mut self, id: &MemberId, ms: i64, cx: &mut Context<'_>) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
         let at = cx.after_ms(ms);
         member.deadline = Some(at);
-        if member.alarm.is_none_or(|alarm| at < alarm) {
-            let later = member.alarm.replace(at);
-            let alarm = What::Session(id.clone());
-            cx.alarms.cancel(later, &self.id, alarm.clone());
-            cx.alarms.set(at, &self.id, alarm);
+        if member.timer.is_none_or(|timer| at < timer) {
+            let later = member.timer.replace(at);
+            let timer = TimerKind::Session(id.clone());
+            cx.timers.cancel(later, &self.id, timer.clone());
+            cx.timers.set(at, &self.id, timer);
         }
     }
 
-    /// The group's record, with these assignments.
+    /// Builds the GroupMetadata record with the given assignments.
     pub fn record(&self, assignments: &BTreeMap<MemberId, Bytes>) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or("");
         let member = |member: &Member| MemberRecord {
@@ -401,17 +407,17 @@ impl Group {
         }
     }
 
-    /// Writes changes of this group; they hold once the write is durable.
-    pub fn stage(&mut self, changes: Vec<Change>, after: After, cx: &mut Context<'_>) {
-        self.stage_held(changes, None, after, cx);
+    /// Queues `changes` as one batch. They are committed once the write is durable.
+    pub fn stage(&mut self, changes: Vec<Change>, after: OnWritten, cx: &mut Context<'_>) {
+        self.stage_in_txn(changes, None, after, cx);
     }
 
-    /// The same for offsets that count once their holder has decided so.
-    pub fn stage_held(
+    /// Queues `changes` as one batch, in the transaction of `producer` if there is one.
+    pub fn stage_in_txn(
         &mut self,
         changes: Vec<Change>,
-        held_by: Option<Holder>,
-        after: After,
+        producer: Option<TxnProducer>,
+        after: OnWritten,
         cx: &mut Context<'_>,
     ) {
         for change in &changes {
@@ -420,25 +426,25 @@ impl Group {
                     self.unwritten += 1;
                 }
                 Change::Claim { .. } => {}
-                Change::Offset { place, .. } => self.offsets.began(place, cx.usage),
+                Change::Offset { place, .. } => self.offsets.start_write(place, cx.usage),
             }
         }
-        let is_own = |change: &Change| !matches!(change, Change::Offset { .. });
-        let has_own = changes.iter().any(is_own);
-        let write = cx.write(self.partition, changes, held_by, after);
-        if has_own {
+        let is_metadata = |change: &Change| !matches!(change, Change::Offset { .. });
+        let has_metadata = changes.iter().any(is_metadata);
+        let write = cx.write(self.partition, changes, producer, after);
+        if has_metadata {
             self.last_write = Some(write);
         }
     }
 
-    /// Writes as many changes as there are, in as many batches as it takes.
-    pub fn stage_all(&mut self, all: Vec<Change>, after: After, cx: &mut Context<'_>) {
+    /// Queues any number of changes, split into batches within the size limits.
+    pub fn stage_all(&mut self, all: Vec<Change>, after: OnWritten, cx: &mut Context<'_>) {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         for change in all {
             let more = change.size();
             let is_full = bytes + more > GROUP_BATCH_BYTES.as_usize();
             if !changes.is_empty() && (is_full || changes.len() >= GROUP_BATCH_RECORDS) {
-                self.stage(std::mem::take(&mut changes), After::More, cx);
+                self.stage(std::mem::take(&mut changes), OnWritten::More, cx);
                 bytes = 0;
             }
             bytes += more;
@@ -449,11 +455,11 @@ impl Group {
         }
     }
 
-    /// Writes the group's record as it is now.
+    /// Queues a GroupMetadata record with the current state.
     pub fn stage_record(
         &mut self,
         assignments: &BTreeMap<MemberId, Bytes>,
-        after: After,
+        after: OnWritten,
         cx: &mut Context<'_>,
     ) {
         let value = Some(self.record(assignments).encode());
@@ -462,5 +468,5 @@ impl Group {
     }
 }
 
-/// The memory that an id takes until it joins.
-const INVITED_BYTES: usize = 256;
+/// Estimated memory of a pending member, excluding its id.
+const PENDING_MEMBER_BYTES: usize = 256;

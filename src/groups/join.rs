@@ -1,46 +1,46 @@
-//! JoinGroup: which members are accepted, and whether that begins a rebalance.
+//! JoinGroup handling for classic groups.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::ask::{Caller, JoinAsk, Joined, MemberId, Synced};
-use super::context::{After, Context, What};
+use super::context::{Context, OnWritten, TimerKind};
 use super::error::GroupError;
 use super::group::Group;
 use super::member::Member;
+use super::rebalance_reason::Cause;
+use super::request::{Caller, JoinRequest, Joined, MemberId, Synced};
 use super::state::State;
-use super::story::Why;
 
-/// How long a member that has never had an answer may wait for its first one (Kafka's
+/// The time a new member may wait for its first JoinGroup response (Kafka's
 /// `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`).
 const NEW_MEMBER_JOIN_MS: i64 = 5 * 60 * 1_000;
 
 impl Group {
-    /// Answers at once, or when the join phase ends.
-    pub fn join(&mut self, caller: Caller, ask: JoinAsk, cx: &mut Context<'_>) {
-        if !self.accepts(&ask.member, cx) {
-            self.remove(&ask.member, cx);
+    /// Handles JoinGroup. Responds immediately or at the end of the join phase.
+    pub fn join(&mut self, caller: Caller, request: JoinRequest, cx: &mut Context<'_>) {
+        if !self.accepts(&request.member, cx) {
+            self.remove(&request.member, cx);
             return cx.refuse_join(caller, "", GroupError::GroupFull);
         }
         if self.state == State::Dead {
-            return cx.refuse_join(caller, &ask.member, GroupError::NotAvailable);
+            return cx.refuse_join(caller, &request.member, GroupError::NotAvailable);
         }
-        if !self.supports(&ask.protocol_type, &ask.protocols) {
-            return cx.refuse_join(caller, &ask.member, GroupError::InconsistentProtocol);
+        if !self.supports(&request.protocol_type, &request.protocols) {
+            return cx.refuse_join(caller, &request.member, GroupError::InconsistentProtocol);
         }
-        if ask.member.is_empty() {
-            self.join_new(caller, ask, cx);
-        } else if self.invited.contains_key(&ask.member) && ask.instance.is_none() {
-            let id = ask.member.clone();
-            self.admit(id, caller, ask, cx);
+        if request.member.is_empty() {
+            self.join_new(caller, request, cx);
+        } else if self.pending_members.contains_key(&request.member) && request.instance.is_none() {
+            let id = request.member.clone();
+            self.admit(id, caller, request, cx);
         } else {
-            self.join_again(caller, ask, cx);
+            self.rejoin(caller, request, cx);
         }
     }
 
-    /// Applies `group.max.size`. Members that wait for the rebalance already are always accepted.
-    /// During a join phase only these count, so the last members to join again are refused.
+    /// Enforces `group.max.size`. During the join phase only members that have rejoined count, and
+    /// they are always accepted, so the last members to rejoin are rejected.
     fn accepts(&self, member: &str, cx: &Context<'_>) -> bool {
         let max = cx.config.members_max as usize;
         let known = self.members.get(member);
@@ -55,57 +55,61 @@ impl Group {
         }
     }
 
-    fn join_new(&mut self, caller: Caller, ask: JoinAsk, cx: &mut Context<'_>) {
+    fn join_new(&mut self, caller: Caller, request: JoinRequest, cx: &mut Context<'_>) {
         if cx.is_full() {
             return cx.refuse_join(caller, "", GroupError::GroupFull);
         }
-        let id = cx.draw_member_id(&ask);
-        if let Some(instance) = &ask.instance {
+        let id = cx.new_member_id(&request);
+        if let Some(instance) = &request.instance {
             return match self.instances.get(instance).cloned() {
-                Some(old) => self.replace(&old, id, caller, ask, cx),
-                None => self.admit(id, caller, ask, cx),
+                Some(old) => self.replace(&old, id, caller, request, cx),
+                None => self.admit(id, caller, request, cx),
             };
         }
-        if !ask.takes_member_id {
-            return self.admit(id, caller, ask, cx);
+        if !request.takes_member_id {
+            return self.admit(id, caller, request, cx);
         }
-        // It joins again under this id: a client that never saw our answer leaves no member behind
-        // that a rebalance would wait for (KIP-394).
-        let until = cx.after_ms(i64::from(ask.session_timeout_ms));
-        self.invite(id.clone(), until, cx);
+        // Require a rejoin with this id, so that a client that missed the response does not leave
+        // behind a member that delays the rebalance (KIP-394).
+        let until = cx.after_ms(i64::from(request.session_timeout_ms));
+        self.add_pending(id.clone(), until, cx);
         cx.refuse_join(caller, &id, GroupError::MemberIdRequired);
     }
 
-    /// A member that is in the group joins.
-    fn join_again(&mut self, caller: Caller, ask: JoinAsk, cx: &mut Context<'_>) {
-        if let Err(error) = self.check_member(&ask.member, ask.instance.as_deref()) {
-            return cx.refuse_join(caller, &ask.member, error);
+    /// Handles JoinGroup from an existing member.
+    fn rejoin(&mut self, caller: Caller, request: JoinRequest, cx: &mut Context<'_>) {
+        if let Err(error) = self.check_member(&request.member, request.instance.as_deref()) {
+            return cx.refuse_join(caller, &request.member, error);
         }
-        let id = ask.member.clone();
+        let id = request.member.clone();
         let unchanged = self
             .members
             .get(&id)
-            .is_some_and(|own| own.matches(&ask.protocols));
+            .is_some_and(|member| member.matches(&request.protocols));
         match self.state {
             State::PreparingRebalance { .. } => {
-                self.update(&id, Some(caller), ask, cx);
-                self.begin_or_complete(cx);
+                self.update(&id, Some(caller), request, cx);
+                self.prepare_or_complete(cx);
             }
-            // It asks again for an answer that it may not have had.
+            // The member probably missed the response, so send it again.
             State::CompletingRebalance { .. } if unchanged => {
-                let joined = self.joined(&id);
+                let joined = self.join_response(&id);
                 cx.joined(caller, joined);
             }
             State::Stable { .. } if unchanged && !self.is_leader(&id) => {
-                let joined = self.joined(&id);
+                let joined = self.join_response(&id);
                 cx.joined(caller, joined);
             }
-            // Its metadata has changed, or the leader wants to assign anew.
+            // The member's metadata changed, or the leader requests a new assignment.
             State::CompletingRebalance { .. } | State::Stable { .. } => {
-                let why = if unchanged { Why::Asked } else { Why::Changed };
-                self.blame(&id, why, cx);
-                self.update(&id, Some(caller), ask, cx);
-                self.begin_or_complete(cx);
+                let cause = if unchanged {
+                    Cause::LeaderRejoined
+                } else {
+                    Cause::SubscriptionChanged
+                };
+                self.add_rebalance_cause(&id, cause, cx);
+                self.update(&id, Some(caller), request, cx);
+                self.prepare_or_complete(cx);
             }
             State::Empty | State::Dead => {
                 cx.refuse_join(caller, &id, GroupError::UnknownMember);
@@ -113,54 +117,54 @@ impl Group {
         }
     }
 
-    fn admit(&mut self, id: MemberId, caller: Caller, ask: JoinAsk, cx: &mut Context<'_>) {
+    fn admit(&mut self, id: MemberId, caller: Caller, request: JoinRequest, cx: &mut Context<'_>) {
         if let State::PreparingRebalance { first, .. } = &mut self.state
             && let Some(first) = first
         {
-            first.has_newcomers = true;
+            first.has_new_members = true;
         }
-        let protocol_type = ask.protocol_type.clone();
-        self.add(Member::new(id.clone(), ask), caller, &protocol_type, cx);
-        self.blame(&id, Why::Joined, cx);
-        // It has no member id yet and can not send heartbeats, so the session time-out does not
-        // apply. But a client that gave up must not be waited for without end.
-        self.allow_silence(&id, NEW_MEMBER_JOIN_MS, cx);
-        self.begin_or_complete(cx);
+        let protocol_type = request.protocol_type.clone();
+        self.add(Member::new(id.clone(), request), caller, &protocol_type, cx);
+        self.add_rebalance_cause(&id, Cause::Joined, cx);
+        // A new member cannot send heartbeats yet, so the session timeout does not apply. Still set
+        // a deadline, in case the client has disconnected.
+        self.set_deadline(&id, NEW_MEMBER_JOIN_MS, cx);
+        self.prepare_or_complete(cx);
     }
 
-    /// Takes over what a new JoinGroup says of a member.
+    /// Updates a member's protocols and timeouts from its JoinGroup request.
     fn update(
         &mut self,
         id: &MemberId,
         caller: Option<Caller>,
-        ask: JoinAsk,
+        request: JoinRequest,
         cx: &mut Context<'_>,
     ) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
         cx.usage.sub(member.bytes());
-        member.protocols = ask.protocols;
-        member.rebalance_timeout_ms = ask.rebalance_timeout_ms;
-        member.session_timeout_ms = ask.session_timeout_ms;
+        member.protocols = request.protocols;
+        member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        member.session_timeout_ms = request.session_timeout_ms;
         cx.usage.add(member.bytes());
-        // An earlier JoinGroup of the same member is answered too: replies leave in order.
+        // Complete the member's earlier JoinGroup too, because responses are sent in order.
         if let Some(earlier) = std::mem::replace(&mut member.joining, caller) {
             cx.refuse_join(earlier, id, GroupError::RebalanceInProgress);
         }
     }
 
-    /// A static member is back under a new member id; the old one is fenced (KIP-345).
+    /// Replaces a static member's id on rejoin, fencing the old id (KIP-345).
     fn replace(
         &mut self,
         old: &MemberId,
         id: MemberId,
         caller: Caller,
-        ask: JoinAsk,
+        request: JoinRequest,
         cx: &mut Context<'_>,
     ) {
         let leader_before = self.leader.clone();
-        let skips = ask.skips_assignment;
+        let skips = request.skips_assignment;
         let Some(mut member) = self.members.remove(old) else {
             return cx.refuse_join(caller, "", GroupError::UnknownMember);
         };
@@ -171,8 +175,8 @@ impl Group {
             cx.synced(waiting, Synced::refused(GroupError::FencedInstance));
         }
         member.id = id.clone();
-        let alarm = What::Session(old.clone());
-        cx.alarms.cancel(member.alarm.take(), &self.id, alarm);
+        let timer = TimerKind::Session(old.clone());
+        cx.timers.cancel(member.timer.take(), &self.id, timer);
         if self.is_leader(old) {
             self.leader = Some(id.clone());
         }
@@ -185,52 +189,57 @@ impl Group {
             unsynced.members.insert(id.clone());
         }
         self.members.insert(id.clone(), member);
-        self.heard(&id, cx);
+        self.renew_session(&id, cx);
         let is_stable = matches!(self.state, State::Stable { .. });
         let waits = (!is_stable).then_some(caller);
-        self.update(&id, waits, ask, cx);
+        self.update(&id, waits, request, cx);
         match self.state {
             State::Stable { .. } if self.select_protocol() == self.protocol => {
-                let joined = self.returned(&id, leader_before, skips);
-                self.keep_returned(caller, joined, cx);
+                let joined = self.static_rejoin_response(&id, leader_before, skips);
+                self.persist_static_rejoin(caller, joined, cx);
             }
             // Another protocol will be chosen: all members join again.
             State::Stable { .. } => {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.joining = Some(caller);
                 }
-                self.blame(&id, Why::Changed, cx);
-                self.begin_or_complete(cx);
+                self.add_rebalance_cause(&id, Cause::SubscriptionChanged, cx);
+                self.prepare_or_complete(cx);
             }
             // The leader may be assigning to the old id at this moment.
             State::CompletingRebalance { .. } => {
-                self.blame(&id, Why::Joined, cx);
-                self.prepare(cx);
+                self.add_rebalance_cause(&id, Cause::Joined, cx);
+                self.prepare_rebalance(cx);
             }
             State::PreparingRebalance { .. } => self.complete_if_all_joined(cx),
             State::Empty | State::Dead => cx.refuse_join(caller, &id, GroupError::UnknownMember),
         }
     }
 
-    /// The answer to a static member that is back without a rebalance.
-    fn returned(&self, id: &MemberId, leader_before: Option<MemberId>, skips: bool) -> Joined {
-        let mut joined = self.joined(id);
+    /// Builds the JoinGroup response for a static member that rejoins without a rebalance.
+    fn static_rejoin_response(
+        &self,
+        id: &MemberId,
+        leader_before: Option<MemberId>,
+        skips: bool,
+    ) -> Joined {
+        let mut joined = self.join_response(id);
         if skips {
             joined.skip_assignment = self.is_leader(id);
             return joined;
         }
-        // A client that does not know `skip_assignment` must not take itself for the leader: it
-        // would send an assignment that is not used.
+        // A client without `skip_assignment` must not see itself as the leader: it would compute an
+        // assignment that is ignored.
         joined.members = Vec::new();
         joined.leader = leader_before.unwrap_or_else(|| "".into());
         joined
     }
 
-    /// It is answered when its new member id is durable.
-    fn keep_returned(&mut self, caller: Caller, joined: Joined, cx: &mut Context<'_>) {
+    /// Persists a static member's new id, and responds once it is durable.
+    fn persist_static_rejoin(&mut self, caller: Caller, joined: Joined, cx: &mut Context<'_>) {
         let member = |(id, member): (&MemberId, &Member)| (id.clone(), member.assignment.clone());
         let assignments: BTreeMap<MemberId, Bytes> = self.members.iter().map(member).collect();
-        let after = After::Returned {
+        let after = OnWritten::Rejoined {
             caller,
             group: self.id.clone(),
             joined: Box::new(joined),

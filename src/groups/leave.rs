@@ -1,16 +1,16 @@
-//! LeaveGroup: from a member itself, or from an administrator with a list.
+//! LeaveGroup handling for classic groups, from members and admin clients.
 
-use super::ask::{Answer, Caller, Leaver};
 use super::context::Context;
 use super::error::GroupError;
 use super::group::Group;
+use super::rebalance_reason::Cause;
+use super::request::{Caller, GroupResponse, Leaver};
 use super::state::State;
-use super::story::Why;
 
 impl Group {
     pub fn leave(&mut self, caller: Caller, members: &[Leaver], cx: &mut Context<'_>) {
         if self.state == State::Dead {
-            return cx.answer(caller, Answer::Left(Err(GroupError::NotAvailable)));
+            return cx.respond(caller, GroupResponse::Left(Err(GroupError::NotAvailable)));
         }
         let before = self.members.len();
         let results: Vec<_> = members
@@ -18,12 +18,12 @@ impl Group {
             .map(|leaver| self.leave_one(leaver, cx))
             .collect();
         if self.members.len() < before {
-            self.member_gone(cx);
+            self.on_member_removed(cx);
         } else {
-            // It may have had an id only, and the join phase waited for it.
+            // The join phase may have been waiting for a pending member that left.
             self.complete_if_all_joined(cx);
         }
-        cx.answer(caller, Answer::Left(Ok(results)));
+        cx.respond(caller, GroupResponse::Left(Ok(results)));
     }
 
     fn leave_one(&mut self, leaver: &Leaver, cx: &mut Context<'_>) -> Result<(), GroupError> {
@@ -33,13 +33,13 @@ impl Group {
             let known = instance.and_then(|instance| self.instances.get(instance));
             known.cloned().ok_or(GroupError::UnknownMember)?
         } else {
-            if !self.invited.contains_key(&leaver.member) {
+            if !self.pending_members.contains_key(&leaver.member) {
                 self.check_member(&leaver.member, leaver.instance.as_deref())?;
             }
             leaver.member.clone()
         };
         if self.members.contains_key(&member) {
-            self.blame(&member, Why::Left, cx);
+            self.add_rebalance_cause(&member, Cause::Left, cx);
         }
         self.remove(&member, cx);
         Ok(())

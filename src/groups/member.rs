@@ -1,14 +1,14 @@
-//! One member of a group.
+//! A member of a classic group.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ask::{Caller, JoinAsk, MemberId};
-use super::story::Who;
+use super::rebalance_reason::MemberIdentity;
+use super::request::{Caller, JoinRequest, MemberId};
 use crate::base::Ticks;
 
-/// What a member takes in memory besides its strings.
+/// Estimated memory of a member, excluding its strings.
 const MEMBER_BYTES: usize = 512;
 
 /// A member that has joined, or is joining.
@@ -20,43 +20,43 @@ pub(super) struct Member {
     pub client_host: Arc<str>,
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    /// Preferred first.
+    /// The supported protocols and their metadata, in order of preference.
     pub protocols: Vec<(Arc<str>, Bytes)>,
     pub assignment: Bytes,
-    /// Its JoinGroup awaits the end of the join phase.
+    /// The pending JoinGroup request, waiting for the end of the join phase.
     pub joining: Option<Caller>,
-    /// Its SyncGroup awaits the leader's assignment.
+    /// The pending SyncGroup request, waiting for the leader's assignment.
     pub syncing: Option<Caller>,
-    /// It has never had an answer to a JoinGroup: the session time-out does not apply.
+    /// Whether the member awaits its first JoinGroup response, and so has no session timeout.
     pub is_new: bool,
-    /// When it counts as gone.
+    /// The time at which the session expires.
     pub deadline: Option<Ticks>,
-    /// The earliest alarm that is set for it.
-    pub alarm: Option<Ticks>,
+    /// The time of the scheduled session timer.
+    pub timer: Option<Ticks>,
 }
 
 impl Member {
-    pub fn new(id: MemberId, ask: JoinAsk) -> Self {
+    pub fn new(id: MemberId, request: JoinRequest) -> Self {
         Self {
             id,
-            instance: ask.instance,
-            client_id: ask.client_id,
-            client_host: ask.client_host,
-            rebalance_timeout_ms: ask.rebalance_timeout_ms,
-            session_timeout_ms: ask.session_timeout_ms,
-            protocols: ask.protocols,
+            instance: request.instance,
+            client_id: request.client_id,
+            client_host: request.client_host,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            session_timeout_ms: request.session_timeout_ms,
+            protocols: request.protocols,
             assignment: Bytes::new(),
             joining: None,
             syncing: None,
             is_new: true,
             deadline: None,
-            alarm: None,
+            timer: None,
         }
     }
 
-    /// What people know it by.
-    pub fn who(&self) -> Who {
-        Who {
+    /// Returns the member's identity for log messages.
+    pub fn identity(&self) -> MemberIdentity {
+        MemberIdentity {
             member: self.id.clone(),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
@@ -64,7 +64,7 @@ impl Member {
         }
     }
 
-    /// Its metadata under a protocol.
+    /// Returns the member's metadata for `protocol`, or empty bytes if unsupported.
     pub fn metadata(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| **name == *protocol);
         found.map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
@@ -74,17 +74,17 @@ impl Member {
         self.protocols.iter().any(|(name, _)| **name == *protocol)
     }
 
-    /// True if a JoinGroup with these protocols changes nothing.
+    /// Returns true if `protocols` and their metadata equal the member's.
     pub fn matches(&self, protocols: &[(Arc<str>, Bytes)]) -> bool {
         self.protocols == protocols
     }
 
-    /// Its silence is no sign of failure: it waits for an answer that all members get together.
-    pub fn is_excused(&self) -> bool {
+    /// Returns true if the member is blocked in JoinGroup or SyncGroup and cannot send heartbeats.
+    pub fn is_awaiting_rebalance(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
 
-    /// The memory that it takes, roughly, with its assignment.
+    /// Returns the member's estimated memory, including its assignment.
     pub fn bytes(&self) -> usize {
         let protocols = self.protocols.iter();
         let protocols: usize = protocols

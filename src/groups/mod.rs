@@ -1,29 +1,29 @@
-//! Groups: consumer groups of the classic and the newer protocol, and committed offsets.
+//! The group coordinator: classic, consumer and streams groups, and committed offsets.
 //!
-//! Knows: members, generations, rebalances, assignments, topics and their numbers of partitions,
+//! Knows: members, generations, rebalances, assignments, topics and their partition counts,
 //! committed offsets, the records of `__consumer_offsets`.
-//! Must not know: sockets, requests and their versions, where a partition lives; of transactions
-//! only that the offsets of one count when it has committed.
+//! Must not know: sockets, wire formats and API versions, partition placement; transactions, except
+//! that their offsets take effect on commit.
 //! May use: `base`. Used by: `shard`.
 //!
-//! One `Groups` per shard holds the groups whose partition of `__consumer_offsets` is there. It
-//! decides and never waits: a question goes in with its caller's name; answers, some of them much
-//! later, and records to be written come out in `Effects`. What must be durable first is answered
-//! when `Groups::written` has been told so, in the order of the log.
+//! One `Groups` per shard holds the groups whose `__consumer_offsets` partition that shard leads.
+//! It does no I/O: requests go in with a `Caller`; responses, possibly delayed, and records to
+//! append come out in `Effects`. A response that depends on a record is sent after
+//! `Groups::written` reports it durable, in log order.
 //!
-//! Source of the rules: Kafka 4's groups, KIP-62 (rebalance time-out), KIP-134 (initial delay),
-//! KIP-345 (static members), KIP-394 (member ids), KIP-211 (expiry of offsets), KIP-848 (the newer
-//! protocol), KIP-1071 (streams groups).
+//! Follows Kafka 4: KIP-62 (rebalance timeout), KIP-134 (initial delay), KIP-345 (static members),
+//! KIP-394 (member ids), KIP-211 (offset expiration), KIP-848 (consumer protocol), KIP-1071
+//! (streams groups).
 //!
-//! Begin at `coordinator`, then `ask`, then `join`; a rebalance ends in `sync`. The newer protocol
-//! is in `consumer`, and `kinds` says which group is of which kind. `streams` has the groups of
-//! Kafka Streams applications, `claims` the ids of share groups.
+//! Start reading at `coordinator`, then `request`, then `join`; a rebalance ends in `sync`.
+//! `consumer` implements KIP-848, and `migration` converts between group types. `streams` has Kafka
+//! Streams groups, and `claims` reserves the ids of share groups.
 
 pub mod coordinator;
 
-pub mod ask;
 pub mod config;
 pub mod error;
+pub mod request;
 
 mod context;
 mod group;
@@ -37,14 +37,14 @@ mod sync;
 
 mod claims;
 mod flexible;
-mod ledger;
-mod newer;
-mod roster;
-mod story;
-mod timing;
+mod member_assignment;
+mod member_map;
+mod member_timers;
+mod pending_records;
+mod rebalance_reason;
 
 mod consumer;
-mod kinds;
+mod migration;
 pub mod streams;
 pub mod topics;
 
@@ -62,10 +62,10 @@ pub mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub use ask::{Answer, Ask, Caller, Holder};
 pub use config::{
     ConsumerConfig, GroupConfig, Migration, OFFSETS_TOPIC, StreamsConfig, partition_of,
 };
 pub use context::{Effects, Write, WriteId};
 pub use coordinator::Groups;
 pub use error::GroupError;
+pub use request::{Caller, GroupRequest, GroupResponse, TxnProducer};

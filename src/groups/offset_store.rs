@@ -1,28 +1,27 @@
 //! The committed offsets of one group, in memory.
 //!
-//! A commit is visible once its record is durable; records become durable in the order of the log,
-//! and a later one never gives way to an earlier one. That holds for offsets of transactions, too:
-//! their place is that of their record, not of the decision. After a compaction, or a restart, only
-//! the newest record of a partition is left to tell what was committed.
+//! A commit becomes visible once its record is durable, and the record that is later in the log
+//! always wins. Transactional offsets are ordered by their record, not by the commit marker,
+//! because compaction keeps only the newest record of each partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::ask::Place;
 use super::context::Usage;
 use super::records::Committed;
+use super::request::TopicPartition;
 use super::topics::Topics;
 
-/// What one offset takes in memory besides its metadata; a topic takes as much again.
+/// Estimated memory of one offset, excluding metadata. Its topic is charged the same again.
 const ENTRY_BYTES: usize = 128;
 
 /// A committed offset, and the topic for which it was committed.
 #[derive(Debug)]
 pub(super) struct StoredOffset {
     pub committed: Committed,
-    /// None if its record has no topic id.
+    /// The topic id, or `None` if the record has none.
     topic_id: Option<Uuid>,
 }
 
@@ -34,11 +33,11 @@ impl StoredOffset {
         }
     }
 
-    /// True if its topic was deleted and another one has that name now. A deletion writes
-    /// tombstones, but not while the group has no coordinator or its partition takes no records.
+    /// Returns true if the topic was deleted and recreated since the commit. Topic deletion writes
+    /// tombstones, but not while the group has no coordinator or its partition is not writable.
     pub fn is_of_former_topic(&self, name: &str, topics: &Topics) -> bool {
         let ids = self.topic_id.zip(topics.find(name));
-        ids.is_some_and(|(own, current)| own != current.id)
+        ids.is_some_and(|(stored, current)| stored != current.id)
     }
 
     fn metadata_bytes(&self) -> usize {
@@ -50,13 +49,13 @@ impl StoredOffset {
 #[derive(Debug, Default)]
 struct Entry {
     visible: Option<StoredOffset>,
-    /// The number of the record that says so, perhaps a tombstone. A group's records about offsets
+    /// The sequence number of the record or tombstone that set `visible`. A group's offset records
     /// are numbered as they become durable.
     record: u64,
-    /// Records about it that are not durable yet.
+    /// The number of in-flight records for this partition.
     unwritten: u32,
-    /// Newer offsets that count once their holders have decided so.
-    held: u32,
+    /// The number of open transactions with a pending offset for this partition.
+    in_txn: u32,
 }
 
 /// The offsets of one group.
@@ -64,17 +63,17 @@ struct Entry {
 pub(super) struct Offsets {
     topics: BTreeMap<Arc<str>, BTreeMap<i32, Entry>>,
     visible: usize,
-    /// By their holders.
-    held: BTreeMap<i64, BTreeMap<Place, Held>>,
-    /// The number of its last record.
+    /// Pending transactional offsets, by producer id.
+    in_txn: BTreeMap<i64, BTreeMap<TopicPartition, PendingOffset>>,
+    /// The sequence number of the latest offset record.
     last_record: u64,
 }
 
-/// An offset that counts once its holder has decided so.
+/// A transactional offset that becomes visible if its transaction commits.
 #[derive(Debug)]
-struct Held {
+struct PendingOffset {
     value: StoredOffset,
-    /// As in `Entry`.
+    /// The sequence number of the offset's record.
     record: u64,
 }
 
@@ -87,27 +86,27 @@ impl Offsets {
         self.visible > 0
     }
 
-    pub fn contains(&self, place: &Place) -> bool {
-        let topic = self.topics.get(&place.0);
-        topic.is_some_and(|topic| topic.contains_key(&place.1))
+    pub fn contains(&self, key: &TopicPartition) -> bool {
+        let topic = self.topics.get(&key.0);
+        topic.is_some_and(|topic| topic.contains_key(&key.1))
     }
 
-    pub fn get(&self, place: &Place) -> Option<&StoredOffset> {
-        self.topics.get(&place.0)?.get(&place.1)?.visible.as_ref()
+    pub fn get(&self, key: &TopicPartition) -> Option<&StoredOffset> {
+        self.topics.get(&key.0)?.get(&key.1)?.visible.as_ref()
     }
 
-    /// All that is visible, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (Place, &StoredOffset)> + '_ {
+    /// Iterates over the visible offsets, ordered by topic and partition.
+    pub fn iter(&self) -> impl Iterator<Item = (TopicPartition, &StoredOffset)> + '_ {
         self.topics.iter().flat_map(|(topic, entries)| {
             entries.iter().filter_map(|(partition, entry)| {
-                let place = (topic.clone(), *partition);
-                Some((place, entry.visible.as_ref()?))
+                let key = (topic.clone(), *partition);
+                Some((key, entry.visible.as_ref()?))
             })
         })
     }
 
-    /// All places with an offset, visible or on its way.
-    pub fn places(&self) -> Vec<Place> {
+    /// Returns all partitions with a visible, in-flight or pending offset.
+    pub fn keys(&self) -> Vec<TopicPartition> {
         let topics = self.topics.iter();
         let of = |(topic, entries): (&Arc<str>, &BTreeMap<i32, Entry>)| {
             let partitions = entries.keys();
@@ -118,8 +117,8 @@ impl Offsets {
         topics.flat_map(of).collect()
     }
 
-    /// Places of one topic.
-    pub fn places_of(&self, topic: &str) -> Vec<Place> {
+    /// Returns the partitions of `topic` with a visible, in-flight or pending offset.
+    pub fn partitions_of(&self, topic: &str) -> Vec<TopicPartition> {
         let Some((topic, entries)) = self.topics.get_key_value(topic) else {
             return Vec::new();
         };
@@ -129,141 +128,155 @@ impl Offsets {
             .collect()
     }
 
-    /// Visible, no record on its way, and nothing to be decided.
-    pub fn settled(&self) -> impl Iterator<Item = (Place, &StoredOffset)> {
+    /// Iterates over visible offsets that have no in-flight write and no open transaction.
+    pub fn settled(&self) -> impl Iterator<Item = (TopicPartition, &StoredOffset)> {
         self.topics.iter().flat_map(|(topic, entries)| {
             entries.iter().filter_map(|(partition, entry)| {
-                let is_settled = entry.unwritten == 0 && entry.held == 0;
+                let is_settled = entry.unwritten == 0 && entry.in_txn == 0;
                 let settled = entry.visible.as_ref().filter(|_| is_settled)?;
                 Some(((topic.clone(), *partition), settled))
             })
         })
     }
 
-    /// What `began` and `ended` have added to `Usage`.
+    /// Returns the memory charged to `Usage` for these offsets.
     pub fn bytes(&self) -> usize {
         let topics = self.topics.iter();
         let of = |(topic, entries): (&Arc<str>, &BTreeMap<i32, Entry>)| {
-            let texts: usize = entries.values().map(|entry| length(&entry.visible)).sum();
+            let texts: usize = entries
+                .values()
+                .map(|entry| metadata_len(&entry.visible))
+                .sum();
             entries.len() * (2 * ENTRY_BYTES + topic.len()) + texts
         };
-        let held = self.held.values().flat_map(BTreeMap::values);
-        topics.map(of).sum::<usize>() + held.map(Held::bytes).sum::<usize>()
+        let in_txn = self.in_txn.values().flat_map(BTreeMap::values);
+        topics.map(of).sum::<usize>() + in_txn.map(PendingOffset::bytes).sum::<usize>()
     }
 
-    /// A record about `place` is on its way.
-    pub fn began(&mut self, place: &Place, usage: &mut Usage) {
-        if !self.contains(place) {
-            usage.add(2 * ENTRY_BYTES + place.0.len());
+    /// Registers an in-flight record for a partition.
+    pub fn start_write(&mut self, key: &TopicPartition, usage: &mut Usage) {
+        if !self.contains(key) {
+            usage.add(2 * ENTRY_BYTES + key.0.len());
         }
-        let topic = self.topics.entry(place.0.clone()).or_default();
-        topic.entry(place.1).or_default().unwritten += 1;
+        let topic = self.topics.entry(key.0.clone()).or_default();
+        topic.entry(key.1).or_default().unwritten += 1;
     }
 
-    /// The record is durable, or (None) will not be.
-    pub fn ended(&mut self, place: &Place, value: Option<Option<StoredOffset>>, usage: &mut Usage) {
+    /// Completes an in-flight record. `value` is `None` on failure and `Some(None)` for a
+    /// tombstone.
+    pub fn finish_write(
+        &mut self,
+        key: &TopicPartition,
+        value: Option<Option<StoredOffset>>,
+        usage: &mut Usage,
+    ) {
         self.last_record += 1;
         let record = self.last_record;
         if matches!(value, Some(None)) {
-            self.drop_held(place, usage);
+            self.drop_pending(key, usage);
         }
-        self.becomes(place, value.map(|value| (record, value)), usage);
+        self.apply(key, value.map(|value| (record, value)), usage);
     }
 
-    /// A record about `place` is on its way no longer. It says what is visible now, if no later one
-    /// has said otherwise.
-    fn becomes(
+    /// Unregisters an in-flight record and applies `update`, unless a later record superseded it.
+    fn apply(
         &mut self,
-        place: &Place,
-        said: Option<(u64, Option<StoredOffset>)>,
+        key: &TopicPartition,
+        update: Option<(u64, Option<StoredOffset>)>,
         usage: &mut Usage,
     ) {
-        let Some(topic) = self.topics.get_mut(&place.0) else {
+        let Some(topic) = self.topics.get_mut(&key.0) else {
             return;
         };
-        let Some(entry) = topic.get_mut(&place.1) else {
+        let Some(entry) = topic.get_mut(&key.1) else {
             return;
         };
         entry.unwritten = entry.unwritten.saturating_sub(1);
-        if let Some((record, value)) = said.filter(|(record, _)| *record > entry.record) {
+        if let Some((record, value)) = update.filter(|(record, _)| *record > entry.record) {
             entry.record = record;
-            usage.add(length(&value));
-            usage.sub(length(&entry.visible));
+            usage.add(metadata_len(&value));
+            usage.sub(metadata_len(&entry.visible));
             self.visible += usize::from(value.is_some());
             self.visible -= usize::from(entry.visible.is_some());
             entry.visible = value;
         }
-        if entry.visible.is_none() && entry.unwritten == 0 && entry.held == 0 {
-            usage.sub(2 * ENTRY_BYTES + place.0.len());
-            topic.remove(&place.1);
+        if entry.visible.is_none() && entry.unwritten == 0 && entry.in_txn == 0 {
+            usage.sub(2 * ENTRY_BYTES + key.0.len());
+            topic.remove(&key.1);
             if topic.is_empty() {
-                self.topics.remove(&place.0);
+                self.topics.remove(&key.0);
             }
         }
     }
 
-    /// The record is durable, and its holder decides whether it counts.
-    pub fn hold(&mut self, holder: i64, place: Place, value: StoredOffset, usage: &mut Usage) {
-        let topic = self.topics.get_mut(&place.0);
-        let Some(entry) = topic.and_then(|topic| topic.get_mut(&place.1)) else {
+    /// Stores a durable transactional offset until its transaction ends.
+    pub fn add_pending(
+        &mut self,
+        producer_id: i64,
+        key: TopicPartition,
+        value: StoredOffset,
+        usage: &mut Usage,
+    ) {
+        let topic = self.topics.get_mut(&key.0);
+        let Some(entry) = topic.and_then(|topic| topic.get_mut(&key.1)) else {
             return;
         };
         entry.unwritten = entry.unwritten.saturating_sub(1);
         self.last_record += 1;
-        let own = Held {
+        let offset = PendingOffset {
             value,
             record: self.last_record,
         };
-        usage.add(own.bytes());
-        let held = self.held.entry(holder).or_default();
-        match held.insert(place, own) {
+        usage.add(offset.bytes());
+        let in_txn = self.in_txn.entry(producer_id).or_default();
+        match in_txn.insert(key, offset) {
             Some(before) => usage.sub(before.bytes()),
-            None => entry.held += 1,
+            None => entry.in_txn += 1,
         }
     }
 
-    /// The holder has decided.
-    pub fn decide(&mut self, holder: i64, counts: bool, usage: &mut Usage) {
-        for (place, own) in self.held.remove(&holder).unwrap_or_default() {
-            usage.sub(own.bytes());
-            let topic = self.topics.get_mut(&place.0);
-            if let Some(entry) = topic.and_then(|topic| topic.get_mut(&place.1)) {
-                entry.held = entry.held.saturating_sub(1);
+    /// Applies a producer's pending offsets on commit, or discards them on abort.
+    pub fn complete_txn(&mut self, producer_id: i64, is_commit: bool, usage: &mut Usage) {
+        for (key, offset) in self.in_txn.remove(&producer_id).unwrap_or_default() {
+            usage.sub(offset.bytes());
+            let topic = self.topics.get_mut(&key.0);
+            if let Some(entry) = topic.and_then(|topic| topic.get_mut(&key.1)) {
+                entry.in_txn = entry.in_txn.saturating_sub(1);
                 entry.unwritten += 1;
             }
-            let said = counts.then_some((own.record, Some(own.value)));
-            self.becomes(&place, said, usage);
+            let update = is_commit.then_some((offset.record, Some(offset.value)));
+            self.apply(&key, update, usage);
         }
     }
 
     /// Drops the pending transactional offsets of a partition after its tombstone. They can never
-    /// count, so OffsetFetch must not wait for their transactions.
-    fn drop_held(&mut self, place: &Place, usage: &mut Usage) {
-        let topic = self.topics.get_mut(&place.0);
-        let entry = topic.and_then(|topic| topic.get_mut(&place.1));
-        let Some(entry) = entry.filter(|entry| entry.held > 0) else {
+    /// become visible, so OffsetFetch must not wait for their transactions.
+    fn drop_pending(&mut self, key: &TopicPartition, usage: &mut Usage) {
+        let topic = self.topics.get_mut(&key.0);
+        let entry = topic.and_then(|topic| topic.get_mut(&key.1));
+        let Some(entry) = entry.filter(|entry| entry.in_txn > 0) else {
             return;
         };
-        entry.held = 0;
-        self.held.retain(|_, pending| {
-            usage.sub(pending.remove(place).map_or(0, |own| own.bytes()));
+        entry.in_txn = 0;
+        self.in_txn.retain(|_, pending| {
+            usage.sub(pending.remove(key).map_or(0, |offset| offset.bytes()));
             !pending.is_empty()
         });
     }
 
-    pub fn is_held(&self, place: &Place) -> bool {
-        let topic = self.topics.get(&place.0);
-        let entry = topic.and_then(|topic| topic.get(&place.1));
-        entry.is_some_and(|entry| entry.held > 0)
+    pub fn has_pending(&self, key: &TopicPartition) -> bool {
+        let topic = self.topics.get(&key.0);
+        let entry = topic.and_then(|topic| topic.get(&key.1));
+        entry.is_some_and(|entry| entry.in_txn > 0)
     }
 }
 
-impl Held {
+impl PendingOffset {
     fn bytes(&self) -> usize {
         ENTRY_BYTES + self.value.metadata_bytes()
     }
 }
 
-fn length(value: &Option<StoredOffset>) -> usize {
+fn metadata_len(value: &Option<StoredOffset>) -> usize {
     value.as_ref().map_or(0, StoredOffset::metadata_bytes)
 }

@@ -1,37 +1,39 @@
-//! The requests about a group's offsets: what may be committed, fetched and deleted.
+//! OffsetCommit, OffsetFetch, OffsetDelete and DeleteGroups handling.
 
 use std::sync::Arc;
 
-use super::ask::{Answer, Caller, CommitAsk, Fetched, MemberId, NewOffset, Place};
-use super::context::{After, Context};
+use super::context::{Context, OnWritten};
 use super::error::GroupError;
 use super::group::Group;
 use super::offset_store::StoredOffset;
 use super::records::{Change, Committed};
+use super::request::{
+    Caller, CommitRequest, Fetched, GroupResponse, MemberId, NewOffset, TopicPartition,
+};
 use super::state::State;
 use super::topics::Topics;
 use crate::base::{WallMs, is_planted};
 
 impl Group {
-    /// Answers when the offsets are durable.
-    pub fn commit(&mut self, caller: Caller, ask: CommitAsk, cx: &mut Context<'_>) {
-        if let Err(error) = self.check_commit(&ask, cx.topics) {
-            let refused = vec![Err(error); ask.offsets.len()];
-            return cx.answer(caller, Answer::Committed(refused));
+    /// Handles OffsetCommit and TxnOffsetCommit. Responds once the offsets are durable.
+    pub fn commit(&mut self, caller: Caller, request: CommitRequest, cx: &mut Context<'_>) {
+        if let Err(error) = self.check_commit(&request, cx.topics) {
+            let refused = vec![Err(error); request.offsets.len()];
+            return cx.respond(caller, GroupResponse::Committed(refused));
         }
-        // A commit is a sign of life.
+        // A commit counts as a heartbeat.
         if matches!(
             self.state,
             State::Stable { .. } | State::PreparingRebalance { .. }
         ) {
-            self.heard(&ask.member.member, cx);
+            self.renew_session(&request.member.member, cx);
         }
         let expires = |ms: i64| WallMs(cx.now.wall.0.saturating_add(ms));
-        let expires = ask.retention_ms.map(expires);
-        let mut changes = Vec::with_capacity(ask.offsets.len());
-        let mut results = Vec::with_capacity(ask.offsets.len());
-        for offset in ask.offsets {
-            let checked = self.check_offset(&offset, ask.held_by.is_some(), cx);
+        let expires = request.retention_ms.map(expires);
+        let mut changes = Vec::with_capacity(request.offsets.len());
+        let mut results = Vec::with_capacity(request.offsets.len());
+        for offset in request.offsets {
+            let checked = self.check_offset(&offset, request.held_by.is_some(), cx);
             if checked.is_ok() {
                 changes.push(Change::Offset {
                     group: self.id.clone(),
@@ -47,30 +49,29 @@ impl Group {
             }
             results.push(checked);
         }
-        let answer = Answer::Committed(results);
+        let response = GroupResponse::Committed(results);
         if changes.is_empty() {
-            return cx.answer(caller, answer);
+            return cx.respond(caller, response);
         }
-        let after = After::Answer { caller, answer };
-        self.stage_held(changes, ask.held_by, after, cx);
+        let after = OnWritten::Respond { caller, response };
+        self.stage_in_txn(changes, request.held_by, after, cx);
     }
 
-    /// Whether the commit is allowed. A generation of -1 without a member comes from consumers that
-    /// manage their partitions themselves, and from administrators: allowed while the group has no
-    /// members.
-    fn check_commit(&self, ask: &CommitAsk, topics: &Topics) -> Result<(), GroupError> {
-        let member = &ask.member;
+    /// Validates the committer. Standalone consumers and admin clients send generation -1 and no
+    /// member id, which is allowed while the group is empty.
+    fn check_commit(&self, request: &CommitRequest, topics: &Topics) -> Result<(), GroupError> {
+        let member = &request.member;
         if self.state == State::Dead {
             return Err(GroupError::NotAvailable);
         }
         if is_planted("commit of a fenced member accepted") {
             return Ok(());
         }
-        if let Some(own) = &self.consumer {
-            return own.check_commit(ask, topics);
+        if let Some(modern) = &self.consumer {
+            return modern.check_commit(request, topics);
         }
-        if let Some(own) = &self.streams {
-            return own.check_commit(ask);
+        if let Some(modern) = &self.streams {
+            return modern.check_commit(request);
         }
         if member.generation < 0 && self.state == State::Empty {
             return Ok(());
@@ -80,14 +81,13 @@ impl Group {
             if member.generation != self.generation {
                 return Err(GroupError::IllegalGeneration);
             }
-        } else if self.state != State::Empty && ask.held_by.is_none() {
+        } else if self.state != State::Empty && request.held_by.is_none() {
             return Err(GroupError::UnknownMember);
         }
         match self.state {
-            // Older producers do not say for which member they commit.
-            _ if ask.held_by.is_some() => Ok(()),
-            // The member knows its generation but not its assignment yet: it can not know what it
-            // commits.
+            // Older producers send no member id.
+            _ if request.held_by.is_some() => Ok(()),
+            // The member has the new generation but no assignment yet, so it must not commit.
             State::CompletingRebalance { .. } => Err(GroupError::RebalanceInProgress),
             State::Empty
             | State::PreparingRebalance { .. }
@@ -96,11 +96,12 @@ impl Group {
         }
     }
 
-    /// `is_more`: it takes memory besides the offset that is there.
+    /// Checks the metadata size and the memory limit. A transactional offset always needs new
+    /// memory.
     fn check_offset(
         &self,
         offset: &NewOffset,
-        is_more: bool,
+        is_transactional: bool,
         cx: &Context<'_>,
     ) -> Result<(), GroupError> {
         // Kafka counts UTF-16 units, as Java's strings do.
@@ -108,43 +109,53 @@ impl Group {
         if offset.metadata.as_ref().map_or(0, length) > cx.config.metadata_bytes_max {
             return Err(GroupError::MetadataTooLarge);
         }
-        match cx.is_full() && (is_more || !self.offsets.contains(&offset.place)) {
+        match cx.is_full() && (is_transactional || !self.offsets.contains(&offset.place)) {
             true => Err(GroupError::CommitTooLarge),
             false => Ok(()),
         }
     }
 
-    /// Classic groups show their offsets to anybody.
+    /// Validates the member epoch of an OffsetFetch. Classic groups accept any client.
     pub fn check_fetch(&self, member: Option<&(MemberId, i32)>) -> Result<(), GroupError> {
         match (&self.consumer, &self.streams) {
-            (Some(own), _) => own.check_fetch(member),
-            (None, Some(own)) => own.check_fetch(member),
+            (Some(modern), _) => modern.check_fetch(member),
+            (None, Some(modern)) => modern.check_fetch(member),
             (None, None) => Ok(()),
         }
     }
 
-    /// The offsets at these places; None: all.
-    pub fn fetch(&self, places: Option<Vec<Place>>, topics: &Topics) -> Vec<Fetched> {
-        let counts = |place: &Place, it: &StoredOffset| !it.is_of_former_topic(&place.0, topics);
-        let answer = |place: Place, found: Option<&StoredOffset>| Fetched {
-            is_held: self.offsets.is_held(&place),
-            ..fetched(place, found.map(|it| &it.committed))
+    /// Returns the committed offsets of `partitions`, or all of them if it is `None`.
+    pub fn fetch(&self, partitions: Option<Vec<TopicPartition>>, topics: &Topics) -> Vec<Fetched> {
+        let is_current = |partition: &TopicPartition, it: &StoredOffset| {
+            !it.is_of_former_topic(&partition.0, topics)
         };
-        let Some(places) = places else {
-            let all = self.offsets.iter().filter(|(place, it)| counts(place, it));
-            return all.map(|(place, it)| answer(place, Some(it))).collect();
+        let response = |partition: TopicPartition, found: Option<&StoredOffset>| Fetched {
+            is_held: self.offsets.has_pending(&partition),
+            ..fetched(partition, found.map(|it| &it.committed))
         };
-        let found = places.into_iter().map(|place| {
-            let found = self.offsets.get(&place).filter(|it| counts(&place, it));
-            answer(place, found)
+        let Some(partitions) = partitions else {
+            let all = self
+                .offsets
+                .iter()
+                .filter(|(partition, it)| is_current(partition, it));
+            return all
+                .map(|(partition, it)| response(partition, Some(it)))
+                .collect();
+        };
+        let found = partitions.into_iter().map(|partition| {
+            let found = self
+                .offsets
+                .get(&partition)
+                .filter(|it| is_current(&partition, it));
+            response(partition, found)
         });
         found.collect()
     }
 
-    /// DeleteGroups. Answers when the tombstones are durable.
+    /// Handles DeleteGroups. Responds once the tombstones are durable.
     pub fn delete(&mut self, caller: Option<Caller>, cx: &mut Context<'_>) {
         let refusal = match self.state {
-            State::Empty if self.has_own_members() => Some(GroupError::NonEmptyGroup),
+            State::Empty if self.has_modern_members() => Some(GroupError::NonEmptyGroup),
             State::Empty => None,
             State::Dead => Some(GroupError::GroupNotFound),
             State::PreparingRebalance { .. }
@@ -153,75 +164,85 @@ impl Group {
         };
         if let Some(error) = refusal {
             if let Some(caller) = caller {
-                cx.answer(caller, Answer::Deleted(Err(error)));
+                cx.respond(caller, GroupResponse::Deleted(Err(error)));
             }
             return;
         }
-        self.move_to(State::Dead, cx);
+        self.transition_to(State::Dead, cx);
         let (group, value) = (self.id.clone(), None);
         let last = match (&self.consumer, &self.streams) {
-            (Some(own), _) => own.tombstones(&group),
-            (None, Some(own)) => own.tombstones(&group),
+            (Some(modern), _) => modern.tombstones(&group),
+            (None, Some(modern)) => modern.tombstones(&group),
             (None, None) => vec![Change::Group { group, value }],
         };
         let group = self.id.clone();
-        let after = After::Deleted { group, caller };
-        self.give_up(self.offsets.places(), last, after, cx);
+        let after = OnWritten::Deleted { group, caller };
+        self.write_tombstones(self.offsets.keys(), last, after, cx);
     }
 
-    /// The group's tombstones are durable, or could not be written. Members that were given an id
-    /// before may join a new group of this name.
-    pub fn deleted(&mut self, result: Result<(), GroupError>, cx: &mut Context<'_>) {
+    /// Completes the deletion, or reverts it if the write failed. Pending members may still join a
+    /// new group with the same id.
+    pub fn on_deleted(&mut self, result: Result<(), GroupError>, cx: &mut Context<'_>) {
         if result.is_err() {
-            return self.move_to(State::Empty, cx);
+            return self.transition_to(State::Empty, cx);
         }
         self.take_consumer(cx);
         cx.usage
-            .sub(self.streams.as_ref().map_or(0, |own| own.bytes()));
-        *self = self.anew(cx.now.wall);
+            .sub(self.streams.as_ref().map_or(0, |modern| modern.bytes()));
+        *self = self.take_reset(cx.now.wall);
     }
 
-    /// OffsetDelete. Answers when the tombstones are durable.
-    pub fn delete_offsets(&mut self, caller: Caller, places: Vec<Place>, cx: &mut Context<'_>) {
+    /// Handles OffsetDelete. Responds once the tombstones are durable.
+    pub fn delete_offsets(
+        &mut self,
+        caller: Caller,
+        partitions: Vec<TopicPartition>,
+        cx: &mut Context<'_>,
+    ) {
         let refusal = match self.state {
             State::Dead => Some(GroupError::GroupNotFound),
-            // Of a consumer group all subscriptions are known.
+            // This includes consumer groups, whose subscriptions are always known.
             State::Empty => None,
             State::PreparingRebalance { .. }
             | State::CompletingRebalance { .. }
             | State::Stable { .. } => {
-                // What groups of other protocols read is unknown.
+                // The subscriptions of other protocol types are unknown.
                 (!self.uses_consumer_protocol()).then_some(GroupError::NonEmptyGroup)
             }
         };
         if let Some(error) = refusal {
-            return cx.answer(caller, Answer::OffsetsDeleted(Err(error)));
+            return cx.respond(caller, GroupResponse::OffsetsDeleted(Err(error)));
         }
-        let (mut gone, mut results) = (Vec::new(), Vec::with_capacity(places.len()));
-        for place in places {
-            if self.is_subscribed_to(&place.0) {
+        let (mut removed, mut results) = (Vec::new(), Vec::with_capacity(partitions.len()));
+        for partition in partitions {
+            if self.is_subscribed_to(&partition.0) {
                 results.push(Err(GroupError::SubscribedToTopic));
                 continue;
             }
-            if self.offsets.contains(&place) {
-                gone.push(place);
+            if self.offsets.contains(&partition) {
+                removed.push(partition);
             }
             results.push(Ok(()));
         }
-        let answer = Answer::OffsetsDeleted(Ok(results));
-        if gone.is_empty() {
-            return cx.answer(caller, answer);
+        let response = GroupResponse::OffsetsDeleted(Ok(results));
+        if removed.is_empty() {
+            return cx.respond(caller, response);
         }
-        self.give_up(gone, Vec::new(), After::Answer { caller, answer }, cx);
+        self.write_tombstones(
+            removed,
+            Vec::new(),
+            OnWritten::Respond { caller, response },
+            cx,
+        );
     }
 
-    /// A subscription that can not be read may name any topic.
+    /// Returns true if the group subscribes to `topic`, or its subscriptions cannot be parsed.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        if let Some(own) = &self.consumer {
-            return own.is_subscribed_to(topic);
+        if let Some(modern) = &self.consumer {
+            return modern.is_subscribed_to(topic);
         }
-        if let Some(own) = &self.streams {
-            return own.is_subscribed_to(topic);
+        if let Some(modern) = &self.streams {
+            return modern.is_subscribed_to(topic);
         }
         match &self.topics {
             Some(topics) => topics.contains(topic),
@@ -230,27 +251,27 @@ impl Group {
     }
 
     /// Writes tombstones for these offsets and then `last`, in as many batches as it takes.
-    pub fn give_up(
+    pub fn write_tombstones(
         &mut self,
-        places: Vec<Place>,
+        partitions: Vec<TopicPartition>,
         last: Vec<Change>,
-        after: After,
+        after: OnWritten,
         cx: &mut Context<'_>,
     ) {
-        let gone = places.into_iter().map(|place| Change::Offset {
+        let removed = partitions.into_iter().map(|partition| Change::Offset {
             group: self.id.clone(),
-            place,
+            place: partition,
             value: None,
         });
-        let changes = gone.chain(last).collect();
+        let changes = removed.chain(last).collect();
         self.stage_all(changes, after, cx);
     }
 }
 
-/// No offset is an answer too.
-pub(super) fn fetched(place: Place, found: Option<&Committed>) -> Fetched {
+/// Builds an OffsetFetch result, with offset -1 if nothing is committed.
+pub(super) fn fetched(partition: TopicPartition, found: Option<&Committed>) -> Fetched {
     Fetched {
-        place,
+        place: partition,
         is_held: false,
         offset: found.map_or(-1, |found| found.offset),
         leader_epoch: found.map_or(-1, |found| found.leader_epoch),

@@ -1,112 +1,111 @@
-//! The two phases of a rebalance, and what time does to them.
+//! The join and sync phases of a classic rebalance, and their timeouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ask::{MemberId, Synced};
-use super::context::{After, Context, What};
+use super::context::{Context, OnWritten, TimerKind};
 use super::error::GroupError;
 use super::group::Group;
+use super::rebalance_reason::{Cause, RebalanceReason};
+use super::request::{MemberId, Synced};
 use super::state::{FirstRebalance, State, Unsynced};
-use super::story::{Story, Why};
 use crate::base::Ticks;
 
-/// Without joined members a group with static ones is checked every 100 ms at most, however short
-/// their rebalance time-out.
-const ABSENT_MS_MIN: i64 = 100;
+/// The minimum extension of a join phase in which only absent static members remain.
+const JOIN_EXTENSION_MS_MIN: i64 = 100;
 
 impl Group {
-    /// Begins a rebalance if there is none, or ends the join phase if all are there.
-    pub fn begin_or_complete(&mut self, cx: &mut Context<'_>) {
+    /// Starts a rebalance if none is in progress, or ends the join phase if all members joined.
+    pub fn prepare_or_complete(&mut self, cx: &mut Context<'_>) {
         match self.state {
             State::Empty | State::CompletingRebalance { .. } | State::Stable { .. } => {
-                self.prepare(cx)
+                self.prepare_rebalance(cx)
             }
             State::PreparingRebalance { .. } => self.complete_if_all_joined(cx),
             State::Dead => {}
         }
     }
 
-    /// Begins a rebalance: members that wait for an assignment must join again.
-    pub fn prepare(&mut self, cx: &mut Context<'_>) {
+    /// Starts a rebalance. Members waiting for an assignment must rejoin.
+    pub fn prepare_rebalance(&mut self, cx: &mut Context<'_>) {
         if matches!(self.state, State::CompletingRebalance { .. }) {
             self.refuse_syncs(GroupError::RebalanceInProgress, cx);
         }
         if let Some(unsynced) = self.state.unsynced() {
             let due = Some(unsynced.ends_at);
-            cx.alarms.cancel(due, &self.id, What::Sync);
+            cx.timers.cancel(due, &self.id, TimerKind::Sync);
         }
         let timeout_ms = self.rebalance_timeout_ms();
         let delay_ms = i64::from(cx.config.initial_rebalance_delay_ms);
         let first = (self.state == State::Empty).then(|| FirstRebalance {
             delay_ms,
             left_ms: (timeout_ms - delay_ms).max(0),
-            has_newcomers: false,
+            has_new_members: false,
         });
         let ends_at = cx.after_ms(first.map_or(timeout_ms, |first| first.delay_ms));
-        self.move_to(State::PreparingRebalance { ends_at, first }, cx);
-        cx.alarms.set(ends_at, &self.id, What::Join);
+        self.transition_to(State::PreparingRebalance { ends_at, first }, cx);
+        cx.timers.set(ends_at, &self.id, TimerKind::Join);
         self.complete_if_all_joined(cx);
     }
 
-    /// Ends the join phase if no member is missing. The delay of a first rebalance is waited out.
+    /// Ends the join phase if all members joined, except during the initial rebalance delay.
     pub fn complete_if_all_joined(&mut self, cx: &mut Context<'_>) {
         let may_end = matches!(self.state, State::PreparingRebalance { first: None, .. });
         if may_end && self.all_joined() {
-            self.complete(cx);
+            self.complete_join(cx);
         }
     }
 
-    /// The join phase is over. Members that have not joined are removed, except static ones: they
-    /// keep their place until their session ends.
-    fn complete(&mut self, cx: &mut Context<'_>) {
+    /// Ends the join phase and bumps the generation. Dynamic members that have not rejoined are
+    /// removed; static members stay until their sessions expire.
+    fn complete_join(&mut self, cx: &mut Context<'_>) {
         if let State::PreparingRebalance { ends_at, .. } = &self.state {
-            cx.alarms.cancel(Some(*ends_at), &self.id, What::Join);
+            cx.timers.cancel(Some(*ends_at), &self.id, TimerKind::Join);
         }
         let late =
             |member: &super::member::Member| member.joining.is_none() && member.instance.is_none();
-        let gone: Vec<MemberId> = self
+        let removed: Vec<MemberId> = self
             .members
             .values()
             .filter(|member| late(member))
             .map(|member| member.id.clone())
             .collect();
-        for member in gone {
+        for member in removed {
             self.remove(&member, cx);
         }
-        if !self.members.is_empty() && !self.elect() {
-            // Only static members are left, and none has joined: their sessions decide.
-            let ms = self.rebalance_timeout_ms().max(ABSENT_MS_MIN);
-            return self.prolong_join_phase(ms, None, cx);
+        if !self.members.is_empty() && !self.elect_leader() {
+            // Only absent static members remain. Wait until they rejoin or their sessions expire.
+            let ms = self.rebalance_timeout_ms().max(JOIN_EXTENSION_MS_MIN);
+            return self.extend_join_phase(ms, None, cx);
         }
         self.generation = self.generation.wrapping_add(1).max(0);
         if self.members.is_empty() {
             return self.become_empty(cx);
         }
         self.protocol = self.select_protocol();
-        self.look_at_subscriptions();
+        self.update_subscriptions();
         let unsynced = Unsynced {
             members: self.members.keys().cloned().collect(),
             ends_at: cx.after_ms(self.rebalance_timeout_ms()),
         };
-        cx.alarms.set(unsynced.ends_at, &self.id, What::Sync);
-        self.move_to(State::CompletingRebalance { unsynced }, cx);
-        self.answer_joins(cx);
+        cx.timers.set(unsynced.ends_at, &self.id, TimerKind::Sync);
+        self.transition_to(State::CompletingRebalance { unsynced }, cx);
+        self.respond_to_joins(cx);
     }
 
     fn become_empty(&mut self, cx: &mut Context<'_>) {
         self.protocol = None;
         self.leader = None;
-        self.story = None;
-        self.look_at_subscriptions();
-        self.move_to(State::Empty, cx);
-        self.stage_record(&BTreeMap::new(), After::Nothing, cx);
+        self.reason = None;
+        self.update_subscriptions();
+        self.transition_to(State::Empty, cx);
+        self.stage_record(&BTreeMap::new(), OnWritten::Nothing, cx);
     }
 
-    /// Tells all members the new generation. Their sessions begin anew.
-    fn answer_joins(&mut self, cx: &mut Context<'_>) {
+    /// Sends the JoinGroup responses of the new generation and restarts all sessions.
+    fn respond_to_joins(&mut self, cx: &mut Context<'_>) {
         let ids: Vec<MemberId> = self.members.keys().cloned().collect();
         for id in ids {
-            let joined = self.joined(&id);
+            let joined = self.join_response(&id);
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
@@ -114,12 +113,12 @@ impl Group {
             if let Some(caller) = member.joining.take() {
                 cx.joined(caller, joined);
             }
-            self.heard(&id, cx);
+            self.renew_session(&id, cx);
         }
     }
 
-    /// Chooses a leader among the joined members, the old one if possible. False: none has joined.
-    fn elect(&mut self) -> bool {
+    /// Elects a joined member as leader, preferring the current one. Returns false if none joined.
+    fn elect_leader(&mut self) -> bool {
         let has_joined = |id: &MemberId| self.members.get(id).is_some_and(|m| m.joining.is_some());
         if self.leader.as_ref().is_some_and(has_joined) {
             return true;
@@ -135,7 +134,7 @@ impl Group {
         true
     }
 
-    /// Refuses the members that wait for an assignment.
+    /// Fails all pending SyncGroup requests with `error`.
     pub fn refuse_syncs(&mut self, error: GroupError, cx: &mut Context<'_>) {
         let ids: Vec<MemberId> = self.members.keys().cloned().collect();
         for id in ids {
@@ -145,12 +144,12 @@ impl Group {
                 .and_then(|member| member.syncing.take());
             if let Some(caller) = waiting {
                 cx.synced(caller, Synced::refused(error));
-                self.heard(&id, cx);
+                self.renew_session(&id, cx);
             }
         }
     }
 
-    /// Refuses the members that wait for the end of the join phase.
+    /// Fails all pending JoinGroup requests with `error`.
     pub fn refuse_joins(&mut self, error: GroupError, cx: &mut Context<'_>) {
         for member in self.members.values_mut() {
             if let Some(caller) = member.joining.take() {
@@ -159,105 +158,111 @@ impl Group {
         }
     }
 
-    /// The join phase was to end now, and goes on for `ms` milliseconds.
-    fn prolong_join_phase(&mut self, ms: i64, next: Option<FirstRebalance>, cx: &mut Context<'_>) {
+    /// Extends the join phase to `ms` milliseconds from now.
+    fn extend_join_phase(&mut self, ms: i64, next: Option<FirstRebalance>, cx: &mut Context<'_>) {
         if let State::PreparingRebalance { ends_at, first } = &mut self.state {
             (*ends_at, *first) = (cx.after_ms(ms), next);
-            cx.alarms.set(*ends_at, &self.id, What::Join);
+            cx.timers.set(*ends_at, &self.id, TimerKind::Join);
         }
     }
 
-    /// An alarm that was set for `at` rings. It may have been overtaken by what happened since.
-    pub fn ring(&mut self, at: Ticks, what: What, cx: &mut Context<'_>) {
-        let is_invited = matches!(&what, What::Session(id) if self.invited.contains_key(id));
-        if self.consumer.is_some() && !is_invited {
-            return self.ring_consumer(at, &what, cx);
+    /// Handles a timer that was scheduled for `at`, ignoring it if it is stale.
+    pub fn on_timer(&mut self, at: Ticks, kind: TimerKind, cx: &mut Context<'_>) {
+        let is_pending =
+            matches!(&kind, TimerKind::Session(id) if self.pending_members.contains_key(id));
+        if self.consumer.is_some() && !is_pending {
+            return self.on_consumer_timer(at, &kind, cx);
         }
-        if self.streams.is_some() && !is_invited {
-            return self.ring_streams(at, &what, cx);
+        if self.streams.is_some() && !is_pending {
+            return self.on_streams_timer(at, &kind, cx);
         }
-        match (what, &mut self.state) {
-            (What::Session(member), _) => self.session_alarm(at, &member, cx),
-            (What::Join, State::PreparingRebalance { ends_at, first }) if *ends_at == at => {
+        match (kind, &mut self.state) {
+            (TimerKind::Session(member), _) => self.on_session_timer(at, &member, cx),
+            (TimerKind::Join, State::PreparingRebalance { ends_at, first }) if *ends_at == at => {
                 let first = *first;
-                self.join_time_over(first, cx);
+                self.on_join_timeout(first, cx);
             }
-            (What::Sync, state) => {
+            (TimerKind::Sync, state) => {
                 let unsynced = state.unsynced().filter(|unsynced| unsynced.ends_at == at);
                 let late = unsynced.map(|unsynced| std::mem::take(&mut unsynced.members));
-                self.sync_time_over(late.unwrap_or_default(), cx);
+                self.on_sync_timeout(late.unwrap_or_default(), cx);
             }
-            (What::Join | What::Duty(_), _) => {}
+            (TimerKind::Join | TimerKind::Rebalance(_), _) => {}
         }
     }
 
-    /// The rebalance is over: says who began it.
-    pub fn tell_story(&mut self, cx: &mut Context<'_>) {
+    /// Reports a completed rebalance and its reason for logging.
+    pub fn report_rebalance(&mut self, cx: &mut Context<'_>) {
         let now = (self.members.len(), self.generation, cx.now.ticks);
-        let ended = Story::end(&mut self.story, &self.id, now);
+        let ended = RebalanceReason::end(&mut self.reason, &self.id, now);
         cx.out.rebalanced.extend(ended);
     }
 
-    fn join_time_over(&mut self, first: Option<FirstRebalance>, cx: &mut Context<'_>) {
+    fn on_join_timeout(&mut self, first: Option<FirstRebalance>, cx: &mut Context<'_>) {
         match first {
-            Some(first) if first.has_newcomers && first.left_ms > 0 => {
+            Some(first) if first.has_new_members && first.left_ms > 0 => {
                 let delay_ms = i64::from(cx.config.initial_rebalance_delay_ms).min(first.left_ms);
                 let next = FirstRebalance {
                     delay_ms,
                     left_ms: (first.left_ms - first.delay_ms).max(0),
-                    has_newcomers: false,
+                    has_new_members: false,
                 };
-                self.prolong_join_phase(delay_ms, Some(next), cx);
+                self.extend_join_phase(delay_ms, Some(next), cx);
             }
-            Some(_) | None => self.complete(cx),
+            Some(_) | None => self.complete_join(cx),
         }
     }
 
-    /// Members that know the generation and never asked for their assignment are removed.
-    fn sync_time_over(&mut self, late: BTreeSet<MemberId>, cx: &mut Context<'_>) {
+    /// Removes the members that did not send SyncGroup in time, and rebalances.
+    fn on_sync_timeout(&mut self, late: BTreeSet<MemberId>, cx: &mut Context<'_>) {
         if late.is_empty() {
             return;
         }
         for member in late {
-            self.blame(&member, Why::Late, cx);
+            self.add_rebalance_cause(&member, Cause::RebalanceTimeout, cx);
             self.remove(&member, cx);
         }
-        self.prepare(cx);
+        self.prepare_rebalance(cx);
     }
 
-    fn session_alarm(&mut self, at: Ticks, id: &MemberId, cx: &mut Context<'_>) {
+    fn on_session_timer(&mut self, at: Ticks, id: &MemberId, cx: &mut Context<'_>) {
         let now = cx.now.ticks;
-        if self.invited.get(id).is_some_and(|until| *until <= now) {
+        if self
+            .pending_members
+            .get(id)
+            .is_some_and(|until| *until <= now)
+        {
             self.remove(id, cx);
             return self.complete_if_all_joined(cx);
         }
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        if member.alarm != Some(at) {
+        if member.timer != Some(at) {
             return;
         }
-        member.alarm = None;
+        member.timer = None;
         match member.deadline {
             Some(deadline) if deadline > now => {
-                member.alarm = Some(deadline);
-                cx.alarms.set(deadline, &self.id, What::Session(id.clone()));
+                member.timer = Some(deadline);
+                cx.timers
+                    .set(deadline, &self.id, TimerKind::Session(id.clone()));
             }
-            // The end of the phase gives it a session's time again.
-            Some(_) if member.is_excused() => member.deadline = None,
+            // The session restarts when the phase ends.
+            Some(_) if member.is_awaiting_rebalance() => member.deadline = None,
             Some(_) => {
-                self.blame(id, Why::Silent, cx);
+                self.add_rebalance_cause(id, Cause::SessionTimeout, cx);
                 self.remove(id, cx);
-                self.member_gone(cx);
+                self.on_member_removed(cx);
             }
             None => {}
         }
     }
 
-    /// After a member has left or was removed.
-    pub fn member_gone(&mut self, cx: &mut Context<'_>) {
+    /// Starts or advances a rebalance after a member left or was removed.
+    pub fn on_member_removed(&mut self, cx: &mut Context<'_>) {
         match self.state {
-            State::Stable { .. } | State::CompletingRebalance { .. } => self.prepare(cx),
+            State::Stable { .. } | State::CompletingRebalance { .. } => self.prepare_rebalance(cx),
             State::PreparingRebalance { .. } => self.complete_if_all_joined(cx),
             State::Empty | State::Dead => {}
         }

@@ -1,59 +1,64 @@
-//! The records of `__consumer_offsets`, in Kafka's own format: its tools can read ours, and we can
-//! read Kafka's.
+//! The records of `__consumer_offsets`, in Kafka's format so that each side can read the other's.
 //!
-//! Keys begin with a number that says what they are: 0 and 1 a committed offset, 2 a classic group,
-//! 11 the id of a share group (`claims`), the others are parts of consumer groups and of streams
-//! groups (their `part_codec`s). A classic group is written in version 3. An offset is written in
-//! version 4 with the id of its topic, in version 3 without one, and in version 1 if it has an
-//! expiry of its own. All versions are read (from 4 on they are flexible). Source: Kafka's
-//! `OffsetCommitKey`, `OffsetCommitValue`, `GroupMetadataKey`, `GroupMetadataValue`.
+//! A key starts with the record type: 0 and 1 for a committed offset, 2 for a classic group, 11 for
+//! a share group id (`claims`). The other types belong to consumer and streams groups (see their
+//! `record_codec`). A classic group is written as version 3. An offset is written as version 4 with
+//! a topic id, version 3 without, and version 1 if it has an explicit expiration time. All versions
+//! can be read (4 and later are flexible). Source: Kafka's `OffsetCommitKey`, `OffsetCommitValue`,
+//! `GroupMetadataKey`, `GroupMetadataValue`.
 
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use uuid::Uuid;
 
-use super::ask::{GroupId, MemberId, Place};
-use super::consumer::Part;
+use super::consumer::ConsumerRecord;
 use super::flexible::{key_of, put_compact, put_tag};
+use super::request::{GroupId, MemberId, TopicPartition};
 use super::streams;
 use crate::base::{WallMs, varint};
 
-/// The number of Kafka's `ShareGroupMetadataKey`.
+/// The record type of Kafka's `ShareGroupMetadataKey`.
 const CLAIM: i16 = 11;
 
-/// The tagged field of an offset's value that has the topic id.
+/// The tag of the topic id field in `OffsetCommitValue`.
 const TOPIC_ID_TAG: u32 = 0;
 
-/// What a record takes besides names and values.
+/// Estimated size of a record, excluding names and values.
 const RECORD_BYTES: usize = 64;
 
-/// One record as it is written.
+/// An encoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: Bytes,
-    /// None: a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// What one record changes.
+/// A decoded `__consumer_offsets` record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A classic group's record, encoded; None: the group is gone, or is no longer a classic one.
+    /// Encoded classic group metadata, or `None` if the group was deleted or changed type.
     Group {
         group: GroupId,
         value: Option<Bytes>,
     },
     /// One of the records of a consumer group.
-    Part { group: GroupId, part: Part },
-    /// The id is that of a share group, or no longer.
+    Part {
+        group: GroupId,
+        part: ConsumerRecord,
+    },
+    /// Reserves a group id for a share group, or releases it if `is_there` is false.
     Claim { group: GroupId, is_there: bool },
     /// One of the records of a streams group.
-    Streams { group: GroupId, part: streams::Part },
-    /// None: the offset is gone.
+    Streams {
+        group: GroupId,
+        part: streams::StreamsRecord,
+    },
+    /// A committed offset, or its tombstone if `value` is `None`.
     Offset {
         group: GroupId,
-        place: Place,
+        place: TopicPartition,
         value: Option<Committed>,
     },
 }
@@ -62,16 +67,16 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     pub offset: i64,
-    /// -1 if the client did not know it.
+    /// The leader epoch, or -1 if the client did not know it.
     pub leader_epoch: i32,
-    /// None: empty.
+    /// The client's commit metadata, or `None` if empty.
     pub metadata: Option<Arc<str>>,
     pub at: WallMs,
-    /// Set by clients of before Kafka 2.1 (`retention_time_ms`).
+    /// The explicit expiration time set by clients before Kafka 2.1 (`retention_time_ms`).
     pub expires: Option<WallMs>,
 }
 
-/// A group, as its record has it.
+/// The persisted state of a classic group (Kafka's `GroupMetadataValue`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupRecord {
     pub protocol_type: Option<Arc<str>>,
@@ -95,7 +100,7 @@ pub struct MemberRecord {
 }
 
 impl Change {
-    /// The group that the record belongs to.
+    /// Returns the id of the group that the record belongs to.
     pub fn group(&self) -> &GroupId {
         match self {
             Self::Group { group, .. }
@@ -106,8 +111,8 @@ impl Change {
         }
     }
 
-    /// True if it takes something out of the log. An offset that could not be written is its
-    /// client's business, and so is the id of a share group.
+    /// Returns true for a group metadata tombstone, which must be rewritten after a failed write.
+    /// Offsets and share group claims are excluded because their clients retry.
     pub fn is_tombstone(&self) -> bool {
         match self {
             Self::Group { value, .. } => value.is_none(),
@@ -117,9 +122,9 @@ impl Change {
         }
     }
 
-    /// How long its record is, roughly.
+    /// Returns the approximate encoded size.
     pub fn size(&self) -> usize {
-        let own = match self {
+        let payload = match self {
             Self::Group { value, .. } => value.as_ref().map_or(0, Bytes::len),
             Self::Part { part, .. } => part.size(),
             Self::Claim { .. } => 0,
@@ -129,10 +134,10 @@ impl Change {
                 place.0.len() + metadata.map_or(0, |text| text.len())
             }
         };
-        RECORD_BYTES + self.group().len() + own
+        RECORD_BYTES + self.group().len() + payload
     }
 
-    /// The topic for which it commits an offset.
+    /// Returns the topic name if this record commits an offset.
     pub(super) fn committed_topic(&self) -> Option<&str> {
         match self {
             Self::Offset { place, value, .. } if value.is_some() => Some(&place.0),
@@ -144,7 +149,7 @@ impl Change {
         self.encode_with(None)
     }
 
-    /// `topic_id` is that of `committed_topic`.
+    /// Encodes the record. `topic_id` is stored with a committed offset.
     pub(super) fn encode_with(&self, topic_id: Option<Uuid>) -> Record {
         match self {
             Self::Group { group, value } => Record {
@@ -152,9 +157,12 @@ impl Change {
                 value: value.clone(),
             },
             Self::Part { group, part } => part.encode(group),
-            Self::Claim { group, is_there } => Record {
+            Self::Claim {
+                group,
+                is_there: exists,
+            } => Record {
                 key: key_of(CLAIM, group, None).into(),
-                value: is_there.then(claim),
+                value: exists.then(claim),
             },
             Self::Streams { group, part } => part.encode(group),
             Self::Offset {
@@ -175,7 +183,7 @@ impl Change {
         }
     }
 
-    /// None: a record of another kind, or one that can not be read.
+    /// Decodes a record. Returns `None` if it is malformed or of an unknown type.
     pub fn decode(key: &[u8], value: Option<Bytes>) -> Option<Self> {
         let mut at = Reader::new(key);
         match at.i16()? {
@@ -198,22 +206,26 @@ impl Change {
                 Some(Self::Group { group, value })
             }
             CLAIM => {
-                let (group, is_there) = (at.text()??.into(), value.is_some());
-                Some(Self::Claim { group, is_there })
+                let (group, exists) = (at.text()??.into(), value.is_some());
+                Some(Self::Claim {
+                    group,
+                    is_there: exists,
+                })
             }
-            kind if streams::Part::is_of(kind) => {
-                let (group, part) = streams::Part::decode(kind, &mut at, value.as_deref())?;
+            kind if streams::StreamsRecord::is_of(kind) => {
+                let (group, part) =
+                    streams::StreamsRecord::decode(kind, &mut at, value.as_deref())?;
                 Some(Self::Streams { group, part })
             }
             kind => {
-                let (group, part) = Part::decode(kind, &mut at, value.as_deref())?;
+                let (group, part) = ConsumerRecord::decode(kind, &mut at, value.as_deref())?;
                 Some(Self::Part { group, part })
             }
         }
     }
 }
 
-/// The value of the record of a share group that has just been made.
+/// Encodes the `ShareGroupMetadataValue` of a new share group.
 fn claim() -> Bytes {
     let mut out = Vec::with_capacity(15);
     out.put_i16(0);
@@ -224,7 +236,7 @@ fn claim() -> Bytes {
     out.into()
 }
 
-/// The topic id in the value of an offset's record. None: the record has none.
+/// Returns the topic id in an encoded `OffsetCommitValue`, if it has one.
 pub(super) fn topic_id_in(value: &[u8]) -> Option<Uuid> {
     let mut at = Reader::new(value);
     Committed::decode(&mut at)?;
@@ -353,7 +365,7 @@ fn read_member(at: &mut Reader<'_>, version: i16) -> Option<MemberRecord> {
     Some(record)
 }
 
-/// Texts come from requests, where none is longer than 32,767 bytes.
+/// Writes a string with an i16 length. Strings come from requests, so they fit in 32,767 bytes.
 pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     debug_assert!(text.len() <= i16::MAX as usize, "a text of {}", text.len());
     out.put_i16(text.len() as i16);
@@ -372,11 +384,11 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// Reads Kafka's primitive types; None where the bytes end too early or lie.
+/// A reader of Kafka's primitive types. Methods return `None` on truncated or invalid input.
 #[derive(Clone)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    /// Lengths are varints, one more than they say.
+    /// Whether lengths are compact: a varint of the length plus one.
     pub flexible: bool,
 }
 
@@ -418,7 +430,7 @@ impl<'a> Reader<'a> {
         varint::take(&mut self.rest)
     }
 
-    /// The outer None is an error, the inner one a null.
+    /// Reads a nullable string. Returns `None` on error and `Some(None)` for null.
     pub fn text(&mut self) -> Option<Option<&'a str>> {
         let length = match self.flexible {
             true => i64::from(self.uvarint()?).checked_sub(1)?,
@@ -451,7 +463,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over the tagged fields. The bytes of the wanted one, if it is among them.
+    /// Consumes the tagged fields and returns the bytes of tag `wanted`, if present.
     pub fn tag(&mut self, wanted: u32) -> Option<Option<&'a [u8]>> {
         let mut found = None;
         for _ in 0..self.uvarint()? {

@@ -61,7 +61,7 @@ fn an_offset_with_its_topic_id_is_of_version_4() {
 }
 
 #[test]
-fn an_offset_with_its_own_expiry_is_of_version_1_and_has_no_epoch() {
+fn an_offset_with_explicit_expiry_uses_version_1_and_has_no_epoch() {
     let value = Committed {
         expires: Some(WallMs(9)),
         ..committed()
@@ -75,7 +75,7 @@ fn an_offset_with_its_own_expiry_is_of_version_1_and_has_no_epoch() {
 }
 
 #[test]
-fn a_group_and_tombstones_come_back_as_they_were_written() {
+fn group_records_and_tombstones_round_trip() {
     let value = group().encode();
     assert_eq!(GroupRecord::decode(&value), Some(group()));
     let empty = GroupRecord::default();
@@ -91,12 +91,12 @@ fn a_group_and_tombstones_come_back_as_they_were_written() {
 }
 
 #[test]
-fn versions_of_other_kafkas_are_read() {
+fn older_and_newer_kafka_record_versions_are_decoded() {
     // OffsetCommitValue 4: flexible.
     let flexible = b"\0\x04\0\0\0\0\0\0\0\x2a\0\0\0\x07\x02m\0\0\0\0\0\0\x03\xe8\0";
     let read = Committed::decode(&mut Reader::new(flexible));
     assert_eq!((read, topic_id_in(flexible)), (Some(committed()), None));
-    // GroupMetadataValue 0: no rebalance time-out, no time, no instance.
+    // GroupMetadataValue 0: no rebalance timeout, state timestamp or instance id.
     let old = b"\0\0\0\x01c\0\0\0\x02\0\x01r\0\x01a\0\0\0\x01\
         \0\x01a\0\x01i\0\x01h\0\0\0\x0a\0\0\0\0\0\0\0\x01z";
     let read = GroupRecord::decode(old).expect("readable");
@@ -106,10 +106,10 @@ fn versions_of_other_kafkas_are_read() {
 }
 
 #[test]
-fn the_id_of_a_share_group_is_kept_as_kafka_keeps_it() {
-    let claim = |is_there| Change::Claim {
+fn a_share_group_id_is_stored_in_kafkas_format() {
+    let claim = |exists| Change::Claim {
         group: "g".into(),
-        is_there,
+        is_there: exists,
     };
 
     let record = claim(true).encode();
@@ -121,12 +121,12 @@ fn the_id_of_a_share_group_is_kept_as_kafka_keeps_it() {
 }
 
 #[test]
-fn what_is_cut_off_or_of_another_kind_is_not_read() {
+fn truncated_and_unknown_records_are_not_decoded() {
     let value = group().encode();
     for length in 0..value.len() {
         assert_eq!(GroupRecord::decode(&value[..length]), None, "{length}");
     }
-    // What members of share groups have.
+    // A share group assignment record type.
     assert_eq!(Change::decode(b"\0\x0c\0\x01g", None), None);
     assert_eq!(Change::decode(b"", None), None);
 }

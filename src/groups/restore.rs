@@ -1,33 +1,34 @@
-//! How groups come back after a start: from the records of their partition.
+//! Loading of groups by replaying their `__consumer_offsets` partition.
 
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::ask::GroupId;
-use super::context::{After, Effects};
-use super::coordinator::{Groups, Shelf};
+use super::context::{Effects, OnWritten};
+use super::coordinator::{Groups, OffsetsPartition};
 use super::group::Group;
 use super::member::Member;
 use super::offset_store::StoredOffset;
+use super::rebalance_reason::Cause;
 use super::records::{Change, GroupRecord, MemberRecord, topic_id_in};
+use super::request::GroupId;
 use super::state::{State, Unsynced};
-use super::story::Why;
 use crate::base::Now;
 
 impl Groups {
-    /// This partition is here from now on. Questions about its groups are refused until `loaded`.
+    /// Starts loading a partition. Requests for its groups are rejected until `loaded` is called.
     pub fn open(&mut self, partition: u32) {
-        self.shelves.insert(partition, Shelf::default());
+        self.partitions
+            .insert(partition, OffsetsPartition::default());
     }
 
-    /// One record of the partition's log, in order. `holder`: it counts once that has decided so.
-    /// False: it can not be read, and is passed over.
+    /// Replays the next record of the log. `producer_id` is set for a transactional record. Returns
+    /// false if the record cannot be decoded and was skipped.
     pub fn replay(
         &mut self,
         partition: u32,
         key: &[u8],
         value: Option<Bytes>,
-        holder: Option<i64>,
+        producer_id: Option<i64>,
         now: Now,
     ) -> bool {
         let Some(change) = Change::decode(key, value.clone()) else {
@@ -35,14 +36,14 @@ impl Groups {
         };
         let topic_id = change.committed_topic().and_then(|_| topic_id_in(&value?));
         let id = change.group().clone();
-        if let (Some(holder), Change::Offset { place, value, .. }) = (holder, &change)
+        if let (Some(producer_id), Change::Offset { place, value, .. }) = (producer_id, &change)
             && value.is_some()
         {
             self.create(&id, partition, now);
             if let Some(group) = self.groups.get_mut(&id) {
-                group.offsets.began(place, &mut self.usage);
+                group.offsets.start_write(place, &mut self.usage);
             }
-            self.hold(partition, holder, change, topic_id);
+            self.add_pending_offset(partition, producer_id, change, topic_id);
             return true;
         }
         match change {
@@ -51,18 +52,22 @@ impl Groups {
                     self.create(&id, partition, now);
                 }
                 if let Some(group) = self.groups.get_mut(&id) {
-                    group.offsets.began(&place, &mut self.usage);
+                    group.offsets.start_write(&place, &mut self.usage);
                     let value = value.map(|it| StoredOffset::new(it, topic_id));
-                    group.offsets.ended(&place, Some(value), &mut self.usage);
+                    group
+                        .offsets
+                        .finish_write(&place, Some(value), &mut self.usage);
                 }
             }
             Change::Part { .. } | Change::Streams { .. } => {
-                self.replay_part(&id, partition, &change, now);
+                self.replay_modern(&id, partition, &change, now);
             }
-            Change::Claim { is_there, .. } => {
-                (self.claims).replay(&id, partition, is_there, &mut self.usage);
+            Change::Claim {
+                is_there: exists, ..
+            } => {
+                (self.claims).replay(&id, partition, exists, &mut self.usage);
             }
-            // It has become a group of another kind since.
+            // The group has changed type since.
             Change::Group { value: None, .. } if !self.is_classic(&id) => {}
             Change::Group { value, .. } => {
                 let record = match &value {
@@ -75,12 +80,12 @@ impl Groups {
                 self.restore(&id, partition, record, value.is_some(), now);
             }
         }
-        self.forget_if_vacant(&id);
+        self.remove_if_unused(&id);
         true
     }
 
-    /// A part of a consumer group or of a streams group.
-    fn replay_part(&mut self, id: &GroupId, partition: u32, change: &Change, now: Now) {
+    /// Replays a consumer group or streams group record.
+    fn replay_modern(&mut self, id: &GroupId, partition: u32, change: &Change, now: Now) {
         let is_tombstone = match change {
             Change::Part { part, .. } => part.is_tombstone(),
             Change::Streams { part, .. } => part.is_tombstone(),
@@ -99,11 +104,11 @@ impl Groups {
         }
     }
 
-    /// An offset is durable that counts once its holder has decided so.
-    pub(super) fn hold(
+    /// Stores a durable transactional offset until its transaction ends.
+    pub(super) fn add_pending_offset(
         &mut self,
         partition: u32,
-        holder: i64,
+        producer_id: i64,
         change: Change,
         topic_id: Option<Uuid>,
     ) {
@@ -118,19 +123,29 @@ impl Groups {
         if let Some(group) = self.groups.get_mut(&id) {
             let value = StoredOffset::new(value, topic_id);
             group.has_had_offsets = true;
-            group.offsets.hold(holder, place, value, &mut self.usage);
-            self.held.entry((partition, holder)).or_default().insert(id);
+            group
+                .offsets
+                .add_pending(producer_id, place, value, &mut self.usage);
+            self.txn_groups
+                .entry((partition, producer_id))
+                .or_default()
+                .insert(id);
         }
     }
 
-    /// The holder has decided whether its offsets in this partition count.
-    pub fn decide(&mut self, partition: u32, holder: i64, counts: bool) {
-        let groups = self.held.remove(&(partition, holder)).unwrap_or_default();
+    /// Commits or aborts a producer's pending offsets in `partition`, on a transaction marker.
+    pub fn complete_txn(&mut self, partition: u32, producer_id: i64, is_commit: bool) {
+        let groups = self
+            .txn_groups
+            .remove(&(partition, producer_id))
+            .unwrap_or_default();
         for id in groups {
             if let Some(group) = self.groups.get_mut(&id) {
-                group.offsets.decide(holder, counts, &mut self.usage);
+                group
+                    .offsets
+                    .complete_txn(producer_id, is_commit, &mut self.usage);
             }
-            self.forget_if_vacant(&id);
+            self.remove_if_unused(&id);
         }
     }
 
@@ -152,8 +167,8 @@ impl Groups {
             return;
         };
         let members: usize = group.members.values().map(Member::bytes).sum();
-        let consumer = group.consumer.as_ref().map_or(0, |own| own.bytes());
-        let streams = group.streams.as_ref().map_or(0, |own| own.bytes());
+        let consumer = group.consumer.as_ref().map_or(0, |group| group.bytes());
+        let streams = group.streams.as_ref().map_or(0, |group| group.bytes());
         self.usage.sub(members + consumer + streams);
         let mut fresh = Group::new(id.clone(), partition, record.since);
         fresh.offsets = std::mem::take(&mut group.offsets);
@@ -162,7 +177,7 @@ impl Groups {
         fresh.protocol_type = record.protocol_type;
         fresh.leader = record.leader.filter(|_| !record.members.is_empty());
         if !record.members.is_empty() {
-            // Members that had not fetched their assignment have their session to do so.
+            // Members that had not synced yet have one session timeout to do so.
             let unsynced = Unsynced::default();
             fresh.state = State::Stable { unsynced };
         }
@@ -175,21 +190,21 @@ impl Groups {
             fresh.members.insert(member.id.clone(), member);
         }
         fresh.protocol = record.protocol;
-        fresh.look_at_subscriptions();
+        fresh.update_subscriptions();
         *group = fresh;
     }
 
-    /// The partition's log has been read to its end: the sessions of its members begin. Offsets of
-    /// topics that were deleted are given up: a crash may have prevented that.
+    /// Finishes loading a partition and starts the members' sessions. Also deletes the offsets of
+    /// deleted topics, in case a crash prevented that.
     pub fn loaded(
         &mut self,
         partition: u32,
-        is_topic: &dyn Fn(&str) -> bool,
+        topic_exists: &dyn Fn(&str) -> bool,
         now: Now,
         out: &mut Effects,
     ) {
-        if let Some(shelf) = self.shelves.get_mut(&partition) {
-            shelf.is_loaded = true;
+        if let Some(hosted) = self.partitions.get_mut(&partition) {
+            hosted.is_loaded = true;
         }
         let (groups, mut cx) = self.parts(now, out);
         let here = groups
@@ -198,7 +213,7 @@ impl Groups {
         for group in here {
             let ids: Vec<_> = group.members.keys().cloned().collect();
             for id in ids {
-                group.heard(&id, &mut cx);
+                group.renew_session(&id, &mut cx);
             }
             if group.consumer.is_some() {
                 group.consumer_loaded(&mut cx);
@@ -207,15 +222,15 @@ impl Groups {
                 group.streams_loaded(&mut cx);
             }
             if group.members.len() > cx.config.members_max as usize {
-                group.blame(&"".into(), Why::TooMany, &cx);
-                group.prepare(&mut cx);
+                group.add_rebalance_cause(&"".into(), Cause::TooManyMembers, &cx);
+                group.prepare_rebalance(&mut cx);
             }
-            let mut gone = group.offsets.places();
-            gone.retain(|(topic, _)| !is_topic(topic));
+            let mut removed = group.offsets.keys();
+            removed.retain(|(topic, _)| !topic_exists(topic));
             let settled = group.offsets.settled();
             let former = settled.filter(|(place, it)| it.is_of_former_topic(&place.0, cx.topics));
-            gone.extend(former.map(|(place, _)| place));
-            group.give_up(gone, Vec::new(), After::Nothing, &mut cx);
+            removed.extend(former.map(|(place, _)| place));
+            group.write_tombstones(removed, Vec::new(), OnWritten::Nothing, &mut cx);
         }
     }
 }
@@ -235,6 +250,6 @@ fn restored(record: MemberRecord, protocol: Option<&std::sync::Arc<str>>) -> Mem
         syncing: None,
         is_new: false,
         deadline: None,
-        alarm: None,
+        timer: None,
     }
 }

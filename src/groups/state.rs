@@ -1,8 +1,8 @@
-//! The states of a group, each with what only it knows, and the ways between them.
+//! The states of a classic group and their valid transitions.
 
 use std::collections::BTreeSet;
 
-use super::ask::MemberId;
+use super::request::MemberId;
 use crate::base::Ticks;
 
 /// A group's state, as Kafka names it.
@@ -12,41 +12,40 @@ pub(super) enum State {
     Empty,
     /// The join phase: waiting for members to send a JoinGroup.
     PreparingRebalance {
-        /// Members that have not joined by then are removed.
+        /// The deadline after which members that have not rejoined are removed.
         ends_at: Ticks,
-        /// Set if the group was empty before.
+        /// The initial rebalance delay, if the group was empty before.
         first: Option<FirstRebalance>,
     },
     /// The members know the new generation; the leader's assignment is not durable yet.
     CompletingRebalance { unsynced: Unsynced },
-    /// The assignment is durable. Some members may still have to ask for it.
+    /// The assignment is durable. Some members may not have sent SyncGroup yet.
     Stable { unsynced: Unsynced },
     /// The group's tombstones are being written.
     Dead,
 }
 
-/// The members of a new group come one by one, so its first join phase lasts for a delay that is
-/// prolonged while more of them come (KIP-134).
+/// The initial rebalance delay of a new group, extended while members keep joining (KIP-134).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FirstRebalance {
     pub delay_ms: i64,
-    /// How much longer all further delays may last together.
+    /// The remaining time available for extensions.
     pub left_ms: i64,
-    /// A member has joined during this delay.
-    pub has_newcomers: bool,
+    /// Whether a member joined during the current delay.
+    pub has_new_members: bool,
 }
 
 /// Members that must still send a SyncGroup in this generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Unsynced {
     pub members: BTreeSet<MemberId>,
-    /// They are removed then. Without meaning once there are none.
+    /// The deadline after which the members that have not synced are removed.
     pub ends_at: Ticks,
 }
 
 impl State {
-    /// Whether a group may go from this state straight to `next`.
-    pub fn may_become(&self, next: &Self) -> bool {
+    /// Returns true if the transition to `next` is valid.
+    pub fn can_transition_to(&self, next: &Self) -> bool {
         match self {
             Self::Empty => matches!(next, Self::PreparingRebalance { .. } | Self::Dead),
             Self::PreparingRebalance { .. } => {
@@ -61,7 +60,7 @@ impl State {
         }
     }
 
-    /// The members that must still ask for their assignment, in the states that have assignments.
+    /// Returns the members that have not sent SyncGroup, in the states that track them.
     pub fn unsynced(&mut self) -> Option<&mut Unsynced> {
         match self {
             Self::CompletingRebalance { unsynced } | Self::Stable { unsynced } => Some(unsynced),
@@ -69,7 +68,7 @@ impl State {
         }
     }
 
-    /// As Kafka's tools show it.
+    /// Returns the state name used by DescribeGroups and ListGroups.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Empty => "Empty",

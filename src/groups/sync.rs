@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::ask::{Answer, Caller, MemberAsk, MemberId, SyncAsk, Synced};
-use super::context::{After, Context};
+use super::context::{Context, OnWritten};
 use super::error::GroupError;
 use super::group::Group;
+use super::request::{Caller, GroupResponse, MemberId, MemberRef, SyncRequest, Synced};
 use super::state::State;
 
 impl Group {
-    /// Answers at once, or when the leader's assignment is durable.
-    pub fn sync(&mut self, caller: Caller, ask: SyncAsk, cx: &mut Context<'_>) {
-        if let Err(error) = self.check_sync(&ask) {
+    /// Handles SyncGroup. Responds immediately or once the leader's assignment is durable.
+    pub fn sync(&mut self, caller: Caller, request: SyncRequest, cx: &mut Context<'_>) {
+        if let Err(error) = self.check_sync(&request) {
             return cx.synced(caller, Synced::refused(error));
         }
-        let id = &ask.member.member;
+        let id = &request.member.member;
         match self.state {
             State::Empty | State::Dead => {
                 cx.synced(caller, Synced::refused(GroupError::UnknownMember));
@@ -32,7 +32,7 @@ impl Group {
                     cx.synced(earlier, Synced::refused(GroupError::RebalanceInProgress));
                 }
                 if self.is_leader(id) {
-                    self.assign(ask, cx);
+                    self.assign(request, cx);
                 }
             }
             State::Stable { .. } => {
@@ -44,18 +44,19 @@ impl Group {
         }
     }
 
-    fn check_sync(&self, ask: &SyncAsk) -> Result<(), GroupError> {
+    fn check_sync(&self, request: &SyncRequest) -> Result<(), GroupError> {
         if self.state == State::Dead {
             return Err(GroupError::NotAvailable);
         }
-        self.check_member(&ask.member.member, ask.member.instance.as_deref())?;
-        if ask.member.generation != self.generation {
+        self.check_member(&request.member.member, request.member.instance.as_deref())?;
+        if request.member.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        let other =
-            |named: &Option<_>, own: &Option<_>| named.is_some() && own.is_some() && named != own;
-        let inconsistent =
-            other(&ask.protocol_type, &self.protocol_type) || other(&ask.protocol, &self.protocol);
+        let differs = |named: &Option<_>, expected: &Option<_>| {
+            named.is_some() && expected.is_some() && named != expected
+        };
+        let inconsistent = differs(&request.protocol_type, &self.protocol_type)
+            || differs(&request.protocol, &self.protocol);
         match inconsistent {
             true => Err(GroupError::InconsistentProtocol),
             false => Ok(()),
@@ -68,13 +69,14 @@ impl Group {
         }
     }
 
-    /// The leader has sent the assignment: it is made durable first, then handed out.
-    fn assign(&mut self, ask: SyncAsk, cx: &mut Context<'_>) {
-        let mut given: BTreeMap<MemberId, Bytes> = ask.assignments.into_iter().collect();
-        // Members without an assignment get an empty one; strangers are left out.
-        let own = |id: &MemberId| (id.clone(), given.remove(id).unwrap_or_default());
-        let assignments: BTreeMap<MemberId, Bytes> = self.members.keys().map(own).collect();
-        let after = After::Assigned {
+    /// Persists the leader's assignment. Members receive it once it is durable.
+    fn assign(&mut self, request: SyncRequest, cx: &mut Context<'_>) {
+        let mut given: BTreeMap<MemberId, Bytes> = request.assignments.into_iter().collect();
+        // Members without an assignment get an empty one; unknown members are ignored.
+        let assignment_of = |id: &MemberId| (id.clone(), given.remove(id).unwrap_or_default());
+        let assignments: BTreeMap<MemberId, Bytes> =
+            self.members.keys().map(assignment_of).collect();
+        let after = OnWritten::Assigned {
             group: self.id.clone(),
             generation: self.generation,
             assignments: assignments.clone(),
@@ -82,9 +84,9 @@ impl Group {
         self.stage_record(&assignments, after, cx);
     }
 
-    /// The assignment is durable, or could not be written. If another rebalance has begun since, it
-    /// is dropped.
-    pub fn assigned(
+    /// Sends the assignment to the members once written, or rebalances if the write failed. Does
+    /// nothing if another rebalance has started since.
+    pub fn on_assignment_written(
         &mut self,
         generation: i32,
         assignments: BTreeMap<MemberId, Bytes>,
@@ -100,7 +102,7 @@ impl Group {
         let unsynced = unsynced.clone();
         if let Err(error) = result {
             self.refuse_syncs(error, cx);
-            return self.begin_or_complete(cx);
+            return self.prepare_or_complete(cx);
         }
         for (id, assignment) in assignments {
             if let Some(member) = self.members.get_mut(&id) {
@@ -109,8 +111,8 @@ impl Group {
                 member.assignment = assignment;
             }
         }
-        self.move_to(State::Stable { unsynced }, cx);
-        self.tell_story(cx);
+        self.transition_to(State::Stable { unsynced }, cx);
+        self.report_rebalance(cx);
         let ids: Vec<MemberId> = self.members.keys().cloned().collect();
         for id in ids {
             let synced = self.synced(&id);
@@ -120,7 +122,7 @@ impl Group {
                 .and_then(|member| member.syncing.take());
             if let (Some(caller), Some(synced)) = (waiting, synced) {
                 cx.synced(caller, synced);
-                self.heard(&id, cx);
+                self.renew_session(&id, cx);
             }
         }
     }
@@ -135,20 +137,20 @@ impl Group {
         })
     }
 
-    pub fn heartbeat(&mut self, caller: Caller, ask: &MemberAsk, cx: &mut Context<'_>) {
-        let result = self.check_heartbeat(ask);
+    pub fn heartbeat(&mut self, caller: Caller, request: &MemberRef, cx: &mut Context<'_>) {
+        let result = self.check_heartbeat(request);
         if matches!(result, Ok(()) | Err(GroupError::RebalanceInProgress)) {
-            self.heard(&ask.member, cx);
+            self.renew_session(&request.member, cx);
         }
-        cx.answer(caller, Answer::Heartbeat(result));
+        cx.respond(caller, GroupResponse::Heartbeat(result));
     }
 
-    fn check_heartbeat(&self, ask: &MemberAsk) -> Result<(), GroupError> {
+    fn check_heartbeat(&self, request: &MemberRef) -> Result<(), GroupError> {
         if self.state == State::Dead {
             return Err(GroupError::NotAvailable);
         }
-        self.check_member(&ask.member, ask.instance.as_deref())?;
-        if ask.generation != self.generation {
+        self.check_member(&request.member, request.instance.as_deref())?;
+        if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
         match self.state {

@@ -1,35 +1,35 @@
-//! The topics that there are, as groups need to know them: names, ids, numbers of partitions.
+//! The topic metadata that groups need: names, ids and partition counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-/// Partitions by the ids of their topics; no topic is without any.
+/// Partition indexes by topic id. No set is empty.
 pub type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 
-/// One topic.
+/// A topic's id and partition count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicFacts {
     pub id: Uuid,
     pub partitions: u32,
 }
 
-/// All topics. The shard says what changes.
+/// The metadata of all topics, which the shard keeps up to date.
 #[derive(Debug, Default)]
 pub struct Topics {
     by_name: BTreeMap<Arc<str>, TopicFacts>,
     names: BTreeMap<Uuid, Arc<str>>,
-    /// Grows with every change.
+    /// A counter that is incremented on every change.
     version: u64,
 }
 
 impl Topics {
-    /// A topic is new, or has more partitions.
+    /// Adds a topic or updates its id and partition count.
     pub fn put(&mut self, name: &Arc<str>, id: Uuid, partitions: u32) {
-        let facts = TopicFacts { id, partitions };
-        let before = self.by_name.insert(name.clone(), facts);
-        if before == Some(facts) {
+        let topic = TopicFacts { id, partitions };
+        let before = self.by_name.insert(name.clone(), topic);
+        if before == Some(topic) {
             return;
         }
         if let Some(before) = before.filter(|before| before.id != id) {
@@ -40,8 +40,8 @@ impl Topics {
     }
 
     pub fn remove(&mut self, name: &str) {
-        if let Some(gone) = self.by_name.remove(name) {
-            self.names.remove(&gone.id);
+        if let Some(removed) = self.by_name.remove(name) {
+            self.names.remove(&removed.id);
             self.version += 1;
         }
     }
@@ -54,7 +54,7 @@ impl Topics {
         self.names.get(&id)
     }
 
-    /// In the order of the alphabet.
+    /// Iterates over the topic names in sorted order.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> + '_ {
         self.by_name.keys()
     }
@@ -63,25 +63,25 @@ impl Topics {
         self.version
     }
 
-    /// Changes when one of these topics is made, deleted or grows (FNV-1a). 0: there is none.
+    /// Hashes the ids and partition counts of these topics (FNV-1a). Returns 0 if none exists.
     pub fn checksum<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> i64 {
         let names: BTreeSet<&Arc<str>> = names.collect();
-        let facts = names.into_iter().filter_map(|name| self.find(name));
-        let mut facts = facts.peekable();
-        if facts.peek().is_none() {
+        let topic = names.into_iter().filter_map(|name| self.find(name));
+        let mut topic = topic.peekable();
+        if topic.peek().is_none() {
             return 0;
         }
-        let bytes = facts.flat_map(|facts| {
-            let count = facts.partitions.to_be_bytes();
-            facts.id.into_bytes().into_iter().chain(count)
+        let bytes = topic.flat_map(|topic| {
+            let count = topic.partitions.to_be_bytes();
+            topic.id.into_bytes().into_iter().chain(count)
         });
-        let sum = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
-            (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
-        sum as i64
+        hash as i64
     }
 
-    /// The same partitions by names. Topics that are gone are left out.
+    /// Resolves topic ids to names, omitting deleted topics.
     pub fn named(&self, partitions: &Partitions) -> Vec<(Uuid, Arc<str>, Vec<i32>)> {
         let named = partitions.iter().filter_map(|(id, numbers)| {
             let name = self.name_of(*id)?.clone();
@@ -90,12 +90,12 @@ impl Topics {
         named.collect()
     }
 
-    /// The same partitions by ids. Topics that are gone are left out.
+    /// Resolves topic names to ids, omitting unknown topics.
     pub fn identified(&self, named: &[(Arc<str>, Vec<i32>)]) -> Partitions {
         let mut partitions = Partitions::new();
         for (name, numbers) in named.iter().filter(|(_, numbers)| !numbers.is_empty()) {
-            if let Some(facts) = self.find(name) {
-                partitions.entry(facts.id).or_default().extend(numbers);
+            if let Some(topic) = self.find(name) {
+                partitions.entry(topic.id).or_default().extend(numbers);
             }
         }
         partitions
@@ -107,18 +107,18 @@ pub fn contains(all: &Partitions, topic: Uuid, partition: i32) -> bool {
         .is_some_and(|numbers| numbers.contains(&partition))
 }
 
-/// Whether `all` has each of `some`.
+/// Returns true if `some` is a subset of `all`.
 pub fn includes(all: &Partitions, some: &Partitions) -> bool {
     some.iter().all(|(topic, numbers)| {
-        let own = all.get(topic);
-        numbers.is_empty() || own.is_some_and(|own| numbers.is_subset(own))
+        let set = all.get(topic);
+        numbers.is_empty() || set.is_some_and(|set| numbers.is_subset(set))
     })
 }
 
-/// Whether they have a partition in common.
+/// Returns true if the two sets have a partition in common.
 pub fn overlap(some: &Partitions, others: &Partitions) -> bool {
     some.iter().any(|(topic, numbers)| {
-        let own = others.get(topic);
-        own.is_some_and(|own| !numbers.is_disjoint(own))
+        let set = others.get(topic);
+        set.is_some_and(|set| !numbers.is_disjoint(set))
     })
 }

@@ -1,17 +1,17 @@
-//! What DescribeGroups and ListGroups show of a group.
+//! Responses to ListGroups and the describe APIs.
 
 use bytes::Bytes;
 
-use super::ask::{Described, DescribedConsumer, DescribedConsumers, DescribedMember, Listed};
 use super::context::Context;
 use super::error::GroupError;
 use super::group::Group;
 use super::member::Member;
+use super::request::{Described, DescribedConsumer, DescribedConsumers, DescribedMember, Listed};
 use super::state::State;
-use super::streams::ask::DescribedStreams;
+use super::streams::request::DescribedStreams;
 
 impl Group {
-    /// Metadata and assignments are shown of stable groups only: before, they are not agreed on.
+    /// Builds the DescribeGroups result. Only stable groups include metadata and assignments.
     pub fn described(&self) -> Described {
         let protocol = self
             .protocol
@@ -38,14 +38,14 @@ impl Group {
         }
     }
 
-    /// What ConsumerGroupDescribe shows.
+    /// Builds the ConsumerGroupDescribe result.
     pub fn described_consumers(&self, cx: &Context<'_>) -> Result<DescribedConsumers, GroupError> {
-        let own = match &self.consumer {
-            Some(own) if self.state != State::Dead => own,
+        let group = match &self.consumer {
+            Some(group) if self.state != State::Dead => group,
             None if self.is_visible() => return Err(GroupError::OtherKind),
             Some(_) | None => return Err(GroupError::GroupNotFound),
         };
-        let members = own.members.iter().map(|(id, member)| DescribedConsumer {
+        let members = group.members.iter().map(|(id, member)| DescribedConsumer {
             member: id.clone(),
             profile: member.profile.clone(),
             epoch: member.current.epoch,
@@ -53,24 +53,24 @@ impl Group {
             target: cx.topics.named(&member.target),
         });
         Ok(DescribedConsumers {
-            state: own.state(),
-            epoch: own.epoch.epoch,
-            target_epoch: own.target_epoch,
-            assignor: own.assignor(cx.config.consumer.assignor()).name(),
+            state: group.state(),
+            epoch: group.epoch.epoch,
+            target_epoch: group.target_epoch,
+            assignor: group.assignor(cx.config.consumer.assignor()).name(),
             members: members.collect(),
         })
     }
 
-    /// What StreamsGroupDescribe shows.
+    /// Builds the StreamsGroupDescribe result.
     pub fn described_streams(&self, cx: &Context<'_>) -> Result<DescribedStreams, GroupError> {
         match &self.streams {
-            Some(own) if self.state != State::Dead => Ok(own.described(cx.topics)),
+            Some(group) if self.state != State::Dead => Ok(group.described(cx.topics)),
             None if self.is_visible() => Err(GroupError::OtherKind),
             Some(_) | None => Err(GroupError::GroupNotFound),
         }
     }
 
-    /// Filters name states and types in any case; an empty one lets all pass.
+    /// Builds the ListGroups entry if both filters match, ignoring case. Empty filters match all.
     pub fn listed(&self, states: &[String], types: &[String]) -> Option<Listed> {
         let names = |filter: &[String], name: &str| {
             filter.is_empty()
@@ -79,8 +79,8 @@ impl Group {
                     .any(|word| word.trim().eq_ignore_ascii_case(name))
         };
         let (state, kind, protocol_type) = match (&self.consumer, &self.streams) {
-            (Some(own), _) => (own.state(), "consumer", Some("consumer".into())),
-            (None, Some(own)) => (own.state(), "streams", Some("streams".into())),
+            (Some(group), _) => (group.state(), "consumer", Some("consumer".into())),
+            (None, Some(group)) => (group.state(), "streams", Some("streams".into())),
             (None, None) => (self.state.name(), "classic", self.protocol_type.clone()),
         };
         (names(states, state) && names(types, kind)).then(|| Listed {

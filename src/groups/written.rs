@@ -1,19 +1,17 @@
-//! What follows when a write to `__consumer_offsets` is durable or has failed: its records take
-//! effect, and the requests that waited for it are answered.
+//! Completion of `__consumer_offsets` writes: applies the records and sends deferred responses.
 
 use uuid::Uuid;
 
-use super::ask::{Answer, GroupId};
-use super::context::{After, Effects, WriteId};
+use super::context::{Effects, OnWritten, WriteId};
 use super::coordinator::Groups;
 use super::error::GroupError;
 use super::offset_store::StoredOffset;
 use super::records::Change;
+use super::request::{GroupId, GroupResponse};
 use crate::base::Now;
 
 impl Groups {
-    /// The write is durable, or can not be made. Called for every write, for those of one partition
-    /// in their order.
+    /// Completes a write. Must be called for every write, in order within each partition.
     pub fn written(
         &mut self,
         id: WriteId,
@@ -32,58 +30,65 @@ impl Groups {
         for (change, topic_id) in open.changes.into_iter().zip(open.topic_ids) {
             match &open.held_by {
                 Some(holder) if result.is_ok() => {
-                    self.hold(open.partition, holder.producer, change, topic_id)
+                    self.add_pending_offset(open.partition, holder.producer, change, topic_id)
                 }
-                Some(_) | None => self.settle(change, topic_id, result.is_ok()),
+                Some(_) | None => self.apply_written(change, topic_id, result.is_ok()),
             }
         }
         let result = self.with_earlier(open.partition, &open.after, result);
-        self.follow(open.after, result, now, out);
-        let also = open.also.into_iter().map(|(caller, answer)| match result {
-            Ok(()) => (caller, answer),
-            Err(error) => (caller, answer.failed(error)),
-        });
-        out.answers.extend(also);
+        self.run_completion(open.after, result, now, out);
+        let deferred = open
+            .deferred
+            .into_iter()
+            .map(|(caller, response)| match result {
+                Ok(()) => (caller, response),
+                Err(error) => (caller, response.failed(error)),
+            });
+        out.answers.extend(deferred);
         for id in ids {
-            self.forget_if_vacant(&id);
+            self.remove_if_unused(&id);
         }
     }
 
-    /// The result of a write and of those before it that belong to it.
+    /// Combines a batch's result with those of earlier batches of the same operation.
     fn with_earlier(
         &mut self,
         partition: u32,
-        after: &After,
+        after: &OnWritten,
         result: Result<(), GroupError>,
     ) -> Result<(), GroupError> {
-        let Some(shelf) = self.shelves.get_mut(&partition) else {
+        let Some(hosted) = self.partitions.get_mut(&partition) else {
             return result;
         };
-        let result = shelf.failed.take().map_or(result, Err);
-        if matches!(after, After::More) {
-            shelf.failed = result.err();
+        let result = hosted.failed.take().map_or(result, Err);
+        if matches!(after, OnWritten::More) {
+            hosted.failed = result.err();
         }
         result
     }
 
-    fn settle(&mut self, change: Change, topic_id: Option<Uuid>, is_durable: bool) {
-        if let Change::Claim { group, is_there } = &change {
+    fn apply_written(&mut self, change: Change, topic_id: Option<Uuid>, is_durable: bool) {
+        if let Change::Claim {
+            group,
+            is_there: exists,
+        } = &change
+        {
             let usage = &mut self.usage;
-            return (self.claims).settle(group, *is_there, is_durable, usage);
+            return (self.claims).on_written(group, *exists, is_durable, usage);
         }
         let Some(group) = self.groups.get_mut(change.group()) else {
             return;
         };
-        if let Some(own) = &mut group.consumer {
+        if let Some(modern) = &mut group.consumer {
             match is_durable {
-                true => own.is_visible = true,
-                false => own.lost(change.clone()),
+                true => modern.is_visible = true,
+                false => modern.on_write_failed(change.clone()),
             }
         }
-        if let (Some(own), Change::Streams { .. }) = (&mut group.streams, &change) {
+        if let (Some(modern), Change::Streams { .. }) = (&mut group.streams, &change) {
             match is_durable {
-                true => own.is_visible = true,
-                false => own.lost(change.clone()),
+                true => modern.is_visible = true,
+                false => modern.on_write_failed(change.clone()),
             }
         }
         match change {
@@ -101,58 +106,58 @@ impl Groups {
                 let concerns_offset = value.is_some() || group.offsets.get(&place).is_some();
                 group.has_had_offsets |= is_durable && concerns_offset;
                 let value = is_durable.then(|| value.map(|it| StoredOffset::new(it, topic_id)));
-                group.offsets.ended(&place, value, &mut self.usage);
+                group.offsets.finish_write(&place, value, &mut self.usage);
             }
         }
     }
 
-    fn follow(
+    fn run_completion(
         &mut self,
-        after: After,
+        after: OnWritten,
         result: Result<(), GroupError>,
         now: Now,
         out: &mut Effects,
     ) {
         let (groups, mut cx) = self.parts(now, out);
         match after {
-            After::Nothing | After::More => {}
-            After::Assigned {
+            OnWritten::Nothing | OnWritten::More => {}
+            OnWritten::Assigned {
                 group,
                 generation,
                 assignments,
             } => {
                 if let Some(group) = groups.get_mut(&group) {
-                    group.assigned(generation, assignments, result, &mut cx);
+                    group.on_assignment_written(generation, assignments, result, &mut cx);
                 }
             }
-            After::Returned {
+            OnWritten::Rejoined {
                 caller,
                 group,
                 joined,
             } => match result {
-                Ok(()) => cx.answer(caller, Answer::Joined(joined)),
+                Ok(()) => cx.respond(caller, GroupResponse::Joined(joined)),
                 Err(error) => {
-                    // Its new id is not durable: it has to begin anew.
+                    // The new member id is not durable, so the member must join from scratch.
                     cx.refuse_join(caller, "", error);
                     if let Some(group) = groups.get_mut(&group) {
                         group.remove(&joined.member, &mut cx);
-                        group.member_gone(&mut cx);
+                        group.on_member_removed(&mut cx);
                     }
                 }
             },
-            After::Answer { caller, answer } => {
-                let answer = match result {
-                    Ok(()) => answer,
-                    Err(error) => answer.failed(error),
+            OnWritten::Respond { caller, response } => {
+                let response = match result {
+                    Ok(()) => response,
+                    Err(error) => response.failed(error),
                 };
-                cx.answer(caller, answer);
+                cx.respond(caller, response);
             }
-            After::Deleted { group, caller } => {
+            OnWritten::Deleted { group, caller } => {
                 if let Some(group) = groups.get_mut(&group) {
-                    group.deleted(result, &mut cx);
+                    group.on_deleted(result, &mut cx);
                 }
                 if let Some(caller) = caller {
-                    cx.answer(caller, Answer::Deleted(result));
+                    cx.respond(caller, GroupResponse::Deleted(result));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! What is lost though it had been acknowledged.
+//! Descriptions of acknowledged data that was lost.
 
 use crate::base::Position;
 use crate::runtime::FileId;
@@ -6,20 +6,20 @@ use crate::runtime::FileId;
 use super::entry::{EntryHead, Index, Sequence, StreamId, Term};
 use super::error::JournalError;
 
-/// Acknowledged bytes that could not be read, and whose they were.
+/// A range of acknowledged write groups that recovery could not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where it was noticed.
+    /// The file in which the damage was detected.
     pub file: FileId,
     pub at: Position,
     pub first: Sequence,
     pub last: Sequence,
-    /// Streams that miss entries: the index where they end before the damage, and the index where
-    /// they go on. A stream that has no later entry can not be named. Entries that can be named by
-    /// their group's table are not among these: reading them fails.
+    /// The affected streams, each with its end before the damage and the index at which it resumes.
+    /// A stream without a later entry cannot be identified. Entries whose rows are intact are not
+    /// listed; reading them fails.
     pub streams: Vec<(StreamId, Index, Index)>,
-    /// A whole segment is not there: its file is gone, or holds nothing of it. Some groups behind
-    /// the last one that it held may be counted in.
+    /// Whether a whole segment is missing: its file was deleted or holds none of its groups. The
+    /// range may then include some groups after the segment's last.
     pub gone: bool,
 }
 
@@ -29,17 +29,17 @@ pub struct LostRange {
     pub stream: StreamId,
     pub first: Index,
     pub end: Index,
-    /// The entry, if only its payload is lost. None: the rows are lost too.
+    /// The entry's metadata if only its payload is lost, or `None` if the rows are lost too.
     pub row: Option<EntryHead>,
-    /// The term of that entry, or else of the one after the range, if there is one.
+    /// The term of the lost entry if known, otherwise that of the entry after the range, if any.
     pub term: Option<Term>,
-    /// Where it was noticed.
+    /// The file in which the damage was detected.
     pub file: FileId,
     pub at: Position,
 }
 
 impl LostRange {
-    /// The range of an entry whose row is known and whose payload is damaged.
+    /// Returns the range of an entry whose row is intact and whose payload is damaged.
     pub(super) fn of_payload(row: EntryHead, file: FileId, at: Position) -> Self {
         Self {
             stream: row.stream,
@@ -74,7 +74,7 @@ impl Damage {
             last = self.last.0,
             streams = ?self.streams,
             gone = self.gone,
-            "acknowledged groups of the journal can not be read; what follows them is served"
+            "acknowledged groups of the journal cannot be read; what follows them is served"
         );
     }
 }

@@ -1,10 +1,10 @@
-//! What is put into a journal and what comes back out.
+//! Journal entries and their identifiers.
 
 use bytes::Bytes;
 
 use crate::base::Span;
 
-/// An ordered sequence of entries among many in one journal; a partition is one. Never reused.
+/// The id of an ordered sequence of entries in a journal, such as a partition. Never reused.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -12,44 +12,45 @@ use crate::base::Span;
 pub struct StreamId(pub u64);
 
 impl StreamId {
-    /// The journal's own notes: checkpoints.
+    /// The stream of the journal's own checkpoint rows.
     pub const JOURNAL: Self = Self(0);
     /// The metadata commands of the cluster, on shard 0.
     pub const METADATA: Self = Self(1);
-    /// What the nodes of a cluster agree on before it is metadata, on shard 0.
+    /// The Raft log of the metadata quorum, on shard 0.
     pub const QUORUM: Self = Self(2);
-    /// Up to where replicated partitions were committed at the last stops, on each shard.
+    /// The high watermarks of replicated partitions as saved at shutdown, on each shard.
     pub const COMMITTED: Self = Self(3);
-    /// Has no entries. Its first index says where a cluster node found this journal at a start.
+    /// A stream without entries, whose first index records where a cluster node found this journal
+    /// to end at startup.
     pub const STARTS: Self = Self(4);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 
-    /// True for what the broker writes down to stay what it is: little, and never refused for want
-    /// of room while there is some.
+    /// Returns whether the stream holds the broker's own state. Such streams are small, and their
+    /// writes are accepted as long as any space is left.
     pub fn is_internal(self) -> bool {
         self.0 < Self::FIRST_FREE
     }
 }
 
-/// A number's place in its stream: a record's offset, for a partition.
+/// A logical position in a stream. For a partition, a record's offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub i64);
 
-/// The writer's term: the leader epoch, for a partition. Never falls along what a stream keeps.
+/// The writer's term; for a partition, the leader epoch. Never decreases along a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub i32);
 
-/// A write group's number in its journal, from 1: the unit of one durable write. What carries it is
-/// durable once the journal's `flushed` has reached it.
+/// The number of a write group (one durable write) in its journal, starting at 1. The group is
+/// durable once `Journal::flushed` reaches this number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sequence(pub u64);
 
-/// Sixteen bytes of the caller's, kept in the index beside the entry and given back at recovery
-/// without reading the payload (a batch's producer, for a partition).
+/// Sixteen bytes of caller data stored in an entry's row, so that recovery can return them without
+/// reading the payload. For a partition, the batch's producer id, epoch and sequence.
 pub type Note = [u8; 16];
 
-/// What to stage. `count` numbers from `first` on are covered by one payload.
+/// An entry to append: one payload that covers `count` indexes starting at `first`.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     pub stream: StreamId,
@@ -59,19 +60,19 @@ pub struct Entry<'a> {
     /// The largest record time in milliseconds; -1 if there is none.
     pub time_max: i64,
     pub note: Note,
-    /// The payload is `head` then `body`, copied once, into the group being filled. The head is
-    /// summed by the journal; the body's sum is the caller's, taken when the bytes arrived.
+    /// The start of the payload, followed by `body`. Both are copied once, into the open write
+    /// group. The journal checksums the head; the caller computed the body's checksum on receipt.
     pub head: &'a [u8],
     pub body: &'a [u8],
     /// CRC-32C of `body`.
     pub body_sum: u32,
-    /// None: acknowledged when flushed, which follows the write at once. Some: a *relaxed* entry,
-    /// acknowledged when written; it may stay unflushed for this time.
+    /// How long a *relaxed* entry, which is acknowledged once written, may stay unflushed. With
+    /// `None`, the entry is flushed right after the write and only then acknowledged.
     pub flush_within: Option<Span>,
 }
 
-/// An entry without its payload, as index and recovery know it. One of no payload bytes is a
-/// *hole*: what was there is gone for good, and the stream goes on behind it.
+/// An entry's metadata without its payload. An entry with an empty payload is a *hole*: it covers
+/// the indexes of entries that were removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHead {
     pub stream: StreamId,
@@ -85,12 +86,12 @@ pub struct EntryHead {
 }
 
 impl EntryHead {
-    /// The `time_max` of a hole: no search for a time finds it.
+    /// The `time_max` of a hole, which no timestamp search matches.
     pub const NO_TIME: i64 = i64::MIN;
     /// The `time_max` of a gap marker: see `is_gap_marker`.
     pub const GAP_TIME: i64 = i64::MIN + 1;
 
-    /// The index after the last number that this entry covers.
+    /// Returns the exclusive end of the entry's index range.
     pub fn end(&self) -> Index {
         Index(self.first.0.saturating_add(i64::from(self.count)))
     }
@@ -99,21 +100,21 @@ impl EntryHead {
         self.length == 0
     }
 
-    /// True for a hole that stands for entries which were damaged on the replica that it was copied
-    /// from. It keeps their term and note. Reading it fails as reading them did.
+    /// Returns whether this hole stands for entries that were damaged on the replica it was copied
+    /// from. A gap marker keeps their term and note, and reading it fails in the same way.
     pub fn is_gap_marker(&self) -> bool {
         self.is_hole() && self.time_max == Self::GAP_TIME
     }
 }
 
-/// Where a staged entry will be.
+/// The result of staging an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// Durable when `Journal::flushed()` has reached it; written when `Journal::written()` has.
+    /// The entry's write group. Compare with `Journal::written` and `Journal::flushed`.
     pub group: Sequence,
 }
 
-/// An entry read back: whole, its sums verified if it came from the device.
+/// A complete entry returned by a read. Checksums are verified if it came from the device.
 #[derive(Clone, Debug)]
 pub struct Slice {
     pub head: EntryHead,

@@ -1,40 +1,40 @@
-//! What goes wrong in a journal, and where.
+//! Journal errors.
 
 use crate::base::Position;
 use crate::runtime::{DiskError, FileId};
 
 use super::entry::Index;
 
-/// One error of the journal. Callers choose by the variant; the fields are for people.
+/// A journal error. Callers match on the variant; the fields are for diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalError {
-    /// The device refused. This journal takes no more work.
+    /// A disk operation failed. The journal accepts no more work.
     Device(DiskError),
-    /// An earlier failure of the device ended this journal's work.
+    /// The journal has stopped after an earlier device failure.
     Stopped,
-    /// The reserve of free space would be touched. Reads and removals go on; producers wait.
+    /// The write would use the free-space reserve. Reads and deletions continue; producers wait.
     Full,
-    /// More is staged than the bound allows; try again after the next completion.
+    /// The limit on staged bytes is reached. Retry after the next disk completion.
     Busy,
     /// One entry is larger than a segment can hold.
     TooLarge { length: u64 },
-    /// The bytes are whole but are not those we wrote.
+    /// The bytes were read in full but do not match their checksum.
     Checksum {
         file: FileId,
         at: Position,
         expected: u32,
         found: u32,
     },
-    /// Acknowledged entries from `first` up to `end` are damaged or gone: noticed at this place.
+    /// The acknowledged entries `first..end` are damaged or missing, as detected in `file` at `at`.
     Lost {
         file: FileId,
         at: Position,
         first: Index,
         end: Index,
     },
-    /// The stream does not have this index (any more, or yet).
+    /// The index is outside the stream's current range.
     OutOfRange,
-    /// The directory holds a journal that this version can not read.
+    /// The directory holds a journal in a format that this version cannot read.
     Format { file: FileId, found: u32 },
 }
 

@@ -1,4 +1,4 @@
-use crate::runtime::Keeper;
+use crate::runtime::Prefaulter;
 
 use super::*;
 
@@ -8,61 +8,61 @@ const FLOOR: u64 = CACHE_FLOOR_BYTES.0;
 const MIB: u64 = 1 << 20;
 const PLENTY: u64 = u64::MAX / 4;
 
-fn growth(most: u64) -> Growth {
-    Growth::new(Ticks(0), ByteCount(most), BlockPool::default())
+fn growth(max: u64) -> Growth {
+    Growth::new(Ticks(0), ByteCount(max), BlockPool::default())
 }
 
-fn keeping(most: u64) -> Growth {
-    let pool = BlockPool::with_keeper(Keeper::start().expect("a thread"));
-    Growth::new(Ticks(0), ByteCount(most), pool)
+fn with_prefaulting(max: u64) -> Growth {
+    let pool = BlockPool::with_keeper(Prefaulter::start().expect("a thread"));
+    Growth::new(Ticks(0), ByteCount(max), pool)
 }
 
-/// The tail's gave up so many bytes.
-fn left(bytes: u64) -> Demand {
+/// Returns the demand of a tail cache that evicted `bytes`.
+fn evicted(bytes: u64) -> Demand {
     Demand {
-        tail_left: bytes,
+        tail_evicted: bytes,
         ..Demand::default()
     }
 }
 
-/// The same, while reads miss it.
+/// Returns the demand of a tail cache that evicted `bytes` and had a miss.
 fn missed(bytes: u64) -> Demand {
     Demand {
         tail_missed: true,
-        ..left(bytes)
+        ..evicted(bytes)
     }
 }
 
-/// So many bytes of windows that had gone were read again.
-fn again(bytes: u64) -> Demand {
+/// Returns the demand of a cold cache that reread `bytes` of evicted windows.
+fn reread(bytes: u64) -> Demand {
     Demand {
         cold_full: true,
-        cold_again: bytes,
+        cold_reread: bytes,
         ..Demand::default()
     }
 }
 
-/// The tail's bound after so many times of it.
+/// Applies `demand` repeatedly and returns the tail cache's limit.
 fn tail_after(growth: &mut Growth, times: u64, demand: Demand) -> u64 {
-    (0..times).for_each(|_| growth.look(Ticks(1), demand));
+    (0..times).for_each(|_| growth.update(Ticks(1), demand));
     growth.tail()
 }
 
-/// The windows' bound, likewise.
+/// Applies `demand` repeatedly and returns the cold cache's limit.
 fn cold_after(growth: &mut Growth, times: u64, demand: Demand) -> u64 {
     tail_after(growth, times, demand);
     growth.cold()
 }
 
 #[test]
-fn it_takes_its_floor_at_once_and_then_several_times_what_it_gave_up() {
+fn the_tail_grows_to_its_floor_and_then_by_a_multiple_of_evicted_bytes() {
     let mut growth = growth(PLENTY);
 
-    let first = tail_after(&mut growth, 1, left(4096));
+    let first = tail_after(&mut growth, 1, evicted(4096));
     let then = tail_after(&mut growth, 100, missed(8 * MIB));
 
     assert!((FLOOR..FLOOR + STEP).contains(&first), "{first}");
-    let expected = FLOOR + 100 * TIMES * 8 * MIB;
+    let expected = FLOOR + 100 * GROWTH_FACTOR * 8 * MIB;
     assert!(then.abs_diff(expected) < STEP, "{then}, not {expected}");
 }
 
@@ -70,7 +70,7 @@ fn it_takes_its_floor_at_once_and_then_several_times_what_it_gave_up() {
 fn the_tail_stays_at_its_floor_while_no_read_misses_it() {
     let mut growth = growth(PLENTY);
 
-    assert_eq!(tail_after(&mut growth, 1_000, left(8 * MIB)), FLOOR);
+    assert_eq!(tail_after(&mut growth, 1_000, evicted(8 * MIB)), FLOOR);
     assert_eq!(growth.cold(), START);
 }
 
@@ -79,8 +79,8 @@ fn the_tail_stops_growing_a_second_after_the_last_miss() {
     let mut growth = growth(PLENTY);
     let at_miss = tail_after(&mut growth, 1, missed(8 * MIB));
 
-    let soon = tail_after(&mut growth, 1, left(8 * MIB));
-    growth.look(Ticks(1) + SECOND, left(8 * MIB));
+    let soon = tail_after(&mut growth, 1, evicted(8 * MIB));
+    growth.update(Ticks(1) + SECOND, evicted(8 * MIB));
 
     assert!(soon > at_miss, "{soon} {at_miss}");
     assert_eq!(growth.tail(), soon);
@@ -91,14 +91,14 @@ fn indexes_do_not_take_the_floor_from_the_records() {
     let mut growth = growth(PLENTY);
     let demand = Demand {
         tail_indexes: 80 * MIB,
-        ..left(MIB)
+        ..evicted(MIB)
     };
 
     assert_eq!(tail_after(&mut growth, 1_000, demand), FLOOR + 80 * MIB);
 }
 
 #[test]
-fn a_tail_that_gives_nothing_up_earns_nothing() {
+fn the_tail_does_not_grow_without_evictions() {
     let mut growth = growth(PLENTY);
 
     assert_eq!(tail_after(&mut growth, 1_000, Demand::default()), START);
@@ -107,78 +107,78 @@ fn a_tail_that_gives_nothing_up_earns_nothing() {
 }
 
 #[test]
-fn a_trickle_takes_no_more_than_it_could_fill() {
+fn a_slow_writer_gets_no_more_cache_than_it_could_fill() {
     let mut growth = growth(PLENTY);
 
     let bound = tail_after(&mut growth, 1_000, missed(1_000));
 
-    assert!(bound <= FLOOR + TIMES * 1_000_000, "{bound}");
+    assert!(bound <= FLOOR + GROWTH_FACTOR * 1_000_000, "{bound}");
 }
 
 #[test]
 fn windows_grow_by_what_is_read_again() {
     let mut growth = growth(PLENTY);
 
-    let floor = cold_after(&mut growth, 10, again(0));
-    let after = cold_after(&mut growth, 10, again(2 * MIB));
+    let floor = cold_after(&mut growth, 10, reread(0));
+    let after = cold_after(&mut growth, 10, reread(2 * MIB));
 
     assert_eq!(floor, COLD_FLOOR_BYTES.0);
-    assert_eq!(after - floor, 10 * TIMES * 2 * MIB);
+    assert_eq!(after - floor, 10 * GROWTH_FACTOR * 2 * MIB);
     assert_eq!(growth.tail(), START);
 }
 
 #[test]
-fn together_they_take_what_was_configured_and_the_tail_has_the_last_word() {
-    // Nothing fits exactly.
-    let most = (1 << 30) + 5 * MIB;
-    let mut growth = growth(most);
-    let cold = cold_after(&mut growth, 1_000, again(2 * MIB));
+fn the_caches_share_the_configured_limit_and_the_tail_has_priority() {
+    // Not a multiple of the step size.
+    let max = (1 << 30) + 5 * MIB;
+    let mut growth = growth(max);
+    let cold = cold_after(&mut growth, 1_000, reread(2 * MIB));
 
     let tail = tail_after(&mut growth, 1_000, missed(2 * MIB));
     let kept = growth.cold();
-    cold_after(&mut growth, 1_000, again(2 * MIB));
+    cold_after(&mut growth, 1_000, reread(2 * MIB));
 
-    assert!(cold + START > most - STEP, "{cold}");
-    assert!(tail + kept > most - STEP, "{tail} {kept}");
-    assert!(tail + kept <= most, "{tail} {kept}");
+    assert!(cold + START > max - STEP, "{cold}");
+    assert!(tail + kept > max - STEP, "{tail} {kept}");
+    assert!(tail + kept <= max, "{tail} {kept}");
     assert_eq!(kept, COLD_FLOOR_BYTES.0);
     assert_eq!(growth.tail(), tail, "windows never take from the tail");
 }
 
 #[test]
 fn a_tail_that_came_first_leaves_the_windows_their_floor() {
-    let most = (1 << 30) + 5 * MIB;
-    let mut growth = growth(most);
+    let max = (1 << 30) + 5 * MIB;
+    let mut growth = growth(max);
     let tail = tail_after(&mut growth, 1_000, missed(8 * MIB));
 
-    let cold = cold_after(&mut growth, 1_000, again(2 * MIB));
+    let cold = cold_after(&mut growth, 1_000, reread(2 * MIB));
 
     assert!(
         (COLD_FLOOR_BYTES.0..COLD_FLOOR_BYTES.0 + STEP).contains(&cold),
         "{cold}"
     );
     assert!(
-        tail + cold <= most && tail + cold > most - 2 * STEP,
+        tail + cold <= max && tail + cold > max - 2 * STEP,
         "{tail} {cold}"
     );
 }
 
 #[test]
-fn a_small_cache_has_all_it_may_have_from_the_start() {
+fn a_small_cache_starts_at_its_maximum_size() {
     let mut growth = growth(4096);
 
-    assert_eq!(tail_after(&mut growth, 10, left(MIB)), 4096 / 8 * 7);
+    assert_eq!(tail_after(&mut growth, 10, evicted(MIB)), 4096 / 8 * 7);
     assert_eq!(growth.cold(), 4096 / 8);
 }
 
 #[test]
-fn with_a_keeper_it_grows_as_memory_gets_ready() {
-    let mut growth = keeping(1 << 30);
-    growth.look(Ticks(1), left(1));
+fn the_cache_grows_only_as_memory_is_prefaulted() {
+    let mut growth = with_prefaulting(1 << 30);
+    growth.update(Ticks(1), evicted(1));
     let at_once = growth.tail();
 
     while growth.tail() < FLOOR {
-        growth.look(Ticks(1), left(1));
+        growth.update(Ticks(1), evicted(1));
         std::hint::spin_loop();
     }
 
@@ -186,10 +186,10 @@ fn with_a_keeper_it_grows_as_memory_gets_ready() {
     assert!(growth.tail() < FLOOR + STEP);
 }
 
-/// Memory is made ready on another thread. If this one does not run for a while, there is enough
-/// for tail and windows, and the try shows nothing: so there are up to five.
+/// Memory is pre-faulted on another thread. If the test thread is descheduled for a while, there is
+/// enough for both caches and the attempt proves nothing, so up to five are made.
 #[test]
-fn where_memory_is_short_both_get_their_floors_and_those_who_are_missed_their_part() {
+fn scarce_memory_goes_to_the_floors_first_and_then_to_caches_with_misses() {
     let missed_first = |((tail, cold), _): &((u64, u64), (u64, u64))| cold > tail;
     let alike = |(_, (tail, cold)): &((u64, u64), (u64, u64))| {
         *tail > 0 && tail.abs_diff(*cold) <= 64 * MIB
@@ -207,17 +207,17 @@ fn where_memory_is_short_both_get_their_floors_and_those_who_are_missed_their_pa
     assert!(tries.iter().any(alike), "{tries:?}");
 }
 
-/// What tail and windows have while only the windows are missed, and what they get while both are.
+/// Returns both cache limits while only the cold cache misses, and their growth while both do.
 fn parts_where_memory_is_short() -> ((u64, u64), (u64, u64)) {
-    let mut growth = keeping(1 << 30);
+    let mut growth = with_prefaulting(1 << 30);
     let both = Demand {
         cold_full: true,
-        cold_again: 64 * MIB,
-        ..left(64 * MIB)
+        cold_reread: 64 * MIB,
+        ..evicted(64 * MIB)
     };
-    // Time stands still: there is never as much as they would have.
+    // The clock is frozen, so demand always exceeds supply.
     while growth.tail() + growth.cold() < 320 * MIB {
-        growth.look(Ticks(1), both);
+        growth.update(Ticks(1), both);
         std::hint::spin_loop();
     }
     let (tail, cold) = (growth.tail(), growth.cold());
@@ -226,51 +226,51 @@ fn parts_where_memory_is_short() -> ((u64, u64), (u64, u64)) {
         tail_missed: true,
         ..both
     };
-    growth.look(Ticks(1) + SECOND, both_missed);
+    growth.update(Ticks(1) + SECOND, both_missed);
     while growth.tail() + growth.cold() < 480 * MIB {
-        growth.look(Ticks(1) + SECOND, both_missed);
+        growth.update(Ticks(1) + SECOND, both_missed);
         std::hint::spin_loop();
     }
     ((tail, cold), (growth.tail() - tail, growth.cold() - cold))
 }
 
 #[test]
-fn nobody_has_memory_made_ready_who_earned_none() {
-    let mut growth = keeping(1 << 30);
+fn no_memory_is_prefaulted_without_demand() {
+    let mut growth = with_prefaulting(1 << 30);
 
     tail_after(&mut growth, 20, Demand::default());
 
-    assert_eq!(growth.pool.asked_ready(), ByteCount(0));
+    assert_eq!(growth.pool.prefault_bytes(), ByteCount(0));
 }
 
 #[test]
-fn while_memory_is_short_both_go_back_to_their_floors_and_may_grow_again_then() {
+fn caches_shrink_to_their_floors_under_memory_pressure_and_regrow_afterwards() {
     let root = std::env::temp_dir().join(format!("thalweg-growth-{}", std::process::id()));
-    std::fs::create_dir_all(root.join("proc")).expect("a folder");
-    let leave = |kib: u64| {
+    std::fs::create_dir_all(root.join("proc")).expect("a directory");
+    let set_available = |kib: u64| {
         let text = format!("MemTotal: 1000000 kB\nMemAvailable: {kib} kB\n");
         std::fs::write(root.join("proc/meminfo"), text).expect("a file");
     };
-    leave(500_000);
-    let pool = BlockPool::with_keeper(Keeper::watching(&root).expect("a thread"));
+    set_available(500_000);
+    let pool = BlockPool::with_keeper(Prefaulter::watching(&root).expect("a thread"));
     let mut growth = Growth::new(Ticks(0), ByteCount(PLENTY), pool.clone());
     let mut now = Ticks(1);
-    let mut look_until = |growth: &mut Growth, is_so: &dyn Fn(&Growth) -> bool| {
-        while !is_so(growth) {
-            now = now + GIVE_WAIT;
-            growth.look(now, missed(8 * MIB));
+    let mut update_until = |growth: &mut Growth, condition: &dyn Fn(&Growth) -> bool| {
+        while !condition(growth) {
+            now = now + SHRINK_INTERVAL;
+            growth.update(now, missed(8 * MIB));
             std::hint::spin_loop();
         }
     };
     let grown = FLOOR + 4 * STEP;
-    look_until(&mut growth, &|growth| growth.tail() >= grown);
+    update_until(&mut growth, &|growth| growth.tail() >= grown);
     assert_eq!(growth.wake_at(), None);
 
-    leave(10_000);
-    look_until(&mut growth, &|growth| growth.tail() == FLOOR);
+    set_available(10_000);
+    update_until(&mut growth, &|growth| growth.tail() == FLOOR);
     assert_eq!(growth.wake_at(), None, "there is nothing left to give");
-    leave(500_000);
-    look_until(&mut growth, &|growth| growth.tail() >= grown);
+    set_available(500_000);
+    update_until(&mut growth, &|growth| growth.tail() >= grown);
 
     assert!(!pool.is_short());
     std::fs::remove_dir_all(&root).expect("ours");
@@ -281,5 +281,5 @@ fn a_cache_of_a_chosen_size_grows_without_readers() {
     let mut growth = growth(PLENTY);
     growth.keeps_unread = true;
 
-    assert!(tail_after(&mut growth, 100, left(8 * MIB)) > FLOOR + 800 * MIB);
+    assert!(tail_after(&mut growth, 100, evicted(8 * MIB)) > FLOOR + 800 * MIB);
 }

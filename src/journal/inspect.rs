@@ -1,68 +1,68 @@
-//! What a journal consists of, for `thalweg inspect`: nothing here is on the way of any data.
+//! Journal introspection for `thalweg inspect`. Not on the data path.
 
 use crate::base::{ByteCount, Position};
 use crate::journal::format::group::rows;
-use crate::journal::recovery::scan::{Item, Reader, ScannedGroup, Wanted, bytes_of, scan};
+use crate::journal::recovery::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, scan};
 use crate::runtime::{Directory, FileId};
 
 use super::entry::{Index, Sequence, StreamId};
 use super::error::JournalError;
 use super::journal::Journal;
 
-/// A segment, as the journal knows it.
+/// A summary of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentFacts {
     pub number: u32,
     pub file: FileId,
-    /// Its first group.
+    /// The segment's first write group.
     pub first: Sequence,
-    /// Up to where groups fill it.
+    /// Bytes occupied by write groups.
     pub used: ByteCount,
-    /// Payloads and rows in it that some stream still keeps.
+    /// Bytes of payloads and rows that some stream still retains.
     pub live: ByteCount,
-    /// Its index is on disk.
+    /// Whether the segment's index is on disk.
     pub indexed: bool,
-    /// Groups are still added to it.
+    /// Whether write groups are still appended to the segment.
     pub open: bool,
 }
 
-/// A stream, as the journal knows it.
+/// A summary of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamFacts {
     pub stream: StreamId,
     pub first: Index,
     pub end: Index,
-    /// Payloads that are kept.
+    /// Retained payload bytes.
     pub bytes: ByteCount,
 }
 
-/// What reading all groups of one segment showed.
+/// The result of verifying all write groups of one segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentCheck {
-    /// Where each group that can be read lies, and how long it is.
+    /// The position and length of each readable group.
     pub groups: Vec<(Position, ByteCount)>,
-    /// Entries, and rows of the journal's own.
+    /// The number of rows: entries and the journal's internal rows.
     pub rows: u64,
     pub bytes: ByteCount,
-    /// Groups whose payloads are not what their sums say, and places where no group can be read
-    /// though a later one follows.
+    /// Positions of groups with a payload checksum mismatch, and of unreadable ranges that a valid
+    /// group follows.
     pub bad: Vec<Position>,
-    /// Entries whose payloads are not what their sums say: the first index, and the one after the
-    /// last.
+    /// Entries with a payload checksum mismatch: stream, first index and exclusive end.
     pub spoilt: Vec<(StreamId, Index, Index)>,
 }
 
 impl Journal {
-    /// The last write group that the superblock knows to be durable. Right after `open` that is the
-    /// last one that earlier processes left, which a crash never takes below an earlier `flushed`.
+    /// Returns the last durable write group according to the superblock. Right after `open`, this
+    /// is the last group left by earlier processes; a crash never takes it below an earlier
+    /// `flushed`.
     pub fn superblock_flushed(&self) -> Sequence {
         self.writer.superblock.flushed
     }
 
-    /// All segments, oldest first.
+    /// Returns all segments, oldest first.
     pub fn segments(&self) -> Vec<SegmentFacts> {
         let open = self.writer.open_segment();
-        let segments = self.writer.book.segments.values();
+        let segments = self.writer.catalog.segments.values();
         let facts = segments.map(|segment| SegmentFacts {
             number: segment.number,
             file: segment.file,
@@ -75,10 +75,10 @@ impl Journal {
         facts.collect()
     }
 
-    /// All streams, by number.
+    /// Returns all streams, ordered by id.
     pub fn streams(&self) -> Vec<StreamFacts> {
-        let slots = 0..self.writer.book.streams.slots();
-        let streams = slots.filter_map(|slot| self.writer.book.streams.at(slot));
+        let slots = 0..self.writer.catalog.streams.slots();
+        let streams = slots.filter_map(|slot| self.writer.catalog.streams.at(slot));
         let facts = streams.map(|stream| StreamFacts {
             stream: stream.id,
             first: stream.first,
@@ -90,8 +90,8 @@ impl Journal {
         facts
     }
 
-    /// Reads every group of a segment and compares it with its sums. `directory` holds the journal
-    /// that this one was opened from.
+    /// Reads every group of a segment and verifies its checksums. `directory` must be the one that
+    /// this journal was opened from.
     pub fn check_segment(
         &self,
         directory: &mut dyn Directory,
@@ -102,7 +102,7 @@ impl Journal {
         let Some(found) = files.into_iter().find(|found| found.file == segment.file) else {
             return Ok(check);
         };
-        let wanted = Wanted {
+        let wanted = ScanFilter {
             last: None,
             incarnation: self.writer.settings.incarnation,
             segment: segment.number,
@@ -124,17 +124,18 @@ impl Journal {
             check.groups.push((at, length));
             check.rows += u64::from(group.header.rows);
             check.bytes.0 += length.0;
-            if !group.whole {
+            if !group.intact {
                 check.bad.push(at);
-                check.spoilt.extend(spoilt(&mut reader, &group)?);
+                check.spoilt.extend(corrupt_entries(&mut reader, &group)?);
             }
         }
         Ok(check)
     }
 }
 
-/// The entries of a group that do not fit their sums. Its header and table do.
-fn spoilt(
+/// Returns the entries with a payload checksum mismatch in a group whose header and table are
+/// valid.
+fn corrupt_entries(
     reader: &mut Reader<'_>,
     group: &ScannedGroup,
 ) -> Result<Vec<(StreamId, Index, Index)>, JournalError> {
@@ -144,7 +145,7 @@ fn spoilt(
     let rows = rows(&group.header, bytes).unwrap_or_default();
     let bad = rows.iter().filter(|(row, at)| {
         let payload = bytes.get(*at as usize..(*at + row.length) as usize);
-        row.kind.is_data() && payload.is_none_or(|payload| !row.fits(payload))
+        row.kind.is_data() && payload.is_none_or(|payload| !row.matches(payload))
     });
     let named = bad.map(|(row, _)| (row.stream, row.first, row.end()));
     Ok(named.collect())

@@ -1,14 +1,14 @@
-//! The journal's face: stage, write, flush, read, forget.
+//! The journal's public API: stage, write, flush, read, trim and truncate.
 
 use crate::base::crc::crc32c;
 use crate::base::limits::STAGED_BYTES_MAX;
 use crate::base::{ByteCount, Now, Ticks};
-use crate::journal::cleaning::cleaner::{Cleaner, Tools};
+use crate::journal::cleaning::cleaner::{Cleaner, Context};
 use crate::journal::files::next::{FilesFound, Need};
 use crate::journal::format::group::{HEAD_BYTES_MAX, Kind, Row, group_bytes};
 use crate::journal::index::segment::SegmentIndex;
 use crate::journal::index::streams::Stream;
-use crate::journal::read::plan::Asked;
+use crate::journal::read::plan::Query;
 use crate::journal::read::reads::Reads;
 use crate::journal::recovery::boot::BootReader;
 use crate::journal::recovery::recover::recover;
@@ -28,7 +28,7 @@ use super::requests::{
 use super::scrub::Scrub;
 use super::tickets::Tickets;
 
-/// One shard's journal. Owned by the shard; every method returns at once.
+/// One shard's journal. Owned by the shard; no method blocks.
 pub struct Journal {
     pub(super) writer: Writer,
     pub(super) reads: Reads,
@@ -37,21 +37,21 @@ pub struct Journal {
     memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
-    /// As many indexes as lost write groups may have held whose rows are not known; 0 without such
-    /// a loss.
+    /// An upper bound on the indexes in lost write groups whose rows are unknown; 0 without such a
+    /// loss.
     lost_indexes: i64,
     /// `reconcile` has been called.
     is_reconciled: bool,
-    /// An entry was refused for want of space, and there was no other segment since.
-    lacks_room: bool,
-    /// The newest write group of this process that has a cut.
-    last_cut: Sequence,
+    /// Whether an entry was rejected for lack of disk space, with no segment prepared since.
+    lacks_space: bool,
+    /// The newest write group of this process that contains a truncation.
+    last_truncation: Sequence,
 }
 
 impl Journal {
-    /// Opens the journal in `directory`, or makes a new one where there is none. Cuts a torn tail,
-    /// keeps and reports damage, and tells `replay` what there is. `reconcile` and `accept_damage`
-    /// are to follow.
+    /// Opens the journal in `directory`, creating it if there is none. Truncates a torn tail,
+    /// records and reports damage, and passes the contents to `replay`. Call `reconcile` and
+    /// `accept_damage` next.
     pub fn open(
         settings: Settings,
         directory: &mut dyn Directory,
@@ -60,10 +60,10 @@ impl Journal {
         replay: &mut dyn Replay,
     ) -> Result<Self, JournalError> {
         let found = recover(settings, directory, &pool, replay)?;
-        let indexed_from = found.book.segments.keys().next().copied().unwrap_or(0);
+        let indexed_from = found.catalog.segments.keys().next().copied().unwrap_or(0);
         let growth = Growth::new(now.ticks, settings.cache_bytes, pool.clone());
         let start = Start {
-            book: found.book,
+            catalog: found.catalog,
             tail: found.tail,
             superblock: found.superblock,
             files: FilesFound {
@@ -91,21 +91,23 @@ impl Journal {
             damage: found.damage,
             lost_indexes: found.lost_indexes,
             is_reconciled: false,
-            lacks_room: false,
-            last_cut: Sequence(0),
+            lacks_space: false,
+            last_truncation: Sequence(0),
         })
     }
 
-    /// What recovery found to be lost or unreadable though it had been acknowledged.
+    /// Returns the acknowledged data that recovery found missing or unreadable.
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
 
-    /// Once after `open`: `known` are the streams that the caller has on record elsewhere. One that
-    /// nothing here speaks of has no entries, unless write groups are lost whose rows are not
-    /// known: then it may have had them there, and goes on behind them; `replay` is told.
-    /// `accept_damage` is to follow. A later call changes nothing: the streams that only it knows
-    /// are newer than the loss.
+    /// Reconciles the journal with the streams in the caller's metadata. Call once after `open`,
+    /// before `accept_damage`.
+    ///
+    /// A `known` stream that the journal has no trace of is normally empty. If write groups with
+    /// unknown rows were lost, it may have had entries there, so it resumes past all indexes they
+    /// could have held, and `replay` is notified. Later calls do nothing: streams that only they
+    /// name are newer than the loss.
     pub fn reconcile(
         &mut self,
         known: &mut dyn Iterator<Item = StreamId>,
@@ -116,21 +118,22 @@ impl Journal {
             let end = Index(self.lost_indexes);
             let open = self.writer.open_segment();
             for stream in known {
-                if self.writer.book.streams.get(stream).is_none() {
-                    self.writer.book.obtain(open, stream).end = end;
+                if self.writer.catalog.streams.get(stream).is_none() {
+                    self.writer.catalog.get_or_create(open, stream).end = end;
                     replay.lost(stream, end);
                 }
             }
         }
     }
 
-    /// Once after `reconcile`, when this start is certain to go on. Checkpoints after damage wait
-    /// for it: they hide the loss from later starts, which may read what the device refuses today.
+    /// Allows checkpoints after damage. Call once after `reconcile`, when startup is certain to
+    /// proceed: checkpoints hide the loss from later restarts, which might be able to read the data
+    /// again.
     pub fn accept_damage(&mut self) {
         self.writer.checkpoints.release();
     }
 
-    /// All entries of `stream` from `from` on, read while the machine boots.
+    /// Reads all entries of `stream` starting at `from`, blocking. For use during startup only.
     pub fn read_at_boot(
         &mut self,
         directory: &mut dyn Directory,
@@ -139,30 +142,30 @@ impl Journal {
     ) -> Result<Vec<Slice>, JournalError> {
         let mut reader = BootReader {
             directory,
-            shelf: self.writer.shelf(),
+            view: self.writer.read_view(),
             reads: &mut self.reads,
         };
         reader.read_all(stream, from)
     }
 
-    /// The caller has a new stream. While a start would still find a loss of unknown rows, the
-    /// stream's state is written at once, or that start would take it for one that lost its
-    /// entries. If there is no room, the next checkpoint brings it.
+    /// Registers a new stream. While recovery would still find a loss of unknown rows, the stream's
+    /// state is staged immediately, or recovery would assume that it lost its entries. Without
+    /// space, the next checkpoint saves it.
     pub fn create_stream(&mut self, stream: StreamId, snapshots: &dyn Snapshots) {
         if self.lost_indexes > 0 {
             let open = self.writer.open_segment();
-            self.writer.book.obtain(open, stream);
+            self.writer.catalog.get_or_create(open, stream);
             let _ = self.writer.stage_state(snapshots, stream);
         }
     }
 
-    /// How many write groups may be in flight, and whether a write is durable by itself (as
-    /// O_DSYNC) or needs a flush after it. For benches; the defaults stand in `limits`.
+    /// Sets how many write groups may be in flight, and whether a write is durable by itself (as
+    /// with O_DSYNC) or needs a flush. For benchmarks; the defaults are in `limits`.
     pub fn tune(&mut self, groups_in_flight: usize, writes_durable: bool) {
         self.writer.tune(groups_in_flight, writes_durable);
     }
 
-    /// Lets the cache grow to its bound with entries that nobody has asked for yet.
+    /// Lets the cache grow to its limit with entries that no reader has requested yet.
     pub(crate) fn cache_unread_entries(&mut self) {
         self.memory.growth.keeps_unread = true;
     }
@@ -177,7 +180,7 @@ impl Journal {
         self.writer.appender.flushes_every_group = true;
     }
 
-    /// Has all that is staged written without lingering, because somebody waits for its flush.
+    /// Writes everything staged without lingering, because a caller is waiting for the flush.
     pub(crate) fn end_linger(&mut self) {
         self.writer.end_linger();
     }
@@ -194,27 +197,27 @@ impl Journal {
         relaxed.map_or(CopyNumber(0), |it| it.buffer.stored())
     }
 
-    /// Gives the entry its place before any I/O happens.
+    /// Appends the entry to the open write group, without doing any I/O.
     ///
     /// # Errors
-    /// `OutOfRange`: `first` is not the stream's end (0 for a new stream), or the term is lower
-    /// than the last entry's. Another node may have sent the entry, and its mistakes must not stop
-    /// this one.
+    /// `OutOfRange` if `first` is not the stream's end (0 for a new stream), or the term is lower
+    /// than the last entry's. The entry may come from another node, whose bugs must not crash this
+    /// one.
     pub fn stage(&mut self, entry: &Entry<'_>) -> Result<Placed, JournalError> {
         let length = entry.head.len() + entry.body.len();
         let segment = self.writer.settings.segment_bytes.as_usize();
-        let spared = segment / REMOVALS_SHARE;
-        let least = group_bytes(length, 1) + SegmentIndex::default().footer_reserve() + spared;
-        if least > segment || entry.head.len() > HEAD_BYTES_MAX {
+        let reserved = segment / REMOVALS_SHARE;
+        let min = group_bytes(length, 1) + SegmentIndex::default().footer_reserve() + reserved;
+        if min > segment || entry.head.len() > HEAD_BYTES_MAX {
             let length = length as u64;
             return Err(JournalError::TooLarge { length });
         }
-        let stream = self.writer.book.streams.get(entry.stream);
+        let stream = self.writer.catalog.streams.get(entry.stream);
         let (end, term) = stream.map_or((Index(0), entry.term), |it| (it.end, it.term));
         if entry.first != end || entry.term < term {
             return Err(JournalError::OutOfRange);
         }
-        // Producers fill that room as soon as there is some; metadata is little, and would starve.
+        // Internal streams are exempt: they are small, and producers would starve them.
         let is_full = self.writer.unwritten_bytes() > STAGED_BYTES_MAX.0;
         if is_full && !entry.stream.is_internal() {
             return Err(JournalError::Busy);
@@ -232,36 +235,38 @@ impl Journal {
             head_length: entry.head.len() as u16,
             kind: Kind::Entry,
         };
-        let has_room = self.lacks_room && self.writer.files.has_prepared(Need::Data);
+        let has_space = self.lacks_space && self.writer.files.has_prepared(Need::Data);
         let placed = self
             .writer
             .put(&row, entry.head, entry.body, entry.flush_within);
         let is_refused = matches!(placed, Err(JournalError::Full));
-        self.lacks_room = is_refused || self.lacks_room && !has_room;
+        self.lacks_space = is_refused || self.lacks_space && !has_space;
         placed
     }
 
-    /// An entry was refused for want of space, and there is still none for another segment. Smaller
-    /// ones may find room yet.
+    /// Returns whether an entry was rejected for lack of disk space and there is still none for
+    /// another segment. Smaller entries may still fit.
     pub fn is_full(&self) -> bool {
-        self.lacks_room && !self.writer.files.has_prepared(Need::Data)
+        self.lacks_space && !self.writer.files.has_prepared(Need::Data)
     }
 
-    /// Gives up all of `stream` below `first`; durable with the write group that is returned.
+    /// Deletes all of `stream` below `first`. Durable with the returned write group.
     pub fn trim(&mut self, stream: StreamId, first: Index) -> Result<Placed, JournalError> {
         let row = Row::bare(Kind::Trim, stream, first);
         self.writer.put(&row, &[], &[], None)
     }
 
-    /// Gives up all of `stream` from `end` on. The next entry begins there, in any term that is not
-    /// lower than what remains. `end` should lie between two entries: one that reaches beyond it
-    /// goes as a whole. Durable with the write group that is returned, and found by a start before
-    /// anything that follows. The caller's snapshots must go back at once, too.
+    /// Truncates `stream` to `end`.
+    ///
+    /// The next entry starts there, in any term not lower than that of the remaining entries. `end`
+    /// should be an entry boundary: an entry that spans it is removed whole. The truncation is
+    /// durable with the returned write group, and recovery sees it before any later entry. The
+    /// caller must roll back its snapshot state immediately too.
     ///
     /// # Errors
-    /// `OutOfRange`: the stream does not hold `end`, or is not known. One without entries can begin
-    /// further down.
-    pub fn cut(&mut self, stream: StreamId, end: Index) -> Result<Placed, JournalError> {
+    /// `OutOfRange` if the stream is unknown or does not contain `end`. An empty stream may be
+    /// truncated below its first index.
+    pub fn truncate(&mut self, stream: StreamId, end: Index) -> Result<Placed, JournalError> {
         let (first, last) = self.range(stream).ok_or(JournalError::OutOfRange)?;
         let lowest = if first == last { Index(0) } else { first };
         if end < lowest || end > last {
@@ -271,55 +276,56 @@ impl Journal {
             let group = self.writer.newest_staged();
             return Ok(Placed { group });
         }
-        let placed = self.writer.put_cut(stream, end)?;
-        self.reads.cut(stream, end);
-        self.cleaner.cut();
-        self.last_cut = placed.group;
+        let placed = self.writer.put_truncation(stream, end)?;
+        self.reads.truncate(stream, end);
+        self.cleaner.invalidate();
+        self.last_truncation = placed.group;
         Ok(placed)
     }
 
-    /// False if all entries of this write group are still in their streams, as far as cuts go.
-    pub fn may_be_cut(&self, group: Sequence) -> bool {
-        group <= self.last_cut
+    /// Returns whether a truncation may have removed entries of this write group.
+    pub fn may_be_truncated(&self, group: Sequence) -> bool {
+        group <= self.last_truncation
     }
 
-    /// Gives up `stream`; durable with the write group that is returned.
+    /// Deletes `stream`. Durable with the returned write group.
     pub fn drop_stream(&mut self, stream: StreamId) -> Result<Placed, JournalError> {
         let row = Row::bare(Kind::Drop, stream, Index(0));
         self.writer.put(&row, &[], &[], None)
     }
 
-    /// The last write group of which every byte is on stable storage.
+    /// Returns the last write group that is entirely on stable storage.
     pub fn flushed(&self) -> Sequence {
         self.writer.flushed()
     }
 
-    /// The last write group whose write has ended (it survives the process, not the power).
+    /// Returns the last write group whose write completed. It survives a kill, but not a power cut.
     pub fn written(&self) -> Sequence {
         self.writer.written()
     }
 
-    /// The write group that `stage` fills now.
+    /// Returns the open write group, to which `stage` appends.
     pub fn staged(&self) -> Sequence {
         self.writer.staged()
     }
 
-    /// The newest write group that holds something.
+    /// Returns the newest non-empty write group.
     pub fn newest_staged(&self) -> Sequence {
         self.writer.newest_staged()
     }
 
-    /// The failure that ended this journal's work, if one has.
+    /// Returns the disk error that stopped the journal, if any.
     pub fn failure(&self) -> Option<DiskError> {
         self.writer.failure()
     }
 
-    /// Hands out what the device should do next: called at the end of every turn.
+    /// Runs background work and appends due disk operations to `disk`. Call at the end of every
+    /// turn.
     pub fn end_turn(&mut self, now: Now, snapshots: &dyn Snapshots, disk: &mut Vec<DiskOp>) {
         let (writer, reads, tickets) = (&mut self.writer, &mut self.reads, &mut self.tickets);
         writer.now = now.ticks;
-        if writer.runs() && !writer.is_closing() {
-            self.cleaner.clean(&mut Tools {
+        if writer.is_running() && !writer.is_closing() {
+            self.cleaner.clean(&mut Context {
                 writer,
                 reads,
                 snapshots,
@@ -328,8 +334,8 @@ impl Journal {
                 self.scrub.step(writer, reads);
             }
         }
-        reads.hand_out(&writer.book, || tickets.draw(), disk);
-        if !writer.runs() {
+        reads.submit(&writer.catalog, || tickets.allocate(), disk);
+        if !writer.is_running() {
             reads.shrink(writer.settings.index_cache_bytes.0);
             return;
         }
@@ -350,57 +356,59 @@ impl Journal {
         writer.write_zeroes(tickets, disk);
     }
 
-    /// Lets the scrub read its share for the time since the last call; to be called every few
-    /// seconds. Returns the ranges that it could not read since then, which `take_lost` reports
-    /// too.
+    /// Grants the scrub its read budget for the time since the last call; call every few seconds.
+    /// Returns the ranges found unreadable since then, which `take_lost` also reports.
     pub fn scrub(&mut self, settings: ScrubSettings, now: Now) -> Vec<LostRange> {
-        self.scrub.tick(&self.writer.book, settings, now);
+        self.scrub.tick(&self.writer.catalog, settings, now);
         std::mem::take(&mut self.reads.lost_in_scrub)
     }
 
-    /// Returns true, once, if all entries of `streams` have just been read from the device, and
-    /// `take_lost` has reported those that are damaged. Otherwise it has them read: ask again.
+    /// Requests an immediate scrub of `streams`. Poll until it returns true, which it does once,
+    /// after all their entries were read from the device and `take_lost` has reported the damaged
+    /// ones.
     pub fn scrub_now(&mut self, streams: &[StreamId]) -> bool {
-        self.reads.lost.is_empty() && self.scrub.take_requested(&self.writer.book, streams)
+        self.reads.lost.is_empty() && self.scrub.take_requested(&self.writer.catalog, streams)
     }
 
-    /// A disk operation of this journal's ended.
+    /// Handles the completion of one of this journal's disk operations.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
-        let left = self.reads.completed(&mut self.writer.shelf(), done);
+        let left = self.reads.completed(&mut self.writer.read_view(), done);
         if let Some(done) = left {
             self.writer.completed(now, done);
         }
     }
 
-    /// Has entries of a stream made anew: see `rewriting`, and call it in every turn until it ends.
-    /// One at a time.
+    /// Starts rewriting entries of a stream. Poll `rewriting` in every turn until it ends. Only one
+    /// rewrite may run at a time.
     pub fn rewrite(&mut self, request: RewriteRequest) {
         self.cleaner.rewrite(request);
     }
 
-    /// How far that is.
+    /// Polls the progress of the current rewrite.
     pub fn rewriting(&mut self) -> Rewriting {
         self.cleaner.rewriting()
     }
 
-    /// What the caller made of the entries that `rewriting` gave it: as many indexes in the same
-    /// order, with smaller payloads, or holes.
+    /// Accepts replacements for the entries that `rewriting` returned. They must cover the same
+    /// indexes in the same order, with smaller payloads or holes.
     pub fn rewritten(&mut self, slices: Vec<Slice>) {
         self.cleaner.rewritten(slices);
     }
 
-    /// True if the cleaner goes on in the next turn though nothing happens: it should come at once.
+    /// Returns whether the cleaner has work ready, so the next turn should run without waiting.
     pub fn rewrites_on(&self) -> bool {
-        self.cleaner.wants_turn(&self.writer) && self.writer.runs() && !self.writer.is_closing()
+        self.cleaner.wants_turn(&self.writer)
+            && self.writer.is_running()
+            && !self.writer.is_closing()
     }
 
-    /// When `end_turn` wants to be called again though nothing happens: for the flush of relaxed
-    /// entries, say, or the seal after the last write group. None if never.
+    /// Returns when `end_turn` must next run even without events, for example to flush relaxed
+    /// entries or to write the seal after the last group.
     pub fn wake_at(&self) -> Option<Ticks> {
         if self.writer.failure().is_some() {
             return None;
         }
-        // These are not looked after any more once the journal closes.
+        // A closing journal no longer manages files or memory.
         let [files, memory] = match self.writer.is_closing() {
             true => [None; 2],
             false => {
@@ -411,21 +419,21 @@ impl Journal {
         Ticks::earliest([files, memory, self.writer.wake_at()])
     }
 
-    /// No more will be staged: write, flush and seal what there is, and mark the stop clean.
+    /// Starts shutdown: writes, flushes and seals everything staged, then records a clean stop.
     pub fn close(&mut self) {
         self.writer.close();
     }
 
-    /// True when everything staged is flushed, sealed, and nothing is under way. After `close`:
-    /// when the clean stop is marked, too. A journal that failed comes to rest when the device has
-    /// answered all it was asked.
-    pub fn at_rest(&self) -> bool {
-        !self.reads.is_busy() && self.writer.is_at_rest()
+    /// Returns whether the journal is idle: everything staged is flushed and sealed, and no I/O is
+    /// in flight. After `close`, the clean stop must be recorded too. A failed journal is idle once
+    /// all its disk operations have completed.
+    pub fn is_idle(&self) -> bool {
+        !self.reads.is_busy() && self.writer.is_quiescent()
     }
 
-    /// Starts a read. Some: it ended at once (resident). None: see `take_finished`.
+    /// Starts a read. Returns the result if the data is in memory; otherwise `take_finished` will.
     pub fn read(&mut self, request: ReadRequest) -> Option<ReadDone> {
-        let done = self.ask(Asked::Read(request));
+        let done = self.start_query(Query::Read(request));
         match done {
             Some(_) => self.reads.hits += 1,
             None => self.reads.misses += 1,
@@ -433,35 +441,38 @@ impl Journal {
         done
     }
 
-    /// Starts a search. Some: it ended at once. None: see `take_finished`.
+    /// Starts a timestamp search. Returns the result if it needs no I/O; otherwise `take_finished`
+    /// will.
     pub fn search(&mut self, request: SearchRequest) -> Option<ReadDone> {
-        self.ask(Asked::Search(request, request.from))
+        self.start_query(Query::Search(request, request.from))
     }
 
-    fn ask(&mut self, asked: Asked) -> Option<ReadDone> {
-        self.reads.begin(&mut self.writer.shelf(), asked)
+    fn start_query(&mut self, query: Query) -> Option<ReadDone> {
+        self.reads.start(&mut self.writer.read_view(), query)
     }
 
-    /// True if reads go on in the next turn though nothing happens: it should come at once.
+    /// Returns whether reads await checksum verification, so the next turn should run without
+    /// waiting.
     pub fn has_unchecked_reads(&self) -> bool {
         self.reads.has_unchecked()
     }
 
-    /// Reads and searches that ended since the last call.
+    /// Returns the reads and searches that completed since the last call.
     pub fn take_finished(&mut self) -> Vec<ReadDone> {
-        self.reads.take_finished(&mut self.writer.book)
+        self.reads.take_finished(&mut self.writer.catalog)
     }
 
-    /// The lowest and the next index of `stream`; None if it has never had an entry, or is dropped.
+    /// Returns the first and next index of `stream`, or `None` if it never had an entry or was
+    /// dropped.
     pub fn range(&self, stream: StreamId) -> Option<(Index, Index)> {
-        let stream = self.writer.book.streams.get(stream)?;
+        let stream = self.writer.catalog.streams.get(stream)?;
         Some((stream.first, stream.end))
     }
 
     /// Estimates the most bytes and entries that a read of `stream` from `from` on can return. The
     /// part that holds `from` counts whole; the size of one that was split is itself an estimate.
     pub(crate) fn size_from(&self, stream: StreamId, from: Index) -> (ByteCount, usize) {
-        let stream = self.writer.book.streams.get(stream);
+        let stream = self.writer.catalog.streams.get(stream);
         let parts = stream.map_or(&[][..], |stream| &stream.parts[..]);
         let parts = &parts[parts.partition_point(|part| part.end <= from)..];
         let bytes = parts.iter().map(|part| part.bytes).sum();
@@ -469,40 +480,39 @@ impl Journal {
         (ByteCount(bytes), entries)
     }
 
-    /// The bytes of `stream` that are kept, padding and tables aside.
+    /// Returns the retained payload bytes of `stream`, excluding padding and tables.
     pub fn stream_bytes(&self, stream: StreamId) -> ByteCount {
-        let stream = self.writer.book.streams.get(stream);
+        let stream = self.writer.catalog.streams.get(stream);
         ByteCount(stream.map_or(0, Stream::bytes))
     }
 
-    /// The oldest part of `stream`, and whether it lies in a sealed segment.
+    /// Returns the oldest part of `stream`, and whether it is in a sealed segment.
     pub fn oldest_extent(&self, stream: StreamId) -> Option<(Extent, bool)> {
-        let stream = self.writer.book.streams.get(stream)?;
+        let stream = self.writer.catalog.streams.get(stream)?;
         let part = stream.parts.first()?;
         let extent = part.extent(stream.first);
         Some((extent, part.segment != self.writer.open_segment()))
     }
 
-    /// Where the entries at the beginning of `stream` cease to be older than `time`, if its oldest
-    /// part lies in the open segment: there it may grow for years, and never be old as a whole.
+    /// Returns the end of the prefix of `stream` that is older than `time`, if its oldest part is
+    /// in the open segment. Such a part may grow for years and never expire as a whole.
     pub fn old_until(&self, stream: StreamId, time: i64) -> Option<Index> {
-        let book = &self.writer.book;
-        let stream = book.streams.get(stream)?;
+        let catalog = &self.writer.catalog;
+        let stream = catalog.streams.get(stream)?;
         let open = self.writer.open_segment();
         let part = stream.parts.first().filter(|part| part.segment == open)?;
-        let index = book.segments.get(&open)?.index.as_ref()?;
+        let index = catalog.segments.get(&open)?.index.as_ref()?;
         let run = index.run_of(stream.id, part.run, stream.first)?;
         Some(index.old_until(run, stream.first, time))
     }
 
-    /// To be called every few seconds. Asks, at the end of this turn, what the file system has and
-    /// can still give, and looks for segments to clean.
+    /// Schedules a free-space query and a search for segments to clean. Call every few seconds.
     pub fn survey(&mut self) {
-        self.cleaner.look_soon();
+        self.cleaner.schedule_check();
         self.writer.files.survey();
     }
 
-    /// What it said when it was last asked; None before the first answer.
+    /// Returns the result of the last free-space query, or `None` before the first completes.
     pub fn disk_space(&self) -> Option<DiskSpace> {
         self.writer.files.space()
     }

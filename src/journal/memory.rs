@@ -1,4 +1,4 @@
-//! Giving memory back: write groups, indexes and pages beyond the bound that `growth` sets.
+//! Eviction of write groups, indexes and footer pages beyond the limits that `growth` sets.
 
 use crate::base::{Now, Ticks};
 use crate::journal::read::reads::Reads;
@@ -6,12 +6,12 @@ use crate::journal::write::writer::Writer;
 
 use super::growth::{Demand, Growth};
 
-/// What the journal keeps in memory for readers.
+/// Sizing and eviction state of the journal's read caches.
 #[derive(Debug)]
 pub(super) struct Memory {
     pub growth: Growth,
-    /// Bytes that the tail's cache gave up in the last turn.
-    given_up: u64,
+    /// Bytes evicted from the tail cache in the last turn.
+    evicted: u64,
     /// Segments below this one have no index in memory.
     indexed_from: u32,
 }
@@ -20,58 +20,58 @@ impl Memory {
     pub fn new(growth: Growth, indexed_from: u32) -> Self {
         Self {
             growth,
-            given_up: 0,
+            evicted: 0,
             indexed_from,
         }
     }
 
-    /// When there is something to give back though nothing happens.
+    /// Returns when the caches must next shrink because of memory pressure.
     pub fn wake_at(&self) -> Option<Ticks> {
         self.growth.wake_at()
     }
 
-    /// Gives up the oldest groups, indexes and pages beyond their bounds.
+    /// Evicts the oldest groups, indexes and pages that exceed their limits.
     pub fn shrink(&mut self, now: Now, writer: &mut Writer, reads: &mut Reads) {
-        let (cold_full, cold_again) = reads.windows.take_demand();
+        let (cold_full, cold_reread) = reads.windows.take_demand();
         let demand = Demand {
-            tail_left: self.given_up,
+            tail_evicted: self.evicted,
             tail_missed: std::mem::take(&mut reads.tail_missed),
-            tail_indexes: writer.book.index_bytes,
+            tail_indexes: writer.catalog.index_bytes,
             cold_full,
-            cold_again,
+            cold_reread,
         };
-        self.growth.look(now.ticks, demand);
-        reads.windows.keep(self.growth.cold());
+        self.growth.update(now.ticks, demand);
+        reads.windows.set_limit(self.growth.cold());
         let chunk_bytes = writer.settings.chunk_bytes;
         writer.cache.pack(self.growth.pool(), chunk_bytes);
-        self.give_up_groups(writer);
+        self.evict_groups(writer);
         reads.shrink(writer.settings.index_cache_bytes.0);
-        self.give_up_indexes(writer);
+        self.evict_indexes(writer);
     }
 
-    fn give_up_groups(&mut self, writer: &mut Writer) {
+    fn evict_groups(&mut self, writer: &mut Writer) {
         let limit = self.growth.tail();
         let unwritten = writer.unwritten_from();
         let before = writer.cache.bytes();
-        while writer.cache.bytes() + writer.book.index_bytes > limit
+        while writer.cache.bytes() + writer.catalog.index_bytes > limit
             && writer.cache.pop_before(unwritten)
         {}
-        self.given_up = before - writer.cache.bytes();
+        self.evicted = before - writer.cache.bytes();
     }
 
-    /// The index of a segment goes with the last of its groups, unless it is all there is: its
-    /// footer may still be owed, have found no room, or be damaged.
-    fn give_up_indexes(&mut self, writer: &mut Writer) {
+    /// Evicts a segment's index along with its last cached group, unless it is the only copy: the
+    /// footer may be pending or damaged, or may not have fit.
+    fn evict_indexes(&mut self, writer: &mut Writer) {
         let oldest = writer.cache.oldest();
         let resident = oldest.map_or(writer.open_segment(), |oldest| oldest.segment);
         while self.indexed_from < resident {
             let number = self.indexed_from;
-            let segment = writer.book.segments.get(&number);
+            let segment = writer.catalog.segments.get(&number);
             let lacks_footer = segment.is_some_and(|segment| segment.footer.is_none());
-            if lacks_footer && writer.owes_footer(number) {
+            if lacks_footer && writer.is_footer_pending(number) {
                 break;
             }
-            writer.book.drop_index(number);
+            writer.catalog.drop_index(number);
             self.indexed_from += 1;
         }
     }

@@ -1,10 +1,9 @@
-//! Replacing entries that can not be read with copies from elsewhere, and the reads that go with
-//! it.
+//! Replacing unreadable entries with copies from another replica, and the reads needed for that.
 //!
-//! A copy is staged as a `Moved` row, as the cleaner does, so the format on disk needs nothing new.
-//! The cleaner moves a part from its front; a damaged entry may lie anywhere. So the part is first
-//! divided at the entry, and the stream's state is staged: recovery must know the division before
-//! it replays the row.
+//! A copy is staged as a `Moved` row, as the cleaner does, so the on-disk format needs nothing new.
+//! The cleaner moves a part from its front, but a damaged entry may be anywhere. So the part is
+//! first split at the entry and the stream's state is staged: recovery must know of the split
+//! before it replays the row.
 
 use crate::base::ByteCount;
 use crate::base::crc::crc32c;
@@ -18,7 +17,7 @@ use super::error::JournalError;
 use super::journal::Journal;
 use super::requests::{ROWS_ONLY, ReadDone, ReadRequest, Snapshots, VERIFY};
 
-/// Rows that one `read_rows` returns at most.
+/// The maximum number of rows that one `read_rows` returns.
 const ROWS_MAX: usize = 4_096;
 
 impl Journal {
@@ -31,7 +30,7 @@ impl Journal {
     /// Returns where the last stored entry of `stream` ends. That is below the stream's end if its
     /// last entries are lost, or may be.
     pub fn stored_end(&self, stream: StreamId) -> Option<Index> {
-        let stream = self.writer.book.streams.get(stream)?;
+        let stream = self.writer.catalog.streams.get(stream)?;
         let last = stream.parts.last().map(|part| part.end);
         Some(last.unwrap_or(stream.first).max(stream.first))
     }
@@ -65,14 +64,14 @@ impl Journal {
         })
     }
 
-    /// Stores `copies`, consecutive entries of one stream, in the place of whatever the stream has
-    /// at their indexes. No other entry changes. The copies can be read at once, and are durable
-    /// with the write group that is returned.
+    /// Replaces the entries at the indexes of `copies`, which are consecutive entries of one
+    /// stream. No other entry changes. The copies are readable immediately, and durable with the
+    /// returned write group.
     ///
     /// # Errors
-    /// `OutOfRange`: the copies are not consecutive, or lie outside of the stream. `Busy`: the
-    /// range must be read first, which loads the index of old segments; `verify` does that. After
-    /// `Busy` or `Full` the first copies may have been stored.
+    /// `OutOfRange` if the copies are not consecutive or lie outside the stream. `Busy` if the
+    /// range must be read first to load the index of old segments, which `verify` does. After
+    /// `Busy` or `Full`, the first copies may have been stored.
     pub fn replace(
         &mut self,
         copies: &[Slice],
@@ -89,15 +88,15 @@ impl Journal {
         if !are_consecutive || first.head.end() <= start || until > end {
             return Err(JournalError::OutOfRange);
         }
-        // What the cleaner has read refers to the parts as they are now.
-        self.cleaner.cut();
+        // The cleaner's work in progress refers to parts that are about to change.
+        self.cleaner.invalidate();
         self.unfold_range(stream, from, until)?;
         self.divide_at(stream, from, until);
         self.writer.stage_state(snapshots, stream)?;
         let staged = copies.iter().try_for_each(|copy| self.stage_copy(copy));
         let group = self.writer.newest_staged();
         if self.writer.has_open_rows() {
-            // Rows of an open group can not be read.
+            // Rows of an open group cannot be read.
             self.writer.seal_group();
         }
         staged.map(|()| Placed { group })
@@ -110,27 +109,28 @@ impl Journal {
         from: Index,
         until: Index,
     ) -> Result<(), JournalError> {
-        let book = &mut self.writer.book;
+        let catalog = &mut self.writer.catalog;
         let is_folded = |it: &&Part| it.older.is_some() && it.first < until && from < it.end;
-        while let Some(known) = book.streams.get(stream)
+        while let Some(known) = catalog.streams.get(stream)
             && let Some((number, part)) = (0..).zip(&known.parts).find(|(_, it)| is_folded(it))
         {
             let pieces = self.reads.unfolded.get(&FoldId::of(stream, part));
             let pieces = pieces.ok_or(JournalError::Busy)?.to_vec();
-            book.replace(stream, number, pieces);
+            catalog.replace(stream, number, pieces);
         }
         Ok(())
     }
 
-    /// Makes a part begin at `from`, and notes that the segments with the range keep stale rows.
+    /// Splits the part that contains `from` there, and records that the range's segments keep stale
+    /// rows.
     fn divide_at(&mut self, stream: StreamId, from: Index, until: Index) {
-        let book = &mut self.writer.book;
-        let Some(known) = book.streams.get_mut(stream) else {
+        let catalog = &mut self.writer.catalog;
+        let Some(known) = catalog.streams.get_mut(stream) else {
             return;
         };
         let parts = known.parts.iter();
         for part in parts.filter(|it| it.first < until && from < it.end) {
-            known.left_below = known.left_below.max(part.segment + 1);
+            known.stale_below = known.stale_below.max(part.segment + 1);
             // The cleaner may try the segment again.
             self.cleaner.stuck.retain(|it| *it != part.segment);
         }
@@ -138,7 +138,7 @@ impl Journal {
             && known.parts[number].first < from
         {
             let pieces = known.parts[number].divided(from).to_vec();
-            book.replace(stream, number, pieces);
+            catalog.replace(stream, number, pieces);
         }
     }
 

@@ -1,4 +1,4 @@
-//! What a journal's caller asks, and what it is asked and told.
+//! Settings, requests, results and callbacks of the journal's API.
 
 use crate::base::{ByteCount, Span, limits};
 
@@ -17,14 +17,14 @@ pub struct Settings {
     pub index_cache_bytes: ByteCount,
     /// Free space of the file system below which nothing more is staged.
     pub reserve_bytes: ByteCount,
-    /// Parts that are known of one stream one by one; older ones are folded. At least 4.
+    /// The maximum number of parts per stream before older ones are folded. At least 4.
     pub parts_max: usize,
-    /// Changes with every wiped or restored directory; part of every group.
+    /// The data directory's identity, stored in every group. Changes on a wipe or restore.
     pub incarnation: u64,
 }
 
 impl Settings {
-    /// The sizes of a broker in earnest.
+    /// Returns the production defaults.
     pub fn new(incarnation: u64) -> Self {
         Self {
             segment_bytes: limits::SEGMENT_BYTES,
@@ -38,60 +38,60 @@ impl Settings {
     }
 }
 
-/// How fast the scrub reads.
+/// The interval and rate limit of the background scrub.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubSettings {
     /// The time for one pass over all stored entries. Zero turns the scrub off.
     pub interval: Span,
-    /// The limit of its reads from the device. A pass takes longer if this is too low.
+    /// The scrub's disk read rate limit. A pass takes longer than `interval` if this is too low.
     pub bytes_per_second_max: u64,
 }
 
-/// Told by a journal that opens, in an order that rebuilds every stream's state: per stream first
-/// `restored` (if a checkpoint has it), then its later events in their order.
+/// Recovery callbacks that rebuild the caller's state. Each stream gets `restored` first, if it has
+/// a checkpoint, and then its later events in order.
 pub trait Replay {
-    /// The caller's state of `stream`, as `Snapshots::snapshot` gave it, which covers all entries
-    /// below `end`. `first` is the lowest index kept.
+    /// Restores the state that `Snapshots::snapshot` saved for `stream`, which covers all entries
+    /// below `end`. `first` is the lowest retained index.
     fn restored(&mut self, stream: StreamId, first: Index, end: Index, snapshot: &[u8]);
-    /// An entry that the journal keeps.
+    /// Replays a retained entry.
     fn entry(&mut self, head: &EntryHead);
-    /// Everything below `first` was given up.
+    /// Replays the deletion of everything below `first`.
     fn trimmed(&mut self, stream: StreamId, first: Index);
-    /// Everything from `end` on was given up: the stream ends there now, and may go on with other
-    /// entries at the same indexes. What a snapshot covers may be cut, too.
+    /// Replays a truncation to `end`. Other entries may follow at the same indexes. The truncation
+    /// may reach into the range that a snapshot covers.
     fn cut(&mut self, stream: StreamId, end: Index);
-    /// The stream was given up.
+    /// Replays the deletion of the stream.
     fn dropped(&mut self, stream: StreamId);
-    /// Acknowledged entries may have been lost behind the stream's last, and it can not be known
-    /// which. So the stream ends at `end` now, and no index below is given again. (The metadata's
-    /// stream ends where it can be read.)
+    /// Reports that unknown acknowledged entries may have been lost after the stream's last. The
+    /// stream now ends at `end`, so no lower index is reused. (The metadata stream ends at its last
+    /// readable entry.)
     fn lost(&mut self, stream: StreamId, end: Index);
-    /// The payload of this entry does not match its checksum. Only some segments are checked when
-    /// the journal opens.
+    /// Reports an entry whose payload does not match its checksum. Recovery checks only some
+    /// segments.
     fn damaged(&mut self, _lost: LostRange) {}
-    /// The entry that ends at `end` is a hole, or has replaced an earlier one. Only the segments
-    /// that a restart replays are reported, but also their rows before the stream's checkpoint.
+    /// Reports that the entry ending at `end` is a hole or replaced an earlier entry. Covers only
+    /// the replayed segments, but includes their rows before the stream's checkpoint.
     fn rewritten(&mut self, _stream: StreamId, _end: Index) {}
-    /// `done` of `all` steps of equal weight are done: for people waiting for the start.
+    /// Reports recovery progress for display: `done` of `all` equally weighted steps.
     fn progress(&mut self, _done: u32, _all: u32) {}
 }
 
-/// Asked by a journal that takes a checkpoint.
+/// The source of the caller's per-stream state for checkpoints.
 pub trait Snapshots {
     /// Appends the caller's state of `stream` as of everything staged so far.
     fn snapshot(&self, stream: StreamId, out: &mut Vec<u8>);
 }
 
-/// The caller's name for a read that may have to wait. `u64::MAX` is the journal's own.
+/// The caller's id for an asynchronous read. `u64::MAX` is reserved for the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
 
 /// The token of the cleaner's own reads. Callers count theirs from zero.
 pub(super) const CLEANING: ReadToken = ReadToken(u64::MAX);
 
-/// The caller's token for reads that go over a stream once: what they take from the disk is not
-/// kept for other readers, in the place of what those have use for.
-pub const PASSING: ReadToken = ReadToken(u64::MAX - 1);
+/// The token for one-pass scans of a stream. Their data is not cached, so it does not evict data
+/// that other readers need.
+pub const UNCACHED: ReadToken = ReadToken(u64::MAX - 1);
 
 /// The token of `Journal::verify`.
 pub const VERIFY: ReadToken = ReadToken(u64::MAX - 16);
@@ -102,8 +102,8 @@ pub const ROWS_ONLY: ReadToken = ReadToken(u64::MAX - 17);
 /// The token of the scrub's reads.
 pub(super) const SCRUB: ReadToken = ReadToken(u64::MAX - 18);
 
-/// Which entries to read: those that hold `from` and what follows, below `until`, up to
-/// `bytes_max` (the first entry whatever its size, if `first_whole`) and `entries_max`.
+/// A read from the entry containing `from` up to `until` (exclusive), limited by `bytes_max` and
+/// `entries_max`. With `first_whole`, the first entry is returned whatever its size.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     pub token: ReadToken,
@@ -115,8 +115,8 @@ pub struct ReadRequest {
     pub entries_max: usize,
 }
 
-/// Which single entry to find, from `from` on and below `until`: the first whose `time_max` is at
-/// least `time`, or, with `time` None, the first among those with the largest `time_max`.
+/// A search in `from..until` for the first entry whose `time_max` is at least `time` or, if `time`
+/// is `None`, the first with the largest `time_max`.
 #[derive(Clone, Copy, Debug)]
 pub struct SearchRequest {
     pub token: ReadToken,
@@ -126,15 +126,15 @@ pub struct SearchRequest {
     pub time: Option<i64>,
 }
 
-/// A read or search that ended. A search brings at most one slice, payload included.
+/// The result of a read or search. A search returns at most one entry, with its payload.
 #[derive(Clone, Debug)]
 pub struct ReadDone {
     pub token: ReadToken,
     pub result: Result<Vec<Slice>, JournalError>,
 }
 
-/// Entries that are to be made anew: those of `stream` from `from` on, as far as whole parts lie
-/// below `until` where the cleaner may take them.
+/// A request to rewrite `stream` starting at `from`. Covers only whole parts below `until` that the
+/// cleaner may relocate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RewriteRequest {
     pub stream: StreamId,
@@ -142,22 +142,22 @@ pub struct RewriteRequest {
     pub until: Index,
 }
 
-/// How far a rewriting is.
+/// The progress of a rewrite.
 #[derive(Debug)]
 pub enum Rewriting {
-    /// It goes on by itself.
-    UnderWay,
-    /// The caller is to give these back, made anew (`Journal::rewritten`).
+    /// The rewrite is running and needs nothing from the caller.
+    InProgress,
+    /// Entries that the caller must rewrite and pass to `Journal::rewritten`.
     Entries(Vec<Slice>),
-    /// All below this index is in its place. Nothing was done if that is where it began.
+    /// Everything below this index is rewritten. If it equals the request's start, nothing was
+    /// done.
     Done(Index),
-    /// It was given up: the disk is nearly full, say, or an entry can not be read. What was given
-    /// back before stays.
-    GivenUp,
+    /// The rewrite was aborted, for example on a nearly full disk or an unreadable entry. Entries
+    /// already replaced stay replaced.
+    Aborted,
 }
 
-/// A stream's part within one segment, or in several if it is old: what retention removes at a
-/// time.
+/// A stream's range in one segment, or in several if it is old: the unit that retention deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     pub first: Index,

@@ -12,8 +12,8 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::base::limits::ALIGN_BYTES;
 use crate::base::{ByteCount, Now, Span, Ticks};
 use crate::journal::cleaning::cleaner::weight;
-use crate::journal::index::book::Book;
-use crate::journal::read::plan::Asked;
+use crate::journal::index::catalog::Catalog;
+use crate::journal::read::plan::Query;
 use crate::journal::read::reads::Reads;
 use crate::journal::write::writer::Writer;
 
@@ -21,17 +21,18 @@ use super::entry::{Index, Slice, StreamId};
 use super::error::JournalError;
 use super::requests::{ReadRequest, SCRUB, ScrubSettings};
 
-/// Bounds of one read.
+/// Limits of one scrub read.
 const READ_BYTES: ByteCount = ByteCount::mib(1);
 const READ_ENTRIES_MAX: usize = 64;
 /// A journal too small for reads of `READ_BYTES` is scrubbed in this many steps per pass.
 const STEPS_PER_PASS: f64 = 1_000.0;
-/// Streams that one turn looks at, and reads that it starts.
+/// The maximum number of streams visited and reads started per turn.
 const STEPS_PER_TURN: usize = 256;
 /// A pause of the process gives no more I/O budget than this time would.
 const BURST_MAX: Span = Span::seconds(10);
 
-/// What is left to read of one stream. Entries appended during the visit wait for the next pass.
+/// The range of one stream that is left to scrub. Entries appended meanwhile wait for the next
+/// pass.
 #[derive(Clone, Copy, Debug)]
 struct Visit {
     stream: StreamId,
@@ -40,8 +41,8 @@ struct Visit {
 }
 
 impl Visit {
-    fn next_read(self, book: &Book, bytes_max: u64) -> Option<ReadRequest> {
-        let stream = book.streams.get(self.stream)?;
+    fn next_read(self, catalog: &Catalog, bytes_max: u64) -> Option<ReadRequest> {
+        let stream = catalog.streams.get(self.stream)?;
         let (from, until) = (self.from.max(stream.first), self.until.min(stream.end));
         (from < until).then_some(ReadRequest {
             token: SCRUB,
@@ -69,20 +70,20 @@ pub struct Scrub {
     visit: Option<Visit>,
     /// The streams that are scrubbed on request, in order.
     requested: VecDeque<Visit>,
-    /// Those of them that were read to their end, until the result is taken or gets old.
+    /// Requested streams that are fully scrubbed, kept until the result is taken or expires.
     finished: BTreeSet<StreamId>,
-    /// No request was under way at the last tick, or has come since.
+    /// Whether no request was in progress at the last tick and none has arrived since.
     was_idle: bool,
-    /// There is budget left: `step` is to be called in every turn.
+    /// Whether budget is left, so that `step` must be called in every turn.
     pub is_active: bool,
-    /// What the read under way belongs to.
+    /// The purpose of the read in flight, if any.
     reading: Option<Purpose>,
     last_tick: Option<Ticks>,
     /// Stored bytes by which the scrub is behind its schedule.
     due_bytes: f64,
-    /// Bytes that the device may still be asked for until the next tick.
+    /// Bytes that may still be read from the device until the next tick.
     io_bytes: f64,
-    /// Since the journal was opened.
+    /// Bytes scrubbed since the journal was opened.
     pub read_bytes: u64,
     pub passes: u64,
 }
@@ -90,7 +91,7 @@ pub struct Scrub {
 impl Scrub {
     /// Returns true if all `streams` have just been read, and then forgets that. Otherwise it
     /// requests those that are missing.
-    pub fn take_requested(&mut self, book: &Book, streams: &[StreamId]) -> bool {
+    pub fn take_requested(&mut self, catalog: &Catalog, streams: &[StreamId]) -> bool {
         if streams.iter().all(|it| self.finished.contains(it)) {
             self.finished.retain(|it| !streams.contains(it));
             return true;
@@ -98,7 +99,7 @@ impl Scrub {
         for stream in streams.iter().copied() {
             let is_requested = self.requested.iter().any(|it| it.stream == stream);
             if !is_requested && !self.finished.contains(&stream) {
-                let known = book.streams.get(stream);
+                let known = catalog.streams.get(stream);
                 let (from, until) = known.map_or((Index(0), Index(0)), |it| (it.first, it.end));
                 self.requested.push_back(Visit {
                     stream,
@@ -112,7 +113,7 @@ impl Scrub {
     }
 
     /// Grants the budgets for the time since the last tick.
-    pub fn tick(&mut self, book: &Book, settings: ScrubSettings, now: Now) {
+    pub fn tick(&mut self, catalog: &Catalog, settings: ScrubSettings, now: Now) {
         if self.was_idle {
             self.finished.clear();
         }
@@ -123,7 +124,11 @@ impl Scrub {
             return;
         }
         let elapsed = now.ticks.since(last).0;
-        let stored = book.segments.values().map(|it| it.live_bytes).sum::<u64>() as f64;
+        let stored = catalog
+            .segments
+            .values()
+            .map(|it| it.live_bytes)
+            .sum::<u64>() as f64;
         let share = elapsed as f64 / settings.interval.0 as f64;
         self.due_bytes = (self.due_bytes + stored * share).min(stored);
         let seconds = elapsed.min(BURST_MAX.0) as f64 / Span::seconds(1).0 as f64;
@@ -133,7 +138,7 @@ impl Scrub {
         if self.is_active && self.next_slot.is_none() {
             let interval_ms = (settings.interval.0 / Span::millis(1).0).max(1);
             let phase = (now.wall.0.unsigned_abs() % interval_ms) as f64 / interval_ms as f64;
-            self.seek(book, (stored * phase) as u64);
+            self.seek(catalog, (stored * phase) as u64);
         }
     }
 
@@ -147,7 +152,7 @@ impl Scrub {
                 return;
             }
             let (purpose, request) = if let Some(visit) = self.requested.front().copied() {
-                let Some(request) = visit.next_read(&writer.book, READ_BYTES.0) else {
+                let Some(request) = visit.next_read(&writer.catalog, READ_BYTES.0) else {
                     self.finished.insert(visit.stream);
                     self.requested.pop_front();
                     continue;
@@ -155,9 +160,9 @@ impl Scrub {
                 (Purpose::Request, request)
             } else if self.due_bytes > 0.0 && self.io_bytes > 0.0 {
                 let bytes_max = self.due_bytes.min(self.io_bytes) as u64;
-                let request = (self.visit).and_then(|it| it.next_read(&writer.book, bytes_max));
+                let request = (self.visit).and_then(|it| it.next_read(&writer.catalog, bytes_max));
                 let Some(request) = request else {
-                    self.visit_next(&writer.book);
+                    self.visit_next(&writer.catalog);
                     continue;
                 };
                 (Purpose::Pass, request)
@@ -167,15 +172,15 @@ impl Scrub {
             };
             self.reading = Some(purpose);
             reads.unwritten_from = writer.unwritten_from();
-            reads.scrubbed = reads.begin(&mut writer.shelf(), Asked::Read(request));
+            reads.scrubbed = reads.start(&mut writer.read_view(), Query::Read(request));
         }
     }
 
     /// Moves to the entry that has about `skipped` stored bytes before it.
-    fn seek(&mut self, book: &Book, mut skipped: u64) {
+    fn seek(&mut self, catalog: &Catalog, mut skipped: u64) {
         self.next_slot = Some(0);
-        for slot in 0..book.streams.slots() {
-            let Some(stream) = book.streams.at(slot) else {
+        for slot in 0..catalog.streams.slots() {
+            let Some(stream) = catalog.streams.at(slot) else {
                 continue;
             };
             for part in &stream.parts {
@@ -196,16 +201,16 @@ impl Scrub {
         }
     }
 
-    fn visit_next(&mut self, book: &Book) {
+    fn visit_next(&mut self, catalog: &Catalog) {
         let slot = self.next_slot.unwrap_or(0);
-        if slot >= book.streams.slots() {
+        if slot >= catalog.streams.slots() {
             // The next pass begins with the next tick.
             (self.next_slot, self.visit, self.io_bytes) = (Some(0), None, 0.0);
             self.passes += 1;
             return;
         }
         self.next_slot = Some(slot + 1);
-        self.visit = book.streams.at(slot).map(|stream| Visit {
+        self.visit = catalog.streams.at(slot).map(|stream| Visit {
             stream: stream.id,
             from: stream.first,
             until: stream.end,

@@ -1,13 +1,13 @@
-//! Names for the disk operations of one journal.
+//! Ids for the disk operations of one journal.
 
 use crate::runtime::Ticket;
 
-/// Draws tickets: no two operations of a journal have the same.
+/// A generator of unique ids for a journal's disk operations.
 #[derive(Debug, Default)]
 pub(super) struct Tickets(u64);
 
 impl Tickets {
-    pub fn draw(&mut self) -> Ticket {
+    pub fn allocate(&mut self) -> Ticket {
         self.0 += 1;
         Ticket(self.0)
     }

@@ -1,4 +1,4 @@
-//! Topics, made before a run and deleted after it, and where they begin and end.
+//! Admin requests of a run: creates and deletes topics, finds leaders, and lists offsets.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::batch::ProducerId;
-use super::error::may_pass;
-use super::form::{Form, Offered};
+use super::encoding::{Encoding, SupportedVersions};
+use super::error::is_retriable_code;
 use super::frame::CLIENT_ID;
 use super::records::KeySpread;
-use super::route::{Global, Numbering, Route};
-use super::sender::{CONNECT_WITHIN, set_timeout};
+use super::route::{GlobalPartition, Numbering, Route};
+use super::sender::{CONNECT_TIMEOUT, set_timeout};
 use super::{LoadError, Plan};
 use crate::wire::client;
 use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -29,85 +29,84 @@ use crate::wire::messages::{
 };
 use crate::wire::{ErrorCode, StrBytes};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// How long after its creation a topic's leaders may be missing.
-pub(super) const LEADERS_WITHIN: Duration = Duration::from_secs(60);
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for a new topic's leaders.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const TIMEOUT_MS: i32 = 60_000;
 const REPLY_BYTES_MAX: u32 = 256 << 20;
-/// Fits any broker's bound on a request; 8,000 topics are eight of these.
-const TOPICS_AT_ONCE: u32 = 1_000;
-/// The client name by which a broker may know us.
+/// Topics per request, small enough for any broker's request size limit.
+const TOPICS_PER_REQUEST: u32 = 1_000;
+/// The client software name sent in ApiVersions.
 const SOFTWARE: &str = "thalweg-loadgen";
 const NO_LEADER: i32 = -1;
-/// Asks CreateTopics for the cluster's default replication factor.
+/// The CreateTopics value for the cluster's default replication factor.
 const DEFAULT_FACTOR: i16 = -1;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const UNKNOWN_TOPIC: i16 = 3;
 
-/// The timestamp that asks ListOffsets for the end.
+/// The ListOffsets timestamp for the latest offset.
 pub(super) const LATEST: i64 = -1;
-/// And for the beginning.
+/// The ListOffsets timestamp for the earliest offset.
 pub(super) const EARLIEST: i64 = -2;
 
-/// A connection for requests about topics; one at a time.
+/// A blocking admin connection, with one request in flight at a time.
 pub struct Admin {
     address: SocketAddr,
     stream: TcpStream,
     next_id: i32,
-    offered: Offered,
+    versions: SupportedVersions,
 }
 
 impl Admin {
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        Self::connect_within(address, ANSWER_WITHIN)
+        Self::connect_within(address, REQUEST_TIMEOUT)
     }
 
-    /// One that waits for at most `within`: for the connection, and then for each answer.
-    pub fn connect_within(address: SocketAddr, within: Duration) -> Result<Self, LoadError> {
-        let mut stream = TcpStream::connect_timeout(&address, within)
+    /// Connects with `timeout` for the connection and for each response.
+    pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
+        let mut stream = TcpStream::connect_timeout(&address, timeout)
             .map_err(LoadError::unreachable(address))?;
         stream
             .set_nodelay(true)
             .map_err(LoadError::socket("setting TCP_NODELAY"))?;
-        set_timeout(&stream, within)?;
-        let offered = greet(&mut stream)?;
+        set_timeout(&stream, timeout)?;
+        let versions = handshake(&mut stream)?;
         Ok(Self {
             address,
             stream,
             next_id: 0,
-            offered,
+            versions,
         })
     }
 
-    /// Gives up on a broker that does not answer ApiVersions `within` this time, but allows later
-    /// requests the usual time.
+    /// Connects with `timeout` for the ApiVersions handshake, and the default for later requests.
     pub(super) fn connect_if_responsive(
         address: SocketAddr,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Self, LoadError> {
-        let admin = Self::connect_within(address, within)?;
-        set_timeout(&admin.stream, ANSWER_WITHIN)?;
+        let admin = Self::connect_within(address, timeout)?;
+        set_timeout(&admin.stream, REQUEST_TIMEOUT)?;
         Ok(admin)
     }
 
-    /// The form of requests that this broker takes; an error if it takes none.
-    pub(super) fn form(&self) -> Result<Form, LoadError> {
-        Form::of(&self.offered)
+    /// Returns the request encoding to use with this broker, or an error if it supports none.
+    pub(super) fn form(&self) -> Result<Encoding, LoadError> {
+        Encoding::of(&self.versions)
     }
 
-    /// The number of brokers that it lists.
+    /// Returns the number of brokers in the cluster metadata.
     pub fn brokers(&mut self) -> Result<usize, LoadError> {
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-        Ok(self.ask(&request, 7)?.brokers.len())
+        Ok(self.call(&request, 7)?.brokers.len())
     }
 
-    /// A new id for an idempotent producer.
+    /// Allocates an id for an idempotent producer.
     pub(super) fn producer_id(&mut self) -> Result<ProducerId, LoadError> {
         let request = InitProducerIdRequest::default().with_producer_id((-1).into());
-        // The default is an empty name, which asks for transactions.
+        // The default transactional id is an empty string, which would request transactions.
         let request = request.with_transactional_id(None).with_producer_epoch(-1);
-        let reply = self.ask_with_retries(&request, 4, |it| it.error_code)?;
+        let reply = self.call_with_retries(&request, 4, |it| it.error_code)?;
         match reply.error_code {
             0 => Ok(ProducerId {
                 id: reply.producer_id.0,
@@ -120,21 +119,21 @@ impl Admin {
         }
     }
 
-    /// Refuses a plan whose topic exists already: the run would delete it, or could not use it.
+    /// Rejects a plan if its topic already exists and the run would delete it or cannot use it.
     pub fn check_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
-        for some in chunks(plan.topics) {
-            let reply = self.describe(plan, some)?;
+        for chunk in chunks(plan.topics) {
+            let reply = self.describe(plan, chunk)?;
             for topic in reply.topics.iter().filter(|it| !it.partitions.is_empty()) {
                 let mut factors = topic.partitions.iter().map(|it| it.replica_nodes.len());
                 let lacks_replicas =
                     plan.is_replicated() && factors.any(|it| it < usize::from(plan.replicas));
                 let why = match topic.partitions.len() == plan.partitions as usize {
                     _ if !plan.keep_topic => {
-                        "is there already, and would be deleted after the run: name another, or \
-                         say --keep-topic to write into it"
+                        "already exists, and would be deleted after the run: name another, or \
+                         pass --keep-topic to write into it"
                     }
-                    false => "is there already, with another number of partitions (--partitions)",
-                    true if lacks_replicas => "is there already, with fewer replicas (--replicas)",
+                    false => "already exists, with another number of partitions (--partitions)",
+                    true if lacks_replicas => "already exists, with fewer replicas (--replicas)",
                     true => continue,
                 };
                 let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
@@ -145,13 +144,13 @@ impl Admin {
         Ok(())
     }
 
-    /// Makes the plan's topics and waits until every partition has a leader, and all its replicas
-    /// on live brokers are in sync.
+    /// Creates the plan's topics, and waits until every partition has a leader and all its replicas
+    /// on live brokers are in the ISR.
     pub fn create_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
         self.create_topics_with(plan, Some(plan.replicas))
     }
 
-    /// The same with this replication factor, or with the cluster's default.
+    /// Creates the plan's topics with replication factor `factor`, or the cluster's default.
     pub(super) fn create_topics_with(
         &mut self,
         plan: &Plan,
@@ -170,12 +169,12 @@ impl Admin {
                 .with_replication_factor(factor.map_or(DEFAULT_FACTOR, |it| it as i16))
                 .with_configs(plan.configs.iter().map(config).collect())
         };
-        for some in chunks(plan.topics) {
+        for chunk in chunks(plan.topics) {
             let request = CreateTopicsRequest::default()
-                .with_topics(some.map(wanted).collect())
+                .with_topics(chunk.map(wanted).collect())
                 .with_timeout_ms(TIMEOUT_MS);
             let code = |it: &CreateTopicsResponse| creation_error(it).map_or(0, |it| it.error_code);
-            if let Some(topic) = creation_error(&self.ask_with_retries(&request, 5, code)?) {
+            if let Some(topic) = creation_error(&self.call_with_retries(&request, 5, code)?) {
                 let (request, code) = ("CreateTopics", topic.error_code);
                 let message = topic.error_message.as_ref().filter(|it| !it.is_empty());
                 return Err(match message.map(ToString::to_string) {
@@ -189,25 +188,25 @@ impl Admin {
             }
         }
         let started = Instant::now();
-        while !self.leaders(plan)?.is_some_and(|it| it.are_whole(plan)) {
-            if started.elapsed() > LEADERS_WITHIN {
+        while !self.leaders(plan)?.is_some_and(|it| it.are_in_sync(plan)) {
+            if started.elapsed() > LEADER_TIMEOUT {
                 return Err(LoadError::Reply(
                     "a new topic got no leaders, or not all replicas",
                 ));
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(RETRY_BACKOFF);
         }
         Ok(())
     }
 
     /// Deletes those of the plan's topics that exist.
     pub fn delete_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
-        for some in chunks(plan.topics) {
-            let names = some.map(|it| topic_name(&plan.topic_name(it))).collect();
+        for chunk in chunks(plan.topics) {
+            let names = chunk.map(|it| topic_name(&plan.topic_name(it))).collect();
             let request = DeleteTopicsRequest::default()
                 .with_topic_names(names)
                 .with_timeout_ms(TIMEOUT_MS);
-            let code = deletion_error(&self.ask_with_retries(&request, 4, deletion_error)?);
+            let code = deletion_error(&self.call_with_retries(&request, 4, deletion_error)?);
             if code != 0 {
                 return Err(LoadError::Refused {
                     request: "DeleteTopics",
@@ -218,8 +217,8 @@ impl Admin {
         Ok(())
     }
 
-    /// The leader of each partition. A broker that is alone and leads everything is reached at the
-    /// address of this connection, whatever it advertises.
+    /// Builds the route to each partition's leader. A single broker is reached at this connection's
+    /// address, regardless of what it advertises.
     pub(super) fn route(
         &mut self,
         plan: &Plan,
@@ -253,51 +252,51 @@ impl Admin {
         );
         Ok(match is_alone {
             true => route,
-            false => route.among(leaders.brokers()?),
+            false => route.with_brokers(leaders.brokers()?),
         })
     }
 
-    /// How long the broker takes to describe all its topics, until the last byte has arrived.
+    /// Measures the round trip of a Metadata request for all topics, excluding decoding.
     pub(super) fn describe_all(&mut self) -> Result<Duration, LoadError> {
         let request = MetadataRequest::default().with_topics(None);
         self.next_id += 1;
-        let asked = Instant::now();
+        let started = Instant::now();
         exchange(&mut self.stream, self.next_id, &request, 7)?;
-        Ok(asked.elapsed())
+        Ok(started.elapsed())
     }
 
-    /// What the broker says of these topics of the plan.
+    /// Fetches the metadata of the plan's topics with these indices.
     pub(super) fn describe(
         &mut self,
         plan: &Plan,
         topics: Range<u32>,
     ) -> Result<MetadataResponse, LoadError> {
-        let asked = |index| {
+        let requested = |index| {
             let name = topic_name(&plan.topic_name(index));
             MetadataRequestTopic::default().with_name(Some(name))
         };
         let request = MetadataRequest::default()
-            .with_topics(Some(topics.map(asked).collect()))
+            .with_topics(Some(topics.map(requested).collect()))
             .with_allow_auto_topic_creation(false);
-        self.ask(&request, 7)
+        self.call(&request, 7)
     }
 
-    /// None while a partition has no leader.
+    /// Returns the leaders of the plan's partitions, or `None` if any has no leader.
     fn leaders(&mut self, plan: &Plan) -> Result<Option<Leaders>, LoadError> {
         let numbering = Numbering::of(plan);
         let mut led_by = vec![NO_LEADER; plan.all_partitions() as usize];
         let mut brokers = Vec::new();
         let mut in_sync = usize::MAX;
-        for some in chunks(plan.topics) {
-            let reply = self.describe(plan, some)?;
+        for chunk in chunks(plan.topics) {
+            let reply = self.describe(plan, chunk)?;
             for topic in &reply.topics {
                 let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
                 let index = numbering.topic_named(name.as_bytes());
                 for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
                     let at = numbering.global(index, partition.partition_index as u32);
                     in_sync = in_sync.min(partition.isr_nodes.len());
-                    if let Some(place) = led_by.get_mut(at as usize) {
-                        *place = partition.leader_id.0;
+                    if let Some(leader) = led_by.get_mut(at as usize) {
+                        *leader = partition.leader_id.0;
                     }
                 }
             }
@@ -311,55 +310,56 @@ impl Admin {
         }))
     }
 
-    /// Where each partition of a topic ends now, if this broker leads all of them.
+    /// Returns the end offset of each partition of `topic`. This broker must lead them all.
     pub fn ends(&mut self, topic: &str, partitions: u32) -> Result<Vec<i64>, LoadError> {
         let plan = Plan {
             partitions,
             ..Plan::new(self.address, topic)
         };
-        let all: Vec<Global> = (0..partitions).collect();
-        let mut ends = self.places_of(&plan, &all, LATEST)?;
+        let all: Vec<GlobalPartition> = (0..partitions).collect();
+        let mut ends = self.list_offsets(&plan, &all, LATEST)?;
         ends.sort_unstable();
         Ok(ends.into_iter().map(|it| it.1).collect())
     }
 
-    /// Where each of these partitions ends or begins now. Kafka names a leader before that leader
-    /// knows it: so it is asked again until it does. A replicated partition may have a new
-    /// leader instead, which the caller must find.
-    pub(super) fn places_of(
+    /// Lists the offsets of the `wanted` partitions at `timestamp`. Retries, because Kafka's
+    /// metadata can name a leader before that broker is ready. Replicated partitions are not
+    /// retried: their leader may have changed, which the caller must handle.
+    pub(super) fn list_offsets(
         &mut self,
         plan: &Plan,
-        wanted: &[Global],
+        wanted: &[GlobalPartition],
         timestamp: i64,
-    ) -> Result<Vec<(Global, i64)>, LoadError> {
+    ) -> Result<Vec<(GlobalPartition, i64)>, LoadError> {
         let numbering = Numbering::of(plan);
-        let asked = |partition: &Global| {
+        let requested = |partition: &GlobalPartition| {
             ListOffsetsPartition::default()
                 .with_partition_index(numbering.within_topic(*partition) as i32)
                 .with_current_leader_epoch(-1)
                 .with_timestamp(timestamp)
         };
-        let by_topic =
-            |one: &Global, other: &Global| numbering.topic_of(*one) == numbering.topic_of(*other);
-        let topic = |partitions: &[Global]| {
+        let by_topic = |one: &GlobalPartition, other: &GlobalPartition| {
+            numbering.topic_of(*one) == numbering.topic_of(*other)
+        };
+        let topic = |partitions: &[GlobalPartition]| {
             let name = plan.topic_name(numbering.topic_of(partitions[0]));
             ListOffsetsTopic::default()
                 .with_name(topic_name(&name))
-                .with_partitions(partitions.iter().map(asked).collect())
+                .with_partitions(partitions.iter().map(requested).collect())
         };
         let request = ListOffsetsRequest::default()
             .with_replica_id((-1).into())
             .with_topics(wanted.chunk_by(by_topic).map(topic).collect());
         let started = Instant::now();
         loop {
-            match self.ends_now(&request, numbering)? {
+            match self.try_list_offsets(&request, numbering)? {
                 Ok(ends) => return Ok(ends),
                 Err(code)
-                    if may_pass(code)
+                    if is_retriable_code(code)
                         && !plan.is_replicated()
-                        && started.elapsed() < LEADERS_WITHIN =>
+                        && started.elapsed() < LEADER_TIMEOUT =>
                 {
-                    thread::sleep(LOOK_EVERY);
+                    thread::sleep(RETRY_BACKOFF);
                 }
                 Err(code) => {
                     return Err(LoadError::Refused {
@@ -371,12 +371,12 @@ impl Admin {
         }
     }
 
-    fn ends_now(
+    fn try_list_offsets(
         &mut self,
         request: &ListOffsetsRequest,
         numbering: Numbering,
-    ) -> Result<Result<Vec<(Global, i64)>, i16>, LoadError> {
-        let reply = self.ask(request, 5)?;
+    ) -> Result<Result<Vec<(GlobalPartition, i64)>, i16>, LoadError> {
+        let reply = self.call(request, 5)?;
         let mut ends = Vec::new();
         for topic in &reply.topics {
             let index = numbering.topic_named(topic.name.0.as_bytes());
@@ -392,7 +392,7 @@ impl Admin {
     }
 
     /// Repeats the request while `code` finds a retriable error in the response, for up to 60 s.
-    pub(super) fn ask_with_retries<R: client::Message>(
+    pub(super) fn call_with_retries<R: client::Message>(
         &mut self,
         request: &R,
         version: i16,
@@ -400,37 +400,37 @@ impl Admin {
     ) -> Result<R::Response, LoadError> {
         let started = Instant::now();
         loop {
-            let response = self.ask(request, version)?;
-            if !may_pass(code(&response)) || started.elapsed() > LEADERS_WITHIN {
+            let response = self.call(request, version)?;
+            if !is_retriable_code(code(&response)) || started.elapsed() > LEADER_TIMEOUT {
                 return Ok(response);
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(RETRY_BACKOFF);
         }
     }
 
-    pub(super) fn ask<R: client::Message>(
+    pub(super) fn call<R: client::Message>(
         &mut self,
         request: &R,
         version: i16,
     ) -> Result<R::Response, LoadError> {
-        self.offered.check(R::KEY, version)?;
+        self.versions.check(R::KEY, version)?;
         self.next_id += 1;
-        ask(&mut self.stream, self.next_id, request, version)
+        call(&mut self.stream, self.next_id, request, version)
     }
 }
 
 /// The leader of each partition.
 struct Leaders {
-    /// By partition, a broker's id.
+    /// The leader's broker id, by partition.
     led_by: Vec<i32>,
     brokers: Vec<MetadataResponseBroker>,
-    /// Of the partition that has the fewest.
+    /// The smallest ISR size of any partition.
     in_sync: usize,
 }
 
 impl Leaders {
-    /// Whether each partition has all its replicas in sync, or as many as there are live brokers.
-    fn are_whole(&self, plan: &Plan) -> bool {
+    /// Returns true if every ISR has all replicas, or as many as there are live brokers.
+    fn are_in_sync(&self, plan: &Plan) -> bool {
         !plan.is_replicated() || self.in_sync >= usize::from(plan.replicas).min(self.brokers.len())
     }
 
@@ -441,12 +441,12 @@ impl Leaders {
 
     fn address(&self, id: i32) -> Result<SocketAddr, LoadError> {
         let broker = self.brokers.iter().find(|it| it.node_id.0 == id);
-        let broker = broker.ok_or(LoadError::Reply("a leader that is no broker"))?;
+        let broker = broker.ok_or(LoadError::Reply("a leader that is not in the broker list"))?;
         address_of(broker.host.as_str(), broker.port as u16)
     }
 }
 
-/// Whether all these brokers are one process. Thalweg may list each shard as a broker.
+/// Returns true if all brokers share one address. Thalweg may list each shard as a broker.
 pub(super) fn has_one_endpoint(brokers: &[MetadataResponseBroker]) -> bool {
     let mut pairs = brokers.windows(2);
     pairs.all(|it| it[0].host == it[1].host && it[0].port == it[1].port)
@@ -457,23 +457,23 @@ pub(super) fn address_of(host: &str, port: u16) -> Result<SocketAddr, LoadError>
         .to_socket_addrs()
         .map_err(LoadError::socket("finding a broker by its advertised name"))?
         .collect();
-    // A name may have addresses of both families: the first that answers is used, as clients do.
-    let answers = |it: &&SocketAddr| TcpStream::connect_timeout(it, CONNECT_WITHIN).is_ok();
-    let answering = match found.len() {
+    // A name may resolve to IPv4 and IPv6. Like other clients, use the first address that connects.
+    let connects = |it: &&SocketAddr| TcpStream::connect_timeout(it, CONNECT_TIMEOUT).is_ok();
+    let reachable = match found.len() {
         1 => None,
-        _ => found.iter().find(answers),
+        _ => found.iter().find(connects),
     };
-    let address = answering.or(found.first()).copied();
+    let address = reachable.or(found.first()).copied();
     address.ok_or(LoadError::Reply("a broker without an address"))
 }
 
-/// The first topic that does not exist after this response.
+/// Returns the first topic that could not be created and does not already exist.
 fn creation_error(response: &CreateTopicsResponse) -> Option<&CreatableTopicResult> {
     let mut topics = response.topics.iter();
     topics.find(|it| !matches!(it.error_code, 0 | TOPIC_ALREADY_EXISTS))
 }
 
-/// The error code of the first topic that still exists after this response, or 0.
+/// Returns the error code of the first topic that could not be deleted, or 0.
 fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
     let mut codes = response.responses.iter().map(|it| it.error_code);
     codes
@@ -481,17 +481,17 @@ fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
         .unwrap_or(0)
 }
 
-/// Introduces us on a new connection: some brokers show more leaders to clients that are known to
-/// open one connection per leader. Returns the broker's versions.
-pub(super) fn greet(stream: &mut TcpStream) -> Result<Offered, LoadError> {
+/// Sends ApiVersions on a new connection and returns the broker's versions. Some brokers use the
+/// software name to expose more leaders to clients that open one connection per leader.
+pub(super) fn handshake(stream: &mut TcpStream) -> Result<SupportedVersions, LoadError> {
     let text = StrBytes::from_static_str;
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(SOFTWARE))
         .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-    ask(stream, 0, &request, 3).map(|reply| Offered(reply.api_keys))
+    call(stream, 0, &request, 3).map(|reply| SupportedVersions(reply.api_keys))
 }
 
-pub(super) fn ask<R: client::Message>(
+pub(super) fn call<R: client::Message>(
     stream: &mut TcpStream,
     id: i32,
     request: &R,
@@ -505,7 +505,7 @@ pub(super) fn ask<R: client::Message>(
     Ok(reply)
 }
 
-/// The reply, not decoded.
+/// Sends a request and returns the undecoded response frame.
 fn exchange<R: client::Message>(
     stream: &mut TcpStream,
     id: i32,
@@ -513,7 +513,7 @@ fn exchange<R: client::Message>(
     version: i16,
 ) -> Result<Bytes, LoadError> {
     let frame = client::encode(request, version, id, CLIENT_ID)?;
-    let socket = || LoadError::socket("asking the broker");
+    let socket = || LoadError::socket("sending a request to the broker");
     stream.write_all(&frame).map_err(socket())?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).map_err(socket())?;
@@ -526,10 +526,10 @@ fn exchange<R: client::Message>(
     Ok(Bytes::from(frame))
 }
 
-/// Topics in one request.
+/// Splits the topic indices into ranges that each fit in one request.
 pub(super) fn chunks(topics: u32) -> impl Iterator<Item = Range<u32>> {
-    let starts = (0..topics).step_by(TOPICS_AT_ONCE as usize);
-    starts.map(move |start| start..topics.min(start + TOPICS_AT_ONCE))
+    let starts = (0..topics).step_by(TOPICS_PER_REQUEST as usize);
+    starts.map(move |start| start..topics.min(start + TOPICS_PER_REQUEST))
 }
 
 fn topic_name(topic: &str) -> TopicName {

@@ -1,88 +1,88 @@
-//! One record batch of stamped records, encoded once and turned into the next by a patch.
+//! A record batch of stamped records, encoded once and then patched in place for each send.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::linear::{FieldSums, IDENTITY_BYTES, LinearSums, Value};
+use super::crc_delta::{CrcDeltas, FieldCrcDeltas, IDENTITY_BYTES, Value};
 use super::records::{SIZES_MAX, draw};
 use super::stamp::{CHECKSUM_BYTES, PATCHED_BYTES, STAMP_BYTES, Stamp};
 use crate::base::crc::crc32c;
 use crate::base::random::Random;
 
-/// Kafka's record batch, version 2: where its fields stand.
+/// The header size and field offsets of a Kafka record batch (magic 2).
 pub const HEAD_BYTES: usize = 61;
 pub const LENGTH_AT: usize = 8;
 pub const MAGIC_AT: usize = 16;
-pub const SUM_AT: usize = 17;
+pub const CRC_AT: usize = 17;
 const TIMESTAMP_AT: usize = 27;
 pub const PRODUCER_AT: usize = 43;
 pub const SEQUENCE_AT: usize = 53;
-/// The sum covers everything from here.
-pub const SUMMED_AT: usize = 21;
+/// The offset from which the CRC covers the rest of the batch.
+pub const CRC_DATA_AT: usize = 21;
 pub const LAST_DELTA_AT: usize = 23;
 pub const COUNT_AT: usize = 57;
 
-/// The shape that all batches of a run share, with the bytes of its first one.
-pub struct BatchShape {
+/// The layout shared by a run's batches, with the encoded bytes of the first batch.
+pub struct BatchTemplate {
     pub records: u32,
     bytes: Vec<u8>,
     values: Vec<Value>,
-    /// Where values begin, by the class of their length. A patch needs only this of them, and it
-    /// touches every record of every batch sent.
-    places: Vec<Vec<u32>>,
-    sums: LinearSums,
-    sequence_sums: FieldSums,
+    /// The byte offsets of the values, by size class. Kept compact because patching visits every
+    /// record of every batch sent.
+    offsets: Vec<Vec<u32>>,
+    crcs: CrcDeltas,
+    sequence_crcs: FieldCrcDeltas,
 }
 
-/// What goes into a batch.
+/// The parameters for generating a batch's records.
 #[derive(Clone, Debug)]
-pub struct Filling {
-    /// Lengths of values, and their weights.
+pub struct BatchSpec {
+    /// The value sizes and their weights.
     pub sizes: Vec<(usize, u64)>,
     pub batch_bytes: usize,
     pub records_max: u32,
-    /// Values consist of words, which a codec can compress, and not of noise.
+    /// Whether values are compressible text instead of random bytes.
     pub text: bool,
     pub seed: u64,
 }
 
-/// What InitProducerId gave to an idempotent producer.
+/// The id and epoch of an idempotent producer, from InitProducerId.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerId {
     pub id: i64,
     pub epoch: i16,
 }
 
-/// Which batch a slot holds now.
+/// The stream and batch number that identify a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
+pub struct BatchId {
     pub stream: u32,
     pub number: u64,
 }
 
-impl BatchShape {
-    /// As many records as fit, at least one. All batches of one seed have the same lengths in the
-    /// same order, whatever their keys, which must all be of one length.
+impl BatchTemplate {
+    /// Builds a batch with as many records as fit, at least one. The value sizes depend only on the
+    /// seed, not on the keys, which must all have the same length.
     pub fn new<const N: usize>(
-        filling: &Filling,
+        spec: &BatchSpec,
         mut key: impl FnMut(&mut Random) -> Option<[u8; N]>,
     ) -> Self {
-        let mut random = Random::with_seed(filling.seed);
+        let mut random = Random::with_seed(spec.seed);
         let (mut lengths, mut keys) = (random.fork(1), random.fork(2));
         let mut bytes = head();
         let mut values: Vec<Value> = Vec::new();
-        while (values.len() as u32) < filling.records_max.max(1) {
-            let class = draw(&filling.sizes, &mut lengths);
-            let value_bytes = filling.sizes[class].0.max(STAMP_BYTES);
+        while (values.len() as u32) < spec.records_max.max(1) {
+            let class = draw(&spec.sizes, &mut lengths);
+            let value_bytes = spec.sizes[class].0.max(STAMP_BYTES);
             let key = key(&mut keys);
             let key = key.as_ref().map(|it| it.as_slice());
             let (index, before) = (values.len() as u32, bytes.len());
             let at = push_record(&mut bytes, index, key, value_bytes);
-            if bytes.len() > filling.batch_bytes && !values.is_empty() {
+            if bytes.len() > spec.batch_bytes && !values.is_empty() {
                 bytes.truncate(before);
                 break;
             }
             let value = &mut bytes[at..at + value_bytes];
-            match filling.text {
+            match spec.text {
                 true => fill_with_words(value, &mut random),
                 false => random.fill(value),
             }
@@ -102,96 +102,97 @@ impl BatchShape {
         let records = values.len() as u32;
         finish_head(&mut bytes, records);
 
-        let summed = |it: &Value| Value {
-            at: it.at - SUMMED_AT,
+        let covered = |it: &Value| Value {
+            at: it.at - CRC_DATA_AT,
             ..*it
         };
-        let summed: Vec<Value> = values.iter().map(summed).collect();
-        let sums = LinearSums::new(bytes.len() - SUMMED_AT, &summed);
-        let sequence_sums = FieldSums::new(bytes.len() - SUMMED_AT, SEQUENCE_AT - SUMMED_AT);
-        let mut places = vec![Vec::new(); SIZES_MAX];
+        let covered: Vec<Value> = values.iter().map(covered).collect();
+        let crcs = CrcDeltas::new(bytes.len() - CRC_DATA_AT, &covered);
+        let sequence_crcs =
+            FieldCrcDeltas::new(bytes.len() - CRC_DATA_AT, SEQUENCE_AT - CRC_DATA_AT);
+        let mut offsets = vec![Vec::new(); SIZES_MAX];
         for value in &values {
-            places[value.class].push(value.at as u32);
+            offsets[value.class].push(value.at as u32);
         }
         Self {
             records,
             bytes,
             values,
-            places,
-            sums,
-            sequence_sums,
+            offsets,
+            crcs,
+            sequence_crcs,
         }
     }
 
-    /// Makes the first batch in `bytes` an idempotent producer's, with sequence 0.
-    pub fn adopt(&self, bytes: &mut [u8], producer: ProducerId) {
+    /// Writes `producer` and sequence 0 into the batch in `bytes`.
+    pub fn init_producer(&self, bytes: &mut [u8], producer: ProducerId) {
         set_producer(bytes, producer, 0);
     }
 
-    /// Gives an idempotent producer's batch, which was number `old` in its stream, the sequence of
-    /// number `new`. Kafka's sequences count records and begin again at 0 after 2^31 - 1.
+    /// Changes the base sequence from that of batch number `old` to that of `new`, and updates the
+    /// CRC. Sequences count records and wrap to 0 after 2^31 - 1.
     pub fn patch_sequence(&self, bytes: &mut [u8], old: u64, new: u64) {
         let (old, new) = (self.sequence(old), self.sequence(new));
-        let change = self.sequence_sums.change((old ^ new).to_be_bytes());
+        let change = self.sequence_crcs.change((old ^ new).to_be_bytes());
         bytes[SEQUENCE_AT..COUNT_AT].copy_from_slice(&new.to_be_bytes());
-        change_sum(bytes, change);
+        xor_crc(bytes, change);
     }
 
     pub fn sequence(&self, number: u64) -> u32 {
         (number * u64::from(self.records) % (1 << 31)) as u32
     }
 
-    /// Milliseconds since 1970, of every record.
+    /// Returns the timestamp shared by all records, in milliseconds since the Unix epoch.
     pub fn timestamp(&self) -> i64 {
         let field = self.bytes[TIMESTAMP_AT..].first_chunk();
         field.map_or(0, |it| i64::from_be_bytes(*it))
     }
 
-    /// Where each record's value stands.
+    /// Returns the location of each record's value.
     pub fn values(&self) -> &[Value] {
         &self.values
     }
 
-    /// The first batch: stream 0, number 0.
+    /// Returns the encoded first batch: stream 0, number 0.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Turns the batch in `bytes`, which is `old`, into `new`.
-    pub fn patch(&self, bytes: &mut [u8], old: Identity, new: Identity) {
+    /// Restamps the batch in `bytes` from `old` to `new`, updating the checksums incrementally.
+    pub fn patch(&self, bytes: &mut [u8], old: BatchId, new: BatchId) {
         let difference = old.difference(new);
-        let record_changes = self.sums.record_changes(difference);
-        for (places, record_change) in self.places.iter().zip(record_changes) {
+        let record_changes = self.crcs.record_changes(difference);
+        for (offsets, record_change) in self.offsets.iter().zip(record_changes) {
             let mut mask = [0; PATCHED_BYTES];
             mask[..CHECKSUM_BYTES].copy_from_slice(&record_change.to_be_bytes());
             mask[CHECKSUM_BYTES..].copy_from_slice(&difference);
             let mask = u128::from_ne_bytes(mask);
-            for at in places {
+            for at in offsets {
                 if let Some(stamp) = bytes[*at as usize..].first_chunk_mut::<PATCHED_BYTES>() {
                     *stamp = (u128::from_ne_bytes(*stamp) ^ mask).to_ne_bytes();
                 }
             }
         }
-        change_sum(bytes, self.sums.batch_change(difference));
+        xor_crc(bytes, self.crcs.batch_change(difference));
     }
 }
 
-/// Makes a batch an idempotent producer's, and computes its checksum anew.
+/// Writes the producer id, epoch and base sequence into a batch, and recomputes its CRC.
 pub fn set_producer(bytes: &mut [u8], producer: ProducerId, sequence: u32) {
     bytes[PRODUCER_AT..PRODUCER_AT + 8].copy_from_slice(&producer.id.to_be_bytes());
     bytes[PRODUCER_AT + 8..SEQUENCE_AT].copy_from_slice(&producer.epoch.to_be_bytes());
     bytes[SEQUENCE_AT..COUNT_AT].copy_from_slice(&sequence.to_be_bytes());
-    let sum = crc32c(&bytes[SUMMED_AT..]);
-    bytes[SUM_AT..SUMMED_AT].copy_from_slice(&sum.to_be_bytes());
+    let crc = crc32c(&bytes[CRC_DATA_AT..]);
+    bytes[CRC_AT..CRC_DATA_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
-fn change_sum(bytes: &mut [u8], change: u32) {
-    if let Some(sum) = bytes[SUM_AT..].first_chunk_mut::<4>() {
-        *sum = (u32::from_be_bytes(*sum) ^ change).to_be_bytes();
+fn xor_crc(bytes: &mut [u8], change: u32) {
+    if let Some(crc) = bytes[CRC_AT..].first_chunk_mut::<4>() {
+        *crc = (u32::from_be_bytes(*crc) ^ change).to_be_bytes();
     }
 }
 
-impl Identity {
+impl BatchId {
     fn difference(self, other: Self) -> [u8; IDENTITY_BYTES] {
         let mut difference = [0; IDENTITY_BYTES];
         difference[..4].copy_from_slice(&(self.stream ^ other.stream).to_be_bytes());
@@ -218,11 +219,11 @@ fn finish_head(bytes: &mut [u8], records: u32) {
     bytes[LENGTH_AT..12].copy_from_slice(&length.to_be_bytes());
     bytes[LAST_DELTA_AT..27].copy_from_slice(&(records - 1).to_be_bytes());
     bytes[COUNT_AT..HEAD_BYTES].copy_from_slice(&records.to_be_bytes());
-    let sum = crc32c(&bytes[SUMMED_AT..]);
-    bytes[SUM_AT..SUMMED_AT].copy_from_slice(&sum.to_be_bytes());
+    let crc = crc32c(&bytes[CRC_DATA_AT..]);
+    bytes[CRC_AT..CRC_DATA_AT].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Appends a record with an empty value of the right length and says where the value begins.
+/// Appends a record with a zeroed value of `value_bytes`, and returns the value's offset.
 fn push_record(bytes: &mut Vec<u8>, index: u32, key: Option<&[u8]>, value_bytes: usize) -> usize {
     // Attributes, timestamp delta 0.
     let mut before = vec![0, 0];
@@ -239,7 +240,7 @@ fn push_record(bytes: &mut Vec<u8>, index: u32, key: Option<&[u8]>, value_bytes:
     at
 }
 
-/// About as compressible as lines of a log: to a third or a fifth.
+/// Fills `value` with text that compresses like log lines, to between a third and a fifth.
 fn fill_with_words(value: &mut [u8], random: &mut Random) {
     const WORDS: [&str; 16] = [
         "GET ",
@@ -264,15 +265,15 @@ fn fill_with_words(value: &mut [u8], random: &mut Random) {
         let number = random.below(1_000).to_string();
         let word = WORDS[random.below(WORDS.len() as u64) as usize];
         for byte in word.bytes().chain(number.bytes()) {
-            if let Some(place) = value.get_mut(at) {
-                *place = byte;
+            if let Some(slot) = value.get_mut(at) {
+                *slot = byte;
             }
             at += 1;
         }
     }
 }
 
-/// How many bytes a length takes, zigzag.
+/// Returns the size of `length` as a zigzag varint.
 fn varint_bytes(length: usize) -> usize {
     let mut bytes = Vec::new();
     push_varint(&mut bytes, length as i64);

@@ -1,4 +1,5 @@
-//! A consuming connection: fetches its partitions in turn and feeds the ledger with what comes.
+//! A consumer connection: fetches its partitions round-robin and records the batches for
+//! verification.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
@@ -8,14 +9,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::LoadError;
-use super::band::Band;
-use super::follow::{connect_leader, find_leaders, goes_on};
-use super::form::Form;
+use super::consumer_group::ConsumerGroup;
+use super::encoding::Encoding;
+use super::follow::{connect_leader, find_leaders, should_retry};
 use super::frame::{push_header, set_length};
-use super::ledger::Reading;
+use super::ledger::ReadHistory;
 use super::measure::{Phase, Side, Tally};
 use super::reader::Reader;
-use super::replies::{Depth, Frame};
+use super::responses::{Depth, Frame};
 use super::route::{Leader, Numbering};
 use super::sender::Job;
 use super::sink::Sink;
@@ -23,60 +24,59 @@ use crate::wire::batch::Codec;
 
 const FETCH: i16 = 1;
 const TAIL_WAIT_MS: i32 = 500;
-/// Below the end there are always records: a broker that has none there has lost them.
-const END_WAIT_MS: i32 = 100; // And a group's member shall see a rebalance.
+/// The fetch wait when reading to known end offsets, where an empty response means lost records.
+const END_WAIT_MS: i32 = 100; // Also lets group members notice a rebalance.
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
-/// Without a fetch session every request names all partitions that it wants, so it wants at most
-/// 512.
+/// Maximum partitions per Fetch without a session, where every request lists all its partitions.
 const REQUEST_PARTITIONS_MAX: usize = 512;
-/// How long after the end of a run at a fixed rate its consumers go on at most.
-const READ_ON_NS: u64 = 5_000_000_000;
-/// A reader that gets nothing in 20 polls, though more is there, gives up.
+/// How long consumers may keep reading after a fixed-rate run ends.
+const DRAIN_TIMEOUT_NS: u64 = 5_000_000_000;
+/// The number of consecutive empty fetches after which a consumer stops expecting missing records.
 const EMPTY_POLLS_MAX: u32 = 20;
 
-/// What a consumer is to read.
+/// The partitions that a consumer reads, and how it reads them.
 #[derive(Clone)]
 pub struct Assignment<'a> {
-    /// All led by one broker.
-    pub partitions: Vec<Place>,
-    /// Its index among the leaders of the route.
+    /// The partitions with their start offsets, all led by one broker.
+    pub partitions: Vec<PartitionCursor>,
+    /// The index of that broker in `Route::leaders`.
     pub leader: u32,
     pub depth: Depth,
-    /// Stop at the ends instead of following the tail.
+    /// Whether to stop at the end offsets instead of tailing.
     pub to_the_end: bool,
-    /// Requests in flight.
+    /// The maximum number of requests in flight.
     pub window: u32,
-    /// A group's member holds this consumer; otherwise the run does.
-    pub leash: Option<Leash<'a>>,
+    /// The group member that controls this consumer; `None` if the run's phase does.
+    pub member: Option<MemberHandle<'a>>,
 }
 
-/// Tells a consumer when to stop, and hears its position.
+/// A group member's control over its consumer: a stop flag, and the group to report positions to.
 #[derive(Clone, Copy)]
-pub struct Leash<'a> {
-    pub let_go: &'a AtomicBool,
-    pub band: &'a Band,
+pub struct MemberHandle<'a> {
+    pub stop: &'a AtomicBool,
+    pub group: &'a ConsumerGroup,
 }
 
 /// A consumer's position in one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct PartitionCursor {
     pub partition: u32,
     pub next: i64,
-    /// Where to stop. Ignored while following the tail.
+    /// The offset to stop at. Ignored while tailing.
     pub end: i64,
 }
 
-/// What a consumer leaves behind.
+/// The result of a finished consumer.
 #[derive(Default)]
-pub struct ConsumerEnd {
+pub struct ConsumerResult {
     pub side: Side,
-    pub reading: Reading,
+    pub reading: ReadHistory,
     /// Whether every partition was read to its end.
     pub complete: bool,
     pub failure: Option<LoadError>,
 }
 
-impl ConsumerEnd {
+impl ConsumerResult {
     pub fn panicked() -> Self {
         Self {
             failure: Some(LoadError::Panicked),
@@ -93,14 +93,14 @@ impl ConsumerEnd {
     }
 }
 
-/// Reads until the end or until the run stops.
-pub fn consume(job: &Job<'_>, assignment: Assignment<'_>) -> ConsumerEnd {
+/// Consumes up to the end offsets, or until the run stops.
+pub fn consume(job: &Job<'_>, assignment: Assignment<'_>) -> ConsumerResult {
     let tally = Tally::new(job.shared, &job.shared.consumed);
     match Consumer::new(job, assignment) {
         Ok(consumer) => consumer.follow(tally),
-        Err(error) => ConsumerEnd {
+        Err(error) => ConsumerResult {
             failure: Some(error),
-            ..ConsumerEnd::default()
+            ..ConsumerResult::default()
         },
     }
 }
@@ -114,19 +114,19 @@ pub struct Consumer<'a> {
     to_the_end: bool,
     depth: Depth,
     window: usize,
-    leash: Option<Leash<'a>>,
+    member: Option<MemberHandle<'a>>,
     numbering: Numbering,
-    /// Used when there are too many partitions to name in one Fetch.
+    /// The fetch session, used when there are too many partitions to list in one Fetch.
     session: Option<Session>,
-    /// The partitions that each request in turn asks for, as indices into the sink's places.
+    /// The partitions of each upcoming request, as indices into the sink's cursors.
     groups: VecDeque<Vec<usize>>,
-    asked: VecDeque<Asked>,
+    in_flight: VecDeque<PendingFetch>,
 }
 
 /// A fetch in flight.
-struct Asked {
+struct PendingFetch {
     group: Vec<usize>,
-    /// When it was sent: latency counts from here, also for one that waits behind others.
+    /// The send time. Latency counts from here, even if the fetch queues behind others.
     at_ns: u64,
 }
 
@@ -143,17 +143,17 @@ impl<'a> Consumer<'a> {
             stream,
             sink: Sink::new(job, assignment.partitions),
             to_the_end: assignment.to_the_end,
-            // A compressed batch must be opened to see which stream it belongs to.
+            // A compressed batch must be decompressed to find its stream.
             depth: match job.plan.compression {
                 Codec::None => assignment.depth,
                 _ => Depth::Whole,
             },
             window: assignment.window as usize,
-            leash: assignment.leash,
+            member: assignment.member,
             numbering: Numbering::of(job.plan),
             session: None,
             groups: VecDeque::new(),
-            asked: VecDeque::new(),
+            in_flight: VecDeque::new(),
         };
         consumer.plan_requests();
         Ok(consumer)
@@ -161,7 +161,7 @@ impl<'a> Consumer<'a> {
 
     /// Divides the partitions among the requests of a new connection.
     fn plan_requests(&mut self) {
-        let count = self.sink.places.len();
+        let count = self.sink.cursors.len();
         let has_session = !self.to_the_end && count > REQUEST_PARTITIONS_MAX;
         let share = match has_session {
             true => count,
@@ -170,12 +170,12 @@ impl<'a> Consumer<'a> {
         let indices: Vec<usize> = (0..count).collect();
         self.session = has_session.then(Session::default);
         self.groups = indices.chunks(share).map(<[usize]>::to_vec).collect();
-        self.asked.clear();
+        self.in_flight.clear();
     }
 
-    /// Reads to the end, from the next leaders when the last one is gone or leads no more. The
-    /// result includes that of the consumers which were split off meanwhile.
-    fn follow(mut self, mut tally: Tally<'a>) -> ConsumerEnd {
+    /// Consumes to completion, following leader changes. The result includes those of consumers
+    /// split off for other leaders.
+    fn follow(mut self, mut tally: Tally<'a>) -> ConsumerResult {
         thread::scope(|scope| {
             let mut parts = Vec::new();
             let mut read = || {
@@ -191,14 +191,14 @@ impl<'a> Consumer<'a> {
             if failure.is_some() {
                 self.job.shared.enter(Phase::Stop);
             }
-            let mut end = ConsumerEnd {
+            let mut end = ConsumerResult {
                 side: tally.finish(),
                 complete: self.sink.is_complete(),
                 reading: self.sink.reading,
                 failure,
             };
             for part in parts {
-                end.absorb(part.join().unwrap_or_else(|_| ConsumerEnd::panicked()));
+                end.absorb(part.join().unwrap_or_else(|_| ConsumerResult::panicked()));
             }
             end
         })
@@ -209,10 +209,10 @@ impl<'a> Consumer<'a> {
     /// but one.
     fn recover(&mut self, error: LoadError, silence: Duration) -> Result<Vec<Self>, LoadError> {
         let Job { plan, route, .. } = self.job;
-        if !goes_on(plan, &error, silence) {
+        if !should_retry(plan, &error, silence) {
             return Err(error);
         }
-        let mut partitions: Vec<_> = self.sink.places.iter().map(|it| it.partition).collect();
+        let mut partitions: Vec<_> = self.sink.cursors.iter().map(|it| it.partition).collect();
         partitions.sort_unstable();
         let mut leaders = find_leaders(plan, &route.brokers, &partitions)?;
         self.stream = leaders.remove(0).stream;
@@ -228,7 +228,7 @@ impl<'a> Consumer<'a> {
                 stream: leader.stream,
                 sink: self.sink.split_off(&leader.partitions),
                 groups: VecDeque::new(),
-                asked: VecDeque::new(),
+                in_flight: VecDeque::new(),
                 ..*self
             };
             part.plan_requests();
@@ -238,7 +238,8 @@ impl<'a> Consumer<'a> {
         Ok(parts)
     }
 
-    /// As `recover`, for an end-to-end run. If that follows leaders, it has only one partition.
+    /// Reconnects like `recover`, for an end-to-end run, which has one partition if it is
+    /// replicated.
     fn reconnect(&mut self, error: LoadError, silence: Duration) -> Result<(), LoadError> {
         let parts = self.recover(error, silence)?;
         assert!(parts.is_empty(), "one partition has one leader");
@@ -249,17 +250,17 @@ impl<'a> Consumer<'a> {
         let mut empty_polls = 0;
         loop {
             let stopped = self.is_stopped();
-            while !stopped && self.asked.len() < self.window {
-                if !self.ask_next()? {
+            while !stopped && self.in_flight.len() < self.window {
+                if !self.fetch_next()? {
                     break;
                 }
             }
-            let Some(Asked { mut group, at_ns }) = self.asked.pop_front() else {
+            let Some(PendingFetch { mut group, at_ns }) = self.in_flight.pop_front() else {
                 return Ok(());
             };
             let before = self.sink.bytes;
             self.take_reply(at_ns, tally)?;
-            self.tell(&group);
+            self.report_positions(&group);
             empty_polls = if self.sink.bytes > before {
                 0
             } else {
@@ -271,12 +272,11 @@ impl<'a> Consumer<'a> {
             if let Some(session) = self.session {
                 let moved = std::mem::take(&mut self.sink.moved);
                 group = match session.id {
-                    0 => (0..self.sink.places.len()).collect(),
+                    0 => (0..self.sink.cursors.len()).collect(),
                     _ => moved,
                 };
             } else {
-                // Kafka fills a reply in the order of the request. So partitions take turns at
-                // being first.
+                // Kafka fills a response in request order, so rotate the partitions for fairness.
                 group.rotate_left(1);
             }
             self.groups.push_back(group);
@@ -284,37 +284,37 @@ impl<'a> Consumer<'a> {
     }
 
     fn is_stopped(&self) -> bool {
-        match self.leash {
-            Some(leash) => leash.let_go.load(Ordering::Relaxed),
-            None => self.job.shared.phase() == Phase::Stop && !self.has_more_that_was_due(),
+        match self.member {
+            Some(member) => member.stop.load(Ordering::Relaxed),
+            None => self.job.shared.phase() == Phase::Stop && !self.is_draining(),
         }
     }
 
-    /// In a run at a fixed rate the end must not hide records that wait there. So the tail is read
-    /// until all producers are answered and nothing more comes, or until it is clear that this
-    /// takes long.
-    fn has_more_that_was_due(&self) -> bool {
+    /// Returns true while a fixed-rate run must keep draining, so that stopping does not hide
+    /// delayed records: until producers are done and a fetch is empty, or `DRAIN_TIMEOUT_NS`
+    /// expires.
+    fn is_draining(&self) -> bool {
         let shared = self.job.shared;
-        let until = shared.stopped_ns().saturating_add(READ_ON_NS);
+        let until = shared.stopped_ns().saturating_add(DRAIN_TIMEOUT_NS);
         let reads_on = self.job.schedule.is_some() && !self.to_the_end;
         let more = self.sink.reply_records > 0 || !shared.is_settled();
         reads_on && more && shared.now_ns() < until
     }
 
-    fn tell(&self, group: &[usize]) {
-        let Some(leash) = self.leash else {
+    fn report_positions(&self, group: &[usize]) {
+        let Some(member) = self.member else {
             return;
         };
-        for place in group.iter().map(|at| &self.sink.places[*at]) {
-            leash.band.note(place.partition, place.next);
+        for cursor in group.iter().map(|at| &self.sink.cursors[*at]) {
+            member.group.set_position(cursor.partition, cursor.next);
         }
     }
 
-    /// Sends the next group with partitions that still want records. False: none does.
-    fn ask_next(&mut self) -> Result<bool, LoadError> {
+    /// Sends a Fetch for the next set of unfinished partitions. Returns false if there is none.
+    fn fetch_next(&mut self) -> Result<bool, LoadError> {
         while let Some(mut group) = self.groups.pop_front() {
             if self.to_the_end {
-                group.retain(|at| !self.sink.places[*at].is_done());
+                group.retain(|at| !self.sink.cursors[*at].is_done());
             }
             if group.is_empty() && self.session.is_none() {
                 continue;
@@ -324,24 +324,24 @@ impl<'a> Consumer<'a> {
             self.stream
                 .write_all(&request)
                 .map_err(LoadError::socket("sending a fetch"))?;
-            self.asked.push_back(Asked { group, at_ns });
+            self.in_flight.push_back(PendingFetch { group, at_ns });
             return Ok(true);
         }
         Ok(false)
     }
 
     fn request(&self, group: &[usize]) -> Vec<u8> {
-        let (plan, form) = (self.job.plan, self.job.form);
+        let (plan, form) = (self.job.plan, self.job.encoding);
         let mut out = vec![0; 4];
         push_header(&mut out, form, FETCH, form.fetch());
         out.extend_from_slice(&(-1_i32).to_be_bytes());
-        let wait_ms = if self.to_the_end || self.leash.is_some() {
+        let wait_ms = if self.to_the_end || self.member.is_some() {
             END_WAIT_MS
         } else {
             TAIL_WAIT_MS
         };
         out.extend_from_slice(&wait_ms.to_be_bytes());
-        // At least one byte.
+        // `min_bytes`.
         out.extend_from_slice(&1_i32.to_be_bytes());
         out.extend_from_slice(&(plan.fetch_bytes.0 as i32).to_be_bytes());
         // Read uncommitted.
@@ -349,18 +349,18 @@ impl<'a> Consumer<'a> {
         let session = self.session.unwrap_or(Session::NONE);
         out.extend_from_slice(&session.id.to_be_bytes());
         out.extend_from_slice(&session.epoch.to_be_bytes());
-        let mut by_topic: BTreeMap<u32, Vec<&Place>> = BTreeMap::new();
+        let mut by_topic: BTreeMap<u32, Vec<&PartitionCursor>> = BTreeMap::new();
         for at in group {
-            let place = &self.sink.places[*at];
-            let topic = self.numbering.topic_of(place.partition);
-            by_topic.entry(topic).or_default().push(place);
+            let cursor = &self.sink.cursors[*at];
+            let topic = self.numbering.topic_of(cursor.partition);
+            by_topic.entry(topic).or_default().push(cursor);
         }
         form.push_count(&mut out, by_topic.len() as u32);
-        for (topic, places) in by_topic {
+        for (topic, cursors) in by_topic {
             form.push_text(&mut out, &plan.topic_name(topic));
-            form.push_count(&mut out, places.len() as u32);
-            for place in places {
-                self.push_partition(&mut out, place);
+            form.push_count(&mut out, cursors.len() as u32);
+            for cursor in cursors {
+                self.push_partition(&mut out, cursor);
             }
             form.push_no_tags(&mut out);
         }
@@ -372,31 +372,31 @@ impl<'a> Consumer<'a> {
         out
     }
 
-    fn push_partition(&self, out: &mut Vec<u8>, place: &Place) {
-        let index = self.numbering.within_topic(place.partition);
+    fn push_partition(&self, out: &mut Vec<u8>, cursor: &PartitionCursor) {
+        let index = self.numbering.within_topic(cursor.partition);
         out.extend_from_slice(&index.to_be_bytes());
         // Current leader epoch unknown, fetch offset, last fetched epoch, log start offset.
         out.extend_from_slice(&(-1_i32).to_be_bytes());
-        out.extend_from_slice(&place.next.to_be_bytes());
-        if self.job.form == Form::Flexible {
+        out.extend_from_slice(&cursor.next.to_be_bytes());
+        if self.job.encoding == Encoding::Flexible {
             out.extend_from_slice(&(-1_i32).to_be_bytes());
         }
         out.extend_from_slice(&(-1_i64).to_be_bytes());
         let bytes = self.job.plan.fetch_partition_bytes.0 as i32;
         out.extend_from_slice(&bytes.to_be_bytes());
-        self.job.form.push_no_tags(out);
+        self.job.encoding.push_no_tags(out);
     }
 
-    /// Asks for the first group; the answer waits at the broker until there is something.
-    pub fn ask(&mut self) -> Result<(), LoadError> {
+    /// Sends the next Fetch, which long-polls at the broker. Reconnects on retriable errors.
+    pub fn fetch(&mut self) -> Result<(), LoadError> {
         let started = Instant::now();
-        while let Err(error) = self.ask_next() {
+        while let Err(error) = self.fetch_next() {
             self.reconnect(error, started.elapsed())?;
         }
         Ok(())
     }
 
-    /// Receives what was asked for, and asks again, until `wanted` records have come.
+    /// Reads responses and fetches again until `wanted` records have arrived.
     pub fn receive(&mut self, wanted: u64) -> Result<u64, LoadError> {
         let started = Instant::now();
         let (mut got, mut polls) = (0, 0);
@@ -409,16 +409,16 @@ impl<'a> Consumer<'a> {
                 Err(error) => self.reconnect(error, started.elapsed())?,
             }
             self.groups
-                .extend(self.asked.pop_front().map(|asked| asked.group));
+                .extend(self.in_flight.pop_front().map(|pending| pending.group));
             if got >= wanted {
                 return Ok(got);
             }
-            self.ask()?;
+            self.fetch()?;
         }
-        Err(LoadError::Reply("what was acknowledged is not to be had"))
+        Err(LoadError::Reply("acknowledged records cannot be fetched"))
     }
 
-    fn take_reply(&mut self, asked_ns: u64, tally: &mut Tally<'_>) -> Result<(), LoadError> {
+    fn take_reply(&mut self, sent_ns: u64, tally: &mut Tally<'_>) -> Result<(), LoadError> {
         let read = self.read_reply();
         let now = self.job.shared.now_ns();
         let (records, bytes) = (self.sink.reply_records, self.sink.reply_bytes);
@@ -429,8 +429,8 @@ impl<'a> Consumer<'a> {
         if tally.reply(now, records, bytes) && records > 0 {
             if self.job.schedule.is_some() {
                 self.sink.latencies(now, tally);
-            } else if asked_ns < self.job.shared.stopped_ns() {
-                tally.latency(now - asked_ns, records);
+            } else if sent_ns < self.job.shared.stopped_ns() {
+                tally.latency(now - sent_ns, records);
             }
         }
         read
@@ -438,7 +438,7 @@ impl<'a> Consumer<'a> {
 
     fn read_reply(&mut self) -> Result<(), LoadError> {
         self.sink.begin();
-        let frame = Frame::begin(&mut self.reader, self.job.form);
+        let frame = Frame::begin(&mut self.reader, self.job.encoding);
         let frame = frame.map_err(LoadError::socket("awaiting a fetch"))?;
         let (code, session) = frame.fetched(self.numbering, self.depth, &mut self.sink)?;
         if code != 0 {
@@ -447,8 +447,8 @@ impl<'a> Consumer<'a> {
                 code,
             });
         }
-        if let Some(own) = &mut self.session {
-            own.goes_on_as(session)?;
+        if let Some(current) = &mut self.session {
+            current.on_response(session)?;
         }
         match self.sink.refused.take() {
             Some(code) => Err(LoadError::Refused {
@@ -460,18 +460,18 @@ impl<'a> Consumer<'a> {
     }
 }
 
-/// An incremental fetch session (KIP-227): the first request names every partition, the later
-/// ones those whose place has moved.
+/// An incremental fetch session (KIP-227). The first request lists every partition, later ones only
+/// those whose fetch offset changed.
 #[derive(Clone, Copy, Default)]
 struct Session {
-    /// 0: it has not begun.
+    /// The session id, or 0 if no session is established.
     id: i32,
     epoch: i32,
     refused: u32,
 }
 
-/// A broker may have no session for a connection that is about to move, or no room for one just
-/// now. After 20 refusals in a row the reader gives up.
+/// Maximum consecutive attempts to open a fetch session. A broker may decline one while a
+/// connection is about to move, or while its session cache is full.
 const SESSION_TRIES: u32 = 20;
 
 impl Session {
@@ -481,7 +481,7 @@ impl Session {
         refused: 0,
     };
 
-    fn goes_on_as(&mut self, id: i32) -> Result<(), LoadError> {
+    fn on_response(&mut self, id: i32) -> Result<(), LoadError> {
         if id == 0 {
             self.refused += 1;
             *self = Self {
@@ -499,7 +499,7 @@ impl Session {
     }
 }
 
-impl Place {
+impl PartitionCursor {
     pub fn is_done(&self) -> bool {
         self.next >= self.end
     }
@@ -510,20 +510,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_that_is_refused_begins_again_and_one_that_always_is_ends_the_run() {
+    fn a_declined_fetch_session_is_retried_up_to_the_limit() {
         let mut session = Session::default();
         for _ in 1..SESSION_TRIES {
-            session.goes_on_as(0).expect("another try");
+            session.on_response(0).expect("another try");
             assert_eq!((session.id, session.epoch), (0, 0));
         }
 
-        session.goes_on_as(7).expect("it has begun");
-        session.goes_on_as(7).expect("it goes on");
+        session.on_response(7).expect("it has begun");
+        session.on_response(7).expect("it goes on");
 
         assert_eq!((session.id, session.epoch), (7, 2));
         for _ in 1..SESSION_TRIES {
-            session.goes_on_as(0).expect("another try");
+            session.on_response(0).expect("another try");
         }
-        assert!(session.goes_on_as(0).is_err());
+        assert!(session.on_response(0).is_err());
     }
 }

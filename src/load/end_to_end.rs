@@ -1,62 +1,65 @@
-//! End to end, one batch at a time: sent, acknowledged, received, and only then the next.
+//! The end-to-end workload: each batch is sent, acknowledged and consumed before the next.
 //!
-//! The fetch waits at the broker before the batch is sent, as a consumer at the tail does.
+//! The fetch is already long-polling when the batch is sent, as with a tailing consumer.
 
 use std::net::TcpStream;
 
 use super::LoadError;
-use super::consumer::{Assignment, Consumer, ConsumerEnd, Place};
-use super::follow::{connect_lane, find_leader, goes_on};
+use super::consumer::{Assignment, Consumer, ConsumerResult, PartitionCursor};
+use super::follow::{connect_lane, find_leader, should_retry};
 use super::frame::Encoder;
 use super::measure::{Phase, Tally};
-use super::places::Places;
+use super::progress::LaneProgress;
 use super::reader::Reader;
-use super::replies::{Depth, Frame};
+use super::responses::{Depth, Frame};
 use super::route::Lane;
-use super::sender::{Job, ProducerEnd, encoder, producer_id, send};
+use super::sender::{Job, ProducerResult, encoder, producer_id, send};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 
-/// Latencies of the produced side end with the acknowledgement, those of the consumed side when
-/// the batch has been received too.
-pub fn end_to_end(job: &Job<'_>, places: Vec<Place>) -> (ProducerEnd, ConsumerEnd) {
-    // Partitions of one leader: the next batch is sent only when this one has arrived.
+/// Runs the end-to-end workload. Produce latency ends at the acknowledgement, and consume latency
+/// when the batch has also been fetched.
+pub fn end_to_end(
+    job: &Job<'_>,
+    cursors: Vec<PartitionCursor>,
+) -> (ProducerResult, ConsumerResult) {
+    // Use one leader's partitions only, since a single batch is in flight at a time.
     let lane = Lane {
         producer: 0,
-        leader: places
+        leader: cursors
             .first()
             .map_or(0, |it| job.route.leader_of(it.partition)),
     };
-    let places = places
+    let cursors = cursors
         .into_iter()
         .filter(|it| job.route.leader_of(it.partition) == lane.leader)
         .collect();
-    let mut producer = Places::new(job, lane);
+    let mut producer = LaneProgress::new(job, lane);
     let mut sent = Tally::new(job.shared, &job.shared.produced);
     let mut received = Tally::new(job.shared, &job.shared.consumed);
     let assignment = Assignment {
-        partitions: places,
+        partitions: cursors,
         leader: lane.leader,
         depth: Depth::Whole,
         to_the_end: false,
         window: 1,
-        leash: None,
+        member: None,
     };
-    let mut end = ConsumerEnd::default();
+    let mut end = ConsumerResult::default();
     let ran = Consumer::new(job, assignment).and_then(|mut consumer| {
         let ran = run(job, &mut producer, &mut consumer, &mut sent, &mut received);
         end.reading = std::mem::take(&mut consumer.sink.reading);
         ran
     });
     let streams = producer.into_streams();
-    let produced = ProducerEnd {
+    let produced = ProducerResult {
         side: sent.finish(),
         streams,
         failure: ran.err(),
     };
     (
         produced,
-        ConsumerEnd {
+        ConsumerResult {
             side: received.finish(),
             ..end
         },
@@ -65,30 +68,34 @@ pub fn end_to_end(job: &Job<'_>, places: Vec<Place>) -> (ProducerEnd, ConsumerEn
 
 fn run(
     job: &Job<'_>,
-    places: &mut Places<'_>,
+    progress: &mut LaneProgress<'_>,
     consumer: &mut Consumer<'_>,
     sent: &mut Tally<'_>,
     received: &mut Tally<'_>,
 ) -> Result<(), LoadError> {
-    let mut producer = Producer::new(job, places)?;
-    let records = places.request_records();
+    let mut producer = Producer::new(job, progress)?;
+    let records = progress.request_records();
     let mut measured = 0;
     while job.shared.phase() != Phase::Stop && job.quota.is_none_or(|quota| measured < quota) {
-        consumer.ask()?;
+        consumer.fetch()?;
         let measuring = job.shared.phase() == Phase::Measure;
-        let begun = job.shared.now_ns();
-        let good = producer.produce(places, sent)?;
+        let started = job.shared.now_ns();
+        let good = producer.produce(progress, sent)?;
         let now = job.shared.now_ns();
-        let batch_bytes = job.cargo.batch_bytes;
-        if sent.reply(now, good * u64::from(job.cargo.records), good * batch_bytes) {
-            sent.latency(now - begun, 1);
+        let batch_bytes = job.batches.batch_bytes;
+        if sent.reply(
+            now,
+            good * u64::from(job.batches.records),
+            good * batch_bytes,
+        ) {
+            sent.latency(now - started, 1);
         }
 
-        let wanted = good * u64::from(job.cargo.records);
+        let wanted = good * u64::from(job.batches.records);
         let got = consumer.receive(wanted)?;
         let now = job.shared.now_ns();
         if received.reply(now, got, good * batch_bytes) {
-            received.latency(now - begun, 1);
+            received.latency(now - started, 1);
         }
         measured += if measuring { records } else { 0 };
     }
@@ -105,50 +112,55 @@ struct Producer<'a> {
 }
 
 impl<'a> Producer<'a> {
-    fn new(job: &Job<'a>, places: &Places<'_>) -> Result<Self, LoadError> {
-        let stream = connect_lane(job, places.lane)?;
+    fn new(job: &Job<'a>, progress: &LaneProgress<'_>) -> Result<Self, LoadError> {
+        let stream = connect_lane(job, progress.lane)?;
         Ok(Self {
             job: *job,
             reader: Reader::of(&stream, REPLY_BUFFER_BYTES)?,
             stream,
-            frames: encoder(job, places, producer_id(job)?, 1),
+            frames: encoder(job, progress, producer_id(job)?, 1),
             next_id: 0,
         })
     }
 
     /// Sends the next request, again to a new leader if necessary. Returns how many of its batches
     /// were accepted.
-    fn produce(&mut self, places: &mut Places<'_>, sent: &mut Tally<'_>) -> Result<u64, LoadError> {
+    fn produce(
+        &mut self,
+        progress: &mut LaneProgress<'_>,
+        sent: &mut Tally<'_>,
+    ) -> Result<u64, LoadError> {
         let Job { plan, route, .. } = self.job;
         loop {
-            match self.exchange(places, sent) {
-                Err(error) if goes_on(plan, &error, sent.silence()) => {}
-                answered => return answered,
+            match self.exchange(progress, sent) {
+                Err(error) if should_retry(plan, &error, sent.silence()) => {}
+                result => return result,
             }
             // An end-to-end run that follows leaders has a lane for each partition.
-            places.rewind();
+            progress.rewind();
             sent.repeat(1);
-            self.stream = find_leader(plan, &route.brokers, places.lane.leader)?;
+            self.stream = find_leader(plan, &route.brokers, progress.lane.leader)?;
             self.reader = Reader::of(&self.stream, REPLY_BUFFER_BYTES)?;
         }
     }
 
     fn exchange(
         &mut self,
-        places: &mut Places<'_>,
+        progress: &mut LaneProgress<'_>,
         sent: &mut Tally<'_>,
     ) -> Result<u64, LoadError> {
         let id = self.next_id;
         send(
             &mut self.stream,
             &mut self.frames,
-            places,
+            progress,
             &mut self.next_id,
         )?;
-        // The whole response first: a batch must not count as answered and then be resent.
+        // Buffer the whole response first: a batch must not be counted as acknowledged and then
+        // resent.
         let arrived = self.reader.await_frame();
-        let frame = arrived.and_then(|()| Frame::begin(&mut self.reader, self.job.form));
+        let frame = arrived.and_then(|()| Frame::begin(&mut self.reader, self.job.encoding));
         let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        places.read_answers(frame, id, sent)
+        progress.read_response(frame, id, sent)
     }
 }

@@ -1,4 +1,4 @@
-//! Why a run could not be made.
+//! Errors that prevent or abort a load run.
 
 use std::fmt;
 use std::io;
@@ -8,36 +8,36 @@ use crate::wire::{ApiKey, ErrorCode, WireError};
 
 #[derive(Debug)]
 pub enum LoadError {
-    /// The plan asks for something that cannot be.
+    /// The plan is invalid, for the given reason.
     Plan(&'static str),
-    /// A socket failed, or the broker did not answer within the time-out.
+    /// A socket operation failed or timed out.
     Socket {
         doing: &'static str,
         error: io::Error,
     },
-    /// No connection could be made.
+    /// Connecting to a broker failed.
     Unreachable {
         address: SocketAddr,
         error: io::Error,
     },
-    /// A topic exists already and is not as the plan needs it.
+    /// A topic already exists and does not match the plan.
     Topic { name: String, why: &'static str },
-    /// The broker answered a request about topics with a Kafka error code.
+    /// The broker rejected a request with a Kafka error code.
     Refused { request: &'static str, code: i16 },
-    /// The same, with the broker's error message.
+    /// The broker rejected a request with a Kafka error code and an error message.
     RefusedWithMessage {
         request: &'static str,
         code: i16,
         message: String,
     },
-    /// The broker does not have a request in the version that is needed.
+    /// The broker does not support the required version of an API.
     Version {
         api: ApiKey,
-        /// Its oldest and its newest.
+        /// The minimum and maximum version that the broker supports, if any.
         has: Option<(i16, i16)>,
         needed: i16,
     },
-    /// The broker's bytes are no reply to the request.
+    /// The broker's response is malformed or unexpected.
     Reply(&'static str),
     /// A request could not be encoded, or a reply could not be decoded.
     Wire(WireError),
@@ -46,11 +46,13 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    /// Whether another try may go better, perhaps with another broker.
-    pub(super) fn may_pass(&self) -> bool {
+    /// Returns true if a retry may succeed, possibly on another broker.
+    pub(super) fn is_retriable(&self) -> bool {
         match self {
             Self::Socket { .. } | Self::Unreachable { .. } => true,
-            Self::Refused { code, .. } | Self::RefusedWithMessage { code, .. } => may_pass(*code),
+            Self::Refused { code, .. } | Self::RefusedWithMessage { code, .. } => {
+                is_retriable_code(*code)
+            }
             Self::Plan(_)
             | Self::Topic { .. }
             | Self::Version { .. }
@@ -69,7 +71,7 @@ impl LoadError {
     }
 }
 
-/// Kafka's name for an error code and its number, such as `MESSAGE_TOO_LARGE (Kafka error 10)`.
+/// Formats an error code with its name, such as `MESSAGE_TOO_LARGE (Kafka error 10)`.
 pub fn error_name(code: i16) -> String {
     match ErrorCode::from_i16(code) {
         Some(known) => format!("{known} (Kafka error {code})"),
@@ -77,8 +79,9 @@ pub fn error_name(code: i16) -> String {
     }
 }
 
-/// A batch is also out of order while one before it has yet to be sent again.
-pub(super) fn may_pass(code: i16) -> bool {
+/// Returns true for retriable error codes. Includes `OUT_OF_ORDER_SEQUENCE_NUMBER`, which a batch
+/// gets while an earlier one still has to be resent.
+pub(super) fn is_retriable_code(code: i16) -> bool {
     let known = ErrorCode::from_i16(code);
     known.is_some_and(|it| it.is_retriable() || it == ErrorCode::OutOfOrderSequenceNumber)
 }
@@ -112,14 +115,14 @@ impl fmt::Display for LoadError {
                 write!(f, "the broker refused {request}: {name}: {message}")
             }
             Self::Version { api, has, needed } => match has {
-                Some((least, most)) => write!(
+                Some((min, max)) => write!(
                     f,
-                    "this broker has {api:?} {least} to {most}; {needed} is needed"
+                    "this broker has {api:?} {min} to {max}; {needed} is needed"
                 ),
                 None => write!(f, "this broker has no {api:?}"),
             },
-            Self::Reply(what) => write!(f, "the broker's reply makes no sense: {what}"),
-            Self::Wire(error) => write!(f, "the broker's reply makes no sense: {error:?}"),
+            Self::Reply(what) => write!(f, "unexpected response from the broker: {what}"),
+            Self::Wire(error) => write!(f, "unexpected response from the broker: {error:?}"),
             Self::Panicked => write!(f, "a thread of the load engine panicked"),
         }
     }

@@ -1,12 +1,12 @@
-//! Produce requests, encoded once; between two sends only what differs is written.
+//! Pre-encoded Produce requests; only the changing fields are rewritten between sends.
 
 use std::ops::Range;
 
 use super::Plan;
-use super::batch::{BatchShape, Identity, ProducerId};
-use super::form::Form;
+use super::batch::{BatchId, BatchTemplate, ProducerId};
+use super::encoding::Encoding;
 use super::mixed::Mixed;
-use super::places::Places;
+use super::progress::LaneProgress;
 use super::sender::Job;
 
 const PRODUCE: i16 = 0;
@@ -15,28 +15,28 @@ pub const CORRELATION_AT: usize = 8;
 
 pub const CLIENT_ID: &str = "loadgen";
 
-/// Puts requests together, as many as one send may carry.
+/// An encoder for the Produce requests of one socket write.
 pub enum Encoder<'a> {
     Equal(Frames<'a>),
     Mixed(Mixed<'a>),
 }
 
 impl<'a> Encoder<'a> {
-    /// For the producer at `places`: `count` requests in a send, idempotent if it has an id.
+    /// Creates an encoder for `count` requests per write, idempotent if `producer` is set.
     pub fn new(
         job: &Job<'a>,
-        places: &Places<'_>,
+        progress: &LaneProgress<'_>,
         producer: Option<ProducerId>,
         count: usize,
     ) -> Self {
-        let batches = places.request_batches() as u32;
+        let batches = progress.request_batches() as u32;
         if job.plan.is_mixed() {
-            Self::Mixed(Mixed::new(job, places, batches, producer, count))
+            Self::Mixed(Mixed::new(job, progress, batches, producer, count))
         } else {
             Self::Equal(Frames::new(
-                job.cargo.shape(),
+                job.batches.template(),
                 job.plan,
-                job.form,
+                job.encoding,
                 batches,
                 producer,
                 count,
@@ -51,7 +51,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Requests that fit into one send.
+    /// Returns the maximum number of requests per write.
     pub fn capacity(&self) -> usize {
         match self {
             Self::Equal(it) => it.capacity(),
@@ -59,16 +59,16 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Makes the `at`-th request carry what `load` says for each of its batches. They are made in
-    /// order, from 0 on.
-    pub fn set(&mut self, at: usize, correlation_id: i32, load: impl FnMut() -> Load) {
+    /// Encodes request `at`, calling `next_batch` for each of its batches. Requests must be set in
+    /// order, starting at 0.
+    pub fn set(&mut self, at: usize, correlation_id: i32, next_batch: impl FnMut() -> NextBatch) {
         match self {
-            Self::Equal(it) => it.set(at, correlation_id, load),
-            Self::Mixed(it) => it.set(at, correlation_id, load),
+            Self::Equal(it) => it.set(at, correlation_id, next_batch),
+            Self::Mixed(it) => it.set(at, correlation_id, next_batch),
         }
     }
 
-    /// The first `count` requests.
+    /// Returns the bytes of the first `count` requests.
     pub fn bytes(&self, count: usize) -> &[u8] {
         match self {
             Self::Equal(it) => it.bytes(count),
@@ -76,8 +76,8 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// This part of the requests that `set` has made.
-    pub fn made(&self, part: Range<usize>) -> &[u8] {
+    /// Returns a byte range of the encoded requests.
+    pub fn slice(&self, part: Range<usize>) -> &[u8] {
         match self {
             Self::Equal(it) => &it.bytes[part],
             Self::Mixed(it) => &it.bytes[part],
@@ -85,15 +85,15 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Several equal requests in one buffer, so that one call sends many small ones.
+/// Several requests with the same layout in one buffer, so that one write sends them all.
 pub struct Frames<'a> {
-    shape: &'a BatchShape,
+    template: &'a BatchTemplate,
     bytes: Vec<u8>,
     request_bytes: usize,
-    /// Where in a request each of its batches' partition index and batch begin.
+    /// The offsets of each batch and its partition index within a request.
     slots: Vec<Slot>,
-    /// Which batch every slot of every request holds now.
-    holds: Vec<Identity>,
+    /// The batch currently encoded in each slot of each request.
+    current: Vec<BatchId>,
     producer: Option<ProducerId>,
 }
 
@@ -103,118 +103,128 @@ struct Slot {
     batch_at: usize,
 }
 
-/// What one slot shall carry.
+/// The partition and id of a batch to send.
 #[derive(Clone, Copy, Debug)]
-pub struct Load {
+pub struct NextBatch {
     pub partition: u32,
-    pub identity: Identity,
+    pub identity: BatchId,
 }
 
 impl<'a> Frames<'a> {
     pub fn new(
-        shape: &'a BatchShape,
+        template: &'a BatchTemplate,
         plan: &Plan,
-        form: Form,
+        encoding: Encoding,
         batches: u32,
         producer: Option<ProducerId>,
         count: usize,
     ) -> Self {
-        let (mut request, slots) = encode(shape, plan, form, batches);
+        let (mut request, slots) = encode(template, plan, encoding, batches);
         if let Some(producer) = producer {
             for slot in &slots {
-                let end = slot.batch_at + shape.bytes().len();
-                shape.adopt(&mut request[slot.batch_at..end], producer);
+                let end = slot.batch_at + template.bytes().len();
+                template.init_producer(&mut request[slot.batch_at..end], producer);
             }
         }
         let request_bytes = request.len();
-        let holds = vec![Identity::default(); slots.len() * count];
+        let current = vec![BatchId::default(); slots.len() * count];
         Self {
-            shape,
+            template,
             bytes: request.repeat(count),
             request_bytes,
             slots,
-            holds,
+            current,
             producer,
         }
     }
 
-    /// Requests that fit into one send.
+    /// Returns the maximum number of requests per write.
     pub fn capacity(&self) -> usize {
         self.bytes.len() / self.request_bytes
     }
 
-    /// Makes the `at`-th request carry what `load` says for each of its batches.
-    pub fn set(&mut self, at: usize, correlation_id: i32, mut load: impl FnMut() -> Load) {
+    /// Patches request `at` in place, calling `next_batch` for each of its batches.
+    pub fn set(
+        &mut self,
+        at: usize,
+        correlation_id: i32,
+        mut next_batch: impl FnMut() -> NextBatch,
+    ) {
         let request = &mut self.bytes[at * self.request_bytes..][..self.request_bytes];
         request[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&correlation_id.to_be_bytes());
-        let batch_bytes = self.shape.bytes().len();
-        let holds = &mut self.holds[at * self.slots.len()..][..self.slots.len()];
-        for (slot, held) in self.slots.iter().zip(holds) {
-            let Load {
+        let batch_bytes = self.template.bytes().len();
+        let current = &mut self.current[at * self.slots.len()..][..self.slots.len()];
+        for (slot, held) in self.slots.iter().zip(current) {
+            let NextBatch {
                 partition,
                 identity,
-            } = load();
+            } = next_batch();
             request[slot.partition_at..slot.partition_at + 4]
                 .copy_from_slice(&partition.to_be_bytes());
             let batch = &mut request[slot.batch_at..slot.batch_at + batch_bytes];
-            self.shape.patch(batch, *held, identity);
+            self.template.patch(batch, *held, identity);
             if self.producer.is_some() {
-                self.shape
+                self.template
                     .patch_sequence(batch, held.number, identity.number);
             }
             *held = identity;
         }
     }
 
-    /// The first `count` requests.
+    /// Returns the bytes of the first `count` requests.
     pub fn bytes(&self, count: usize) -> &[u8] {
         &self.bytes[..count * self.request_bytes]
     }
 }
 
-fn encode(shape: &BatchShape, plan: &Plan, form: Form, batches: u32) -> (Vec<u8>, Vec<Slot>) {
+fn encode(
+    template: &BatchTemplate,
+    plan: &Plan,
+    encoding: Encoding,
+    batches: u32,
+) -> (Vec<u8>, Vec<Slot>) {
     let mut out = vec![0; 4];
-    push_produce_head(&mut out, form, plan.acks);
+    push_produce_head(&mut out, encoding, plan.acks);
     // One topic.
-    form.push_count(&mut out, 1);
-    form.push_text(&mut out, &plan.topic);
-    form.push_count(&mut out, batches);
+    encoding.push_count(&mut out, 1);
+    encoding.push_text(&mut out, &plan.topic);
+    encoding.push_count(&mut out, batches);
     let mut slots = Vec::new();
     for _ in 0..batches {
         let partition_at = out.len();
         out.extend_from_slice(&[0; 4]);
-        form.push_count(&mut out, shape.bytes().len() as u32);
+        encoding.push_count(&mut out, template.bytes().len() as u32);
         slots.push(Slot {
             partition_at,
             batch_at: out.len(),
         });
-        out.extend_from_slice(shape.bytes());
-        form.push_no_tags(&mut out);
+        out.extend_from_slice(template.bytes());
+        encoding.push_no_tags(&mut out);
     }
-    // The topic's, and the request's.
-    form.push_no_tags(&mut out);
-    form.push_no_tags(&mut out);
+    // Tagged fields of the topic and of the request.
+    encoding.push_no_tags(&mut out);
+    encoding.push_no_tags(&mut out);
     set_length(&mut out);
     (out, slots)
 }
 
-/// From the header to what comes before the topics.
-pub fn push_produce_head(out: &mut Vec<u8>, form: Form, acks: i16) {
-    push_header(out, form, PRODUCE, form.produce());
+/// Appends the request header and the Produce fields that precede the topics.
+pub fn push_produce_head(out: &mut Vec<u8>, encoding: Encoding, acks: i16) {
+    push_header(out, encoding, PRODUCE, encoding.produce());
     // No transactional id.
-    form.push_null_text(out);
+    encoding.push_null_text(out);
     out.extend_from_slice(&acks.to_be_bytes());
     out.extend_from_slice(&TIMEOUT_MS.to_be_bytes());
 }
 
-/// Key, version, correlation id 0, client id, no tagged fields.
-pub fn push_header(out: &mut Vec<u8>, form: Form, key: i16, version: i16) {
+/// Appends a request header: API key, version, correlation id 0, client id, no tagged fields.
+pub fn push_header(out: &mut Vec<u8>, encoding: Encoding, key: i16, version: i16) {
     out.extend_from_slice(&key.to_be_bytes());
     out.extend_from_slice(&version.to_be_bytes());
     out.extend_from_slice(&0_i32.to_be_bytes());
     out.extend_from_slice(&(CLIENT_ID.len() as i16).to_be_bytes());
     out.extend_from_slice(CLIENT_ID.as_bytes());
-    form.push_no_tags(out);
+    encoding.push_no_tags(out);
 }
 
 pub fn set_length(out: &mut [u8]) {

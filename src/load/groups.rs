@@ -1,54 +1,54 @@
-//! Runs whose consumers are members of groups: all members join, then the run begins, and each
-//! group reads to the end of what was produced.
+//! Runs with consumer groups: all members join, then the run starts, and each group reads
+//! everything that was produced.
 
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::band::Band;
-use super::conductor::{Conductor, join_producers, start_producers};
-use super::consumer::Place;
+use super::consumer::PartitionCursor;
+use super::consumer_group::ConsumerGroup;
+use super::driver::{RunDriver, join_producers, start_producers};
 use super::follow::ends;
-use super::ledger::{Ledger, Reading, Verdict};
+use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Phase, Side};
-use super::member::{MemberEnd, belong};
+use super::member::{MemberResult, run_member};
 use super::run::Observer;
-use super::sender::{Job, ProducerEnd};
+use super::sender::{Job, ProducerResult};
 use super::{LoadError, Plan};
 
-/// Kafka's coordinator alone waits three seconds for more members.
-const GATHERED_WITHIN: Duration = Duration::from_secs(60);
-/// A group that reads nothing for 15 s, though more is there, will not get it.
-const PROGRESS_WITHIN: Duration = Duration::from_secs(15);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// How long all members may take to join. Kafka's initial rebalance delay alone is 3 s.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a group may make no progress before its unread records count as lost.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of one group.
 #[derive(Clone, Debug, Default)]
 pub struct GroupOutcome {
     pub name: String,
     pub members: u32,
-    /// Generations after the first that had all members.
+    /// The number of rebalances since the group first had all its members.
     pub rebalances: u64,
-    /// Records, in the whole run.
+    /// The number of records read in the whole run.
     pub read: u64,
-    /// Records that were read once more after a rebalance, which is allowed.
+    /// The number of records read again after a rebalance, which is allowed.
     pub reread: u64,
     pub verdict: Verdict,
 }
 
-/// What the groups of a run read.
+/// The records that the groups of a run consume.
 #[derive(Clone, Copy)]
 pub enum GroupTask<'a> {
-    /// The records that are there, once, up to these ends.
+    /// Read the existing records once, up to these end offsets.
     ReadOnce(&'a [i64]),
-    /// New records, from the beginning on.
+    /// Tail new records from the start of the run.
     Follow,
-    /// This number of records that are there already, and new ones meanwhile, until none are left.
+    /// Read a backlog of this many records, plus new ones, until caught up.
     CatchUp(u64),
 }
 
 impl GroupTask<'_> {
-    /// The producers that are active meanwhile.
+    /// Returns the indices of the producers that run during this task.
     fn producers(self, plan: &Plan) -> Range<u32> {
         match self {
             Self::ReadOnce(_) => 0..0,
@@ -57,20 +57,20 @@ impl GroupTask<'_> {
     }
 }
 
-/// All groups of a run, when it is over.
-pub struct Gathered {
-    pub produced: Vec<ProducerEnd>,
+/// The results of all producers and groups of a finished run.
+pub struct GroupResults {
+    pub produced: Vec<ProducerResult>,
     pub consumed: Side,
     pub failure: Option<LoadError>,
-    groups: Vec<(GroupOutcome, Vec<(i32, Reading)>)>,
+    groups: Vec<(GroupOutcome, Vec<(i32, ReadHistory)>)>,
 }
 
-impl Gathered {
-    /// Compares every group with what was promised. All have read to the end, or should have.
-    pub fn judge(self, ledger: &Ledger) -> Vec<GroupOutcome> {
-        let judged = self.groups.into_iter().map(|(group, parts)| {
-            let (reading, reread) = Reading::of_group(parts);
-            let verdict = reading.judge(ledger, true);
+impl GroupResults {
+    /// Verifies each group's reads against the ledger. Unread records count as lost.
+    pub fn verify(self, ledger: &Ledger) -> Vec<GroupOutcome> {
+        let verified = self.groups.into_iter().map(|(group, parts)| {
+            let (reading, reread) = ReadHistory::of_group(parts);
+            let verdict = reading.verify(ledger, true);
             GroupOutcome {
                 read: verdict.read,
                 reread,
@@ -78,31 +78,33 @@ impl Gathered {
                 ..group
             }
         });
-        judged.collect()
+        verified.collect()
     }
 }
 
-impl Conductor<'_> {
+impl RunDriver<'_> {
     pub fn with_groups(
         &mut self,
-        places: &[Place],
+        cursors: &[PartitionCursor],
         task: GroupTask<'_>,
         observer: &mut dyn Observer,
-    ) -> Gathered {
+    ) -> GroupResults {
         let job = self.job;
-        let bands = bands(&job, places);
+        let groups = create_groups(&job, cursors);
         if let GroupTask::ReadOnce(ends) = task {
-            bands.iter().for_each(|band| band.finish_at(ends));
+            groups.iter().for_each(|group| group.finish_at(ends));
         }
-        let open = || bands.iter().for_each(Band::open);
+        let open = || groups.iter().for_each(ConsumerGroup::open);
         thread::scope(|scope| {
-            let members: Vec<_> = bands
+            let members: Vec<_> = groups
                 .iter()
-                .flat_map(|band| (0..job.plan.consumers).map(move |member| (band, member)))
-                .map(|(band, member)| scope.spawn(move || belong(&job, band, member, places)))
+                .flat_map(|group| (0..job.plan.consumers).map(move |member| (group, member)))
+                .map(|(group, member)| {
+                    scope.spawn(move || run_member(&job, group, member, cursors))
+                })
                 .collect();
             observer.stage("waiting for the groups");
-            let mut failure = gather(&job, &bands).err();
+            let mut failure = await_members(&job, &groups).err();
             if let Some(schedule) = job.schedule {
                 schedule.start_at(job.shared.now_ns());
             }
@@ -111,7 +113,7 @@ impl Conductor<'_> {
             }
             let lanes = job.route.lanes_of(task.producers(job.plan));
             let producers = start_producers(scope, job, lanes);
-            self.conduct(observer, open, || match task {
+            self.run_phases(observer, open, || match task {
                 GroupTask::ReadOnce(_) => members.iter().all(|it| it.is_finished()),
                 GroupTask::CatchUp(filled) if caught_up(&job, filled) => true,
                 GroupTask::Follow | GroupTask::CatchUp(_) => {
@@ -120,65 +122,65 @@ impl Conductor<'_> {
             });
             let produced = join_producers(producers);
             if matches!(task, GroupTask::ReadOnce(_)) {
-                let in_time = bands.iter().all(Band::is_done);
+                let in_time = groups.iter().all(ConsumerGroup::is_done);
                 let late = LoadError::Reply("the groups did not read everything in that time");
                 failure = failure.or((!in_time).then_some(late));
             } else {
                 observer.stage("the groups read to the end");
-                failure = failure.or(drain(&job, &bands).err());
+                failure = failure.or(drain(&job, &groups).err());
             }
-            bands.iter().for_each(Band::release);
+            groups.iter().for_each(ConsumerGroup::release);
             let ends = members.into_iter().map(|it| it.join().unwrap_or_default());
-            collect(&job, &bands, produced, ends.collect(), failure)
+            collect(&job, &groups, produced, ends.collect(), failure)
         })
     }
 }
 
-/// Whether the groups have read all but what is produced in a tenth of a second.
+/// Returns true if the groups lag by at most a tenth of a second's worth of records.
 fn caught_up(job: &Job<'_>, filled: u64) -> bool {
     let shared = job.shared;
     let slack = job.plan.rate.unwrap_or_default() / 10;
-    let there = filled + shared.produced.records();
+    let total = filled + shared.produced.records();
     shared.phase() == Phase::Measure
-        && shared.consumed.records() + slack >= there * u64::from(job.plan.groups)
+        && shared.consumed.records() + slack >= total * u64::from(job.plan.groups)
 }
 
-fn bands(job: &Job<'_>, places: &[Place]) -> Vec<Band> {
+fn create_groups(job: &Job<'_>, cursors: &[PartitionCursor]) -> Vec<ConsumerGroup> {
     let plan = job.plan;
-    let band = |group| {
-        Band::new(
-            format!("{}-group-{group}", plan.topic),
+    let create = |index| {
+        ConsumerGroup::new(
+            format!("{}-group-{index}", plan.topic),
             plan.consumers,
-            places,
+            cursors,
         )
     };
-    (0..plan.groups).map(band).collect()
+    (0..plan.groups).map(create).collect()
 }
 
 /// Waits until every group has all its members.
-fn gather(job: &Job<'_>, bands: &[Band]) -> Result<(), LoadError> {
+fn await_members(job: &Job<'_>, groups: &[ConsumerGroup]) -> Result<(), LoadError> {
     let started = Instant::now();
-    while !bands.iter().all(Band::is_settled) {
-        if started.elapsed() > GATHERED_WITHIN {
+    while !groups.iter().all(ConsumerGroup::is_settled) {
+        if started.elapsed() > JOIN_TIMEOUT {
             job.shared.enter(Phase::Stop);
             return Err(LoadError::Reply("a group did not get all its members"));
         }
         if job.shared.phase() == Phase::Stop {
             break;
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// Tells the groups the end of each partition, and waits until they have reached it.
-fn drain(job: &Job<'_>, bands: &[Band]) -> Result<(), LoadError> {
+/// Gives the groups the final end offsets, and waits until they reach them or stall.
+fn drain(job: &Job<'_>, groups: &[ConsumerGroup]) -> Result<(), LoadError> {
     let ends = ends(job.plan, job.route)?;
-    bands.iter().for_each(|it| it.finish_at(&ends));
-    let progress = || bands.iter().map(Band::progress).sum::<i64>();
+    groups.iter().for_each(|it| it.finish_at(&ends));
+    let progress = || groups.iter().map(ConsumerGroup::progress).sum::<i64>();
     let (mut seen, mut since) = (progress(), Instant::now());
-    while !bands.iter().all(Band::is_over) && since.elapsed() < PROGRESS_WITHIN {
-        thread::sleep(LOOK_EVERY);
+    while !groups.iter().all(ConsumerGroup::is_over) && since.elapsed() < PROGRESS_TIMEOUT {
+        thread::sleep(POLL_INTERVAL);
         let now = progress();
         if now != seen {
             (seen, since) = (now, Instant::now());
@@ -189,32 +191,32 @@ fn drain(job: &Job<'_>, bands: &[Band]) -> Result<(), LoadError> {
 
 fn collect(
     job: &Job<'_>,
-    bands: &[Band],
-    produced: Vec<ProducerEnd>,
-    ends: Vec<MemberEnd>,
+    groups: &[ConsumerGroup],
+    produced: Vec<ProducerResult>,
+    ends: Vec<MemberResult>,
     failure: Option<LoadError>,
-) -> Gathered {
+) -> GroupResults {
     let mut ends = ends.into_iter();
-    let mut gathered = Gathered {
+    let mut results = GroupResults {
         produced,
         consumed: Side::default(),
         failure,
         groups: Vec::new(),
     };
-    for band in bands {
+    for group in groups {
         let mut readings = Vec::new();
         for end in ends.by_ref().take(job.plan.consumers as usize) {
-            gathered.consumed.absorb(&end.side);
-            gathered.failure = gathered.failure.take().or(end.failure);
+            results.consumed.absorb(&end.side);
+            results.failure = results.failure.take().or(end.failure);
             readings.extend(end.readings);
         }
-        let group = GroupOutcome {
-            name: band.name.clone(),
+        let outcome = GroupOutcome {
+            name: group.name.clone(),
             members: job.plan.consumers,
-            rebalances: band.rebalances(),
+            rebalances: group.rebalances(),
             ..GroupOutcome::default()
         };
-        gathered.groups.push((group, readings));
+        results.groups.push((outcome, readings));
     }
-    gathered
+    results
 }

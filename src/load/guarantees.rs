@@ -1,5 +1,5 @@
-//! What an acknowledgement means in a run: replicas, `acks` and durability. The broker is asked,
-//! because an existing topic and the cluster's defaults may differ from the plan.
+//! The guarantees of an acknowledgement in a run: replicas, `acks` and durability. They are read
+//! from the broker, because an existing topic or the cluster's defaults may differ from the plan.
 
 use std::fmt;
 
@@ -28,11 +28,11 @@ pub struct Guarantees {
     pub in_sync_replicas: u16,
     /// The topic's `min.insync.replicas`. None if the broker does not describe it.
     pub min_in_sync_replicas: Option<i64>,
-    /// 1, or -1 for all.
+    /// The producers' `acks`: 1, or -1 for all.
     pub acks: i16,
     /// Whether the producers were idempotent.
     pub idempotent: bool,
-    /// What `flush_messages` and `flush_ms` imply.
+    /// The durability that `flush_messages` and `flush_ms` imply.
     pub durability: Durability,
     /// The topic's `flush.messages`. None if it is unlimited or not described.
     pub flush_messages: Option<i64>,
@@ -56,7 +56,8 @@ pub enum Durability {
 }
 
 impl Guarantees {
-    /// `config` returns the value of a numeric topic config.
+    /// Derives the guarantees from the plan and the topic. `config` looks up a numeric topic
+    /// config.
     fn new(plan: &Plan, topic: &MetadataResponse, config: impl Fn(&str) -> Option<i64>) -> Self {
         let limit = |name| config(name).filter(|it| *it != i64::MAX);
         let partitions = topic.topics.iter().flat_map(|it| &it.partitions);
@@ -90,7 +91,7 @@ impl fmt::Display for Guarantees {
             write!(f, " (only {} in sync)", self.in_sync_replicas)?;
         }
         match (self.acks, self.min_in_sync_replicas) {
-            (-1, Some(least)) => write!(f, ", acks=all, {MIN_IN_SYNC}={least}")?,
+            (-1, Some(min)) => write!(f, ", acks=all, {MIN_IN_SYNC}={min}")?,
             (-1, None) => write!(f, ", acks=all")?,
             (acks, _) => write!(f, ", acks={acks}")?,
         }
@@ -116,14 +117,14 @@ impl fmt::Display for Guarantees {
 }
 
 impl Admin {
-    /// The replication factor for a plan whose user has named none: that of the plan's topic if it
+    /// Returns the replication factor to use if the user gave none: that of the plan's topic if it
     /// exists, otherwise the cluster's default.
     ///
     /// On a cluster this creates and deletes a topic named `probe`. A broker's
-    /// `default.replication.factor` would not do, because Kafka applies that of its controller.
+    /// `default.replication.factor` is not reliable, because Kafka applies the controller's.
     ///
     /// # Errors
-    /// If a request fails, or the cluster refuses to create or delete the topic.
+    /// A request fails, or the cluster refuses to create or delete the topic.
     pub fn default_replicas(&mut self, plan: &Plan, probe: &str) -> Result<u16, LoadError> {
         let described = self.describe(plan, 0..1)?;
         if let Some(existing) = replication_factor(&described) {
@@ -137,8 +138,8 @@ impl Admin {
             ..Plan::new(plan.address, probe)
         };
         let created = match self.create_topics_with(&probe, None) {
-            // The deletion would wait as long again.
-            Err(error) if error.may_pass() => return Err(error),
+            // Skip the deletion, which would time out as well.
+            Err(error) if error.is_retriable() => return Err(error),
             created => created,
         };
         let described = created.and_then(|()| self.describe(&probe, 0..1));
@@ -148,7 +149,7 @@ impl Admin {
         factor.ok_or(LoadError::Reply("a new topic without replicas"))
     }
 
-    /// The guarantees of a plan whose topics exist.
+    /// Reads the guarantees of a plan whose topics exist.
     pub(super) fn guarantees(&mut self, plan: &Plan) -> Result<Guarantees, LoadError> {
         let topic = self.describe(plan, 0..1)?;
         let keys = [MIN_IN_SYNC, FLUSH_MESSAGES, FLUSH_MS].map(StrBytes::from_static_str);
@@ -157,8 +158,8 @@ impl Admin {
             .with_resource_name(StrBytes::from_string(plan.topic_name(0)))
             .with_configuration_keys(Some(keys.to_vec()));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        // A broker that lacks or refuses DescribeConfigs can be measured all the same.
-        let results = match self.ask(&request, DESCRIBE_CONFIGS_VERSION) {
+        // A broker that lacks or denies DescribeConfigs can still be measured.
+        let results = match self.call(&request, DESCRIBE_CONFIGS_VERSION) {
             Err(LoadError::Version { .. }) => Vec::new(),
             response => response?.results,
         };
@@ -171,7 +172,7 @@ impl Admin {
     }
 }
 
-/// That of the partition with the fewest replicas. None if the topic does not exist.
+/// Returns the smallest replica count of any partition, or `None` if the topic does not exist.
 fn replication_factor(described: &MetadataResponse) -> Option<u16> {
     let partitions = described.topics.iter().flat_map(|it| &it.partitions);
     let fewest = partitions.map(|it| it.replica_nodes.len() as u16).min();
@@ -185,7 +186,7 @@ mod tests {
         MetadataResponsePartition, MetadataResponseTopic,
     };
 
-    /// The report's line for a topic with three replicas, of which `in_sync` are in the ISR.
+    /// Returns the report line for a topic with three replicas, `in_sync` of them in the ISR.
     fn line(acks: i16, in_sync: i32, configs: &[(&str, i64)]) -> String {
         let plan = Plan {
             acks,

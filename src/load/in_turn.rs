@@ -1,26 +1,26 @@
-//! Which of several servers to use: the first that answers.
+//! Staggered attempts on several servers, of which the first success wins.
 //!
-//! A process that is frozen still takes connections, and can not be told from a slow one. So none
-//! is given up early: the next is asked beside it.
+//! A frozen process still accepts connections and is indistinguishable from a slow one. So no
+//! attempt is abandoned early; the next server is tried concurrently.
 
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-/// How long a server is asked before the next one is, too. One that is well answers far sooner,
-/// also from another continent, so as a rule only one is asked.
+/// The delay before the next server is tried too. A healthy server responds far sooner, even from
+/// another continent, so usually only one is contacted.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// Asks `servers` in their order, and returns the first answer. The next is asked as soon as one
-/// has failed, or after 1 s. Those that are silent are left behind on their threads: `ask` must end
-/// by itself. None: there are no servers.
+/// Calls `attempt` on `servers` in order and returns the first success, or `None` if there are no
+/// servers. The next attempt starts after a failure or after 1 s. Pending attempts are left running
+/// on their threads, so `attempt` must time out by itself.
 ///
 /// # Errors
-/// That of the first server, once all have failed; or one that `is_final`, once all servers before
-/// its own have failed.
+/// The first server's error once all have failed, or an error that `is_final` once all earlier
+/// servers have failed.
 pub fn first_answer<S, T, E>(
     servers: Vec<S>,
-    ask: fn(S) -> Result<T, E>,
+    attempt: fn(S) -> Result<T, E>,
     is_final: fn(&E) -> bool,
 ) -> Option<Result<T, E>>
 where
@@ -29,33 +29,33 @@ where
     E: Send + 'static,
 {
     if servers.len() <= 1 {
-        return servers.into_iter().next().map(ask);
+        return servers.into_iter().next().map(attempt);
     }
     let mut errors: Vec<Option<E>> = servers.iter().map(|_| None).collect();
-    let (tell, told) = channel();
-    // Each server has its own sender: the channel closes when the last has ended.
-    let tells = vec![tell; servers.len()];
-    let mut unasked = servers.into_iter().zip(tells).enumerate();
+    let (sender, receiver) = channel();
+    // Each attempt has its own sender, so the channel closes when the last one ends.
+    let senders = vec![sender; servers.len()];
+    let mut untried = servers.into_iter().zip(senders).enumerate();
     loop {
-        if let Some((place, (server, tell))) = unasked.next() {
-            // The send fails if another server has answered first; that is no error.
-            thread::spawn(move || drop(tell.send((place, ask(server)))));
+        if let Some((index, (server, sender))) = untried.next() {
+            // The send fails, harmlessly, if another server has already responded.
+            thread::spawn(move || drop(sender.send((index, attempt(server)))));
         }
-        let heard = match unasked.len() {
-            0 => told.recv().ok(),
-            _ => match told.recv_timeout(HEAD_START) {
-                Ok(heard) => Some(heard),
+        let received = match untried.len() {
+            0 => receiver.recv().ok(),
+            _ => match receiver.recv_timeout(HEAD_START) {
+                Ok(received) => Some(received),
                 Err(_) => continue,
             },
         };
-        match heard {
+        match received {
             None => return errors.into_iter().flatten().next().map(Err),
-            Some((_, Ok(answer))) => return Some(Ok(answer)),
-            Some((place, Err(error))) => errors[place] = Some(error),
+            Some((_, Ok(value))) => return Some(Ok(value)),
+            Some((index, Err(error))) => errors[index] = Some(error),
         }
         let last = errors.iter().map_while(Option::as_ref).position(is_final);
-        if let Some(place) = last {
-            return errors[place].take().map(Err);
+        if let Some(index) = last {
+            return errors[index].take().map(Err);
         }
     }
 }
@@ -68,14 +68,15 @@ mod tests {
 
     type Outcome = Result<&'static str, &'static str>;
 
-    /// A silent server answers after 30 s, so that a test which waits for it fails and ends.
+    /// The delay of an unresponsive server, so that a test that waits for it fails instead of
+    /// hanging.
     const GIVE_UP: Duration = Duration::from_secs(30);
 
     struct Server {
         outcome: Outcome,
-        /// It is silent until the other end is dropped.
+        /// Blocks the server's response until the matching sender is dropped.
         held: Option<Receiver<()>>,
-        /// Dropped once it has been asked.
+        /// Dropped when this server is tried, which unblocks another server.
         _holds: Option<Sender<()>>,
     }
 
@@ -88,15 +89,15 @@ mod tests {
     }
 
     fn check(servers: Vec<Server>) -> Option<Outcome> {
-        let ask = |server: Server| match server.held.map(|held| held.recv_timeout(GIVE_UP)) {
+        let attempt = |server: Server| match server.held.map(|held| held.recv_timeout(GIVE_UP)) {
             Some(Err(std::sync::mpsc::RecvTimeoutError::Timeout)) => Ok("it was waited for"),
             _ => server.outcome,
         };
-        first_answer(servers, ask, |error| *error == "final")
+        first_answer(servers, attempt, |error| *error == "final")
     }
 
     #[test]
-    fn a_silent_server_is_passed_over() {
+    fn an_unresponsive_server_is_skipped() {
         let (_holds, held) = channel();
         let silent = server(Ok("first"), Some(held), None);
 

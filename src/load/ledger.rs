@@ -1,27 +1,27 @@
-//! The ledger: what was acknowledged, what was read, and whether the two agree.
+//! The ledger: records the acknowledged batches and verifies reads against them.
 //!
-//! A record's place in its stream is `batch number * records in a batch + index`. Reading a
-//! stream must show its records once each, in that order, at the acknowledged offsets. What was
-//! sent but not acknowledged may be there or not.
+//! A record's position in its stream is `batch number * records per batch + index`. A reader must
+//! see each record exactly once, in that order, at the acknowledged offset. Unacknowledged records
+//! may or may not be present.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-/// What the ledger keeps for a batch that was refused, or never answered.
+/// The offset recorded for a batch that was rejected or never acknowledged.
 pub const NOT_ACKNOWLEDGED: i64 = -1;
-/// Examples of what is wrong, kept as sentences.
+/// Maximum number of example violations in a verdict.
 const EXAMPLES_MAX: usize = 8;
-/// Gaps kept per stream; a broker that loses this many is judged without the rest.
+/// Maximum number of gaps tracked per stream; further gaps are not counted.
 const GAPS_MAX: usize = 10_000;
 
-/// What was promised: for every stream, the base offset of each batch by number.
+/// The acknowledged base offset of each batch, by stream and batch number.
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub batch_records: u64,
     pub streams: HashMap<u32, Vec<i64>>,
-    /// Where each partition's log begins: what was acknowledged before that has been deleted as
-    /// its age or the log's size asks for. Empty: nothing has.
-    pub begins: Vec<i64>,
+    /// Each partition's log start offset; retention deleted earlier records. Empty without
+    /// retention.
+    pub log_starts: Vec<i64>,
 }
 
 impl Ledger {
@@ -35,7 +35,7 @@ impl Ledger {
         self.streams.values().map(acknowledged).sum::<u64>() * self.batch_records
     }
 
-    /// The promises about these partitions; the topic has `all`.
+    /// Returns the ledger restricted to the `wanted` partitions, out of `all` in total.
     pub fn of_partitions(&self, wanted: impl Iterator<Item = u32>, all: u32) -> Self {
         let wanted: HashSet<u32> = wanted.collect();
         let streams = self
@@ -48,13 +48,13 @@ impl Ledger {
         Self {
             batch_records: self.batch_records,
             streams,
-            begins: Vec::new(),
+            log_starts: Vec::new(),
         }
     }
 
     fn has_expired(&self, stream: u32, offset: i64) -> bool {
-        let partition = (stream as usize).checked_rem(self.begins.len());
-        partition.is_some_and(|it| offset < self.begins[it])
+        let partition = (stream as usize).checked_rem(self.log_starts.len());
+        partition.is_some_and(|it| offset < self.log_starts[it])
     }
 
     fn offset_of(&self, stream: u32, number: u64) -> i64 {
@@ -64,25 +64,26 @@ impl Ledger {
     }
 }
 
-/// The ledger's judgement. Counts are records.
+/// The result of verifying reads against the ledger. Counts are in records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 pub struct Verdict {
     pub acknowledged: u64,
     #[serde(rename = "read_back")]
     pub read: u64,
-    /// Acknowledged and not read.
+    /// Records that were acknowledged but not read.
     pub lost: u64,
-    /// Read again.
+    /// Records that were read more than once.
     pub duplicated: u64,
-    /// Read after a later one of its stream.
+    /// Records that were read after a later record of their stream.
     pub reordered: u64,
-    /// Bytes that are not those that were sent.
+    /// Records whose bytes differ from those sent.
     pub corrupt: u64,
-    /// Read at another offset than acknowledged, in another partition, or with a hole before it.
+    /// Records read at an offset other than the acknowledged one, in the wrong partition, or after
+    /// a gap.
     pub misplaced: u64,
-    /// Deleted for its age or the log's size, as asked: allowed.
+    /// Records deleted by retention. Not a violation.
     pub expired: u64,
-    /// Read, though it was never acknowledged: allowed.
+    /// Records that were read but never acknowledged. Not a violation.
     pub unpromised: u64,
     pub examples: Vec<String>,
 }
@@ -105,7 +106,7 @@ impl Verdict {
         }
     }
 
-    /// Adds what another reading of the same records found wrong.
+    /// Adds the violations that another reader of the same records found.
     pub fn add_wrongs(&mut self, other: Self) {
         let (read, expired, unpromised) = (self.read, self.expired, self.unpromised);
         self.absorb(other);
@@ -121,30 +122,30 @@ impl Verdict {
         self.misplaced += other.misplaced;
         self.expired += other.expired;
         self.unpromised += other.unpromised;
-        let room = EXAMPLES_MAX.saturating_sub(self.examples.len());
-        self.examples.extend(other.examples.into_iter().take(room));
+        let free = EXAMPLES_MAX.saturating_sub(self.examples.len());
+        self.examples.extend(other.examples.into_iter().take(free));
     }
 }
 
-/// A run of neighbouring records of one stream, as read.
+/// A range of consecutive records read from one stream.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen {
+pub struct RecordRange {
     pub stream: u32,
     pub first: u64,
     pub count: u64,
 }
 
-/// What one reader has read.
+/// The records that one consumer has read, and the violations seen so far.
 #[derive(Debug, Default)]
-pub struct Reading {
+pub struct ReadHistory {
     verdict: Verdict,
-    streams: HashMap<u32, StreamReading>,
+    streams: HashMap<u32, StreamHistory>,
     /// The batches' base offsets as read, to compare with the acknowledged ones.
     offsets: Vec<ReadBatch>,
 }
 
 #[derive(Debug, Default)]
-struct StreamReading {
+struct StreamHistory {
     next: u64,
     gaps: Vec<Range<u64>>,
 }
@@ -156,8 +157,8 @@ struct ReadBatch {
     offset: i64,
 }
 
-impl Reading {
-    /// A batch began at `offset` with the record `number` of `stream`.
+impl ReadHistory {
+    /// Records that batch `number` of `stream` was read at base offset `offset`.
     pub fn batch_at(&mut self, stream: u32, number: u64, offset: i64) {
         self.offsets.push(ReadBatch {
             stream,
@@ -166,27 +167,27 @@ impl Reading {
         });
     }
 
-    /// The number of the record that is due next in a stream.
+    /// Returns the position of the next expected record in `stream`.
     pub fn next(&self, stream: u32) -> u64 {
         self.streams.get(&stream).map_or(0, |it| it.next)
     }
 
-    pub fn records(&mut self, seen: Seen) {
+    pub fn records(&mut self, seen: RecordRange) {
         self.verdict.read += seen.count;
         let stream = self.streams.entry(seen.stream).or_default();
         let end = seen.first + seen.count;
         if seen.first > stream.next && stream.gaps.len() < GAPS_MAX {
             stream.gaps.push(stream.next..seen.first);
         }
-        for place in seen.first..end.min(stream.next) {
-            let (count, what) = if fill_gap(&mut stream.gaps, place) {
+        for position in seen.first..end.min(stream.next) {
+            let (count, what) = if fill_gap(&mut stream.gaps, position) {
                 (&mut self.verdict.reordered, "came after later ones")
             } else {
                 (&mut self.verdict.duplicated, "came again")
             };
             *count += 1;
             self.verdict
-                .example(|| format!("record {place} of stream {} {what}", seen.stream));
+                .example(|| format!("record {position} of stream {} {what}", seen.stream));
         }
         stream.next = stream.next.max(end);
     }
@@ -203,8 +204,7 @@ impl Reading {
             .example(|| format!("partition {partition}: offset {offset} where {expected} was due"));
     }
 
-    /// Moves the state of some streams to a reading that continues them. Both are judged together,
-    /// after `absorb`.
+    /// Moves the selected streams to a new history. Merge it back with `absorb` before verifying.
     pub fn split_off(&mut self, is_moved: impl Fn(u32) -> bool) -> Self {
         Self {
             streams: self.streams.extract_if(|it, _| is_moved(*it)).collect(),
@@ -218,27 +218,27 @@ impl Reading {
         self.offsets.extend(other.offsets);
     }
 
-    /// Compares what was read with what was promised. `complete` says that the reader reached the
-    /// end, so that records which it has not seen are lost.
-    pub fn judge(mut self, ledger: &Ledger, complete: bool) -> Verdict {
+    /// Verifies the reads against `ledger`. If `complete`, the reader reached the end, so all
+    /// unread acknowledged records count as lost.
+    pub fn verify(mut self, ledger: &Ledger, complete: bool) -> Verdict {
         let mut verdict = std::mem::take(&mut self.verdict);
         verdict.acknowledged = ledger.acknowledged_records();
         for batch in &self.offsets {
-            let promised = ledger.offset_of(batch.stream, batch.number);
-            if promised == NOT_ACKNOWLEDGED {
+            let acked = ledger.offset_of(batch.stream, batch.number);
+            if acked == NOT_ACKNOWLEDGED {
                 verdict.unpromised += ledger.batch_records;
-            } else if promised != batch.offset {
+            } else if acked != batch.offset {
                 verdict.misplaced += 1;
-                verdict.example(|| format!("{batch:?} was acknowledged at offset {promised}"));
+                verdict.example(|| format!("{batch:?} was acknowledged at offset {acked}"));
             }
         }
         for (stream, batches) in &ledger.streams {
-            let nothing = StreamReading::default();
+            let nothing = StreamHistory::default();
             let reading = self.streams.get(stream).unwrap_or(&nothing);
             let end = batches.len() as u64 * ledger.batch_records;
             let tail = reading.next..if complete { end } else { reading.next };
             for gap in reading.gaps.iter().chain([&tail]) {
-                judge_gap(ledger, *stream, gap, &mut verdict);
+                count_gap(ledger, *stream, gap, &mut verdict);
             }
         }
         for stream in self
@@ -253,7 +253,7 @@ impl Reading {
     }
 }
 
-fn judge_gap(ledger: &Ledger, stream: u32, gap: &Range<u64>, verdict: &mut Verdict) {
+fn count_gap(ledger: &Ledger, stream: u32, gap: &Range<u64>, verdict: &mut Verdict) {
     let mut at = gap.start;
     while at < gap.end {
         let number = at / ledger.batch_records;
@@ -271,13 +271,13 @@ fn judge_gap(ledger: &Ledger, stream: u32, gap: &Range<u64>, verdict: &mut Verdi
     }
 }
 
-/// Takes `place` out of the gap that holds it, if one does.
-fn fill_gap(gaps: &mut Vec<Range<u64>>, place: u64) -> bool {
-    let Some(at) = gaps.iter().position(|gap| gap.contains(&place)) else {
+/// Removes `position` from the gap that contains it. Returns false if no gap does.
+fn fill_gap(gaps: &mut Vec<Range<u64>>, position: u64) -> bool {
+    let Some(at) = gaps.iter().position(|gap| gap.contains(&position)) else {
         return false;
     };
     let gap = gaps.swap_remove(at);
-    let parts = [gap.start..place, place + 1..gap.end];
+    let parts = [gap.start..position, position + 1..gap.end];
     gaps.extend(parts.into_iter().filter(|part| !part.is_empty()));
     true
 }

@@ -1,4 +1,4 @@
-//! What the threads of a run count, and when.
+//! The phases, counters and latency histograms of a run.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -7,21 +7,22 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-/// Latencies in nanoseconds, from 1 us to 2 minutes, with three digits.
+/// A histogram of latencies in nanoseconds, from 1 us to 2 minutes, with three significant digits.
 pub type Latencies = Histogram<u64>;
 
 const LATENCY_NS_MIN: u64 = 1_000;
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
-/// A record that has waited less at the end of a run may just have been about to be sent.
+/// The wait after which an unacknowledged record counts as overdue at the end of a run. A younger
+/// record may have been about to be sent.
 const OVERDUE_NS: u64 = 100_000_000;
-/// How often a worker shows its recent latencies to the progress line.
+/// How often a worker publishes its recent latencies for the progress line.
 const SHOW_EVERY_NS: u64 = 100_000_000;
-/// Up to this many recent latencies are passed on one by one. Merging a histogram visits all of its
-/// buckets, which is too much work for each of a thousand connections with few requests.
+/// Maximum number of recent latencies published individually. Merging a histogram visits all its
+/// buckets, which is too expensive for each of a thousand mostly idle connections.
 const SAMPLES_MAX: usize = 64;
 
-/// A run warms up, may be measured without its consumers first, is measured, and stops. Workers
-/// look at the phase with each reply.
+/// The phase of a run: warm-up, an optional baseline without consumers, measurement, and stop.
+/// Workers check it on each response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     WarmUp,
@@ -30,13 +31,13 @@ pub enum Phase {
     Stop,
 }
 
-/// What all threads of a run share.
+/// The state shared by all threads of a run.
 pub struct Shared {
-    begun: Instant,
+    started: Instant,
     phase: AtomicU8,
     /// When the run stopped, in nanoseconds since it began.
     stopped_ns: AtomicU64,
-    /// Producers have had their last answer.
+    /// Whether all producers have received their last response.
     is_settled: AtomicBool,
     pub produced: Meter,
     pub consumed: Meter,
@@ -50,31 +51,31 @@ pub struct Meter {
     recent: Mutex<Option<Latencies>>,
 }
 
-/// One side of a run, produced or consumed, within the measured part.
+/// The produce or consume statistics of a run's measurement phase.
 #[derive(Clone, Debug)]
 pub struct Side {
     pub records: u64,
-    /// Whole batches as they travel, heads included.
+    /// The size of the batches on the wire, including headers.
     pub bytes: u64,
     pub requests: u64,
     pub latencies: Latencies,
-    /// Latencies of the phase before.
+    /// The latencies of the baseline phase, before consumers start.
     pub before: Latencies,
-    /// Kafka error codes and how many batches they answered, in the whole run.
+    /// The number of batches rejected with each Kafka error code, over the whole run.
     pub errors: BTreeMap<i16, u64>,
     /// The longest time between two replies on one connection.
     pub silence_ns_max: u64,
-    /// When the last reply that counts came, since the run began.
+    /// The time of the last measured response, since the run started.
     pub last_ns: u64,
-    /// Batches that were sent again, as a leader had not answered or had led no more.
+    /// The number of batches resent after a timeout or a leader change.
     pub repeated: u64,
-    /// Records that were long due, and not acknowledged, when the run ended. Open loops only.
+    /// The number of overdue, unacknowledged records at the end of the run. Open loop only.
     pub overdue: u64,
-    /// How late sends left, against their schedule. Open loops only.
+    /// The delay of each send behind its schedule. Open loop only.
     pub slips: Latencies,
 }
 
-/// A worker's own counts.
+/// The statistics that one worker thread collects.
 pub struct Tally<'a> {
     shared: &'a Shared,
     meter: &'a Meter,
@@ -84,7 +85,7 @@ pub struct Tally<'a> {
     recent: Latencies,
     shown_ns: u64,
     reply_ns: u64,
-    /// Of the last reply.
+    /// The run's phase at the last response.
     phase: Phase,
 }
 
@@ -97,7 +98,7 @@ pub fn latencies(digits: u8) -> Latencies {
 impl Shared {
     pub fn new() -> Self {
         Self {
-            begun: Instant::now(),
+            started: Instant::now(),
             phase: AtomicU8::new(0),
             stopped_ns: AtomicU64::new(u64::MAX),
             is_settled: AtomicBool::new(false),
@@ -107,7 +108,7 @@ impl Shared {
     }
 
     pub fn now_ns(&self) -> u64 {
-        self.begun.elapsed().as_nanos() as u64
+        self.started.elapsed().as_nanos() as u64
     }
 
     pub fn phase(&self) -> Phase {
@@ -119,12 +120,12 @@ impl Shared {
         }
     }
 
-    /// Moves on to a later phase. A run that has stopped stays so.
+    /// Advances to `phase`, unless the run is already in a later one.
     pub fn advance(&self, phase: Phase) {
         self.phase.fetch_max(phase as u8, Ordering::Relaxed);
     }
 
-    /// When the run stopped; never, if it has not.
+    /// Returns the time at which the run stopped, or `u64::MAX` if it has not.
     pub fn stopped_ns(&self) -> u64 {
         self.stopped_ns.load(Ordering::Relaxed)
     }
@@ -133,7 +134,7 @@ impl Shared {
         self.is_settled.store(true, Ordering::Release);
     }
 
-    /// All that was sent can be read.
+    /// Returns true once producers have finished, so that every record sent is readable.
     pub fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Acquire)
     }
@@ -155,7 +156,7 @@ impl Meter {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// The latencies since the last call.
+    /// Takes the latencies published since the last call.
     pub fn take_recent(&self) -> Option<Latencies> {
         self.recent
             .lock()
@@ -163,14 +164,15 @@ impl Meter {
             .take()
     }
 
-    fn show(&self, samples: &[(u64, u64)], more: &Latencies) {
+    fn publish(&self, samples: &[(u64, u64)], more: &Latencies) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = recent.get_or_insert_with(|| Latencies::new_from(more));
         for (ns, count) in samples {
             recent.saturating_record_n(*ns, *count);
         }
         if !more.is_empty() {
-            // Of one shape, so adding cannot fail; and a progress line does without.
+            // The histograms have the same bounds, so adding cannot fail; it only feeds the
+            // progress line.
             let _ = recent.add(more);
         }
     }
@@ -199,7 +201,7 @@ impl Side {
         self.records += other.records;
         self.bytes += other.bytes;
         self.requests += other.requests;
-        // Of one shape, so adding cannot fail.
+        // The histograms have the same bounds, so adding cannot fail.
         let _ = self.latencies.add(&other.latencies);
         let _ = self.before.add(&other.before);
         let _ = self.slips.add(&other.slips);
@@ -228,8 +230,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// An empty tally for a worker that takes over some partitions. Its silence counts from the
-    /// last reply to this one.
+    /// Returns an empty tally for a worker that takes over some partitions. It inherits the time of
+    /// the last response, so that the failover gap is measured.
     pub fn fork(&self) -> Self {
         Self {
             shown_ns: self.shown_ns,
@@ -238,8 +240,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Counts a reply with `records` in `bytes` of batches. Returns whether its latency counts. It
-    /// does after the end too: the request was sent before, and a stall must not hide there.
+    /// Counts a response with `records` in `bytes` of batches. Returns true if its latency should
+    /// be recorded, which includes responses after the stop, so that a final stall is not hidden.
     pub fn reply(&mut self, now_ns: u64, records: u64, bytes: u64) -> bool {
         self.meter.records.fetch_add(records, Ordering::Relaxed);
         self.meter.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -249,7 +251,7 @@ impl<'a> Tally<'a> {
         match self.phase {
             Phase::WarmUp => return false,
             Phase::Before => return true,
-            // A reader at the tail gets nothing any more.
+            // A tailing consumer's empty fetch after the stop is not a stall.
             Phase::Stop if records == 0 => return false,
             Phase::Stop => {}
             Phase::Measure => {
@@ -274,7 +276,7 @@ impl<'a> Tally<'a> {
         }
         if self.reply_ns - self.shown_ns > SHOW_EVERY_NS {
             self.shown_ns = self.reply_ns;
-            self.meter.show(&self.samples, &self.recent);
+            self.meter.publish(&self.samples, &self.recent);
             self.samples.clear();
             if !self.recent.is_empty() {
                 self.recent.reset();
@@ -286,7 +288,7 @@ impl<'a> Tally<'a> {
         let _ = self.side.slips.add(slips);
     }
 
-    /// Counts a record that was due at `due_ns`, and still waited when the run stopped.
+    /// Counts a record that was due at `due_ns` and still unacknowledged when the run stopped.
     pub fn unacknowledged(&mut self, due_ns: u64, stopped_ns: u64) {
         let waited = stopped_ns - due_ns;
         self.latency(waited, 1);
@@ -296,13 +298,13 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// No reply has come until now, and none will.
+    /// Counts the time from the last response to `now_ns` as a gap, when no response will follow.
     pub fn silent_until(&mut self, now_ns: u64) {
         let silence = now_ns.saturating_sub(self.reply_ns);
         self.side.silence_ns_max = self.side.silence_ns_max.max(silence);
     }
 
-    /// Since the last reply that was counted.
+    /// Returns the time since the last counted response.
     pub fn silence(&self) -> Duration {
         Duration::from_nanos(self.shared.now_ns().saturating_sub(self.reply_ns))
     }

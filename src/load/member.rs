@@ -6,44 +6,49 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::LoadError;
-use super::band::Band;
-use super::consumer::{self, Assignment, ConsumerEnd, Leash, Place};
-use super::coordinator::{Coordinator, Given, Standing};
-use super::ledger::Reading;
+use super::consumer::{self, Assignment, ConsumerResult, MemberHandle, PartitionCursor};
+use super::consumer_group::ConsumerGroup;
+use super::coordinator::{Coordinator, Joined, MemberStatus};
+use super::ledger::ReadHistory;
 use super::measure::{Phase, Side};
-use super::replies::Depth;
-use super::route::Global;
+use super::responses::Depth;
+use super::route::GlobalPartition;
 use super::sender::Job;
 use super::verify::{Share, shares};
 
-/// Kafka's default is 3 s, but a run of a few seconds must see a rebalance end.
-const BEAT_EVERY: Duration = Duration::from_millis(500);
-/// Kafka's `auto.commit.interval.ms` is 5 s.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The heartbeat interval. Kafka's default of 3 s is too slow for rebalances in a short run.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The commit interval. Kafka's `auto.commit.interval.ms` is 5 s.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a member leaves behind: a reading for each generation in which it read.
+/// The result of a finished member, with a read history for each generation in which it read.
 #[derive(Default)]
-pub struct MemberEnd {
+pub struct MemberResult {
     pub side: Side,
-    pub readings: Vec<(i32, Reading)>,
+    pub readings: Vec<(i32, ReadHistory)>,
     pub failure: Option<LoadError>,
 }
 
-/// Takes part in the group `band` until the group is done.
-pub fn belong(job: &Job<'_>, band: &Band, number: u32, places: &[Place]) -> MemberEnd {
+/// Runs member `number` of `group` until the group is done.
+pub fn run_member(
+    job: &Job<'_>,
+    group: &ConsumerGroup,
+    number: u32,
+    starts: &[PartitionCursor],
+) -> MemberResult {
     let mut member = Member {
         job: *job,
-        band,
+        group,
         number,
-        places,
-        end: MemberEnd::default(),
+        starts,
+        end: MemberResult::default(),
     };
     let ran = member.run();
     if ran.is_err() || member.end.failure.is_some() {
         job.shared.enter(Phase::Stop);
     }
-    MemberEnd {
+    MemberResult {
         failure: member.end.failure.take().or(ran.err()),
         ..member.end
     }
@@ -51,11 +56,11 @@ pub fn belong(job: &Job<'_>, band: &Band, number: u32, places: &[Place]) -> Memb
 
 struct Member<'a> {
     job: Job<'a>,
-    band: &'a Band,
+    group: &'a ConsumerGroup,
     number: u32,
-    /// Where partitions without a committed offset begin.
-    places: &'a [Place],
-    end: MemberEnd,
+    /// The start offsets for partitions without a committed offset.
+    starts: &'a [PartitionCursor],
+    end: MemberResult,
 }
 
 /// Why a generation ended for a member.
@@ -63,20 +68,20 @@ struct Member<'a> {
 enum Ended {
     Over,
     Rebalance,
-    /// The member vanishes, as after a crash, and comes back.
+    /// The member leaves without committing, as in a crash, and rejoins.
     Churn,
 }
 
 impl Member<'_> {
     fn run(&mut self) -> Result<(), LoadError> {
-        let mut coordinator = Coordinator::new(&self.job, &self.band.name);
-        while !self.band.is_over() && self.end.failure.is_none() {
-            let Some(given) = coordinator.join()? else {
+        let mut coordinator = Coordinator::new(&self.job, &self.group.name);
+        while !self.group.is_over() && self.end.failure.is_none() {
+            let Some(joined) = coordinator.join()? else {
                 continue;
             };
-            self.band
-                .joined(self.number, given.generation, given.members);
-            match self.generation(&mut coordinator, &given)? {
+            self.group
+                .joined(self.number, joined.generation, joined.members);
+            match self.generation(&mut coordinator, &joined)? {
                 Ended::Over => break,
                 Ended::Rebalance => {}
                 Ended::Churn => coordinator.leave(),
@@ -86,124 +91,124 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Reads its partitions until the group is done or its members change.
+    /// Consumes the assigned partitions until the group is done or rebalances.
     fn generation(
         &mut self,
         coordinator: &mut Coordinator<'_>,
-        given: &Given,
+        joined: &Joined,
     ) -> Result<Ended, LoadError> {
-        while !self.band.is_open() {
-            if coordinator.beat()? == Standing::Rebalance {
+        while !self.group.is_open() {
+            if coordinator.heartbeat()? == MemberStatus::Rebalance {
                 return Ok(Ended::Rebalance);
             }
-            if self.band.is_over() {
+            if self.group.is_over() {
                 return Ok(Ended::Over);
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
-        let let_go = AtomicBool::new(false);
-        let leash = Leash {
-            let_go: &let_go,
-            band: self.band,
+        let stop = AtomicBool::new(false);
+        let handle = MemberHandle {
+            stop: &stop,
+            group: self.group,
         };
-        let own = self.own_places(coordinator, &given.partitions)?;
+        let cursors = self.start_cursors(coordinator, &joined.partitions)?;
         let job = self.job;
         let (ended, ends) = thread::scope(|scope| {
-            let readers: Vec<_> = shares(job.route, &own, 1)
+            let readers: Vec<_> = shares(job.route, &cursors, 1)
                 .into_iter()
-                .map(|share| scope.spawn(move || read(&job, share, leash)))
+                .map(|share| scope.spawn(move || read(&job, share, handle)))
                 .collect();
-            let ended = self.stay(coordinator, &given.partitions, || {
+            let ended = self.keep_alive(coordinator, &joined.partitions, || {
                 readers.iter().any(|it| it.is_finished())
             });
-            let_go.store(true, Ordering::Relaxed);
-            let ends: Vec<ConsumerEnd> = readers
+            stop.store(true, Ordering::Relaxed);
+            let ends: Vec<ConsumerResult> = readers
                 .into_iter()
-                .map(|it| it.join().unwrap_or_else(|_| ConsumerEnd::panicked()))
+                .map(|it| it.join().unwrap_or_else(|_| ConsumerResult::panicked()))
                 .collect();
             (ended, ends)
         });
         for end in ends {
             self.end.side.absorb(&end.side);
-            self.end.readings.push((given.generation, end.reading));
+            self.end.readings.push((joined.generation, end.reading));
             self.end.failure = self.end.failure.take().or(end.failure);
         }
         let ended = ended?;
         if ended != Ended::Churn {
-            // A coordinator that has moved on refuses this, and the next reader reads some records
-            // again.
-            coordinator.commit(&self.stand(&given.partitions))?;
+            // If the generation is over the commit is rejected, and the next owner rereads some
+            // records.
+            coordinator.commit(&self.positions(&joined.partitions))?;
         }
         Ok(ended)
     }
 
     /// Sends heartbeats and commits while other threads read.
-    fn stay(
+    fn keep_alive(
         &self,
         coordinator: &mut Coordinator<'_>,
-        partitions: &[Global],
+        partitions: &[GlobalPartition],
         stopped: impl Fn() -> bool,
     ) -> Result<Ended, LoadError> {
         let since = Instant::now();
-        let (mut beaten, mut committed) = (since, since);
+        let (mut last_heartbeat, mut committed) = (since, since);
         loop {
-            if self.band.is_over() || stopped() {
+            if self.group.is_over() || stopped() {
                 return Ok(Ended::Over);
             }
-            if self.goes_away(since.elapsed()) {
+            if self.should_churn(since.elapsed()) {
                 return Ok(Ended::Churn);
             }
-            let mut standing = Standing::Member;
-            if beaten.elapsed() >= BEAT_EVERY {
-                beaten = Instant::now();
-                standing = coordinator.beat()?;
+            let mut status = MemberStatus::Member;
+            if last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL {
+                last_heartbeat = Instant::now();
+                status = coordinator.heartbeat()?;
             }
-            if standing == Standing::Member && committed.elapsed() >= COMMIT_EVERY {
+            if status == MemberStatus::Member && committed.elapsed() >= COMMIT_INTERVAL {
                 committed = Instant::now();
-                standing = coordinator.commit(&self.stand(partitions))?;
+                status = coordinator.commit(&self.positions(partitions))?;
             }
-            if standing == Standing::Rebalance {
+            if status == MemberStatus::Rebalance {
                 return Ok(Ended::Rebalance);
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// The first member of each group is the one that vanishes and comes back.
-    fn goes_away(&self, been: Duration) -> bool {
+    /// Returns true if it is time to leave and rejoin. Only each group's first member does so.
+    fn should_churn(&self, elapsed: Duration) -> bool {
         let every = self.job.plan.rejoin_every;
-        self.number == 0 && !self.band.has_ends() && every.is_some_and(|every| been >= every)
+        self.number == 0 && !self.group.has_ends() && every.is_some_and(|every| elapsed >= every)
     }
 
-    fn own_places(
+    fn start_cursors(
         &self,
         coordinator: &mut Coordinator<'_>,
-        partitions: &[Global],
-    ) -> Result<Vec<Place>, LoadError> {
+        partitions: &[GlobalPartition],
+    ) -> Result<Vec<PartitionCursor>, LoadError> {
         let committed = coordinator.committed(partitions)?;
         let begins = partitions
             .iter()
-            .filter_map(|it| self.places.get(*it as usize).copied());
-        let mut own: Vec<Place> = begins.collect();
-        for place in &mut own {
-            let found = committed.iter().find(|it| it.0 == place.partition);
-            place.next = found.map_or(place.next, |it| it.1);
-            place.end = i64::MAX;
-            self.band.note(place.partition, place.next);
+            .filter_map(|it| self.starts.get(*it as usize).copied());
+        let mut cursors: Vec<PartitionCursor> = begins.collect();
+        for cursor in &mut cursors {
+            let found = committed.iter().find(|it| it.0 == cursor.partition);
+            cursor.next = found.map_or(cursor.next, |it| it.1);
+            cursor.end = i64::MAX;
+            self.group.set_position(cursor.partition, cursor.next);
         }
-        Ok(own)
+        Ok(cursors)
     }
 
-    fn stand(&self, partitions: &[Global]) -> Vec<(Global, i64)> {
-        let at = |it: &Global| (*it, self.band.position(*it));
+    fn positions(&self, partitions: &[GlobalPartition]) -> Vec<(GlobalPartition, i64)> {
+        let at = |it: &GlobalPartition| (*it, self.group.position(*it));
         partitions.iter().map(at).collect()
     }
 }
 
-fn read(job: &Job<'_>, share: Share, leash: Leash<'_>) -> ConsumerEnd {
-    // Records that are there already are requested ahead. At the tail a second request would only
-    // wait behind the first.
-    let window = match leash.band.has_ends() || job.plan.backlog.0 > 0 {
+fn read(job: &Job<'_>, share: Share, handle: MemberHandle<'_>) -> ConsumerResult {
+    // Pipeline fetches for existing records. When tailing, a second fetch would only queue behind
+    // the first.
+    let window = match handle.group.has_ends() || job.plan.backlog.0 > 0 {
         true => job.plan.in_flight,
         false => 1,
     };
@@ -213,7 +218,7 @@ fn read(job: &Job<'_>, share: Share, leash: Leash<'_>) -> ConsumerEnd {
         depth: Depth::Head,
         to_the_end: false,
         window,
-        leash: Some(leash),
+        member: Some(handle),
     };
     consumer::consume(job, assignment)
 }

@@ -1,14 +1,14 @@
-//! The load engine: drives any Kafka-protocol broker and keeps account of what it was promised.
+//! The load engine: drives any Kafka-protocol broker and verifies every acknowledged record.
 //!
-//! Knows: schedules, pre-encoded batches, stamped records, the ledger, latency histograms,
-//! blocking sockets and the threads that own them, what /proc says about a local broker.
-//! Must not know: our broker, its rooms, presets, reports, how a run is shown.
+//! Knows: schedules, pre-encoded batches, stamped records, the ledger, latency histograms, blocking
+//! sockets and the threads that own them, /proc statistics of a local broker.
+//! Must not know: the broker's modules, presets, reports, how a run is displayed.
 //! May use: `base`, `wire`. Used by: `cli` (demo, `in_turn`), and by the `loadgen` package.
 //!
-//! Always: every record names its producer and its place in the stream; what was acknowledged is
-//! read back and compared, and a run with a loss reports no speed.
+//! Always: every record carries its producer and its position in the stream; acknowledged records
+//! are read back and compared, and a run that lost records reports no throughput.
 //!
-//! Begin at `plan::Plan`, then `run::run`.
+//! Start reading at `plan::Plan`, then `run::run`.
 
 mod error;
 pub mod plan;
@@ -21,14 +21,14 @@ mod route;
 mod window;
 
 mod batch;
-mod cargo;
-mod form;
+mod batch_pool;
+mod crc_delta;
+mod encoding;
 mod frame;
-mod linear;
 mod mixed;
 
 mod reader;
-mod replies;
+mod responses;
 
 pub mod admin;
 mod guarantees;
@@ -36,17 +36,17 @@ pub mod in_turn;
 mod measure;
 pub mod process;
 
-mod band;
-mod closed;
-mod conductor;
+mod closed_loop;
 mod consumer;
+mod consumer_group;
 mod coordinator;
+mod driver;
 mod end_to_end;
 mod follow;
 mod groups;
 mod member;
-mod open;
-mod places;
+mod open_loop;
+mod progress;
 mod rate;
 mod sender;
 mod sink;

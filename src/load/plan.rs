@@ -1,4 +1,4 @@
-//! What to do: the whole of a run, decided before it starts.
+//! The plan: all parameters of a load run, fixed before it starts.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,28 +10,29 @@ use super::stamp::STAMP_BYTES;
 use crate::base::ByteCount;
 use crate::wire::batch::Codec;
 
-/// A batch that Kafka accepts by default is at most 1 MiB and 12 bytes; brokers are asked for more.
+/// Maximum batch size. Above Kafka's default of 1 MiB + 12 bytes, the broker's limit must be
+/// raised.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
 
-/// More than any cluster has brokers.
+/// Maximum replication factor, more than any cluster has brokers.
 const REPLICAS_MAX: u16 = 1_000;
 
-/// Up to this number of producers times partitions, each partition has a connection of its own.
+/// Maximum producers times partitions for which each partition gets its own connection.
 const PARTITION_LANES_MAX: u64 = 256;
 
-/// The default of Kafka's producer.
+/// The default `linger.ms` of Kafka's producer.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// The memory for keyed and compressed batches, which are made ahead: 1 GiB at most.
-const MADE_AHEAD_BYTES_MAX: u64 = 1 << 30;
-/// Compressed batches made ahead for each stream. Their numbers are told apart modulo 16, which is
-/// more than can be in doubt at one place.
+/// Memory limit for pre-encoded keyed and compressed batches: 1 GiB.
+const PRE_ENCODED_BYTES_MAX: u64 = 1 << 30;
+/// The number of precompressed batches per stream. Their batch numbers are known only modulo 16,
+/// which is more than can be in doubt at any position.
 pub const PACKED_PER_STREAM: u64 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     Produce,
-    /// Fill the topic, then read it over and over.
+    /// Fill the topic, then read it repeatedly.
     Consume,
     /// Produce, and read the tail as it grows.
     Both,
@@ -39,84 +40,82 @@ pub enum Workload {
     EndToEnd,
 }
 
-/// How long the measured part lasts.
+/// The length of the measurement phase.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Length {
     Time(Duration),
-    /// This number of records, over all producers, or read over all consumers.
+    /// A total number of records, across all producers or all consumers.
     Records(u64),
 }
 
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub address: SocketAddr,
-    /// Made by the run, and deleted after it unless `keep_topic`. With several topics, the
-    /// beginning of their names.
+    /// The topic name, or the name prefix if there are several. The run creates the topics, and
+    /// deletes them unless `keep_topic` is set.
     pub topic: String,
     pub topics: u32,
-    /// Of each topic.
+    /// The number of partitions per topic.
     pub partitions: u32,
-    /// Copies of each partition, each on a broker of its own.
+    /// The replication factor.
     pub replicas: u16,
-    /// Topic configs, for all of them.
+    /// The configs of every topic.
     pub configs: Vec<(String, String)>,
     pub workload: Workload,
-    /// A record's value. Framing adds 8 to 10 bytes.
+    /// The size of record values. Framing adds 8 to 10 bytes.
     pub record_bytes: RecordSizes,
     pub keys: Keys,
-    /// The batch as it travels, or would without compression, head included, filled with as many
-    /// records as fit.
+    /// The uncompressed batch size, including the header. A batch holds as many records as fit.
     pub batch_bytes: ByteCount,
-    /// Compressed ahead; values are then words and not noise.
+    /// The codec. Batches are precompressed, and their values are text instead of random bytes.
     pub compression: Codec,
-    /// In an open loop a batch is sent after this time, full or not.
+    /// The time after which an open loop sends a batch that is not full.
     pub linger: Duration,
-    /// Batches in one Produce request, each for another partition.
+    /// The number of batches per Produce request, each for a different partition.
     pub request_batches: u32,
-    /// Producing connections, each of them a producer that sends to every partition in turn.
+    /// The number of producers. Each sends to all partitions round-robin.
     pub producers: u32,
-    /// Requests that a producer, or a consumer, has in flight.
+    /// The maximum number of in-flight requests per producer or consumer.
     pub in_flight: u32,
-    /// 1 or -1, as in Kafka. With 0 there is no reply: nothing is promised, and nothing says when a
-    /// request was done.
+    /// Kafka's `acks`: 1 or -1. Zero is not supported, since nothing could be verified or timed.
     pub acks: i16,
-    /// Producers ask for an id and number their batches, as Java's does by default.
+    /// Whether producers are idempotent, as the Java producer is by default.
     pub idempotent: bool,
-    /// Consumers of each group, which share the partitions.
+    /// The number of consumers per group.
     pub consumers: u32,
-    /// Groups of consumers, each of which reads everything.
+    /// The number of consumer groups; each reads all records.
     pub groups: u32,
-    /// The last group reads only this share of the partitions; the others read all.
+    /// The fraction of the partitions that the last group reads. Other groups read all.
     pub last_group_share: f64,
-    /// Whether consumers join their group and get their partitions there. Otherwise each takes its
-    /// share without asking.
+    /// Whether consumers use the group protocol. Otherwise partitions are assigned manually.
     pub joins: bool,
-    /// For groups that are joined: how often the first member vanishes and comes back.
+    /// With `joins`, how often each group's first member leaves without committing and rejoins.
     pub rejoin_every: Option<Duration>,
-    /// Connections that are opened before and do nothing.
+    /// The number of idle connections to hold open during the run.
     pub idle: u32,
     /// `fetch.max.bytes`.
     pub fetch_bytes: ByteCount,
     /// `max.partition.fetch.bytes`.
     pub fetch_partition_bytes: ByteCount,
-    /// Records per second over all producers: an open loop. None: a closed loop, as fast as the
-    /// broker answers.
+    /// The open-loop rate in records per second across all producers, or `None` for a closed loop
+    /// at maximum speed.
     pub rate: Option<u64>,
     pub warm_up: Duration,
     pub length: Length,
-    /// For `Consume`: how much is written to the topic first.
+    /// The number of bytes written before a `Consume` workload starts.
     pub fill: ByteCount,
-    /// For `Both` with groups that are joined: how much is in the topic already when the groups
-    /// begin to read. The run ends when they have caught up with the producers.
+    /// For `Both` with `joins`: the bytes written before the groups start reading. The run ends
+    /// when they have caught up with the producers.
     pub backlog: ByteCount,
-    /// How long the producers are measured without consumers before that, after the warm-up.
+    /// The duration of the baseline phase after the warm-up, which measures producers without
+    /// consumers.
     pub lead: Duration,
     pub seed: u64,
     pub keep_topic: bool,
 }
 
 impl Plan {
-    /// A small produce run against `address`.
+    /// Returns the plan for a small produce run against `address`.
     pub fn new(address: SocketAddr, topic: &str) -> Self {
         Self {
             address,
@@ -159,7 +158,7 @@ impl Plan {
         u64::from(self.topics) * u64::from(self.partitions)
     }
 
-    /// Together with the producers of the backlog, which have streams of their own.
+    /// Returns the number of producers, including the backlog's, which have separate streams.
     pub fn all_producers(&self) -> u32 {
         match self.backlog.0 {
             0 => self.producers,
@@ -167,26 +166,25 @@ impl Plan {
         }
     }
 
-    /// Whether producers and consumers follow leaders that change, and producers resend what was
-    /// not answered.
+    /// Returns true if clients follow leader changes and producers resend unacknowledged batches.
     pub fn follows(&self) -> bool {
         self.is_replicated() && self.obstacle_to_following().is_none()
     }
 
-    /// Whether a producer has a connection for each partition, so that the stall of every partition
-    /// is measured by itself. Otherwise it has one for each leader.
+    /// Returns true if producers use one connection per partition, which measures each partition's
+    /// stall separately, instead of one per leader.
     pub(super) fn has_lane_per_partition(&self) -> bool {
         let lanes = u64::from(self.producers) * self.all_partitions();
         // An end-to-end run uses only its first lane.
         self.follows() && (lanes <= PARTITION_LANES_MAX || self.workload == Workload::EndToEnd)
     }
 
-    /// Whether a partition can get another leader when its broker fails.
+    /// Returns true if partitions are replicated, and so can fail over.
     pub(super) fn is_replicated(&self) -> bool {
         self.replicas > 1
     }
 
-    /// Why the producers cannot resend batches to a new leader, if they cannot.
+    /// Returns the reason why producers cannot resend batches to a new leader, if any.
     pub(super) fn obstacle_to_following(&self) -> Option<&'static str> {
         // An open loop limits its window by itself, but a backlog is produced in a closed loop.
         let has_window = self.rate.is_none() || self.backlog.0 > 0;
@@ -199,12 +197,12 @@ impl Plan {
         }
     }
 
-    /// Whether old records may be deleted while the run goes on.
+    /// Returns true if retention may delete records during the run.
     pub fn expires(&self) -> bool {
         self.configs.iter().any(|it| it.0.starts_with("retention."))
     }
 
-    /// The name of the `index`-th topic. With several, all names are of one length.
+    /// Returns the name of topic number `index`. All names have the same length.
     pub fn topic_name(&self, index: u32) -> String {
         match self.topics {
             1 => self.topic.clone(),
@@ -212,13 +210,13 @@ impl Plan {
         }
     }
 
-    /// Whether batches must be put together for every request.
+    /// Returns true if requests must be re-encoded for every send instead of patched in place.
     pub fn is_mixed(&self) -> bool {
         self.topics > 1 || self.keys != Keys::None || self.compression != Codec::None
     }
 
-    /// The most records of a batch. At a fixed rate that is what comes within the linger, for each
-    /// of this number of leaders: all batches of a request fill at once.
+    /// Returns the maximum records per batch. At a fixed rate, that is the number due within the
+    /// linger while all batches for all `leaders` fill concurrently.
     pub fn batch_records_max(&self, leaders: usize) -> u32 {
         let Some(rate) = self.rate else {
             return u32::MAX;
@@ -229,14 +227,14 @@ impl Plan {
         each.clamp(1.0, f64::from(u32::MAX)) as u32
     }
 
-    /// On average over this number of leaders. A request has at most one batch for each partition
-    /// of its leader: just one, if each partition has its own lane.
+    /// Returns the average batches per request with `leaders` leaders. A request has at most one
+    /// batch per partition of its leader, so just one if each partition has its own lane.
     pub(super) fn batches_per_request(&self, leaders: usize) -> f64 {
         let partitions = self.all_partitions() as f64 / leaders as f64;
         f64::from(self.request_batches).min(partitions)
     }
 
-    /// Refuses a plan that cannot be run, before anything is changed.
+    /// Validates the plan without contacting a broker.
     pub fn check(&self) -> Result<(), LoadError> {
         self.check_records()?;
         refuse(self.partitions == 0, "at least one partition")?;
@@ -246,7 +244,7 @@ impl Plan {
         )?;
         refuse(
             !matches!(self.replicas, 1..=REPLICAS_MAX),
-            "1 to 1,000 copies of a partition",
+            "1 to 1,000 replicas per partition",
         )?;
         refuse(self.in_flight == 0, "at least one request in flight")?;
         refuse(
@@ -310,7 +308,7 @@ impl Plan {
         )?;
         refuse(
             self.keys != Keys::None && self.request_batches > 1,
-            "keyed batches travel one to a request",
+            "with keys, a request carries only one batch",
         )?;
         let shapes = match self.keys {
             Keys::None => 0,
@@ -321,8 +319,8 @@ impl Plan {
             _ => u64::from(self.producers) * self.all_partitions() * PACKED_PER_STREAM,
         };
         refuse(
-            (shapes + packed).saturating_mul(self.batch_bytes.0) > MADE_AHEAD_BYTES_MAX,
-            "keyed batches are made ahead for every partition, compressed ones 16 for every \
+            (shapes + packed).saturating_mul(self.batch_bytes.0) > PRE_ENCODED_BYTES_MAX,
+            "keyed batches are pre-encoded for every partition, compressed ones 16 for every \
              partition of every producer: that is more than 1 GiB",
         )
     }

@@ -1,4 +1,4 @@
-//! What the kernel says about a process and about the disk under a folder.
+//! Process and disk statistics from /proc and /sys.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -8,44 +8,43 @@ use std::path::{Path, PathBuf};
 const TICKS_PER_SECOND: f64 = 100.0;
 const SECTOR_BYTES: u64 = 512;
 
-/// A process, at one moment. Counts are since its start.
+/// A snapshot of a process's resource usage. Counters are cumulative since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessSample {
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
-    /// Of the threads that there are now: the kernel keeps no count of those that have ended.
+    /// The context switches of live threads; the kernel keeps no count for exited threads.
     pub context_switches: u64,
 }
 
-/// A whole disk, at one moment. Counts are since boot, and include all programs that use it.
+/// A snapshot of a whole disk's counters, cumulative since boot and across all processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskSample {
     pub written_bytes: u64,
-    /// Given back to the device, by a file system that tells it of freed blocks.
+    /// The bytes that the file system has discarded (TRIM).
     pub discarded_bytes: u64,
     pub flushes: u64,
 }
 
 impl ProcessSample {
-    /// None if there is no such process, or if it has ended and was not waited for: then it has no
-    /// memory.
+    /// Samples a process. Returns `None` if it does not exist or is a zombie.
     pub fn of(pid: u32) -> Option<Self> {
-        let folder = PathBuf::from(format!("/proc/{pid}"));
-        let stat = fs::read_to_string(folder.join("stat")).ok()?;
+        let directory = PathBuf::from(format!("/proc/{pid}"));
+        let stat = fs::read_to_string(directory.join("stat")).ok()?;
         // The name in parentheses may hold spaces; what follows does not.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let ticks: f64 =
             fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
-        let status = fs::read_to_string(folder.join("status")).ok()?;
+        let status = fs::read_to_string(directory.join("status")).ok()?;
         let resident = number_after(&status, "VmRSS:")? * 1024;
         Some(Self {
             cpu_seconds: ticks / TICKS_PER_SECOND,
             resident_bytes: resident,
-            context_switches: context_switches(&folder),
+            context_switches: context_switches(&directory),
         })
     }
 
-    /// All of them together, if all are there. None if there are none.
+    /// Sums the samples of `pids`. Returns `None` if the list is empty or a process is missing.
     pub fn of_all(pids: &[u32]) -> Option<Self> {
         let samples: Option<Vec<Self>> = pids.iter().map(|pid| Self::of(*pid)).collect();
         samples?.into_iter().reduce(Self::and)
@@ -64,12 +63,12 @@ impl ProcessSample {
     }
 }
 
-/// Where a process keeps its data: the folder of the largest file that it has open for writing.
-/// None if there is none, or if we may not look.
+/// Guesses a process's data directory: that of the largest file it has open for writing. Returns
+/// `None` if there is no such file or permission is denied.
 pub fn data_folder(pid: u32) -> Option<PathBuf> {
     let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
     let written = open.filter_map(|link| {
-        // The link's own mode says what the file is open for.
+        // The symlink's permission bits reflect the file's open mode.
         let is_written = link.metadata().ok()?.mode() & 0o200 != 0;
         let path = fs::read_link(link.path()).ok()?;
         let file = fs::metadata(&path).ok()?;
@@ -79,10 +78,10 @@ pub fn data_folder(pid: u32) -> Option<PathBuf> {
     largest.parent().map(Path::to_path_buf)
 }
 
-/// Of all threads but those of the kernel that work for io_uring: they last for seconds, and their
-/// counts end with them.
-fn context_switches(folder: &Path) -> u64 {
-    let Ok(tasks) = fs::read_dir(folder.join("task")) else {
+/// Sums the context switches of all threads except io_uring workers, which live for seconds and
+/// lose their counts on exit.
+fn context_switches(directory: &Path) -> u64 {
+    let Ok(tasks) = fs::read_dir(directory.join("task")) else {
         return 0;
     };
     let statuses = tasks
@@ -107,9 +106,9 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
 }
 
 impl DiskSample {
-    /// The disk that holds `folder`.
-    pub fn under(folder: &Path) -> Option<Self> {
-        let stat = fs::read_to_string(disk_folder(folder)?.join("stat")).ok()?;
+    /// Samples the disk that holds `directory`.
+    pub fn under(directory: &Path) -> Option<Self> {
+        let stat = fs::read_to_string(sysfs_disk(directory)?.join("stat")).ok()?;
         let fields: Vec<u64> = stat.split_whitespace().flat_map(str::parse).collect();
         Some(Self {
             written_bytes: fields.get(6)? * SECTOR_BYTES,
@@ -118,28 +117,28 @@ impl DiskSample {
         })
     }
 
-    /// Bytes written and discarded since an earlier sample.
+    /// Returns the bytes written and discarded since the sample `before`.
     pub fn work_since(self, before: Self) -> u64 {
         let written = self.written_bytes.saturating_sub(before.written_bytes);
         written + self.discarded_bytes.saturating_sub(before.discarded_bytes)
     }
 }
 
-/// /sys's folder of the whole disk: flushes are not counted by partition.
-fn disk_folder(folder: &Path) -> Option<PathBuf> {
-    let device = fs::metadata(folder).ok()?.dev();
+/// Returns the sysfs directory of the whole disk, since flushes are not counted per partition.
+fn sysfs_disk(directory: &Path) -> Option<PathBuf> {
+    let device = fs::metadata(directory).ok()?.dev();
     let (major, minor) = (
         (device >> 8) & 0xfff,
         (device & 0xff) | ((device >> 12) & 0xfff00),
     );
-    let folder = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    if folder.join("partition").exists() {
-        return folder.parent().map(Path::to_path_buf);
+    let directory = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    if directory.join("partition").exists() {
+        return directory.parent().map(Path::to_path_buf);
     }
-    Some(folder)
+    Some(directory)
 }
 
-/// What stands at the head of every report.
+/// The hardware and kernel description at the top of every report.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 pub struct Machine {
     pub cpu: String,
@@ -177,14 +176,15 @@ mod tests {
 
     use super::*;
 
-    /// A folder of its own, gone when the test ends.
+    /// A temporary directory that is removed on drop.
     struct Scratch(PathBuf);
 
     impl Scratch {
         fn new(name: &str) -> Self {
-            let folder = std::env::temp_dir().join(format!("load-{name}-{}", std::process::id()));
-            fs::create_dir_all(&folder).unwrap();
-            Self(fs::canonicalize(folder).unwrap())
+            let directory =
+                std::env::temp_dir().join(format!("load-{name}-{}", std::process::id()));
+            fs::create_dir_all(&directory).unwrap();
+            Self(fs::canonicalize(directory).unwrap())
         }
     }
 
@@ -195,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_and_flushed_is_counted_on_the_disk_below_the_folder() {
+    fn writes_and_flushes_are_counted_on_the_underlying_disk() {
         let scratch = Scratch::new("disk");
         let Some(before) = DiskSample::under(&scratch.0) else {
-            // File systems in memory or in layers have none.
+            // In-memory and overlay file systems have no disk.
             let major = (fs::metadata(&scratch.0).unwrap().dev() >> 8) & 0xfff;
             return assert_eq!(major, 0, "a disk that is not found");
         };
@@ -209,7 +209,7 @@ mod tests {
 
         let after = DiskSample::under(&scratch.0).unwrap();
         assert!(after.written_bytes >= before.written_bytes + (1 << 20));
-        let cache = disk_folder(&scratch.0).unwrap().join("queue/write_cache");
+        let cache = sysfs_disk(&scratch.0).unwrap().join("queue/write_cache");
         if fs::read_to_string(cache).is_ok_and(|it| it == "write back\n") {
             assert!(after.flushes > before.flushes, "{before:?} {after:?}");
         }
@@ -223,7 +223,7 @@ mod tests {
         fs::write(&small, "1").unwrap();
         fs::write(&large, "two").unwrap();
         let append = |file: &Path| fs::File::options().append(true).open(file).unwrap();
-        // It reads more than both.
+        // The file on standard input is larger than both, but is open only for reading.
         let mut child = std::process::Command::new("sleep")
             .arg("60")
             .stdin(fs::File::open("/proc/self/exe").unwrap())
@@ -249,10 +249,10 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_has_ended_has_no_memory_of_zero() {
+    fn a_zombie_process_yields_no_sample() {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let status = format!("/proc/{}/status", child.id());
-        // Until it is waited for it has a status, but no memory.
+        // A zombie has a status file, but no memory.
         let ended = || fs::read_to_string(&status).unwrap().contains("\nState:\tZ");
         while !ended() {
             std::thread::yield_now();

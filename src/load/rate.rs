@@ -1,28 +1,28 @@
-//! Whether an open loop kept its rate.
+//! Determines whether an open loop achieved its target rate.
 //!
-//! Records per second cannot decide that: a short run loses a large part of its time to the start
-//! of the schedule and to the requests that are in flight at its end, and in a run of a fixed
-//! number of records some lanes finish before others. So the run is compared with its schedule.
+//! Records per second would mislead: a short run loses much of its time to the schedule's start
+//! delay and to requests in flight at its end, and with a fixed record count some lanes finish
+//! early. So the run is compared with its schedule.
 
 use std::ops::Range;
 
-use super::open::Schedule;
+use super::open_loop::Schedule;
 use super::route::Lane;
 
-/// Requests that became due this shortly before the end of the run may still be in flight.
+/// The grace period at the end of a run, in which due requests may still be in flight.
 const IN_FLIGHT_NS: u64 = 100_000_000;
 
-/// The measured part of an open loop.
+/// The measurement phase of an open-loop run.
 pub struct Measured<'a> {
     pub schedule: &'a Schedule<'a>,
-    /// Each lane, and the records in one of its requests.
+    /// Each lane, with its number of records per request.
     pub lanes: Vec<(Lane, u64)>,
-    /// In nanoseconds since the run began.
+    /// The start and end of the phase, in nanoseconds since the run started.
     pub time: Range<u64>,
 }
 
 impl Measured<'_> {
-    /// For a run of a fixed duration: `acknowledged` records as a share of those that were due.
+    /// Returns `acknowledged` as a fraction of the records due, for a run of fixed duration.
     pub fn share_of_due(&self, acknowledged: u64) -> f64 {
         let due = |&(lane, request_records): &(Lane, u64)| {
             let requests = |at_ns| self.schedule.records_due(lane, at_ns) / request_records;
@@ -31,7 +31,7 @@ impl Measured<'_> {
         share(acknowledged, self.lanes.iter().map(due).sum())
     }
 
-    /// For a run of `quota` records in each lane: the scheduled duration as a share of the actual.
+    /// Returns the scheduled duration as a fraction of the actual, for `quota` records per lane.
     pub fn share_of_duration(&self, quota: u64) -> f64 {
         let last_due_ns = |&(lane, request_records): &(Lane, u64)| {
             let before = self.schedule.records_due(lane, self.time.start);
@@ -49,7 +49,7 @@ impl Measured<'_> {
     }
 }
 
-/// From 0 to 1.
+/// Returns `part / whole`, capped at 1.
 fn share(part: u64, whole: u64) -> f64 {
     match part >= whole {
         true => 1.0,
@@ -63,7 +63,8 @@ mod tests {
     use crate::load::Plan;
     use crate::load::route::{Numbering, Route};
 
-    /// 300 records/s in requests of one record: 100 to the first leader and 200 to the second.
+    /// Evaluates `share` in percent at 300 single-record requests/s, split 100 and 200 over two
+    /// leaders.
     fn percent(time_ms: Range<u64>, share: impl FnOnce(&Measured<'_>) -> f64) -> u32 {
         let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
         (plan.partitions, plan.request_batches) = (3, 1);

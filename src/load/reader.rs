@@ -1,11 +1,11 @@
-//! Reads replies from a socket with few large receives, in place.
+//! Reads responses from a socket with few large reads, for parsing in place.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::TcpStream;
 
 use super::LoadError;
 
-/// A buffer over a socket. A time-out loses nothing: what has come stays for the next call.
+/// A buffered socket reader. Buffered bytes survive a timeout.
 pub struct Reader {
     stream: TcpStream,
     buffer: Vec<u8>,
@@ -14,11 +14,11 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Of a socket that others write to.
+    /// Creates a reader on a clone of `stream`, leaving the original for writing.
     pub fn of(stream: &TcpStream, capacity: usize) -> Result<Self, LoadError> {
-        let own = stream.try_clone();
-        let own = own.map_err(LoadError::socket("sharing a socket"))?;
-        Ok(Self::new(own, capacity))
+        let clone = stream.try_clone();
+        let clone = clone.map_err(LoadError::socket("sharing a socket"))?;
+        Ok(Self::new(clone, capacity))
     }
 
     pub fn new(stream: TcpStream, capacity: usize) -> Self {
@@ -30,8 +30,8 @@ impl Reader {
         }
     }
 
-    /// The next `count` bytes, waited for, not taken.
-    // Inlined, because a reply has some twenty fields: most of what reading one costs is this.
+    /// Waits for the next `count` bytes and returns them without consuming them.
+    // Inlined: a response has some twenty fields, and this call dominates the cost of parsing it.
     #[inline]
     pub fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
         if self.end - self.start < count {
@@ -40,14 +40,14 @@ impl Reader {
         Ok(&self.buffer[self.start..self.start + count])
     }
 
-    /// Waits for the whole of the next frame, so that nothing in it has to be waited for.
+    /// Waits until the next frame is fully buffered, so that parsing it cannot block.
     pub fn await_frame(&mut self) -> io::Result<()> {
         let length = self.peek(4)?;
         let length = u32::from_be_bytes([length[0], length[1], length[2], length[3]]);
         self.peek(4 + length as usize).map(|_| ())
     }
 
-    /// Takes `count` bytes that `peek` has shown.
+    /// Consumes `count` bytes that `peek` has returned.
     #[inline]
     pub fn take(&mut self, count: usize) {
         self.start += count;
@@ -57,7 +57,7 @@ impl Reader {
         }
     }
 
-    /// Takes `count` bytes, waited for, without looking.
+    /// Discards the next `count` bytes, waiting for them if needed.
     pub fn skip(&mut self, count: usize) -> io::Result<()> {
         let mut left = count;
         loop {
@@ -71,18 +71,18 @@ impl Reader {
         }
     }
 
-    /// Whether a whole frame has come already.
+    /// Returns true if a complete frame is buffered.
     pub fn has_frame(&self) -> bool {
         let here = &self.buffer[self.start..self.end];
         here.first_chunk::<4>()
             .is_some_and(|length| here.len() - 4 >= u32::from_be_bytes(*length) as usize)
     }
 
-    /// Takes what has come, from a socket that does not wait. True if there may be more.
+    /// Reads once from a non-blocking socket. Returns true if more data may be available.
     pub fn receive_once(&mut self) -> io::Result<bool> {
         if self.end == self.buffer.len() {
-            // One more byte than it holds: a frame that fills it needs a larger one.
-            self.make_room(self.end - self.start + 1);
+            // Reserve one extra byte, so that the buffer grows if a single frame fills it.
+            self.reserve(self.end - self.start + 1);
         }
         let before = self.end;
         while self.end == before {
@@ -91,8 +91,8 @@ impl Reader {
         Ok(self.end == self.buffer.len())
     }
 
-    /// For `count` bytes from the next on.
-    fn make_room(&mut self, count: usize) {
+    /// Compacts or grows the buffer so that it can hold `count` bytes from the read position.
+    fn reserve(&mut self, count: usize) {
         if self.start + count > self.buffer.len() {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
@@ -103,10 +103,10 @@ impl Reader {
         }
     }
 
-    /// Makes room for `count` bytes, and waits for them.
+    /// Reads until at least `count` bytes are buffered.
     #[cold]
     fn receive_all(&mut self, count: usize) -> io::Result<()> {
-        self.make_room(count);
+        self.reserve(count);
         while self.end - self.start < count {
             self.receive()?;
         }

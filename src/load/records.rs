@@ -1,31 +1,31 @@
-//! What records look like: how long they are, and under which keys.
+//! The size and key distributions of generated records.
 
 use crate::base::ByteCount;
 use crate::base::random::Random;
 use crate::wire::partitioner::partition_of;
 
-/// The most different lengths in one run: each needs its own tables for stamps.
+/// Maximum number of distinct value sizes in a run; each needs its own CRC tables.
 pub const SIZES_MAX: usize = 16;
-/// How long a key is: a decimal number with leading zeros.
+/// The length of a key, which is a zero-padded decimal number.
 pub const KEY_BYTES: usize = 10;
-/// What YCSB calls zipfian: the n-th key comes up in proportion to n to the power of minus this.
+/// YCSB's zipfian exponent s: the frequency of the n-th key is proportional to n^-s.
 const ZIPF_EXPONENT: f64 = 0.99;
 
-/// The length of values.
+/// The distribution of value sizes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordSizes {
     Fixed(ByteCount),
-    /// Sixteen lengths at equal distances, both ends among them, equally often.
+    /// Sixteen evenly spaced, equally likely sizes from `least` to `most`, inclusive.
     Uniform {
         least: ByteCount,
         most: ByteCount,
     },
-    /// Lengths and how often each comes up, in proportion.
+    /// Explicit sizes with relative weights.
     Weighted(Vec<(ByteCount, u32)>),
 }
 
 impl RecordSizes {
-    /// Every length, and its weight.
+    /// Returns each size with its weight.
     pub fn classes(&self) -> Vec<(usize, u64)> {
         match self {
             Self::Fixed(bytes) => vec![(bytes.as_usize(), 1)],
@@ -56,7 +56,7 @@ impl From<ByteCount> for RecordSizes {
     }
 }
 
-/// Draws from classes by their weights.
+/// Picks the index of a size class at random, by weight.
 pub fn draw(classes: &[(usize, u64)], random: &mut Random) -> usize {
     let total: u64 = classes.iter().map(|it| it.1).sum();
     let mut left = random.below(total.max(1));
@@ -69,26 +69,26 @@ pub fn draw(classes: &[(usize, u64)], random: &mut Random) -> usize {
     0
 }
 
-/// Which keys come up how often.
+/// The distribution of record keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Keys {
-    /// No record has a key; partitions take turns.
+    /// No keys; batches go to partitions round-robin.
     #[default]
     None,
-    /// This number of keys, equally often.
+    /// This many distinct keys, uniformly distributed.
     Uniform(u32),
-    /// This number of keys, a few of them most of the time.
+    /// This many distinct keys, with a Zipf distribution.
     Zipf(u32),
 }
 
-/// The keys of each partition of a topic, as Kafka's partitioner deals them.
+/// The keys of each partition of a topic, as assigned by Kafka's default partitioner.
 pub struct KeySpread {
     partitions: Vec<PartitionKeys>,
 }
 
 #[derive(Default)]
 struct PartitionKeys {
-    /// Each key, and the weight of all up to it.
+    /// Each key with its cumulative weight.
     keys: Vec<(u32, f64)>,
 }
 
@@ -112,12 +112,12 @@ impl Keys {
 }
 
 impl KeySpread {
-    /// A partition's share of the load, in proportion to others.
+    /// Returns a partition's relative share of the load.
     pub fn weight(&self, partition: u32) -> f64 {
         self.partitions[partition as usize].weight()
     }
 
-    /// A key of this partition, by weight.
+    /// Picks a key of `partition` at random, by weight.
     pub fn draw(&self, partition: u32, random: &mut Random) -> [u8; KEY_BYTES] {
         let keys = &self.partitions[partition as usize];
         let at = random.below(1 << 53) as f64 / (1_u64 << 53) as f64 * keys.weight();

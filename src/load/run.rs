@@ -1,4 +1,5 @@
-//! A whole run: make the topic, drive it, read everything back, judge, delete.
+//! A complete run: creates the topics, applies the load, verifies all records, and deletes the
+//! topics.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -7,27 +8,27 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::admin::Admin;
-use super::cargo::Cargo;
-use super::conductor::{Conductor, join_producers, start_producers};
-use super::consumer::Place;
-use super::follow::{ask_any, begins, ends};
-use super::form::Form;
-use super::groups::{Gathered, GroupOutcome, GroupTask};
+use super::batch_pool::BatchPool;
+use super::consumer::PartitionCursor;
+use super::driver::{RunDriver, join_producers, start_producers};
+use super::encoding::Encoding;
+use super::follow::{ends, log_starts, with_any_broker};
+use super::groups::{GroupOutcome, GroupResults, GroupTask};
 use super::guarantees::Guarantees;
-use super::ledger::{Ledger, Reading, Verdict};
+use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Latencies, Phase, Shared, Side};
-use super::open::Schedule;
+use super::open_loop::Schedule;
 use super::rate::Measured;
 use super::records::KeySpread;
 use super::route::Route;
-use super::sender::{Job, ProducerEnd, connect};
+use super::sender::{Job, ProducerResult, connect};
 use super::verify::verify;
 use super::{Length, LoadError, Plan, WindowScope, Workload};
 use crate::base::ByteCount;
 use crate::wire::ErrorCode;
 
-/// Of what is being deleted meanwhile.
-const CHECKS_MAX: u32 = 10;
+/// Maximum verification attempts while retention is deleting records.
+const VERIFY_ATTEMPTS_MAX: u32 = 10;
 
 /// The progress of a run, for its observer.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub struct Tick {
     pub recent: Option<Latencies>,
 }
 
-/// Watches a run; samples the broker where the measured part begins and ends.
+/// Callbacks for a run's progress, used for example to sample the broker around the measurement.
 pub trait Observer {
     fn stage(&mut self, _what: &str) {}
     fn measuring_begins(&mut self) {}
@@ -55,46 +56,46 @@ pub trait Observer {
 pub struct Outcome {
     pub produced: Side,
     pub consumed: Side,
-    /// The measured part.
+    /// The duration of the measurement phase.
     pub elapsed: Duration,
     pub verdict: Verdict,
     pub batch_records: u32,
-    /// The average size of a batch as it travels.
+    /// The average size of a batch on the wire.
     pub batch_bytes: ByteCount,
     /// How long it took to create the topics, until all partitions had leaders.
     pub made_in: Duration,
-    /// How long the broker then took to describe all topics that it has.
+    /// The duration of a Metadata request for all topics, after their creation.
     pub described_in: Duration,
-    /// Why the run broke off, if it did.
+    /// The error that aborted the run, if any.
     pub failure: Option<LoadError>,
-    /// Why the records could not be read back, if so. `verdict` is empty then.
+    /// The reason why verification could not run, if any. `verdict` is then empty.
     pub not_read_back: Option<String>,
-    /// (since the run began, records produced, records consumed), ten times a second.
+    /// Samples of (time since start, records produced, records consumed), ten per second.
     pub samples: Vec<(Duration, u64, u64)>,
-    /// (since the run began, p99 of the latencies in the second before), of the measured part.
+    /// Samples of (time since start, p99 latency of the preceding second) during measurement.
     pub pace: Vec<(Duration, Duration)>,
-    /// Records per second that the plan asks for.
+    /// The plan's target rate in records per second.
     pub rate_wanted: Option<u64>,
-    /// The share of that rate that the producers kept, from 0 to 1. It is taken against their
-    /// schedule, so that the start and the end of a short run do not lower it.
+    /// The achieved fraction of the target rate, from 0 to 1. It is measured against the schedule,
+    /// so that the start and end of a short run do not lower it.
     pub rate_kept: Option<f64>,
     /// Replicas, `acks` and durability, as the broker described them before the run.
     pub guarantees: Option<Guarantees>,
-    /// The results of groups that were joined.
+    /// The result of each consumer group, if the group protocol was used.
     pub groups: Vec<GroupOutcome>,
-    /// Consumers followed producers without a fixed rate. Their waits only show how fast records
-    /// came, so the run's latency is the producers'.
+    /// Whether consumers tailed closed-loop producers. Their fetch times then only reflect the
+    /// arrival rate, so the run reports the producers' latency.
     pub is_chase: bool,
 }
 
 impl Outcome {
-    /// Whether the run may report a speed: it ran to its end, no batch was refused, and
-    /// everything acknowledged was read back as it was sent.
+    /// Returns true if the results are valid: the run completed, no batch was rejected, and every
+    /// acknowledged record was read back intact.
     pub fn holds(&self) -> bool {
         self.failure.is_none() && self.verdict.holds() && self.errors().is_empty()
     }
 
-    /// The latencies of the side that the run is about.
+    /// Returns the run's primary latencies: the consumers' if meaningful, otherwise the producers'.
     pub fn latencies(&self) -> &Latencies {
         match self.is_chase || self.consumed.latencies.is_empty() {
             true => &self.produced.latencies,
@@ -102,13 +103,14 @@ impl Outcome {
         }
     }
 
-    /// True if the run broke off after it had retried in vain. More requests would wait as long.
+    /// Returns true if the run aborted after exhausting its retries, so more requests would time
+    /// out too.
     fn has_lost_cluster(&self, plan: &Plan) -> bool {
         let is_outage = |error: &LoadError| match error {
             LoadError::Refused { code, .. } => {
                 ErrorCode::from_i16(*code).is_some_and(|it| it.is_retriable())
             }
-            other => other.may_pass(),
+            other => other.is_retriable(),
         };
         plan.follows() && self.failure.as_ref().is_some_and(is_outage)
     }
@@ -120,7 +122,7 @@ impl Outcome {
         self.groups = groups;
     }
 
-    /// Kafka error codes and how many batches they answered.
+    /// Returns the number of batches rejected with each Kafka error code.
     pub fn errors(&self) -> BTreeMap<i16, u64> {
         let mut errors = self.produced.errors.clone();
         for (code, count) in &self.consumed.errors {
@@ -130,12 +132,13 @@ impl Outcome {
     }
 }
 
-/// Runs `plan` and judges it. An error means that there was nothing to judge.
+/// Runs `plan` and verifies the records. An error means that the run produced no outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadError> {
     run_with_scope(plan, WindowScope::Leader, observer)
 }
 
-/// As `run`. With `WindowScope::Producer`, brokers get the same load however many ids they list.
+/// Runs `plan` with the given window scope. With `WindowScope::Producer`, a broker gets the same
+/// load however many broker ids it lists.
 pub fn run_with_scope(
     plan: &Plan,
     scope: WindowScope,
@@ -144,13 +147,13 @@ pub fn run_with_scope(
     plan.check()?;
     let spread = plan.keys.spread(plan.partitions);
     let mut admin = Admin::connect(plan.address)?;
-    let form = admin.form()?;
+    let encoding = admin.form()?;
     admin.check_topics(plan)?;
-    observer.stage("making the topic");
-    let making = Instant::now();
-    let made = admin.create_topics(plan).map(|()| making.elapsed());
+    observer.stage("creating the topic");
+    let started = Instant::now();
+    let created = admin.create_topics(plan).map(|()| started.elapsed());
     let mut brokers = vec![plan.address];
-    let ran = made.and_then(|made_in| {
+    let ran = created.and_then(|made_in| {
         let route = match plan.has_lane_per_partition() {
             true => admin.route_by_partition(plan, spread.as_ref())?,
             false => admin.route(plan, spread.as_ref())?,
@@ -158,7 +161,7 @@ pub fn run_with_scope(
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
         let guarantees = Some(admin.guarantees(plan)?);
-        let outcome = on_topics(plan, scope, spread.as_ref(), &route, form, observer)?;
+        let outcome = run_workload(plan, scope, spread.as_ref(), &route, encoding, observer)?;
         Ok(Outcome {
             made_in,
             described_in,
@@ -168,7 +171,7 @@ pub fn run_with_scope(
             ..outcome
         })
     });
-    // Also after a failure: the broker may be in real use, and the topics would be left there.
+    // Clean up after a failure too, since the broker may be in production use.
     if !plan.keep_topic && !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
         let groups = ran.iter().flat_map(|it| &it.groups);
         let groups: Vec<String> = groups.map(|it| it.name.clone()).collect();
@@ -177,11 +180,11 @@ pub fn run_with_scope(
             admin.delete_groups(&groups)
         };
         let deleted = match plan.is_replicated() {
-            // The broker that was asked first may be gone.
-            true => ask_any(&brokers, delete),
+            // The bootstrap broker may be down.
+            true => with_any_broker(&brokers, delete),
             false => delete(&mut admin),
         };
-        // The report of a run that broke off matters more than this second failure.
+        // The report of an aborted run matters more than a failed cleanup.
         if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
             deleted?;
         }
@@ -189,13 +192,13 @@ pub fn run_with_scope(
     ran
 }
 
-/// The run itself, on topics that exist.
-fn on_topics(
+/// Runs the workload on existing topics.
+fn run_workload(
     plan: &Plan,
     scope: WindowScope,
     spread: Option<&KeySpread>,
     route: &Route,
-    form: Form,
+    encoding: Encoding,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     let scope = match plan.has_lane_per_partition() {
@@ -207,8 +210,8 @@ fn on_topics(
         true => 1,
         false => route.leaders.len(),
     };
-    let cargo = &Cargo::new(plan, spread, requests_filling);
-    let places = places(&ends(plan, route)?, None);
+    let batches = &BatchPool::new(plan, spread, requests_filling);
+    let cursors = cursors(&ends(plan, route)?, None);
     let idle: Vec<TcpStream> = (0..plan.idle)
         .map(|_| connect(plan.address))
         .collect::<Result<_, _>>()?;
@@ -216,30 +219,30 @@ fn on_topics(
     let shared = Shared::new();
     let job = Job {
         plan,
-        cargo,
+        batches,
         route,
         shared: &shared,
-        form,
+        encoding,
         scope,
         schedule: None,
         quota: None,
     };
     let ran = match plan.workload {
-        Workload::Consume => replay(&job, &places, observer),
-        Workload::Produce | Workload::Both | Workload::EndToEnd => live(&job, &places, observer),
+        Workload::Consume => replay(&job, &cursors, observer),
+        Workload::Produce | Workload::Both | Workload::EndToEnd => live(&job, &cursors, observer),
     };
     drop(idle);
     Ok(Outcome {
-        batch_records: cargo.records,
-        batch_bytes: ByteCount(cargo.batch_bytes),
+        batch_records: batches.records,
+        batch_bytes: ByteCount(batches.batch_bytes),
         ..ran?
     })
 }
 
-/// Producing, with or without consumers at the tail; then everything is read back.
+/// Runs a producing workload, with or without tailing consumers, then verifies all records.
 fn live(
     job: &Job<'_>,
-    places: &[Place],
+    cursors: &[PartitionCursor],
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     let plan = job.plan;
@@ -252,7 +255,7 @@ fn live(
             observer,
         )?,
     };
-    let (records, now) = (job.cargo.records, job.shared.now_ns());
+    let (records, now) = (job.batches.records, job.shared.now_ns());
     let schedule = plan
         .rate
         .map(|rate| Schedule::new(plan, job.route, rate, records, now))
@@ -262,40 +265,40 @@ fn live(
         quota: quota(job),
         ..*job
     };
-    let mut conductor = Conductor::new(&job);
+    let mut driver = RunDriver::new(&job);
     let ran = match plan.workload {
-        Workload::EndToEnd => conductor.end_to_end(places, observer),
+        Workload::EndToEnd => driver.end_to_end(cursors, observer),
         Workload::Both if plan.joins => {
             let task = match plan.backlog.0 {
                 0 => GroupTask::Follow,
                 _ => GroupTask::CatchUp(acknowledged(&job, &filled)),
             };
-            let gathered = conductor.with_groups(places, task, observer);
-            return judge_groups(&job, conductor, gathered, filled, places, observer);
+            let results = driver.with_groups(cursors, task, observer);
+            return verify_groups(&job, driver, results, filled, cursors, observer);
         }
         Workload::Produce | Workload::Both | Workload::Consume => {
-            conductor.produce_and_follow(places, observer)
+            driver.produce_and_follow(cursors, observer)
         }
     };
     let (produced, consumed) = ran;
-    let mut outcome = std::mem::take(&mut conductor.outcome);
-    let mut ledger = settle(&job, produced, &mut outcome);
+    let mut outcome = std::mem::take(&mut driver.outcome);
+    let mut ledger = build_ledger(&job, produced, &mut outcome);
     // Every group has read the same streams.
-    let mut readings: BTreeMap<u32, Reading> = BTreeMap::new();
+    let mut readings: BTreeMap<u32, ReadHistory> = BTreeMap::new();
     for (group, end) in consumed {
         outcome.consumed.absorb(&end.side);
         outcome.failure = outcome.failure.take().or(end.failure);
         readings.entry(group).or_default().absorb(end.reading);
     }
-    close_measurement(&job, &conductor, &mut outcome);
-    read_back(&job, &mut ledger, places, &mut outcome, observer)?;
+    close_measurement(&job, &driver, &mut outcome);
+    read_back(&job, &mut ledger, cursors, &mut outcome, observer)?;
     for reading in readings.into_values() {
-        outcome.verdict.add_wrongs(reading.judge(&ledger, false));
+        outcome.verdict.add_wrongs(reading.verify(&ledger, false));
     }
     Ok(outcome)
 }
 
-/// Records of each lane, if that is what ends the run.
+/// Returns the records per lane, if the run has a fixed record count.
 fn quota(job: &Job<'_>) -> Option<u64> {
     let lanes = match job.plan.workload {
         Workload::EndToEnd => 1,
@@ -310,10 +313,10 @@ fn quota(job: &Job<'_>) -> Option<u64> {
     }
 }
 
-/// Sets the duration of the measured part, and how well an open loop kept its rate in it.
-fn close_measurement(job: &Job<'_>, conductor: &Conductor<'_>, outcome: &mut Outcome) {
-    let since = conductor.measuring_since;
-    // A counted run is over when its last reply has come.
+/// Sets the measurement's duration and, for an open loop, the achieved fraction of its rate.
+fn close_measurement(job: &Job<'_>, driver: &RunDriver<'_>, outcome: &mut Outcome) {
+    let since = driver.measuring_since;
+    // A run with a fixed record count ends at its last response.
     if matches!(job.plan.length, Length::Records(_)) {
         let last = Duration::from_nanos(outcome.produced.last_ns.max(outcome.consumed.last_ns));
         outcome.elapsed = last.saturating_sub(since);
@@ -337,38 +340,38 @@ fn close_measurement(job: &Job<'_>, conductor: &Conductor<'_>, outcome: &mut Out
     });
 }
 
-/// Groups were at the tail: every one is judged by itself, and the log too.
-fn judge_groups(
+/// Verifies the log, and separately each group that tailed it.
+fn verify_groups(
     job: &Job<'_>,
-    mut conductor: Conductor<'_>,
-    mut gathered: Gathered,
-    filled: Vec<ProducerEnd>,
-    places: &[Place],
+    mut driver: RunDriver<'_>,
+    mut results: GroupResults,
+    filled: Vec<ProducerResult>,
+    cursors: &[PartitionCursor],
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
-    let mut outcome = std::mem::take(&mut conductor.outcome);
-    let mut ledger = settle(job, std::mem::take(&mut gathered.produced), &mut outcome);
+    let mut outcome = std::mem::take(&mut driver.outcome);
+    let mut ledger = build_ledger(job, std::mem::take(&mut results.produced), &mut outcome);
     for end in filled {
         ledger.streams.extend(end.streams);
     }
-    outcome.consumed = std::mem::take(&mut gathered.consumed);
-    outcome.failure = outcome.failure.take().or(gathered.failure.take());
-    close_measurement(job, &conductor, &mut outcome);
-    read_back(job, &mut ledger, places, &mut outcome, observer)?;
-    outcome.add_groups(gathered.judge(&ledger));
+    outcome.consumed = std::mem::take(&mut results.consumed);
+    outcome.failure = outcome.failure.take().or(results.failure.take());
+    close_measurement(job, &driver, &mut outcome);
+    read_back(job, &mut ledger, cursors, &mut outcome, observer)?;
+    outcome.add_groups(results.verify(&ledger));
     Ok(outcome)
 }
 
-/// Sends this amount as fast as the broker takes it. Fails if any batch was not accepted.
+/// Produces `bytes` at maximum speed. Fails if any batch is rejected.
 fn fill(
     job: &Job<'_>,
     bytes: ByteCount,
     producers: Range<u32>,
     observer: &mut dyn Observer,
-) -> Result<Vec<ProducerEnd>, LoadError> {
+) -> Result<Vec<ProducerResult>, LoadError> {
     observer.stage("filling the topic");
-    let batches = bytes.0.div_ceil(job.cargo.batch_bytes);
-    let records = batches * u64::from(job.cargo.records);
+    let batches = bytes.0.div_ceil(job.batches.batch_bytes);
+    let records = batches * u64::from(job.batches.records);
     let lanes = job.route.lanes_of(producers);
     let filling = Shared::new();
     filling.enter(Phase::Measure);
@@ -389,45 +392,44 @@ fn fill(
     failure.map_or(Ok(ends), Err)
 }
 
-fn acknowledged(job: &Job<'_>, ends: &[ProducerEnd]) -> u64 {
+fn acknowledged(job: &Job<'_>, ends: &[ProducerResult]) -> u64 {
     let batches = ends.iter().flat_map(|it| it.streams.values()).map(Vec::len);
-    batches.sum::<usize>() as u64 * u64::from(job.cargo.records)
+    batches.sum::<usize>() as u64 * u64::from(job.batches.records)
 }
 
-/// Filling a topic, checking it once, then reading it over and over.
+/// Runs the consume workload: fills the topic, verifies it once, then reads it repeatedly.
 fn replay(
     job: &Job<'_>,
-    places: &[Place],
+    cursors: &[PartitionCursor],
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
     let produced = fill(job, job.plan.fill, 0..job.plan.producers, observer)?;
-    let mut ledger = settle(job, produced, &mut Outcome::default());
-    observer.stage("checking what was filled in");
-    let verdict = check(job, &mut ledger, places)?;
+    let mut ledger = build_ledger(job, produced, &mut Outcome::default());
+    observer.stage("verifying the filled topic");
+    let verdict = check(job, &mut ledger, cursors)?;
     let ends = ends(job.plan, job.route)?;
     if job.plan.joins {
-        return read_once(job, places, &ends, verdict, &ledger, observer);
+        return read_once(job, cursors, &ends, verdict, &ledger, observer);
     }
 
-    observer.stage("reading it over and over");
-    let filled = self::places(&starts(places), Some(&ends));
-    let mut conductor = Conductor::new(job);
-    let read = conductor.read_over_and_over(&filled, &ledger, observer);
-    let mut outcome = conductor.outcome;
+    observer.stage("reading the topic repeatedly");
+    let filled = self::cursors(&starts(cursors), Some(&ends));
+    let mut driver = RunDriver::new(job);
+    let read = driver.read_repeatedly(&filled, &ledger, observer);
+    let mut outcome = driver.outcome;
     outcome.verdict = verdict;
-    for (end, wrongs) in read {
+    for (end, faults) in read {
         outcome.consumed.absorb(&end.side);
         outcome.failure = outcome.failure.take().or(end.failure);
-        outcome.verdict.add_wrongs(wrongs);
+        outcome.verdict.add_wrongs(faults);
     }
     Ok(outcome)
 }
 
-/// Groups read the records that are there, once. Measured from the first record on, until all
-/// groups have read all.
+/// Has each group read the existing records once. Measures without a warm-up until all are done.
 fn read_once(
     job: &Job<'_>,
-    places: &[Place],
+    cursors: &[PartitionCursor],
     ends: &[i64],
     verdict: Verdict,
     ledger: &Ledger,
@@ -441,23 +443,23 @@ fn read_once(
         plan: &plan,
         ..*job
     };
-    let mut conductor = Conductor::new(&job);
-    let mut gathered = conductor.with_groups(places, GroupTask::ReadOnce(ends), observer);
-    let mut outcome = std::mem::take(&mut conductor.outcome);
+    let mut driver = RunDriver::new(&job);
+    let mut results = driver.with_groups(cursors, GroupTask::ReadOnce(ends), observer);
+    let mut outcome = std::mem::take(&mut driver.outcome);
     outcome.verdict = verdict;
-    outcome.consumed = std::mem::take(&mut gathered.consumed);
-    outcome.failure = gathered.failure.take();
+    outcome.consumed = std::mem::take(&mut results.consumed);
+    outcome.failure = results.failure.take();
     let last = Duration::from_nanos(outcome.consumed.last_ns);
-    outcome.elapsed = last.saturating_sub(conductor.measuring_since);
-    outcome.add_groups(gathered.judge(ledger));
+    outcome.elapsed = last.saturating_sub(driver.measuring_since);
+    outcome.add_groups(results.verify(ledger));
     Ok(outcome)
 }
 
-/// Sets the verdict. A run that broke off keeps its outcome even if nothing can be read any more.
+/// Verifies the records and sets the verdict. An aborted run keeps its outcome if reading fails.
 fn read_back(
     job: &Job<'_>,
     ledger: &mut Ledger,
-    places: &[Place],
+    cursors: &[PartitionCursor],
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
 ) -> Result<(), LoadError> {
@@ -466,7 +468,7 @@ fn read_back(
         return Ok(());
     }
     observer.stage("reading everything back");
-    match check(job, ledger, places) {
+    match check(job, ledger, cursors) {
         Ok(verdict) => outcome.verdict = verdict,
         Err(error) if outcome.failure.is_some() => outcome.not_read_back = Some(error.to_string()),
         Err(error) => return Err(error),
@@ -474,44 +476,52 @@ fn read_back(
     Ok(())
 }
 
-/// Judges what is there, wherever it is led now.
-fn check(job: &Job<'_>, ledger: &mut Ledger, places: &[Place]) -> Result<Verdict, LoadError> {
+/// Verifies the stored records, reading from the current leaders.
+fn check(
+    job: &Job<'_>,
+    ledger: &mut Ledger,
+    cursors: &[PartitionCursor],
+) -> Result<Verdict, LoadError> {
     if !job.plan.is_replicated() {
-        return check_at(job, ledger, places);
+        return check_at(job, ledger, cursors);
     }
-    ask_any(&job.route.brokers, |admin| {
+    with_any_broker(&job.route.brokers, |admin| {
         let route = &admin.route(job.plan, None)?;
-        check_at(&Job { route, ..*job }, ledger, places)
+        check_at(&Job { route, ..*job }, ledger, cursors)
     })
 }
 
-/// Reads everything that is still there. If old records are being deleted meanwhile, it reads again
-/// from where the log begins then.
-fn check_at(job: &Job<'_>, ledger: &mut Ledger, places: &[Place]) -> Result<Verdict, LoadError> {
+/// Verifies all retained records. Restarts from the new log start if retention overtakes the
+/// reader.
+fn check_at(
+    job: &Job<'_>,
+    ledger: &mut Ledger,
+    cursors: &[PartitionCursor],
+) -> Result<Verdict, LoadError> {
     let mut tries = 1;
     loop {
-        let mut starts = starts(places);
+        let mut starts = starts(cursors);
         if job.plan.expires() {
-            starts = begins(job.plan, job.route)?;
-            ledger.begins = starts.clone();
+            starts = log_starts(job.plan, job.route)?;
+            ledger.log_starts = starts.clone();
         }
         let ends = ends(job.plan, job.route)?;
-        let checked = verify(job, ledger, &self::places(&starts, Some(&ends)));
-        ledger.begins.clear();
+        let checked = verify(job, ledger, &self::cursors(&starts, Some(&ends)));
+        ledger.log_starts.clear();
         let is_gone = matches!(
             checked,
             Err(LoadError::Refused { code, .. }) if code == ErrorCode::OffsetOutOfRange as i16
         );
-        if !(is_gone && job.plan.expires() && tries < CHECKS_MAX) {
+        if !(is_gone && job.plan.expires() && tries < VERIFY_ATTEMPTS_MAX) {
             return checked;
         }
         tries += 1;
     }
 }
 
-/// Gathers the producers' promises into one ledger.
-fn settle(job: &Job<'_>, produced: Vec<ProducerEnd>, outcome: &mut Outcome) -> Ledger {
-    let batch_records = u64::from(job.cargo.records);
+/// Merges the producers' acknowledged offsets into a ledger, and their statistics into `outcome`.
+fn build_ledger(job: &Job<'_>, produced: Vec<ProducerResult>, outcome: &mut Outcome) -> Ledger {
+    let batch_records = u64::from(job.batches.records);
     let mut ledger = Ledger {
         batch_records,
         ..Ledger::default()
@@ -524,11 +534,11 @@ fn settle(job: &Job<'_>, produced: Vec<ProducerEnd>, outcome: &mut Outcome) -> L
     ledger
 }
 
-fn starts(places: &[Place]) -> Vec<i64> {
-    places.iter().map(|place| place.next).collect()
+fn starts(cursors: &[PartitionCursor]) -> Vec<i64> {
+    cursors.iter().map(|cursor| cursor.next).collect()
 }
 
-fn places(starts: &[i64], ends: Option<&[i64]>) -> Vec<Place> {
+fn cursors(starts: &[i64], ends: Option<&[i64]>) -> Vec<PartitionCursor> {
     let end_of = |at: usize| {
         ends.and_then(|ends| ends.get(at))
             .copied()
@@ -536,7 +546,7 @@ fn places(starts: &[i64], ends: Option<&[i64]>) -> Vec<Place> {
     };
     let numbered = starts.iter().enumerate();
     numbered
-        .map(|(at, next)| Place {
+        .map(|(at, next)| PartitionCursor {
             partition: at as u32,
             next: *next,
             end: end_of(at),

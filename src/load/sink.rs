@@ -1,59 +1,59 @@
-//! Where fetched batches go: checked, counted, and noted for the ledger.
+//! Receives fetched batches: checks them, counts them, and records them for verification.
 
 use bytes::Bytes;
 
-use super::batch::{COUNT_AT, HEAD_BYTES, LAST_DELTA_AT, MAGIC_AT, SUM_AT, SUMMED_AT};
-use super::consumer::Place;
-use super::ledger::{Reading, Seen};
+use super::batch::{COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LAST_DELTA_AT, MAGIC_AT};
+use super::consumer::PartitionCursor;
+use super::ledger::{ReadHistory, RecordRange};
 use super::measure::Tally;
 use super::plan::PACKED_PER_STREAM;
-use super::replies::{FetchSink, Fetched};
-use super::route::Turn;
+use super::responses::{FetchSink, Fetched};
+use super::route::BatchSlot;
 use super::sender::Job;
 use super::stamp::Stamp;
 use crate::base::crc::crc32c;
 use crate::wire::batch::{Record, records};
 
-/// The low byte of a batch's attributes, and which of its bits name a codec.
+/// The offset of the low byte of a batch's attributes, and the mask of its codec bits.
 const CODEC_AT: usize = 22;
 const CODEC_BITS: u8 = 7;
-/// Words compress to a third or a fifth. A batch that grows to 1,000 times its size is not ours.
+/// Maximum decompression ratio. Generated text expands 3 to 5 times, so more means corruption.
 const GROWTH_MAX: usize = 1_000;
-/// Where only the heads of batches are checked, one batch in 32 is checked whole. Checking all of
-/// them would make the reader the bottleneck.
+/// With `Depth::Head`, one batch in this many is checked in full. Checking all would make the
+/// reader the bottleneck.
 const SAMPLED: u64 = 32;
 
 pub struct Sink<'a> {
     job: Job<'a>,
-    pub places: Vec<Place>,
-    /// The index of a partition's place.
+    pub cursors: Vec<PartitionCursor>,
+    /// The index into `cursors` of each partition.
     by_partition: Vec<u32>,
-    pub reading: Reading,
+    pub reading: ReadHistory,
     /// Batches since the last sample.
     unsampled: u64,
-    /// Bytes received so far, with those of the reply that is being read.
+    /// The bytes received so far, including the current response.
     pub bytes: u64,
     pub reply_records: u64,
     pub reply_bytes: u64,
-    /// The stamped batches of the reply being read, when their records have due times.
-    arrived: Vec<Seen>,
+    /// The record ranges in the current response, kept for open-loop latency.
+    arrived: Vec<RecordRange>,
     pub refused: Option<i16>,
-    /// The places that the reply being read has moved.
+    /// The indices of the cursors that the current response has advanced.
     pub moved: Vec<usize>,
 }
 
 impl<'a> Sink<'a> {
-    pub fn new(job: &Job<'a>, places: Vec<Place>) -> Self {
+    pub fn new(job: &Job<'a>, cursors: Vec<PartitionCursor>) -> Self {
         let mut by_partition = vec![u32::MAX; job.plan.all_partitions() as usize];
-        for (at, place) in places.iter().enumerate() {
-            by_partition[place.partition as usize] = at as u32;
+        for (at, cursor) in cursors.iter().enumerate() {
+            by_partition[cursor.partition as usize] = at as u32;
         }
         Self {
             job: *job,
-            places,
+            cursors,
             by_partition,
-            reading: Reading::default(),
-            // So that a second reading takes other samples.
+            reading: ReadHistory::default(),
+            // Vary the phase, so that a second pass samples different batches.
             unsampled: job.shared.now_ns() % SAMPLED,
             bytes: 0,
             reply_records: 0,
@@ -68,7 +68,7 @@ impl<'a> Sink<'a> {
     pub fn split_off(&mut self, partitions: &[u32]) -> Self {
         let all = self.job.plan.all_partitions() as u32;
         let is_moved = |partition: u32| partitions.binary_search(&partition).is_ok();
-        let (moved, kept) = self.places.iter().partition(|it| is_moved(it.partition));
+        let (moved, kept) = self.cursors.iter().partition(|it| is_moved(it.partition));
         let mut reading = std::mem::take(&mut self.reading);
         let part = Self {
             reading: reading.split_off(|stream| is_moved(stream % all)),
@@ -82,7 +82,7 @@ impl<'a> Sink<'a> {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.places.iter().all(Place::is_done)
+        self.cursors.iter().all(PartitionCursor::is_done)
     }
 
     pub fn begin(&mut self) {
@@ -92,23 +92,23 @@ impl<'a> Sink<'a> {
         self.moved.clear();
     }
 
-    /// Counts for every record the time from when it was due until now.
+    /// Records the latency from due time to `now_ns` for each record of the current response.
     pub fn latencies(&self, now_ns: u64, tally: &mut Tally<'_>) {
         let Some(schedule) = self.job.schedule else {
             return;
         };
-        let batch_records = u64::from(self.job.cargo.records);
+        let batch_records = u64::from(self.job.batches.records);
         let partitions = self.job.plan.all_partitions() as u32;
         for seen in &self.arrived {
-            // Records of the backlog were never due.
+            // Backlog records have no due time.
             if seen.stream / partitions >= self.job.plan.producers {
                 continue;
             }
-            let turn = Turn {
+            let slot = BatchSlot {
                 partition: seen.stream % partitions,
                 number: seen.first / batch_records,
             };
-            let (lane, first) = schedule.first_record(seen.stream / partitions, turn);
+            let (lane, first) = schedule.first_record(seen.stream / partitions, slot);
             for record in first..first + seen.count {
                 let due = schedule.due_ns(lane, record);
                 tally.latency(now_ns.saturating_sub(due), 1);
@@ -116,13 +116,13 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Notes a run of records; batches are whole unless a broker rewrote them.
+    /// Records `count` consecutive records: a whole batch, unless the broker rewrote it.
     fn note(&mut self, partition: u32, stamp: Stamp, count: u64, offset: i64) {
         if stamp.stream % self.job.plan.all_partitions() as u32 != partition {
             self.reading.misplaced(partition, offset, -1);
         }
-        let first = stamp.number * u64::from(self.job.cargo.records) + u64::from(stamp.index);
-        let seen = Seen {
+        let first = stamp.number * u64::from(self.job.batches.records) + u64::from(stamp.index);
+        let seen = RecordRange {
             stream: stamp.stream,
             first,
             count,
@@ -133,14 +133,14 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// The stamps of a compressed batch's records; None for a record without one. Their numbers are
-    /// known modulo 16, and completed by what comes next in the stream.
-    fn opened(&self, bytes: &[u8]) -> Vec<Option<Stamp>> {
+    /// Decompresses a batch and returns each record's stamp, or `None` if invalid. Batch numbers
+    /// are stored modulo 16, and resolved against the stream's next expected number.
+    fn decompress_stamps(&self, bytes: &[u8]) -> Vec<Option<Stamp>> {
         let limit = bytes.len().saturating_mul(GROWTH_MAX);
         let Ok(records) = records(&Bytes::copy_from_slice(bytes), limit) else {
             return Vec::new();
         };
-        let batch_records = u64::from(self.job.cargo.records);
+        let batch_records = u64::from(self.job.batches.records);
         let stamp = |record: Record| {
             let mut stamp = Stamp::read_checked(record.value.as_deref()?)?;
             let next = self.reading.next(stamp.stream) / batch_records;
@@ -150,9 +150,9 @@ impl<'a> Sink<'a> {
         records.map(|it| it.ok().and_then(stamp)).collect()
     }
 
-    fn compressed(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
-        let stamps = match crc32c(&bytes[SUMMED_AT..]) == u32_at(bytes, SUM_AT) {
-            true => self.opened(bytes),
+    fn check_compressed(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
+        let stamps = match crc32c(&bytes[CRC_DATA_AT..]) == u32_at(bytes, CRC_AT) {
+            true => self.decompress_stamps(bytes),
             false => Vec::new(),
         };
         if let Some(Some(first)) = stamps.first() {
@@ -166,7 +166,7 @@ impl<'a> Sink<'a> {
         self.note_all(partition, base, stamps.into_iter());
     }
 
-    /// Notes neighbouring records together.
+    /// Records all `stamps`, merging consecutive records into ranges.
     fn note_all(&mut self, partition: u32, base: i64, stamps: impl Iterator<Item = Option<Stamp>>) {
         let mut run: Option<(Stamp, u64)> = None;
         for (offset, stamp) in (base..).zip(stamps) {
@@ -189,17 +189,17 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Every record of a whole batch.
-    fn whole(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
-        let sum = u32_at(bytes, SUM_AT);
-        if crc32c(&bytes[SUMMED_AT..]) != sum {
+    /// Verifies the CRC and every record of an uncompressed batch.
+    fn check_whole(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
+        let crc = u32_at(bytes, CRC_AT);
+        if crc32c(&bytes[CRC_DATA_AT..]) != crc {
             self.reading.corrupt(count, partition, base);
             return;
         }
         let mut rest = Some(&bytes[HEAD_BYTES..]);
         let stamps = (0..count).map(|_| {
-            let (value, behind) = rest.and_then(next_value).unzip();
-            rest = behind;
+            let (value, after) = rest.and_then(next_value).unzip();
+            rest = after;
             value.and_then(Stamp::read_checked)
         });
         self.note_all(partition, base, stamps);
@@ -224,7 +224,7 @@ impl FetchSink for Sink<'_> {
             .get(partition as usize)
             .copied()
             .unwrap_or(u32::MAX);
-        let Some(place) = self.places.get_mut(at as usize) else {
+        let Some(cursor) = self.cursors.get_mut(at as usize) else {
             self.reading.corrupt(1, partition, -1);
             return;
         };
@@ -232,8 +232,8 @@ impl FetchSink for Sink<'_> {
         if self.moved.last() != Some(&(at as usize)) {
             self.moved.push(at as usize);
         }
-        let expected = place.next;
-        place.next = base + i64::from(u32_at(bytes, LAST_DELTA_AT)) + 1;
+        let expected = cursor.next;
+        cursor.next = base + i64::from(u32_at(bytes, LAST_DELTA_AT)) + 1;
         let count = u64::from(u32_at(bytes, COUNT_AT));
         self.bytes += total as u64;
         self.reply_bytes += total as u64;
@@ -242,7 +242,7 @@ impl FetchSink for Sink<'_> {
             self.reading.misplaced(partition, base, expected);
         }
         if bytes[CODEC_AT] & CODEC_BITS != 0 && bytes.len() == total {
-            self.compressed(partition, base, count, bytes);
+            self.check_compressed(partition, base, count, bytes);
             return;
         }
         let first = next_stamp(&bytes[HEAD_BYTES..]).filter(|_| bytes[MAGIC_AT] == 2);
@@ -253,7 +253,7 @@ impl FetchSink for Sink<'_> {
         self.reading
             .batch_at(first.stream, first.number, base - i64::from(first.index));
         if bytes.len() == total {
-            self.whole(partition, base, count, bytes);
+            self.check_whole(partition, base, count, bytes);
         } else {
             self.note(partition, first, count, base);
         }
@@ -267,21 +267,21 @@ impl Stamp {
     }
 }
 
-/// The next record's value, and what follows the record.
+/// Returns the next record's value and the bytes after that record.
 fn next_value(records: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, records) = varint(records)?;
-    let (record, behind) = records.split_at_checked(usize::try_from(length).ok()?)?;
+    let (record, after) = records.split_at_checked(usize::try_from(length).ok()?)?;
     let value = value_within(record)?;
-    Some((value.0.get(..value.1)?, behind))
+    Some((value.0.get(..value.1)?, after))
 }
 
-/// The next record's stamp. Only the beginning of the record need be there.
+/// Returns the next record's stamp. The record may be truncated after it.
 fn next_stamp(records: &[u8]) -> Option<Stamp> {
     let (_, record) = varint(records)?;
     Stamp::read(value_within(record)?.0)
 }
 
-/// `record` from its value on, and the length of the value.
+/// Returns `record` from the start of its value, and the value's length.
 fn value_within(record: &[u8]) -> Option<(&[u8], usize)> {
     let (_timestamp_delta, rest) = varint(record.get(1..)?)?;
     let (_offset_delta, rest) = varint(rest)?;
@@ -303,7 +303,7 @@ fn varint(bytes: &[u8]) -> Option<(i64, &[u8])> {
     None
 }
 
-/// The number closest to `expected` that is `found` modulo `modulus`.
+/// Returns the number closest to `expected` that is congruent to `found` modulo `modulus`.
 fn nearest(expected: u64, found: u64, modulus: u64) -> u64 {
     let ahead = (found % modulus + modulus - expected % modulus) % modulus;
     match ahead > modulus / 2 && expected + ahead >= modulus {
@@ -327,7 +327,7 @@ mod tests {
     use super::nearest;
 
     #[test]
-    fn a_number_is_known_by_its_remainder_a_little_before_and_after_what_is_due() {
+    fn a_number_near_the_expected_one_is_recovered_from_its_remainder() {
         for expected in [0, 5, 100, 1 << 40] {
             for number in [expected, expected + 1, expected + 8] {
                 assert_eq!(nearest(expected, number % 16, 16), number);

@@ -1,13 +1,13 @@
-//! The stamp in every record, by which the ledger knows its stream and its number.
+//! The stamp that identifies each record to the ledger.
 //!
-//! The value begins with: CRC-32C of the rest of the value (4 bytes), stream (4), batch number
-//! in the stream (8), index in the batch (4), all big-endian; noise follows. A stream is one
-//! producer's batches to one partition: `producer * partitions + partition`.
+//! A value starts with: CRC-32C of the rest of the value (4 bytes), stream (4), batch number in the
+//! stream (8), index in the batch (4), all big-endian; filler follows. A stream is one producer's
+//! batches to one partition: `producer * partitions + partition`.
 
 use crate::base::crc::crc32c;
 
 pub const STAMP_BYTES: usize = 20;
-/// What changes from batch to batch: checksum, stream and number.
+/// The size of the fields that change between batches: checksum, stream and batch number.
 pub const PATCHED_BYTES: usize = 16;
 pub const CHECKSUM_BYTES: usize = 4;
 
@@ -19,16 +19,16 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Writes the stamp over the first bytes of `value`, whose rest must be in place.
+    /// Writes the stamp at the start of `value`. The rest must be final, as the checksum covers it.
     pub fn write(self, value: &mut [u8]) {
         value[4..8].copy_from_slice(&self.stream.to_be_bytes());
         value[8..16].copy_from_slice(&self.number.to_be_bytes());
         value[16..20].copy_from_slice(&self.index.to_be_bytes());
-        let sum = crc32c(&value[CHECKSUM_BYTES..]);
-        value[..CHECKSUM_BYTES].copy_from_slice(&sum.to_be_bytes());
+        let crc = crc32c(&value[CHECKSUM_BYTES..]);
+        value[..CHECKSUM_BYTES].copy_from_slice(&crc.to_be_bytes());
     }
 
-    /// The stamp, if the value's first 20 bytes are there.
+    /// Parses the stamp without verifying it. Returns `None` if `value` is under 20 bytes.
     pub fn read(value: &[u8]) -> Option<Self> {
         Some(Self {
             stream: u32::from_be_bytes(value.get(4..8)?.try_into().ok()?),
@@ -37,11 +37,11 @@ impl Stamp {
         })
     }
 
-    /// The stamp, if the value's checksum says that it is as it was written.
+    /// Parses the stamp, or returns `None` if the value's checksum does not match.
     pub fn read_checked(value: &[u8]) -> Option<Self> {
         let stamp = Self::read(value)?;
-        let sum = u32::from_be_bytes(value.get(..CHECKSUM_BYTES)?.try_into().ok()?);
-        (crc32c(&value[CHECKSUM_BYTES..]) == sum).then_some(stamp)
+        let crc = u32::from_be_bytes(value.get(..CHECKSUM_BYTES)?.try_into().ok()?);
+        (crc32c(&value[CHECKSUM_BYTES..]) == crc).then_some(stamp)
     }
 }
 

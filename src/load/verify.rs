@@ -3,18 +3,22 @@
 use std::thread;
 
 use super::LoadError;
-use super::consumer::{Assignment, ConsumerEnd, Place, consume};
-use super::ledger::{Ledger, Reading, Verdict};
+use super::consumer::{Assignment, ConsumerResult, PartitionCursor, consume};
+use super::ledger::{Ledger, ReadHistory, Verdict};
 use super::measure::{Phase, Shared};
-use super::replies::Depth;
+use super::responses::Depth;
 use super::route::Route;
 use super::sender::Job;
 
-/// Two connections read the whole topic: the machine that reads is usually the one that serves.
+/// The number of verifying readers. Kept low, since they usually share a machine with the broker.
 const READERS: usize = 2;
 
-/// Reads every partition to its end, every record checked.
-pub fn verify(job: &Job<'_>, ledger: &Ledger, places: &[Place]) -> Result<Verdict, LoadError> {
+/// Reads every partition to its end and verifies every record against `ledger`.
+pub fn verify(
+    job: &Job<'_>,
+    ledger: &Ledger,
+    cursors: &[PartitionCursor],
+) -> Result<Verdict, LoadError> {
     let shared = Shared::new();
     shared.enter(Phase::Measure);
     let job = Job {
@@ -23,27 +27,27 @@ pub fn verify(job: &Job<'_>, ledger: &Ledger, places: &[Place]) -> Result<Verdic
         quota: None,
         ..*job
     };
-    let ends = consume_all(&job, places, READERS, Depth::Whole, true);
-    let mut reading = Reading::default();
+    let ends = consume_all(&job, cursors, READERS, Depth::Whole, true);
+    let mut reading = ReadHistory::default();
     for end in ends {
         if let Some(failure) = end.failure {
             return Err(failure);
         }
         reading.absorb(end.reading);
     }
-    Ok(reading.judge(ledger, true))
+    Ok(reading.verify(ledger, true))
 }
 
-/// `readers` connections that share the partitions.
+/// Consumes the partitions with `readers` parallel readers, and returns their results.
 pub fn consume_all(
     job: &Job<'_>,
-    places: &[Place],
+    cursors: &[PartitionCursor],
     readers: usize,
     depth: Depth,
     to_the_end: bool,
-) -> Vec<ConsumerEnd> {
+) -> Vec<ConsumerResult> {
     thread::scope(|scope| {
-        let workers: Vec<_> = shares(job.route, places, readers)
+        let workers: Vec<_> = shares(job.route, cursors, readers)
             .into_iter()
             .map(|Share { leader, partitions }| {
                 let assignment = Assignment {
@@ -52,14 +56,14 @@ pub fn consume_all(
                     depth,
                     to_the_end,
                     window: job.plan.in_flight,
-                    leash: None,
+                    member: None,
                 };
                 scope.spawn(move || consume(job, assignment))
             })
             .collect();
         workers
             .into_iter()
-            .map(|worker| worker.join().unwrap_or_else(|_| ConsumerEnd::panicked()))
+            .map(|worker| worker.join().unwrap_or_else(|_| ConsumerResult::panicked()))
             .collect()
     })
 }
@@ -67,18 +71,18 @@ pub fn consume_all(
 /// The partitions that one reader reads from one leader.
 pub struct Share {
     pub leader: u32,
-    pub partitions: Vec<Place>,
+    pub partitions: Vec<PartitionCursor>,
 }
 
-/// Every `readers`-th partition goes to the same reader, which has one share per leader.
-pub fn shares(route: &Route, places: &[Place], readers: usize) -> Vec<Share> {
-    let readers = readers.min(places.len());
+/// Distributes the partitions round-robin over `readers`, with one `Share` per reader and leader.
+pub fn shares(route: &Route, cursors: &[PartitionCursor], readers: usize) -> Vec<Share> {
+    let readers = readers.min(cursors.len());
     let mut shares = Vec::new();
     for reader in 0..readers {
-        let own = || places.iter().skip(reader).step_by(readers);
+        let assigned = || cursors.iter().skip(reader).step_by(readers);
         for leader in 0..route.leaders.len() as u32 {
-            let led = own().filter(|it| route.leader_of(it.partition) == leader);
-            let partitions: Vec<Place> = led.copied().collect();
+            let led = assigned().filter(|it| route.leader_of(it.partition) == leader);
+            let partitions: Vec<PartitionCursor> = led.copied().collect();
             if !partitions.is_empty() {
                 shares.push(Share { leader, partitions });
             }

@@ -3,8 +3,8 @@
 use super::route::{Lane, Route};
 use super::{Keys, Plan};
 
-/// What a producer's limits apply to. Thalweg lists a broker id for each shard, so limits for each
-/// leader give it another load than a broker with one id.
+/// The scope of a producer's in-flight limit. Thalweg lists a broker id per shard, so per-leader
+/// limits would load it differently from a broker with one id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WindowScope {
@@ -18,12 +18,12 @@ pub enum WindowScope {
 }
 
 impl WindowScope {
-    /// Whether an open loop fills one batch after the other.
+    /// Returns true if an open loop fills one batch at a time (sticky partitioning).
     pub(super) fn is_sticky(self, plan: &Plan) -> bool {
         self == Self::Producer && plan.keys == Keys::None && plan.request_batches == 1
     }
 
-    /// The requests that `lane` has in flight. With 0 the lane is not used.
+    /// Returns the maximum in-flight requests of `lane`; 0 means that it is unused.
     pub(super) fn window(self, plan: &Plan, route: &Route, lane: Lane) -> u32 {
         if self == Self::Leader {
             return plan.in_flight;
@@ -48,7 +48,7 @@ impl WindowScope {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::open::Schedule;
+    use crate::load::open_loop::Schedule;
     use crate::load::route::Numbering;
 
     fn plan(in_flight: u32, request_batches: u32) -> Plan {

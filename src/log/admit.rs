@@ -1,9 +1,10 @@
-//! What a topic asks of a batch before it takes it, and how the batch looks once it has its place.
+//! Validation of produced batches against the topic's configuration, and assignment of their
+//! offsets, leader epoch and timestamps.
 
 use super::config::TopicConfig;
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
-use super::producers::Claim;
+use super::producers::ProducerBatch;
 use crate::base::limits::{BATCH_BYTES_MAX, TIME_WALK_BYTES_MAX};
 use crate::base::{WallMs, crc};
 use crate::journal::Note;
@@ -12,59 +13,57 @@ use crate::wire::batch::{
     TimestampType, Walk, Wanted, patched_head,
 };
 
-/// Bits of a batch's attributes, as KIP-98 and KIP-32 have them.
+/// Batch attribute bits (KIP-32, KIP-98).
 const LOG_APPEND_TIME_BIT: i16 = 0x08;
 const TRANSACTIONAL_BIT: i16 = 0x10;
 const CONTROL_BIT: i16 = 0x20;
-/// Of a note's attributes alone, which no batch has: the marker commits.
+/// An attribute bit used only in journal notes, never in batches: the marker is a commit.
 const COMMITS_BIT: i16 = 0x4000;
 
-/// The largest time that a header states for compressed records is believed if it lies no further
-/// back than this. Some clients state a wrong one: kafkajs the largest of those that it was given,
-/// though other records get the time of now, kafka-go the last record's. Their batches may so be
-/// filed too early, but by no more than this.
+/// The maximum age up to which a compressed batch's `max_timestamp` is trusted. Some clients set it
+/// wrongly: kafkajs ignores records that default to the current time, and kafka-go uses the last
+/// record's. Their batches may be indexed too early, but by no more than this.
 const STATED_TIME_AGE_MS_MAX: i64 = 60_000;
 
-/// The largest time of a batch's records.
+/// The largest record timestamp of a batch, as established by validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Latest {
-    /// As the header states.
+pub(super) enum MaxTimestamp {
+    /// The header's value is trusted.
     Stated,
-    /// As the records say; -1: none has a time.
+    /// The value computed from the records, or -1 if none has a timestamp.
     Found(i64),
-    /// There is more to decompress than may be.
+    /// The batch exceeds the decompression limit, so the value is unknown.
     Unknown,
 }
 
-/// Checks a batch against its topic's configuration: `max.message.bytes`, then the records, which
-/// are walked unless they are compressed and there is no need. Adds to `walked` what that cost, in
-/// bytes of decompressed records. None: one turn is not enough, and the next call goes on with what
-/// is in `check`.
+/// Validates a batch against its topic's configuration: `max.message.bytes`, then the records,
+/// unless they are compressed and need no inspection. Adds the decompressed bytes to `walked`.
+/// Returns `None` if it needs another turn; the next call resumes from `check`.
 pub(super) fn admit(
     config: &TopicConfig,
     batch: &CheckedBatch,
     check: &mut Option<Box<RecordCheck>>,
     now: WallMs,
     walked: &mut usize,
-) -> Result<Option<Latest>, LogError> {
+) -> Result<Option<MaxTimestamp>, LogError> {
     check_size(batch, config.batch_bytes_max())?;
     let header = &batch.header;
     if header.timestamp_type() == TimestampType::LogAppendTime {
         return Err(LogError::ClaimsAppendTime);
     }
-    let must_be_walked = batch.codec == Codec::None || looks_at_records(config);
+    let must_be_walked = batch.codec == Codec::None || inspects_records(config);
     if !must_be_walked && is_credible(config, header, now) {
-        return Ok(Some(Latest::Stated));
+        return Ok(Some(MaxTimestamp::Stated));
     }
     // If the configuration has changed since, all records are checked again.
     let begun = check.as_mut().filter(|begun| begun.config == *config);
     let outcome = match begun {
         Some(begun) => begun.step(batch, walked),
-        None => begin_check(config, batch, check, now, walked),
+        None => start_check(config, batch, check, now, walked),
     };
     match outcome {
-        Err(LogError::TooLargeInside { .. }) if !must_be_walked => Ok(Some(Latest::Unknown)),
-        outcome => outcome.map(|latest| latest.map(Latest::Found)),
+        Err(LogError::TooLargeInside { .. }) if !must_be_walked => Ok(Some(MaxTimestamp::Unknown)),
+        outcome => outcome.map(|latest| latest.map(MaxTimestamp::Found)),
     }
 }
 
@@ -76,33 +75,34 @@ pub(super) fn check_size(batch: &CheckedBatch, max: u64) -> Result<(), LogError>
     }
 }
 
-/// True if compressed records are looked at, whatever their header says.
-fn looks_at_records(config: &TopicConfig) -> bool {
-    let looks_at_times = !stamps(config) && config.timestamp_before_max_ms < i64::MAX;
-    config.cleanup.compact || config.checks_compressed || looks_at_times
+/// Returns whether the topic requires decompressing records, whatever the batch header says.
+fn inspects_records(config: &TopicConfig) -> bool {
+    let checks_times = !uses_append_time(config) && config.timestamp_before_max_ms < i64::MAX;
+    config.cleanup.compact || config.checks_compressed || checks_times
 }
 
-fn stamps(config: &TopicConfig) -> bool {
+fn uses_append_time(config: &TopicConfig) -> bool {
     config.timestamp_type == TimestampType::LogAppendTime
 }
 
-/// Whether the log may go by the times that the header states, without a look at the records.
+/// Returns whether the header's timestamps can be trusted without reading the records.
 fn is_credible(config: &TopicConfig, header: &BatchHeader, now: WallMs) -> bool {
-    if stamps(config) {
+    if uses_append_time(config) {
         return true;
     }
     let oldest = now.0.saturating_sub(STATED_TIME_AGE_MS_MAX);
-    let [_, latest] = times_taken(config, now);
+    let [_, latest] = timestamp_limits(config, now);
     header.base_timestamp <= latest && (oldest..=latest).contains(&header.max_timestamp)
 }
 
-/// The earliest and the latest time that the topic takes (`message.timestamp.before.max.ms` and
-/// `.after.max.ms`, KIP-937); -1, no time, it takes always.
-fn times_taken(config: &TopicConfig, now: WallMs) -> [i64; 2] {
-    if stamps(config) {
+/// Returns the earliest and latest timestamp that the topic accepts
+/// (`message.timestamp.before.max.ms` and `.after.max.ms`, KIP-937). A missing timestamp (-1) is
+/// always accepted.
+fn timestamp_limits(config: &TopicConfig, now: WallMs) -> [i64; 2] {
+    if uses_append_time(config) {
         return [i64::MIN, i64::MAX];
     }
-    // As in Kafka, which subtracts nothing from the clock by default.
+    // As in Kafka, there is no lower limit by default.
     let earliest = match config.timestamp_before_max_ms {
         i64::MAX => i64::MIN,
         allowed => now.0.saturating_sub(allowed).max(0),
@@ -113,8 +113,7 @@ fn times_taken(config: &TopicConfig, now: WallMs) -> [i64; 2] {
     ]
 }
 
-/// The check of every record of a batch, if it takes several turns: what a few kilobytes decompress
-/// to may take a tenth of a second.
+/// Record validation that spans several turns. A few compressed kilobytes can take 100 ms to check.
 pub struct RecordCheck {
     config: TopicConfig,
     wanted: Wanted,
@@ -122,11 +121,11 @@ pub struct RecordCheck {
     outcome: Walked,
 }
 
-/// The largest time of all records; None: there are more to walk.
+/// The largest timestamp of all records, or `None` while validation is unfinished.
 type Walked = Result<Option<i64>, LogError>;
 
 impl RecordCheck {
-    /// As `step`. Once it has ended, it costs nothing to call this again.
+    /// Continues validation. Once finished, returns the cached result.
     fn step(&mut self, batch: &CheckedBatch, walked: &mut usize) -> Walked {
         if self.outcome == Ok(None) {
             self.outcome = step(&mut self.walk, &self.wanted, batch, walked);
@@ -135,7 +134,7 @@ impl RecordCheck {
     }
 }
 
-fn begin_check(
+fn start_check(
     config: &TopicConfig,
     batch: &CheckedBatch,
     check: &mut Option<Box<RecordCheck>>,
@@ -144,7 +143,7 @@ fn begin_check(
 ) -> Walked {
     let wanted = Wanted {
         key: config.cleanup.compact,
-        times: times_taken(config, now),
+        times: timestamp_limits(config, now),
     };
     let walk = Walk::new(batch, wanted, BATCH_BYTES_MAX.as_usize());
     let mut walk = walk.map_err(|_| LogError::InvalidRecord)?;
@@ -160,7 +159,7 @@ fn begin_check(
     outcome
 }
 
-/// Walks as many more records as cost `TIME_WALK_BYTES_MAX`.
+/// Validates the next `TIME_WALK_BYTES_MAX` of decompressed records.
 fn step(walk: &mut Walk, wanted: &Wanted, batch: &CheckedBatch, walked: &mut usize) -> Walked {
     let before = walk.cost();
     let has_ended = walk.walk_until(batch, before + TIME_WALK_BYTES_MAX.as_usize());
@@ -191,9 +190,9 @@ pub(super) fn refusal(flaw: Flaw, wanted: &Wanted) -> LogError {
     }
 }
 
-/// The batch's producer, if it is idempotent.
-pub(super) fn claim_of(header: &BatchHeader) -> Option<Claim> {
-    header.has_producer_id().then_some(Claim {
+/// Returns the batch's producer id, epoch and sequence range, if it is idempotent.
+pub(super) fn claim_of(header: &BatchHeader) -> Option<ProducerBatch> {
+    header.has_producer_id().then_some(ProducerBatch {
         id: header.producer_id,
         epoch: header.producer_epoch,
         base_sequence: header.base_sequence,
@@ -201,7 +200,8 @@ pub(super) fn claim_of(header: &BatchHeader) -> Option<Claim> {
     })
 }
 
-/// A batch with its place: a head to be written instead of the first bytes that came.
+/// A batch's rewritten header, with its assigned offset and epoch. Replaces the first bytes
+/// received.
 pub(super) struct Stamped {
     header: BatchHeader,
     head: [u8; BATCH_HEADER_BYTES],
@@ -212,40 +212,42 @@ pub(super) struct Stamped {
 }
 
 impl Stamped {
-    /// The end of a transaction, as its coordinator wrote it.
+    /// Assigns an offset and leader epoch to a transaction marker.
     pub fn of_marker(
         config: &TopicConfig,
         batch: &CheckedBatch,
-        place: (Offset, LeaderEpoch),
+        position: (Offset, LeaderEpoch),
         now: WallMs,
         marker: Marker,
     ) -> Self {
         Self {
             marker: Some(marker),
-            ..Self::new(config, batch, place, now, Latest::Stated)
+            ..Self::new(config, batch, position, now, MaxTimestamp::Stated)
         }
     }
 
-    /// Gives the batch its base offset and leader epoch and states the largest time of its records
-    /// or, if the topic stamps append times (`message.timestamp.type`), `now`.
+    /// Assigns the batch's base offset and leader epoch. Sets `max_timestamp` from its records, or
+    /// to `now` if the topic uses LogAppendTime.
     pub fn new(
         config: &TopicConfig,
         batch: &CheckedBatch,
-        place: (Offset, LeaderEpoch),
+        position: (Offset, LeaderEpoch),
         now: WallMs,
-        latest: Latest,
+        latest: MaxTimestamp,
     ) -> Self {
-        let (base_offset, epoch) = place;
+        let (base_offset, epoch) = position;
         let mut header = batch.header;
         let (time, kind) = match latest {
-            _ if stamps(config) => (now.0, TimestampType::LogAppendTime),
-            Latest::Found(time) => (time, TimestampType::CreateTime),
-            Latest::Stated | Latest::Unknown => (header.max_timestamp, TimestampType::CreateTime),
+            _ if uses_append_time(config) => (now.0, TimestampType::LogAppendTime),
+            MaxTimestamp::Found(time) => (time, TimestampType::CreateTime),
+            MaxTimestamp::Stated | MaxTimestamp::Unknown => {
+                (header.max_timestamp, TimestampType::CreateTime)
+            }
         };
         let time_max = match latest {
-            Latest::Unknown => time.max(now.0),
+            MaxTimestamp::Unknown => time.max(now.0),
             _ if time < 0 => now.0,
-            Latest::Stated | Latest::Found(_) => time,
+            MaxTimestamp::Stated | MaxTimestamp::Found(_) => time,
         };
         let mut head = [0; BATCH_HEADER_BYTES];
         if (time, kind) == (header.max_timestamp, header.timestamp_type()) {
@@ -260,8 +262,8 @@ impl Stamped {
                 marker: None,
             };
         }
-        // The time lies behind the sum, so the whole header is written anew and the body is the
-        // records alone. Their sum follows from the batch's: a CRC is linear.
+        // The CRC covers the timestamp, so the whole header is rewritten and the body is only the
+        // records. CRCs are linear, so their checksum can be derived from the batch's.
         let old = crc::crc32c(&header.encode()[BATCH_HEAD_BYTES..]);
         let records_bytes = batch.bytes.len() - BATCH_HEADER_BYTES;
         let body_sum = crc::crc32c_combine(old, 0, records_bytes) ^ header.crc;
@@ -291,13 +293,13 @@ impl Stamped {
         self.body_sum
     }
 
-    /// The time that searches and retention go by. Records without times count as of when they
-    /// came, as Kafka counts them by their file's time: they must not be kept for ever.
+    /// Returns the timestamp used for searches and retention. Records without one use their append
+    /// time, much as Kafka uses the file's modification time, so that they expire.
     pub fn time_max(&self) -> i64 {
         self.time_max
     }
 
-    /// The largest time that the producer gave its records; -1: none.
+    /// Returns the largest timestamp that the producer set, or -1 if there is none.
     pub fn record_time(&self) -> i64 {
         match self.header.timestamp_type() {
             TimestampType::CreateTime => self.header.max_timestamp,
@@ -305,7 +307,7 @@ impl Stamped {
         }
     }
 
-    /// `log_append_time_ms` for the producer.
+    /// Returns `log_append_time_ms` for the Produce response.
     pub fn append_time(&self) -> i64 {
         append_time(self.header.attributes, self.header.max_timestamp)
     }
@@ -314,44 +316,44 @@ impl Stamped {
         encode_note(&self.header, self.marker)
     }
 
-    /// What its partition remembers of it.
-    pub fn noted(&self) -> Noted {
-        Noted {
+    /// Returns the producer and transaction metadata that the partition tracks for this batch.
+    pub fn metadata(&self) -> BatchMetadata {
+        BatchMetadata {
             claim: claim_of(&self.header),
             append_time: self.append_time(),
             role: match self.marker {
-                Some(marker) => Role::End {
+                Some(marker) => Role::Marker {
                     commits: marker.commits,
                     coordinator_epoch: marker.coordinator_epoch,
                 },
-                None if self.header.is_transactional() => Role::Part,
+                None if self.header.is_transactional() => Role::Transactional,
                 None => Role::Plain,
             },
         }
     }
 }
 
-/// What a batch is to its producer's transaction.
+/// A batch's role in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Plain,
-    Part,
-    End {
+    Transactional,
+    Marker {
         commits: bool,
         coordinator_epoch: i32,
     },
 }
 
-/// What a partition remembers of a batch besides its place.
+/// The producer and transaction metadata of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Noted {
-    pub claim: Option<Claim>,
-    /// -1: its times are its producer's.
+pub(super) struct BatchMetadata {
+    pub claim: Option<ProducerBatch>,
+    /// The log append time, or -1 for a batch with CreateTime timestamps.
     pub append_time: i64,
     pub role: Role,
 }
 
-/// The append time that a batch with these attributes carries; -1 if its times are its producer's.
+/// Returns a batch's log append time, or -1 if its attributes say CreateTime.
 fn append_time(attributes: i16, time_max: i64) -> i64 {
     match attributes & LOG_APPEND_TIME_BIT {
         0 => -1,
@@ -359,8 +361,8 @@ fn append_time(attributes: i16, time_max: i64) -> i64 {
     }
 }
 
-/// What recovery needs to know of a batch: producer id (-1: none), epoch, base sequence (of a
-/// marker: the coordinator's epoch), attributes. Little-endian.
+/// Encodes what recovery needs of a batch, little-endian: producer id (-1 if none), epoch, base
+/// sequence (for a marker, the coordinator epoch) and attributes.
 fn encode_note(header: &BatchHeader, marker: Option<Marker>) -> Note {
     let (sequence, bits) = match marker {
         Some(marker) if marker.commits => (marker.coordinator_epoch, COMMITS_BIT),
@@ -376,34 +378,34 @@ fn encode_note(header: &BatchHeader, marker: Option<Marker>) -> Note {
 }
 
 /// The note of an entry without a producer.
-pub(super) const NOBODY: Note = (u64::MAX as u128).to_le_bytes();
+pub(super) const NO_PRODUCER: Note = (u64::MAX as u128).to_le_bytes();
 
-/// What the partition remembered of the batch that this is the note of.
-pub(super) fn decode_note(note: &Note, count: u32, time_max: i64) -> Noted {
-    // One number, lowest byte first, of which the fields are slices.
+/// Decodes a batch's producer and transaction metadata from its journal note.
+pub(super) fn decode_note(note: &Note, count: u32, time_max: i64) -> BatchMetadata {
+    // Read as one little-endian integer and extract the fields by shifting.
     let note = u128::from_le_bytes(*note);
     let (id, sequence) = (note as i64, (note >> 80) as i32);
     let attributes = (note >> 112) as i16;
     let role = if attributes & CONTROL_BIT != 0 {
-        Role::End {
+        Role::Marker {
             commits: attributes & COMMITS_BIT != 0,
             coordinator_epoch: sequence,
         }
     } else if attributes & TRANSACTIONAL_BIT != 0 {
-        Role::Part
+        Role::Transactional
     } else {
         Role::Plain
     };
-    let claim = Claim {
+    let claim = ProducerBatch {
         id,
         epoch: (note >> 64) as i16,
         base_sequence: match role {
-            Role::End { .. } => -1,
-            Role::Plain | Role::Part => sequence,
+            Role::Marker { .. } => -1,
+            Role::Plain | Role::Transactional => sequence,
         },
         count,
     };
-    Noted {
+    BatchMetadata {
         claim: (id >= 0).then_some(claim),
         append_time: append_time(attributes, time_max),
         role,

@@ -30,7 +30,7 @@ fn keyed(key: Option<&[u8]>, codec: Codec) -> CheckedBatch {
     checked(BatchBuilder::new().codec(codec).record(record))
 }
 
-/// In one call.
+/// Validates a batch in a single call.
 fn admit(
     config: &TopicConfig,
     batch: &CheckedBatch,
@@ -40,12 +40,12 @@ fn admit(
     super::admit(config, batch, &mut None, now, walked).map(drop)
 }
 
-/// The batch with its place, after its admission.
+/// Validates a batch and assigns it an offset and leader epoch.
 fn appended(config: &TopicConfig, batch: &CheckedBatch) -> Stamped {
     let latest = super::admit(config, batch, &mut None, NOW, &mut 0).expect("a good batch");
     let latest = latest.expect("one turn is enough");
-    let place = (Offset(1_234), LeaderEpoch(5));
-    Stamped::new(config, batch, place, NOW, latest)
+    let position = (Offset(1_234), LeaderEpoch(5));
+    Stamped::new(config, batch, position, NOW, latest)
 }
 
 fn refused_time(overrides: &[(&str, &str)], times: &[i64]) -> Option<i64> {
@@ -94,7 +94,7 @@ fn with_a_bound_on_the_past_every_record_counts_not_only_the_first() {
 }
 
 #[test]
-fn a_refused_time_tells_its_record_and_what_the_topic_takes() {
+fn a_timestamp_error_names_the_record_and_the_allowed_range() {
     let bounds = [
         ("message.timestamp.before.max.ms", "1000"),
         ("message.timestamp.after.max.ms", "500"),
@@ -119,14 +119,14 @@ fn a_refused_time_tells_its_record_and_what_the_topic_takes() {
 }
 
 #[test]
-fn append_times_of_the_broker_make_the_producers_times_irrelevant() {
+fn log_append_time_skips_validation_of_producer_timestamps() {
     let stamping = [("message.timestamp.type", "LogAppendTime")];
 
     assert_eq!(refused_time(&stamping, &[NOW.0 * 2]), None);
 }
 
 #[test]
-fn a_batch_that_claims_append_times_of_its_own_is_refused() {
+fn a_produced_batch_with_the_log_append_time_flag_is_rejected() {
     let mut batch = batch_at(&[NOW.0]);
     batch.header.attributes |= LOG_APPEND_TIME_BIT;
 
@@ -153,7 +153,7 @@ fn a_compacted_topic_takes_no_record_without_a_key_compressed_or_not() {
 }
 
 #[test]
-fn many_records_are_checked_in_several_calls_for_each_configuration_once() {
+fn a_large_batch_is_validated_incrementally_and_once_per_configuration() {
     let compacted = config(&[("cleanup.policy", "compact")]);
     let changed = config(&[("cleanup.policy", "compact,delete")]);
     let record = NewRecord {
@@ -174,13 +174,13 @@ fn many_records_are_checked_in_several_calls_for_each_configuration_once() {
     assert_eq!(calls(&changed), Some(4));
 }
 
-/// The batch as it will lie in the journal.
+/// Returns the batch as stored in the journal.
 fn stored(stamped: &Stamped, batch: &CheckedBatch) -> Bytes {
     [stamped.head(), stamped.body(batch)].concat().into()
 }
 
 #[test]
-fn a_stored_batch_has_its_place_and_its_producers_times_and_still_sums_up() {
+fn a_stored_batch_has_its_offset_epoch_create_time_and_a_valid_crc() {
     let batch = checked(BatchBuilder::new().producer(9, 2, 40).value(NOW.0, b"v"));
 
     let stamped = appended(&config(&[]), &batch);
@@ -194,7 +194,7 @@ fn a_stored_batch_has_its_place_and_its_producers_times_and_still_sums_up() {
 }
 
 #[test]
-fn a_stamped_batch_has_the_append_time_and_both_its_sums_hold() {
+fn a_log_append_time_batch_has_the_broker_time_and_valid_checksums() {
     let stamping = config(&[("message.timestamp.type", "LogAppendTime")]);
     let batch = checked(BatchBuilder::new().value(17, b"one").value(18, b"two"));
 
@@ -213,8 +213,8 @@ fn a_stamped_batch_has_the_append_time_and_both_its_sums_hold() {
     assert!(times.flatten().all(|record| record.timestamp == NOW.0));
 }
 
-/// The batch with another largest time in its header, and the sum that follows.
-fn stating(builder: BatchBuilder, time: i64) -> CheckedBatch {
+/// Builds a batch with `time` as its header's `max_timestamp`, and a matching CRC.
+fn with_max_timestamp(builder: BatchBuilder, time: i64) -> CheckedBatch {
     let mut batch = checked(builder);
     let header = &mut batch.header;
     header.state_time(&batch.bytes, time, TimestampType::CreateTime);
@@ -225,7 +225,7 @@ fn stating(builder: BatchBuilder, time: i64) -> CheckedBatch {
 }
 
 #[test]
-fn a_batch_is_filed_under_the_largest_time_of_its_records_whatever_its_header_states() {
+fn a_batch_is_indexed_by_its_largest_record_timestamp_despite_a_wrong_header() {
     let old = NOW.0 - 200_000_000_000;
     for codec in Codec::ALL {
         let records = || {
@@ -235,16 +235,15 @@ fn a_batch_is_filed_under_the_largest_time_of_its_records_whatever_its_header_st
                 .value(NOW.0, b"new")
                 .value(old, b"old")
         };
-        // kafkajs states the largest of the times that it was given, kafka-go the last record's,
-        // Sarama none.
+        // kafkajs uses the largest explicit timestamp, kafka-go the last record's, and Sarama none.
         for stated in [old, -1, NOW.0 * 2] {
-            let batch = stating(records(), stated);
+            let batch = with_max_timestamp(records(), stated);
 
             let stamped = appended(&config(&[]), &batch);
 
             assert_eq!(stamped.time_max(), NOW.0, "{codec:?}, {stated}");
             let stored = check_produced(&stored(&stamped, &batch)).expect("a valid batch");
-            assert_eq!(stored.header.max_timestamp, NOW.0, "as Kafka mends it");
+            assert_eq!(stored.header.max_timestamp, NOW.0, "as Kafka corrects it");
             assert_eq!(stored.header.timestamp_type(), TimestampType::CreateTime);
             assert_eq!(stamped.body_sum(), crc::crc32c(stamped.body(&batch)));
         }
@@ -252,7 +251,7 @@ fn a_batch_is_filed_under_the_largest_time_of_its_records_whatever_its_header_st
 }
 
 #[test]
-fn records_without_times_count_as_of_when_they_came() {
+fn records_without_timestamps_are_indexed_by_append_time() {
     for codec in Codec::ALL {
         let batch = checked(BatchBuilder::new().codec(codec).value(-1, b"v"));
 
@@ -266,7 +265,7 @@ fn records_without_times_count_as_of_when_they_came() {
 }
 
 #[test]
-fn compressed_records_are_looked_at_only_if_their_header_is_old_or_the_topic_asks_for_it() {
+fn batches_are_decompressed_only_for_an_old_timestamp_or_if_configured() {
     let cost = |overrides: &[(&str, &str)], time| {
         let mut walked = 0;
         let batch = checked(BatchBuilder::new().codec(Codec::Lz4).value(time, b"v"));
@@ -284,7 +283,7 @@ fn compressed_records_are_looked_at_only_if_their_header_is_old_or_the_topic_ask
 }
 
 #[test]
-fn what_is_too_much_to_decompress_counts_as_of_when_it_came_or_is_refused_if_it_must_be() {
+fn a_batch_too_large_to_decompress_uses_append_time_or_fails_strict_validation() {
     let value = vec![0; BATCH_BYTES_MAX.as_usize() + 1];
     let batch = checked(BatchBuilder::new().codec(Codec::Zstd).value(5, &value));
     let admit = |config: &TopicConfig| {
@@ -295,8 +294,8 @@ fn what_is_too_much_to_decompress_counts_as_of_when_it_came_or_is_refused_if_it_
 
     let latest = admit(&config(&[])).expect("an end").expect("a good batch");
     let latest = latest.expect("all were walked");
-    let place = (Offset(0), LeaderEpoch(0));
-    let stamped = Stamped::new(&config(&[]), &batch, place, NOW, latest);
+    let position = (Offset(0), LeaderEpoch(0));
+    let stamped = Stamped::new(&config(&[]), &batch, position, NOW, latest);
     assert_eq!(
         (stamped.time_max(), stamped.header.max_timestamp),
         (NOW.0, 5)
@@ -308,7 +307,7 @@ fn what_is_too_much_to_decompress_counts_as_of_when_it_came_or_is_refused_if_it_
 }
 
 #[test]
-fn a_note_tells_recovery_producer_and_append_time() {
+fn a_note_preserves_the_producer_and_append_time_for_recovery() {
     let batch = checked(
         BatchBuilder::new()
             .producer(i64::MAX, 32_000, i32::MAX)
@@ -322,7 +321,7 @@ fn a_note_tells_recovery_producer_and_append_time() {
 
     assert!(claim.is_some());
     let read = |of: &Stamped| decode_note(&of.note(), 1, of.time_max());
-    let expected = |claim, append_time, role| Noted {
+    let expected = |claim, append_time, role| BatchMetadata {
         claim,
         append_time,
         role,

@@ -1,19 +1,19 @@
-//! Compaction's rules: of all records with one key the newest stays, as in Kafka.
+//! The rules of log compaction: as in Kafka, the newest record of each key is retained.
 //!
-//! A round over a partition first learns the keys of what came since the last one, then makes every
-//! batch anew from the partition's start. Offsets never change: what is gone leaves holes. It works
-//! on bytes alone, on another thread than the one that serves clients (`compactor`).
+//! A round first builds an offset map from the records appended since the last round, then rewrites
+//! every batch from the log start. Offsets never change: removed batches leave holes. The code
+//! works only on bytes and runs off the shard's thread (`compactor`).
 //!
-//! What stays besides the newest records:
+//! Also retained are:
 //!
-//! - Tombstones, until `delete.retention.ms` after the round that met them first, and while a
-//!   replica may lack them: it would bring back what they delete. The round that removes a value
-//!   never drops its tombstone.
-//! - The marker of a transaction, for as long as a batch of that is left, and then as a tombstone.
-//! - The last batch of each producer, for its sequence numbers, and the last of all, so that
-//!   readers get to the end; without records, if it has lost them.
-//! - Likewise the last five batches of an idempotent producer. It may still resend them, to a
-//!   leader that has fetched the partition after compaction.
+//! - Tombstones, until `delete.retention.ms` after the round that first saw them, and while a
+//!   replica may lack them, since it would resurrect the deleted value. The round that removes a
+//!   value never drops its tombstone.
+//! - A transaction marker, while any batch of its transaction remains, and then like a tombstone.
+//! - Each producer's last batch, for its sequence numbers, and the last batch of the range, so that
+//!   consumers reach the end. These are kept even if empty.
+//! - Likewise the last five batches of an idempotent producer, which may still resend them to a
+//!   leader that copied the partition after compaction.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -22,7 +22,7 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::admit::NOBODY;
+use super::admit::NO_PRODUCER;
 use super::offset::Offset;
 use super::replaced::Replaced;
 use super::transactions::Aborted;
@@ -31,30 +31,30 @@ use crate::base::{ByteCount, Ticks, is_planted};
 use crate::journal::{EntryHead, Slice, StreamId};
 use crate::wire::batch::{BatchHeader, RecordView, Thinned, bare, look_at_records, thin};
 
-/// A key, its offset, and a byte of the table's own.
-const PLACE_BYTES: u64 = size_of::<(Key, i64)>() as u64 + 1;
+/// The size of an offset map slot: a key hash, an offset and the hash table's control byte.
+const SLOT_BYTES: u64 = size_of::<(Key, i64)>() as u64 + 1;
 
-/// How many keys a round remembers in so much memory: what a table takes before it would double.
+/// Returns how many keys an offset map holds in `bytes` of memory before its table would double.
 pub fn keys_in(bytes: ByteCount) -> usize {
-    let places = (bytes.0 / PLACE_BYTES).max(1);
-    ((1 << places.ilog2()) / 8 * 7).max(COMPACTION_KEYS_MIN)
+    let slots = (bytes.0 / SLOT_BYTES).max(1);
+    ((1 << slots.ilog2()) / 8 * 7).max(COMPACTION_KEYS_MIN)
 }
 
-/// What a round may remember.
+/// The memory limits of one compaction round, in keys and offsets.
 #[derive(Clone, Copy, Debug)]
-pub struct Room {
+pub struct MapCapacity {
     pub keys: usize,
-    /// Offsets with a bit each: see `replaced`.
+    /// The number of offsets in the bitmap of superseded records (see `replaced`).
     pub offsets: usize,
 }
 
-impl Room {
+impl MapCapacity {
     /// Divides `bytes` of memory between the table of keys and `Replaced`, which needs a bit for
     /// each offset. The table only grows by doubling, so it gets the largest size that fits, and
     /// the bits get the rest.
     pub fn within(bytes: ByteCount) -> Self {
         let keys = keys_in(bytes);
-        let table = keys as u64 / 7 * 8 * PLACE_BYTES;
+        let table = keys as u64 / 7 * 8 * SLOT_BYTES;
         let offsets = bytes.0.saturating_sub(table) * 8;
         Self {
             keys,
@@ -63,24 +63,24 @@ impl Room {
     }
 }
 
-/// The newest offset of each key. A key is known by the first 16 bytes of its SHA-256. If two keys
-/// had the same, records of one would be lost; to find such a pair takes 2^64 tries.
+/// The newest offset of each key, identified by the first 16 bytes of its SHA-256. A collision
+/// would lose one key's records, but finding one takes 2^64 attempts.
 #[derive(Debug)]
-struct Keys {
+struct OffsetMap {
     newest: HashMap<Key, i64, BuildHasherDefault<FirstWord>>,
     replaced: Replaced,
-    /// The next ones to be noted. The table is in no cache, and the processor waits for several of
-    /// its places at once where no hash is made between.
+    /// Hashed keys waiting for insertion. Inserting them together lets the CPU overlap their cache
+    /// misses.
     next: Vec<(Key, i64)>,
 }
 
-/// Keys that are noted at a time.
-const NOTED: usize = 64;
+/// The number of keys inserted into the offset map at a time.
+const INSERT_BATCH: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Key(u64, u64);
 
-/// A key is a hash already.
+/// A pass-through hasher, since a `Key` is already a hash.
 #[derive(Debug, Default)]
 struct FirstWord(u64);
 
@@ -118,36 +118,36 @@ impl Hasher for FirstWord {
     }
 }
 
-impl Keys {
+impl OffsetMap {
     fn count(&self) -> usize {
         self.newest.len()
     }
 
-    /// `note_rest` is to follow.
-    fn note(&mut self, key: &[u8], offset: i64) {
+    /// Buffers a key for insertion. Call `flush` before any lookup.
+    fn put(&mut self, key: &[u8], offset: i64) {
         self.next.push((Key::of(key), offset));
-        if self.next.len() == NOTED {
-            self.note_rest();
+        if self.next.len() == INSERT_BATCH {
+            self.flush();
         }
     }
 
-    fn note_rest(&mut self) {
+    fn flush(&mut self) {
         for (key, offset) in self.next.drain(..) {
-            self.replaced.pass(offset);
+            self.replaced.visit(offset);
             match self.newest.entry(key) {
-                Entry::Vacant(place) => {
-                    place.insert(offset);
+                Entry::Vacant(slot) => {
+                    slot.insert(offset);
                 }
-                Entry::Occupied(mut place) => {
-                    let newest = place.get_mut();
-                    self.replaced.note(offset.min(*newest));
+                Entry::Occupied(mut slot) => {
+                    let newest = slot.get_mut();
+                    self.replaced.mark(offset.min(*newest));
                     *newest = offset.max(*newest);
                 }
             }
         }
     }
 
-    /// False if a newer record with the key is known.
+    /// Returns false if the map has a newer record with this key.
     fn is_newest(&self, key: &[u8], offset: i64) -> bool {
         if let Some(is_replaced) = self.replaced.find(offset) {
             return !is_replaced;
@@ -157,73 +157,74 @@ impl Keys {
     }
 }
 
-/// How much there was, or is left.
+/// Record and byte counts before or after compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
     pub records: u64,
     pub bytes: u64,
 }
 
-/// What a round knows of its partition.
+/// The input of a compaction round: a snapshot of the partition's relevant state.
 #[derive(Debug)]
 pub struct Task {
     pub stream: StreamId,
-    /// Records from here on have been in no round yet.
+    /// The first dirty offset: no round has covered the records from here on.
     pub from: Offset,
-    /// Batches below are made anew.
+    /// The exclusive end of the range to compact.
     pub until: Offset,
-    /// No more keys are remembered, unless the first batch has more.
-    pub room: Room,
-    /// Now, and when the tombstones go that are met first.
+    /// The capacity of the offset map, which only the first batch may exceed.
+    pub room: MapCapacity,
+    /// The current time, and the delete horizon for tombstones first seen in this round.
     pub now_ms: i64,
     pub removal_ms: i64,
-    /// Every replica has all records below `until`, tombstones among them.
+    /// Whether expired tombstones may be removed, because every replica has all records below
+    /// `until`.
     pub may_forget: bool,
     /// The aborted transactions, in any order.
     pub aborted: Vec<Aborted>,
-    /// Where the last batch of each producer begins.
+    /// The base offset of each producer's last batch.
     pub last_batches: HashSet<Offset>,
-    /// Where each batch begins that the partition remembers, to recognise it if it is resent.
+    /// The base offsets of the batches that the partition tracks for duplicate detection.
     pub recent_batches: HashSet<Offset>,
 }
 
-/// A round over one partition.
+/// One compaction pass over a partition.
 #[derive(Debug)]
 pub struct Round {
     pub task: Task,
-    keys: Keys,
-    /// The keys of all records below this offset are known.
+    keys: OffsetMap,
+    /// The offset up to which the offset map is built. `is_learned` is set once it is complete.
     pub learned: Offset,
     pub is_learned: bool,
-    /// Producers with batches of the transaction whose marker comes next.
+    /// Producers with batches in a transaction whose marker has not been reached yet.
     open: HashSet<i64>,
-    /// The markers of aborted transactions of which no record is left. Readers need not be told of
-    /// them any more; once that is on disk, the markers may go, too.
+    /// Marker offsets of aborted transactions with no records left. They can leave the aborted
+    /// transaction index; once that is on disk, the markers can be removed too.
     pub forgotten: HashSet<Offset>,
     pub before: Amount,
     pub after: Amount,
     pub began: Ticks,
 }
 
-/// What becomes of a batch.
-enum Fate {
-    Stays,
-    Changes(Bytes),
-    Goes,
+/// The outcome of compaction for one batch.
+enum BatchAction {
+    Retain,
+    Replace(Bytes),
+    Delete,
 }
 
 impl Round {
     pub fn new(mut task: Task, began: Ticks) -> Self {
-        // As `aborted_at` looks for them.
+        // Sorted for the binary search in `aborted_at`.
         task.aborted
             .sort_unstable_by_key(|one| (one.producer, one.last));
         Self {
             learned: task.from,
             is_learned: task.from >= task.until,
-            keys: Keys {
+            keys: OffsetMap {
                 newest: HashMap::default(),
                 replaced: Replaced::new(task.from.0, task.room.offsets),
-                next: Vec::with_capacity(NOTED),
+                next: Vec::with_capacity(INSERT_BATCH),
             },
             task,
             open: HashSet::new(),
@@ -234,7 +235,7 @@ impl Round {
         }
     }
 
-    /// Takes the keys of batches that follow those before. None of them: there are no more.
+    /// Adds the keys of the next batches to the offset map. An empty slice marks the end.
     pub fn learn(&mut self, slices: &[Slice]) {
         for slice in slices {
             let more = BatchHeader::parse(&slice.payload).map_or(0, |header| header.count);
@@ -243,19 +244,19 @@ impl Round {
                 self.is_learned = true;
                 return;
             }
-            self.learn_batch(&slice.payload);
+            self.map_batch(&slice.payload);
             self.learned = slice.head.end().into();
         }
         self.is_learned |= slices.is_empty() || self.learned >= self.task.until;
     }
 
-    /// Records up to here are lost, and their keys with them.
+    /// Skips lost records up to `end` while building the offset map.
     pub fn pass(&mut self, end: Offset) {
         self.learned = end;
         self.is_learned |= end >= self.task.until;
     }
 
-    fn learn_batch(&mut self, batch: &Bytes) {
+    fn map_batch(&mut self, batch: &Bytes) {
         let Ok(header) = BatchHeader::parse(batch) else {
             return;
         };
@@ -263,13 +264,13 @@ impl Round {
             return;
         }
         let keys = &mut self.keys;
-        // One whose records can't all be read stays as it is.
+        // A batch with unreadable records is retained unchanged.
         let _ = look_at_records(batch, BATCH_BYTES_MAX.as_usize(), |record| {
             if let Some(key) = record.key {
-                keys.note(key, record.offset);
+                keys.put(key, record.offset);
             }
         });
-        keys.note_rest();
+        keys.flush();
     }
 
     fn is_aborted(&self, header: &BatchHeader) -> bool {
@@ -278,7 +279,7 @@ impl Round {
         header.is_transactional() && found.is_some_and(|one| one.last > offset)
     }
 
-    /// The producer's aborted transaction that has a batch, or its marker, at this offset.
+    /// Returns the producer's aborted transaction that has a batch or its marker at `offset`.
     fn aborted_at(&self, producer: i64, offset: Offset) -> Option<&Aborted> {
         let all = &self.task.aborted;
         let next = all.partition_point(|one| (one.producer, one.last) < (producer, offset));
@@ -286,41 +287,41 @@ impl Round {
         (next.producer == producer && next.first <= offset).then_some(next)
     }
 
-    /// The entries as they stay. They come in order, from the partition's start.
-    pub fn make_anew(&mut self, slices: Vec<Slice>) -> Vec<Slice> {
-        let mut made: Vec<Slice> = Vec::with_capacity(slices.len());
+    /// Compacts the next batches, which must be passed in order from the log start.
+    pub fn compact(&mut self, slices: Vec<Slice>) -> Vec<Slice> {
+        let mut output: Vec<Slice> = Vec::with_capacity(slices.len());
         for slice in slices {
             let head = slice.head;
             self.before.add(&slice.payload);
-            match self.fate(&slice) {
-                Fate::Stays => made.push(slice),
-                Fate::Changes(payload) => made.push(Slice {
+            match self.action_for(&slice) {
+                BatchAction::Retain => output.push(slice),
+                BatchAction::Replace(payload) => output.push(Slice {
                     head: EntryHead {
                         length: payload.len() as u32,
                         ..head
                     },
                     payload,
                 }),
-                Fate::Goes => leave_hole(&mut made, &head),
+                BatchAction::Delete => leave_hole(&mut output, &head),
             }
         }
-        for slice in &made {
+        for slice in &output {
             self.after.add(&slice.payload);
         }
-        made
+        output
     }
 
-    fn fate(&mut self, slice: &Slice) -> Fate {
+    fn action_for(&mut self, slice: &Slice) -> BatchAction {
         if slice.head.is_gap_marker() {
-            return Fate::Stays;
+            return BatchAction::Retain;
         }
         let Ok(header) = BatchHeader::parse(&slice.payload) else {
             // A hole already.
-            return Fate::Goes;
+            return BatchAction::Delete;
         };
         let is_last = Offset::from(slice.head.end()) == self.task.until;
         if is_marker(&header) {
-            return self.fate_of_marker(slice, &header, is_last);
+            return self.action_for_marker(slice, &header, is_last);
         }
         if header.is_transactional() {
             self.open.insert(header.producer_id);
@@ -329,16 +330,17 @@ impl Round {
         // An earlier round must have removed what a tombstone deletes. If this round's output is
         // damaged before its checkpoint, recovery takes the batches as they were before.
         let is_applied = Offset::from(slice.head.end()) <= self.task.from;
-        let goes = self.is_due(&header) && is_applied || is_planted("tombstone dropped early");
-        let stays = |record: &RecordView<'_>| {
+        let drops_tombstones =
+            self.is_due(&header) && is_applied || is_planted("tombstone dropped early");
+        let retains = |record: &RecordView<'_>| {
             let is_newest = |key| self.keys.is_newest(key, record.offset);
-            let has_value = record.has_value || !goes;
+            let has_value = record.has_value || !drops_tombstones;
             !is_aborted && has_value && record.key.is_some_and(is_newest)
         };
         let bytes_max = BATCH_BYTES_MAX.as_usize();
-        match thin(&slice.payload, bytes_max, self.task.removal_ms, stays) {
-            Ok(Thinned::Same) => Fate::Stays,
-            Ok(Thinned::Fewer(payload)) => Fate::Changes(payload),
+        match thin(&slice.payload, bytes_max, self.task.removal_ms, retains) {
+            Ok(Thinned::Same) => BatchAction::Retain,
+            Ok(Thinned::Fewer(payload)) => BatchAction::Replace(payload),
             Ok(Thinned::Empty) => {
                 let first = slice.head.first.into();
                 // No batch of a transaction is resent once the transaction has ended.
@@ -347,42 +349,49 @@ impl Round {
                 let is_needed = (may_be_resent || self.task.last_batches.contains(&first))
                     && !is_planted("last batch of a producer dropped");
                 match bare(&slice.payload).ok().filter(|_| is_needed || is_last) {
-                    Some(payload) => Fate::Changes(payload),
-                    None => Fate::Goes,
+                    Some(payload) => BatchAction::Replace(payload),
+                    None => BatchAction::Delete,
                 }
             }
             // Fetches serve a batch whose records can't be read as it is, so it stays.
-            Err(_) => Fate::Stays,
+            Err(_) => BatchAction::Retain,
         }
     }
 
-    fn fate_of_marker(&mut self, slice: &Slice, header: &BatchHeader, is_last: bool) -> Fate {
+    fn action_for_marker(
+        &mut self,
+        slice: &Slice,
+        header: &BatchHeader,
+        is_last: bool,
+    ) -> BatchAction {
         let has_batches = self.open.remove(&header.producer_id);
         if has_batches || is_last {
-            return Fate::Stays;
+            return BatchAction::Retain;
         }
         let marker = Offset::from(slice.head.first);
         let aborted = self.aborted_at(header.producer_id, marker);
         if aborted.is_some_and(|one| one.last == marker) {
             self.forgotten.insert(marker);
         } else if self.is_due(header) {
-            return Fate::Goes;
+            return BatchAction::Delete;
         }
         let bytes_max = BATCH_BYTES_MAX.as_usize();
         match thin(&slice.payload, bytes_max, self.task.removal_ms, |_| true) {
-            Ok(Thinned::Fewer(payload)) => Fate::Changes(payload),
-            Ok(Thinned::Same | Thinned::Empty) | Err(_) => Fate::Stays,
+            Ok(Thinned::Fewer(payload)) => BatchAction::Replace(payload),
+            Ok(Thinned::Same | Thinned::Empty) | Err(_) => BatchAction::Retain,
         }
     }
 
-    /// The time has come to take out the batch's tombstones, or the marker that it is.
+    /// Returns whether the batch's tombstones or marker have passed their delete horizon and may
+    /// go.
     fn is_due(&self, header: &BatchHeader) -> bool {
         let at = header.removal_ms();
         self.task.may_forget && at.is_some_and(|at| self.task.now_ms > at)
     }
 }
 
-/// Markers have keys, too, which say nothing of their transactions.
+/// Returns whether the batch is a transaction marker. Marker keys do not identify a transaction, so
+/// they must not be compacted by key.
 fn is_marker(header: &BatchHeader) -> bool {
     header.is_control() && !is_planted("markers taken for keyed records")
 }
@@ -395,10 +404,10 @@ impl Amount {
     }
 }
 
-/// An entry is gone. Neighbouring holes are one, but for those of two leader epochs: it stays known
-/// where an epoch began.
-fn leave_hole(made: &mut Vec<Slice>, gone: &EntryHead) {
-    if let Some(last) = made.last_mut()
+/// Replaces a removed batch with a hole. Adjacent holes are merged only within a leader epoch, to
+/// preserve where each epoch starts.
+fn leave_hole(output: &mut Vec<Slice>, gone: &EntryHead) {
+    if let Some(last) = output.last_mut()
         && last.head.is_hole()
         && !last.head.is_gap_marker()
         && last.head.end() == gone.first
@@ -408,10 +417,10 @@ fn leave_hole(made: &mut Vec<Slice>, gone: &EntryHead) {
         last.head.count = count;
         return;
     }
-    made.push(Slice {
+    output.push(Slice {
         head: EntryHead {
             time_max: EntryHead::NO_TIME,
-            note: NOBODY,
+            note: NO_PRODUCER,
             length: 0,
             ..*gone
         },

@@ -7,7 +7,7 @@ use crate::log::{CompactionState, DamagedRange, RepairStatus};
 
 const KEY: i64 = 77;
 
-/// A log in which one round has removed the value of a deleted key. Returns that batch, too.
+/// Returns a log in which one round has removed the value of a deleted key, and that value's batch.
 fn with_deleted_key() -> (Compacted, Slice) {
     let mut log = Compacted::new(&[("min.cleanable.dirty.ratio", "0")]);
     log.write(BatchBuilder::new(), &[KEY]);

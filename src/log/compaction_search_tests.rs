@@ -1,4 +1,4 @@
-//! ListOffsets by timestamp goes by the records that compaction has left.
+//! Tests that ListOffsets by timestamp considers only the records that survive compaction.
 
 use std::cmp::Reverse;
 
@@ -18,11 +18,11 @@ fn append(log: &mut Compacted, mut builder: BatchBuilder, records: &[(u64, u64)]
         });
     }
     let batch = check_produced(&builder.build()).expect("a valid batch");
-    log.world.append(&batch).expect("there is room");
+    log.world.append(&batch).expect("there is space");
     log.world.flush();
 }
 
-/// The offset and timestamp of each record that a consumer gets.
+/// Returns the offset and timestamp of each record that a consumer gets.
 fn remaining(world: &mut World) -> Vec<(i64, i64)> {
     let (mut remaining, mut from) = (Vec::new(), 0);
     while from < world.end(P) {

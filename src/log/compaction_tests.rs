@@ -1,4 +1,4 @@
-//! Compacted partitions over a journal: what stays, what goes, and what readers get.
+//! Tests of compaction on a real journal: what is retained, and what consumers read.
 
 #[path = "compaction_repair_tests.rs"]
 mod repair;
@@ -16,25 +16,25 @@ use crate::log::{COMPACTION_READ, keys_in};
 use crate::wire::batch::{BatchBuilder, Codec, Marker, NewRecord, Record, check_produced, records};
 
 const KEYS: i64 = 30;
-/// When the world begins, and when the first record was made.
+/// The test's start time and the first record's timestamp.
 const BEGIN_MS: i64 = 1_000_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
-/// The bits reach over a part of what is compacted.
-const ROOM: Room = Room {
+/// A capacity whose bitmap covers only part of the compacted range.
+const CAPACITY: MapCapacity = MapCapacity {
     keys: 1 << 14,
     offsets: 1_000,
 };
 
-/// A record: its offset, its key, and the offset that its value names; None: a tombstone.
+/// A record's offset, its key, and the offset stored in its value (`None` for a tombstone).
 type Found = (i64, i64, Option<i64>);
 
 struct Compacted {
     world: World,
     compactor: Compactor,
-    /// All that was appended and not aborted, markers aside.
+    /// All appended records that were not aborted, excluding markers.
     written: Vec<Found>,
-    has_all: bool,
-    /// While it is compacted, its oldest records are given up bit by bit.
+    has_full_isr: bool,
+    /// Whether the log start offset keeps advancing during compaction.
     is_trimmed: bool,
 }
 
@@ -46,12 +46,12 @@ impl Compacted {
             world: World::with(&overrides),
             compactor: Compactor::default(),
             written: Vec::new(),
-            has_all: true,
+            has_full_isr: true,
             is_trimmed: false,
         }
     }
 
-    /// Appends records of these keys; a negative one is a tombstone of its amount.
+    /// Appends records with these keys. A negative key is a tombstone for its absolute value.
     fn write(&mut self, builder: BatchBuilder, keys: &[i64]) {
         let end = self.world.end(P);
         let mut builder = builder;
@@ -69,7 +69,7 @@ impl Compacted {
             self.written.push((offset, key.abs(), value));
         }
         let batch = check_produced(&builder.build()).expect("a valid batch");
-        self.world.append(&batch).expect("there is room");
+        self.world.append(&batch).expect("there is space");
         self.world.flush();
     }
 
@@ -88,21 +88,21 @@ impl Compacted {
             coordinator_epoch: 1,
         };
         let batch = marker.batch(5_000).expect("a marker");
-        self.world.append(&batch).expect("there is room");
+        self.world.append(&batch).expect("there is space");
         self.world.flush();
     }
 
-    /// Compacts until there is nothing to do, `hours` after the start. Returns how many rounds it
-    /// took, and up to where.
+    /// Compacts until done, `hours` after the start. Returns the number of rounds and the offset
+    /// reached.
     fn compact(&mut self, hours: i64) -> (usize, i64) {
-        // And a minute, in which the last records came.
+        // Add a minute to cover the timestamps of the last records.
         let passed_ms = hours * HOUR_MS + 60_000;
         let at = WallMs(BEGIN_MS + passed_ms);
         let now = &mut self.world.now.ticks;
         *now = (*now).max(Ticks(1) + Span::millis(passed_ms as u64));
         let (mut rounds, mut until) = (0, 0);
         self.begin(at);
-        let mut away: Option<Work> = None;
+        let mut pending: Option<Work> = None;
         for turn in 0..1_000_000 {
             let World {
                 partitions,
@@ -110,24 +110,24 @@ impl Compacted {
                 now,
                 ..
             } = &mut self.world;
-            // The other thread takes its time, or none.
+            // Simulate a worker thread with a varying delay.
             if turn % 5 < 3
-                && let Some(work) = away.take()
+                && let Some(work) = pending.take()
             {
                 self.compactor.worked(work.run(), journal);
             }
             let (work, ended) = self.compactor.step(journal, now.ticks);
-            assert!(work.is_none() || away.is_none(), "there is one round");
-            away = work.or(away);
+            assert!(work.is_none() || pending.is_none(), "there is one round");
+            pending = work.or(pending);
             if let Some(round) = ended {
                 partitions.end_round(journal, &round);
                 (rounds, until) = (rounds + 1, round.learned.0);
             }
-            if self.compactor.under_way.is_none() {
+            if self.compactor.active.is_none() {
                 self.begin(at);
                 let World { journal, now, .. } = &self.world;
                 let is_settling = self.compactor.is_settling(journal, now.ticks);
-                if self.compactor.under_way.is_none() && !is_settling {
+                if self.compactor.active.is_none() && !is_settling {
                     return (rounds, until);
                 }
             }
@@ -144,7 +144,7 @@ impl Compacted {
         panic!("the compaction does not end");
     }
 
-    /// The same with looks for a few minutes: segments may end meanwhile.
+    /// Repeats `compact` for a few simulated minutes, so that segments can roll.
     fn compact_in_time(&mut self, hours: i64) -> (usize, i64) {
         let (mut rounds, mut until) = (0, 0);
         for _ in 0..30 {
@@ -164,8 +164,8 @@ impl Compacted {
         self.world.create(P, &overrides);
     }
 
-    /// The same, and looks at what is left.
-    fn compact_rightly(&mut self) -> (usize, i64) {
+    /// Compacts and checks the remaining records.
+    fn compact_and_check(&mut self) -> (usize, i64) {
         let (rounds, until) = self.compact(0);
         assert_eq!(self.found(), self.expected(until));
         (rounds, until)
@@ -179,15 +179,15 @@ impl Compacted {
             ..
         } = &mut self.world;
         let time = time_of(at, now.ticks);
-        (self.compactor).look(partitions, journal, time);
-        (self.compactor).begin(partitions, journal, time, &|_| true, ROOM);
-        let under_way = self.compactor.under_way.as_mut();
-        if let Some(round) = under_way.and_then(|it| it.round.as_mut()) {
-            round.task.may_forget = self.has_all;
+        (self.compactor).poll(partitions, journal, time);
+        (self.compactor).begin(partitions, journal, time, &|_| true, CAPACITY);
+        let active = self.compactor.active.as_mut();
+        if let Some(round) = active.and_then(|it| it.round.as_mut()) {
+            round.task.may_forget = self.has_full_isr;
         }
     }
 
-    /// What a consumer of committed records finds.
+    /// Returns the records that a consumer reads, without markers.
     fn found(&mut self) -> Vec<Found> {
         let mut found = Vec::new();
         let mut from = self.world.facts(P).log_start.0;
@@ -200,7 +200,7 @@ impl Compacted {
                 assert_eq!(header.last_offset() + 1, slice.head.end().0);
                 if !header.is_control() {
                     let all = records(&slice.payload, usize::MAX).expect("a batch");
-                    found.extend(all.map(|record| told(&record.expect("whole"))));
+                    found.extend(all.map(|record| decode(&record.expect("whole"))));
                 }
             }
             from = last.end().0;
@@ -208,7 +208,7 @@ impl Compacted {
         found
     }
 
-    /// Of the records below `until` the newest of each key, and all others.
+    /// Returns the newest record of each key below `until`, and all later records.
     fn expected(&self, until: i64) -> Vec<Found> {
         let below = self.written.iter().filter(|(offset, _, _)| *offset < until);
         let newest: BTreeMap<i64, i64> = below.map(|(offset, key, _)| (*key, *offset)).collect();
@@ -228,7 +228,7 @@ fn time_of(at: WallMs, ticks: Ticks) -> RetentionTime {
     }
 }
 
-fn told(record: &Record) -> Found {
+fn decode(record: &Record) -> Found {
     let number = |bytes: &[u8]| i64::from_le_bytes(bytes[..8].try_into().expect("eight"));
     let value = record.value.as_ref().map(|value| number(value));
     assert_eq!(record.timestamp, BEGIN_MS + record.offset);
@@ -240,12 +240,12 @@ fn told(record: &Record) -> Found {
 }
 
 #[test]
-fn of_each_key_the_newest_record_stays_at_its_offset_and_a_start_changes_nothing() {
+fn the_newest_record_of_each_key_keeps_its_offset_across_a_restart() {
     let mut log = Compacted::new(&[]);
     log.fill(300);
     let before = log.world.facts(P).bytes;
 
-    let (rounds, until) = log.compact_rightly();
+    let (rounds, until) = log.compact_and_check();
 
     assert_eq!(rounds, 1);
     assert!(until > 1_500, "{until}");
@@ -254,15 +254,15 @@ fn of_each_key_the_newest_record_stays_at_its_offset_and_a_start_changes_nothing
     log.world.crash();
     log.world.create(P, &[("cleanup.policy", "compact")]);
     assert_eq!(log.found(), log.expected(until));
-    // Again with what came since, and again.
+    // Run further rounds over newly appended records.
     for _ in 0..3 {
         log.fill(300);
-        log.compact_rightly();
+        log.compact_and_check();
     }
 }
 
 #[test]
-fn a_tombstone_outlives_what_it_deletes_for_as_long_as_is_set_and_a_replica_lacks_it() {
+fn a_tombstone_is_kept_for_delete_retention_ms_and_while_a_replica_lacks_it() {
     let mut log = Compacted::new(&[("min.cleanable.dirty.ratio", "0")]);
     log.write(BatchBuilder::new(), &[1, 2, 3]);
     log.write(BatchBuilder::new(), &[-2]);
@@ -272,23 +272,23 @@ fn a_tombstone_outlives_what_it_deletes_for_as_long_as_is_set_and_a_replica_lack
     // Only the tombstone has this key.
     let others = |log: &mut Compacted| log.found().contains(&tombstone);
     log.compact(0);
-    // Key 2 is written again by `fill`; a key of its own is not.
+    // `fill` overwrites key 2, so use a key that it never writes.
     log.write(BatchBuilder::new(), &[77]);
     log.write(BatchBuilder::new(), &[-77]);
-    let own = (log.world.end(P) - 1, 77, None);
+    let unique = (log.world.end(P) - 1, 77, None);
     log.fill(150);
 
     log.compact(1);
     assert!(!others(&mut log), "there are newer records");
-    assert!(log.found().contains(&own));
+    assert!(log.found().contains(&unique));
     log.fill(150);
     log.compact(24);
-    assert!(log.found().contains(&own), "a day has not passed");
-    log.has_all = false;
+    assert!(log.found().contains(&unique), "a day has not passed");
+    log.has_full_isr = false;
     log.fill(150);
     log.compact(30);
-    assert!(log.found().contains(&own), "a replica may lack it");
-    log.has_all = true;
+    assert!(log.found().contains(&unique), "a replica may lack it");
+    log.has_full_isr = true;
     log.fill(150);
     log.compact(31);
 
@@ -296,7 +296,7 @@ fn a_tombstone_outlives_what_it_deletes_for_as_long_as_is_set_and_a_replica_lack
 }
 
 #[test]
-fn aborted_records_go_at_once_and_markers_when_nothing_of_their_transaction_is_left() {
+fn aborted_records_are_removed_at_once_and_markers_after_their_last_batch() {
     let mut log = Compacted::new(&[("min.cleanable.dirty.ratio", "0")]);
     let after = |producer, sequence| BatchBuilder::new().producer(producer, 0, sequence);
     let of = |producer| after(producer, 0).transactional();
@@ -340,13 +340,13 @@ fn records_that_were_deleted_before_or_meanwhile_leave_no_gap_and_no_old_record(
     log.fill(300);
     log.world.trim(Some(1_234)).expect("it is taken");
 
-    let (_, until) = log.compact_rightly();
+    let (_, until) = log.compact_and_check();
 
     assert!(until > 1_500, "{until}");
     log.is_trimmed = true;
     for _ in 0..4 {
         log.fill(300);
-        log.compact_rightly();
+        log.compact_and_check();
     }
 }
 
@@ -370,7 +370,7 @@ fn the_last_five_batches_of_a_producer_stay_without_their_records() {
 }
 
 #[test]
-fn a_silent_partition_is_compacted_in_time_though_its_segment_is_not_full() {
+fn an_idle_partition_is_compacted_within_the_max_lag_in_a_partly_full_segment() {
     let hour = ("max.compaction.lag.ms", "3600000");
     let mut log = Compacted::new(&[hour]);
     for _ in 0..5 {
@@ -383,7 +383,7 @@ fn a_silent_partition_is_compacted_in_time_though_its_segment_is_not_full() {
 }
 
 #[test]
-fn records_stay_as_they_are_for_the_shortest_lag() {
+fn records_are_not_compacted_before_the_min_compaction_lag() {
     let mut log = Compacted::new(&[("min.compaction.lag.ms", "3600000")]);
     log.fill(300);
 
@@ -408,7 +408,7 @@ fn a_batch_whose_records_would_take_too_much_memory_stays_as_it_is() {
     });
     let bomb = bomb.build();
     let checked = check_produced(&bomb).expect("its header is valid");
-    log.world.append(&checked).expect("there is room");
+    log.world.append(&checked).expect("there is space");
     log.world.flush();
     log.restart(&[]);
     log.fill(300);
@@ -421,7 +421,7 @@ fn a_batch_whose_records_would_take_too_much_memory_stays_as_it_is() {
 }
 
 #[test]
-fn a_restart_does_not_begin_the_longest_lag_anew() {
+fn a_restart_does_not_reset_the_max_compaction_lag() {
     let lag = [("max.compaction.lag.ms", "10800000")];
     let mut log = Compacted::new(&lag);
     for _ in 0..5 {
@@ -438,7 +438,7 @@ fn a_restart_does_not_begin_the_longest_lag_anew() {
 }
 
 #[test]
-fn a_start_knows_how_far_all_was_compacted() {
+fn the_first_dirty_offset_survives_a_restart() {
     let lag = [("max.compaction.lag.ms", "3600000")];
     let mut log = Compacted::new(&lag);
     log.fill(300);
@@ -452,7 +452,7 @@ fn a_start_knows_how_far_all_was_compacted() {
 }
 
 #[test]
-fn one_round_takes_all_that_has_waited_for_too_long() {
+fn one_round_covers_all_records_past_the_max_compaction_lag() {
     let mut log = Compacted::new(&[("max.compaction.lag.ms", "3600000")]);
     log.fill(300);
     let end = log.world.end(P);
@@ -461,7 +461,7 @@ fn one_round_takes_all_that_has_waited_for_too_long() {
 }
 
 #[test]
-fn what_a_segment_of_kafka_would_have_held_that_has_ended_is_compacted() {
+fn records_are_compacted_once_kafka_would_have_rolled_their_segment() {
     let recipe = [
         ("segment.ms", "3600000"),
         ("min.cleanable.dirty.ratio", "0.01"),
@@ -479,9 +479,9 @@ fn what_a_segment_of_kafka_would_have_held_that_has_ended_is_compacted() {
 }
 
 #[test]
-fn what_came_last_is_compacted_in_time_though_what_was_made_anew_lies_behind_it() {
+fn the_newest_records_are_compacted_even_if_rewritten_ones_follow_on_disk() {
     let mut log = Compacted::new(&[("max.compaction.lag.ms", "3600000")]);
-    // All of them stay, and so fill segments again.
+    // All keys are distinct, so the rewritten batches fill segments again.
     for number in 0..300 {
         let keys: Vec<i64> = (1..11).map(|at| number * 10 + at).collect();
         log.write(BatchBuilder::new(), &keys);
@@ -509,8 +509,11 @@ fn more_keys_than_fit_take_several_rounds() {
     } = &mut log.world;
     let time = time_of(WallMs(BEGIN_MS), now.ticks);
     assert_eq!(partitions.dirty(journal, time).0, [P]);
-    let room = Room { keys: 20, ..ROOM };
-    let task = partitions.task(journal, P, time, &|_| true, room);
+    let capacity = MapCapacity {
+        keys: 20,
+        ..CAPACITY
+    };
+    let task = partitions.task(journal, P, time, &|_| true, capacity);
     let task = task.expect("it is dirty");
     let slices = log.world.read(0).expect("a read");
 
@@ -522,17 +525,17 @@ fn more_keys_than_fit_take_several_rounds() {
 }
 
 #[test]
-fn a_round_remembers_as_many_keys_as_its_memory_holds() {
+fn the_offset_map_holds_as_many_keys_as_fit_in_its_memory() {
     assert_eq!(keys_in(ByteCount::mib(128)), (1 << 22) / 8 * 7);
     assert_eq!(keys_in(ByteCount::mib(64)), (1 << 21) / 8 * 7);
     assert_eq!(keys_in(ByteCount(0)), 1 << 14);
     for bytes in [0, 1 << 19, 100 << 20, 128 << 20, 10_000_000_000] {
-        let room = Room::within(ByteCount(bytes));
-        let table = room.keys as u64 / 7 * 8 * 25;
+        let capacity = MapCapacity::within(ByteCount(bytes));
+        let table = capacity.keys as u64 / 7 * 8 * 25;
         assert!(
-            table + room.offsets as u64 / 8 <= bytes.max(1 << 19),
+            table + capacity.offsets as u64 / 8 <= bytes.max(1 << 19),
             "{bytes}"
         );
     }
-    assert_eq!(Room::within(ByteCount::mib(64)).offsets, 14 << 23);
+    assert_eq!(MapCapacity::within(ByteCount::mib(64)).offsets, 14 << 23);
 }

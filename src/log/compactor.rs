@@ -1,10 +1,10 @@
-//! Compaction, carried out: which partition comes next, and its round step by step. Reading and
-//! staging are the journal's; what stays is decided on another thread (`compaction`).
+//! The compaction driver: picks the next partition and advances its round. The journal reads and
+//! stages the batches, and a worker thread decides what to retain (`compaction`).
 
 use bytes::Bytes;
 
-use super::compaction::{Room, Round, Task};
-use super::key_reads::{Found, KeyReads};
+use super::compaction::{MapCapacity, Round, Task};
+use super::key_reads::{KeyRead, KeyReads};
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetNumber;
@@ -14,63 +14,64 @@ use crate::base::{Span, Ticks};
 use crate::journal::{Journal, ReadDone, RewriteRequest, Rewriting, Slice, StreamId};
 use crate::wire::batch::{BatchHeader, Codec};
 
-/// An errand ends behind 2 MiB of records. Compressed ones are taken to be eight times as long.
+/// A worker job yields after 2 MiB of records. Compressed batches count as eight times their size.
 const WORK_BYTES: usize = 2 << 20;
-const PACKED: usize = 8;
-/// After a round was given up, for want of space, say.
-const REST: Span = Span::seconds(60);
-/// How long a checkpoint may take, without which what lies in an ended segment stays as it is.
-const SETTLING: Span = Span::seconds(2);
+const COMPRESSION_RATIO: usize = 8;
+/// The pause after a round was aborted, for example for lack of disk space.
+const BACKOFF: Span = Span::seconds(60);
+/// How long to wait for the checkpoint that makes a rolled segment eligible for compaction.
+const CHECKPOINT_WAIT: Span = Span::seconds(2);
 
 /// Compacts one partition at a time.
 #[derive(Debug, Default)]
 pub struct Compactor {
-    under_way: Option<UnderWay>,
-    /// Those that come next; the last needs it most.
+    active: Option<ActiveRound>,
+    /// The partitions waiting for compaction, most urgent last.
     due: Vec<StreamId>,
-    /// A round has got somewhere since they were looked for: perhaps more is left to do.
-    goes_on: bool,
-    rests_until: Ticks,
-    /// A segment was ended for them: so one round takes all that was there.
-    ended: Option<Ended>,
-    /// The next one may be ended then.
-    ends_next: Ticks,
+    /// Whether a round has made progress since the last scan, so that more work may be left.
+    made_progress: bool,
+    backoff_until: Ticks,
+    /// The segment last rolled early for the due partitions, so that one round covers all their
+    /// records.
+    rolled: Option<EarlyRoll>,
+    /// The earliest time for the next early roll.
+    next_roll: Ticks,
 }
 
-/// A segment that was ended before its time.
+/// A segment that was rolled early for compaction.
 #[derive(Clone, Copy, Debug)]
-struct Ended {
+struct EarlyRoll {
     segment: u32,
-    /// It is not waited for any longer.
+    /// The deadline for waiting for the segment's checkpoint.
     until: Ticks,
 }
 
 #[derive(Debug)]
-struct UnderWay {
-    /// None while another thread works on it.
+struct ActiveRound {
+    /// The round, or `None` while the worker thread has it.
     round: Option<Box<Round>>,
     reads: KeyReads,
-    /// What the next errand is to do.
-    rest: Option<Job>,
-    /// Up to where batches are made anew; None while keys are learned.
+    /// The next job for the worker thread.
+    next_job: Option<Job>,
+    /// The offset up to which batches are rewritten, or `None` while the offset map is built.
     reached: Option<Offset>,
 }
 
-/// Entries that are to be learned, or made anew.
+/// Batches to add to the offset map, or to compact.
 #[derive(Debug, Default)]
 struct Job {
     waiting: Vec<Slice>,
-    /// None: keys are learned.
-    made: Option<Vec<Slice>>,
+    /// The compacted batches so far, or `None` if the job builds the offset map.
+    output: Option<Vec<Slice>>,
 }
 
-/// Work for another thread.
+/// A unit of compaction work for the worker thread.
 pub struct Work {
     round: Box<Round>,
     job: Job,
 }
 
-/// What came of it. Entries may be left, as others want that thread, too.
+/// The result of a `Work`. Batches may be left over, because the worker thread is shared.
 #[derive(Debug)]
 pub struct Worked {
     round: Box<Round>,
@@ -78,7 +79,7 @@ pub struct Worked {
 }
 
 impl Work {
-    /// It takes some ten milliseconds, or one batch.
+    /// Processes batches for about 10 ms, but at least one.
     pub fn run(mut self) -> Worked {
         let job = &mut self.job;
         let mut weight = 0;
@@ -91,8 +92,8 @@ impl Work {
             None => Vec::new(),
         };
         let slices = std::mem::replace(&mut job.waiting, left);
-        match &mut job.made {
-            Some(made) => made.extend(self.round.make_anew(slices)),
+        match &mut job.output {
+            Some(output) => output.extend(self.round.compact(slices)),
             None => self.round.learn(&slices),
         }
         Worked {
@@ -102,24 +103,24 @@ impl Work {
     }
 }
 
-/// Bytes of records, about.
+/// Estimates a batch's decompressed size.
 fn weight_of(batch: &Bytes) -> usize {
     let codec = BatchHeader::parse(batch).ok().and_then(|it| it.codec());
     match codec {
         None | Some(Codec::None) => batch.len(),
-        Some(_) => batch.len() * PACKED,
+        Some(_) => batch.len() * COMPRESSION_RATIO,
     }
 }
 
 impl Compactor {
-    /// Looks which partitions need it, every few seconds.
-    pub fn look(
+    /// Scans for partitions that need compaction. Call every few seconds.
+    pub fn poll(
         &mut self,
         partitions: &mut Partitions,
         journal: &mut Journal,
         time: RetentionTime,
     ) {
-        if self.under_way.is_none() && self.due.is_empty() && time.ticks >= self.rests_until {
+        if self.active.is_none() && self.due.is_empty() && time.ticks >= self.backoff_until {
             self.find(partitions, journal, time);
         }
     }
@@ -128,42 +129,43 @@ impl Compactor {
         let (due, waits) = partitions.dirty(journal, time);
         self.due = due;
         if waits
-            && time.ticks >= self.ends_next
+            && time.ticks >= self.next_roll
             && let Some(segment) = journal.end_segment()
         {
-            self.ends_next = time.ticks + COMPACTION_SEGMENT_WAIT;
-            let until = time.ticks + SETTLING;
-            self.ended = Some(Ended { segment, until });
+            self.next_roll = time.ticks + COMPACTION_SEGMENT_WAIT;
+            let until = time.ticks + CHECKPOINT_WAIT;
+            self.rolled = Some(EarlyRoll { segment, until });
         }
     }
 
-    /// Begins with the one that needs it most, if none is under way. After a round it is looked at
-    /// once which do. `has_all`: all replicas of the set are in sync. `room` is for one round.
+    /// Starts a round for the most urgent partition if none is running, rescanning right after a
+    /// round that made progress. `has_full_isr` reports whether all replicas of a set are in the
+    /// ISR.
     pub fn begin(
         &mut self,
         partitions: &mut Partitions,
         journal: &mut Journal,
         time: RetentionTime,
-        has_all: &dyn Fn(SetNumber) -> bool,
-        room: Room,
+        has_full_isr: &dyn Fn(SetNumber) -> bool,
+        capacity: MapCapacity,
     ) {
-        if self.under_way.is_some() {
+        if self.active.is_some() {
             return;
         }
-        if self.due.is_empty() && std::mem::take(&mut self.goes_on) {
+        if self.due.is_empty() && std::mem::take(&mut self.made_progress) {
             self.find(partitions, journal, time);
         }
         if self.is_settling(journal, time.ticks) {
             return;
         }
-        while self.under_way.is_none()
+        while self.active.is_none()
             && let Some(stream) = self.due.pop()
         {
-            let task = partitions.task(journal, stream, time, has_all, room);
-            self.under_way = task.map(|task| UnderWay {
+            let task = partitions.task(journal, stream, time, has_full_isr, capacity);
+            self.active = task.map(|task| ActiveRound {
                 reads: KeyReads::new(&task),
                 round: Some(Box::new(Round::new(task, time.ticks))),
-                rest: None,
+                next_job: None,
                 reached: None,
             });
         }
@@ -172,130 +174,130 @@ impl Compactor {
     /// Returns the partition that is being compacted.
     #[cfg(test)]
     pub(crate) fn current(&self) -> Option<StreamId> {
-        self.under_way.as_ref().map(|it| it.reads.stream)
+        self.active.as_ref().map(|it| it.reads.stream)
     }
 
-    /// The segment that was ended last may not be compacted yet.
+    /// Returns whether the last segment rolled early is still waiting for its checkpoint.
     fn is_settling(&self, journal: &Journal, now: Ticks) -> bool {
-        let ended = self.ended.filter(|ended| now < ended.until);
+        let ended = self.rolled.filter(|ended| now < ended.until);
         ended.is_some_and(|ended| !journal.is_settled(ended.segment))
     }
 
-    /// Partitions wait for the end of the last round, or of a segment.
+    /// Returns whether a due partition can start its round now.
     pub fn has_more(&self, journal: &Journal, now: Ticks) -> bool {
-        self.under_way.is_none() && !self.due.is_empty() && !self.is_settling(journal, now)
+        self.active.is_none() && !self.due.is_empty() && !self.is_settling(journal, now)
     }
 
-    /// Takes the round further: once in every turn. Some: this is to be done by another thread, and
-    /// `worked` told. Returns the round, too, if it has ended.
+    /// Advances the round; call once per turn. Returns any work for the worker thread, whose result
+    /// goes to `worked`, and the round if it has finished.
     pub fn step(&mut self, journal: &mut Journal, now: Ticks) -> (Option<Work>, Option<Round>) {
-        let Some(under) = &mut self.under_way else {
+        let Some(active) = &mut self.active else {
             return (None, None);
         };
-        if under.rest.is_some() {
-            return (under.work(), None);
+        if active.next_job.is_some() {
+            return (active.work(), None);
         }
-        let Some(reached) = under.reached else {
-            return (self.learn(journal, now), None);
+        let Some(reached) = active.reached else {
+            return (self.build_map(journal, now), None);
         };
-        let Some(round) = &under.round else {
+        let Some(round) = &active.round else {
             return (None, None);
         };
         match journal.rewriting() {
-            Rewriting::UnderWay => {}
+            Rewriting::InProgress => {}
             Rewriting::Entries(waiting) => {
-                let made = Some(Vec::with_capacity(waiting.len()));
-                under.rest = Some(Job { waiting, made });
-                return (under.work(), None);
+                let output = Some(Vec::with_capacity(waiting.len()));
+                active.next_job = Some(Job { waiting, output });
+                return (active.work(), None);
             }
             Rewriting::Done(end) => {
                 let end = Offset::from(end);
                 if end <= reached || end >= round.learned {
                     return (None, self.end(end.max(reached)));
                 }
-                under.reached = Some(end);
+                active.reached = Some(end);
                 journal.rewrite(request(&round.task, end));
             }
-            Rewriting::GivenUp => self.give_up(now),
+            Rewriting::Aborted => self.abort(now),
         }
         (None, None)
     }
 
-    /// Batches were made anew up to `reached`. The next round begins there, so that it looks at
-    /// those behind.
+    /// Finishes the round with batches rewritten up to `reached`, where the next round continues.
     fn end(&mut self, reached: Offset) -> Option<Round> {
-        let mut round = self.under_way.take()?.round?;
+        let mut round = self.active.take()?.round?;
         round.learned = round.learned.min(reached);
-        self.goes_on |= round.learned > round.task.from;
+        self.made_progress |= round.learned > round.task.from;
         Some(*round)
     }
 
-    fn give_up(&mut self, now: Ticks) {
-        self.under_way = None;
+    fn abort(&mut self, now: Ticks) {
+        self.active = None;
         self.due.clear();
-        self.goes_on = false;
-        self.rests_until = now + REST;
+        self.made_progress = false;
+        self.backoff_until = now + BACKOFF;
     }
 
-    /// Goes on with what was read, or begins to make batches anew.
-    fn learn(&mut self, journal: &mut Journal, now: Ticks) -> Option<Work> {
+    /// Continues building the offset map, and starts the rewrite once it is complete.
+    fn build_map(&mut self, journal: &mut Journal, now: Ticks) -> Option<Work> {
         loop {
-            let under = self.under_way.as_mut()?;
-            if let Some(round) = under.round.as_ref().filter(|round| round.is_learned) {
-                // A read that ended later would be taken for the next round's.
-                if !under.reads.is_under_way() {
-                    under.reached = Some(Offset(0));
+            let active = self.active.as_mut()?;
+            if let Some(round) = active.round.as_ref().filter(|round| round.is_learned) {
+                // Wait for the read in flight, or the next round would receive its result.
+                if !active.reads.is_in_flight() {
+                    active.reached = Some(Offset(0));
                     journal.rewrite(request(&round.task, Offset(0)));
                 }
                 return None;
             }
-            under.reads.go_on(journal);
-            let round = under.round.as_mut()?;
-            match under.reads.take()? {
-                Found::Entries(waiting) => {
-                    under.reads.go_on(journal);
-                    under.rest = Some(Job {
+            active.reads.read_next(journal);
+            let round = active.round.as_mut()?;
+            match active.reads.take()? {
+                KeyRead::Entries(waiting) => {
+                    active.reads.read_next(journal);
+                    active.next_job = Some(Job {
                         waiting,
-                        made: None,
+                        output: None,
                     });
-                    return under.work();
+                    return active.work();
                 }
-                Found::Lost(end) => round.pass(end),
-                // Trimmed meanwhile, say. Without its keys nothing may be made anew.
-                Found::Failed => {
-                    self.give_up(now);
+                KeyRead::Lost(end) => round.pass(end),
+                // For example, the log was trimmed. Compacting without these keys is not safe.
+                KeyRead::Failed => {
+                    self.abort(now);
                     return None;
                 }
             }
         }
     }
 
-    /// A read of keys has ended; `step` goes on with them.
+    /// Accepts the result of a read for the offset map. The next `step` processes it.
     pub fn read_ended(&mut self, done: ReadDone) {
-        if let Some(under) = &mut self.under_way {
-            under.reads.ended(done);
+        if let Some(active) = &mut self.active {
+            active.reads.ended(done);
         }
     }
 
-    /// Another thread has done its work.
+    /// Accepts the worker thread's result.
     pub fn worked(&mut self, worked: Worked, journal: &mut Journal) {
-        let Some(under) = &mut self.under_way else {
+        let Some(active) = &mut self.active else {
             return;
         };
-        under.round = Some(worked.round);
+        active.round = Some(worked.round);
         match worked.job {
-            job if !job.waiting.is_empty() => under.rest = Some(job),
+            job if !job.waiting.is_empty() => active.next_job = Some(job),
             Job {
-                made: Some(made), ..
-            } => journal.rewritten(made),
-            Job { made: None, .. } => {}
+                output: Some(output),
+                ..
+            } => journal.rewritten(output),
+            Job { output: None, .. } => {}
         }
     }
 }
 
-impl UnderWay {
+impl ActiveRound {
     fn work(&mut self) -> Option<Work> {
-        let (round, job) = (self.round.take()?, self.rest.take());
+        let (round, job) = (self.round.take()?, self.next_job.take());
         match job {
             Some(job) => Some(Work { round, job }),
             None => {

@@ -8,54 +8,55 @@ use crate::base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAI
 use crate::base::{Quoted, Span};
 use crate::wire::batch::{Codec, TimestampType};
 
-/// What was set for a topic, by name; what is not in it has its default. Names and values are
-/// valid: they passed `TopicConfig::from_overrides`.
+/// A topic's explicitly set configs by name, validated by `TopicConfig::from_overrides`. All others
+/// have their defaults.
 pub type Overrides = BTreeMap<String, String>;
 
 /// `cleanup.policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     pub delete: bool,
-    /// Of each key the newest record stays; every record must have one.
+    /// Whether the log is compacted by key. Every record must then have a key.
     pub compact: bool,
 }
 
-/// The values in force for one topic, of the keys that this broker acts by.
+/// A topic's effective configuration, limited to the keys that this broker acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
     pub cleanup: CleanupPolicy,
     pub max_message_bytes: u32,
-    /// None keeps for ever.
+    /// `retention.ms`, or `None` to keep records forever.
     pub retention_ms: Option<i64>,
-    /// Per partition; None is unbounded.
+    /// `retention.bytes` per partition, or `None` for no limit.
     pub retention_bytes: Option<u64>,
     pub flush_messages: i64,
-    /// `i64::MAX`: not set.
+    /// `flush.ms`, or `i64::MAX` if not set.
     pub flush_ms: i64,
     pub timestamp_type: TimestampType,
     pub timestamp_before_max_ms: i64,
     pub timestamp_after_max_ms: i64,
-    /// How long tombstones stay.
+    /// `delete.retention.ms`: how long tombstones are retained.
     pub delete_retention_ms: i64,
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub min_dirty_ppm: u32,
     pub min_compaction_lag_ms: i64,
-    /// `i64::MAX`: not set.
+    /// `max.compaction.lag.ms`, or `i64::MAX` if not set.
     pub max_compaction_lag_ms: i64,
-    /// When Kafka would end a partition's segment: only then it is compacted.
+    /// `segment.ms` and `segment.bytes`: when Kafka would roll a segment, making its records
+    /// compactable.
     pub segment_ms: i64,
     pub segment_bytes: u64,
     /// `compression.validation.enable`: compressed records are checked, too.
     pub checks_compressed: bool,
-    /// `compression.type`: the codec of every stored batch. None: as it came.
+    /// `compression.type`: the codec of stored batches, or `None` to keep the producer's.
     pub compression: Option<Codec>,
-    /// `compression.gzip.level`; -1 is the library's own choice.
+    /// `compression.gzip.level`; -1 selects the library's default.
     pub gzip_level: i32,
     /// `compression.zstd.level`.
     pub zstd_level: i32,
 }
 
-/// Why a configuration is refused (INVALID_CONFIG).
+/// The reason that a configuration is rejected (INVALID_CONFIG).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
     /// No topic configuration has this name.
@@ -67,16 +68,16 @@ pub enum ConfigError {
         low: &'static str,
         high: &'static str,
     },
-    /// Items are added to or taken out of something that is no list.
+    /// An APPEND or SUBTRACT operation targets a config that is not a list.
     NotAList { name: String },
-    /// The value has more than `CONFIG_VALUE_BYTES_MAX`.
+    /// The value is longer than `CONFIG_VALUE_BYTES_MAX`.
     TooLong { name: String },
-    /// The value is one of Kafka's, but this broker can not do it.
+    /// The value is valid in Kafka but not supported by this broker.
     NotSupported { key: &'static str, value: String },
 }
 
 impl Default for TopicConfig {
-    /// What `TOPIC_CONFIGS` says; a test holds the two together.
+    /// Returns the defaults of `TOPIC_CONFIGS`. A test keeps the two in sync.
     fn default() -> Self {
         Self {
             cleanup: CleanupPolicy {
@@ -106,12 +107,12 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
-    /// Defaults, then `overrides`; names, types and bounds are checked.
+    /// Applies `overrides` to the defaults, validating names, types and ranges.
     pub fn from_overrides(overrides: &Overrides) -> Result<Self, ConfigError> {
         Self::default().with(overrides)
     }
 
-    /// This with `overrides` put over it; names, types and bounds are checked.
+    /// Returns this configuration with `overrides` applied, validating names, types and ranges.
     pub fn with(&self, overrides: &Overrides) -> Result<Self, ConfigError> {
         let mut config = *self;
         for (name, value) in overrides {
@@ -126,14 +127,15 @@ impl TopicConfig {
         Ok(config)
     }
 
-    /// The largest batch that the topic takes.
+    /// Returns the largest batch size that the topic accepts.
     pub fn batch_bytes_max(&self) -> u64 {
         u64::from(self.max_message_bytes).min(BATCH_BYTES_MAX.0)
     }
 
-    /// How long a batch may stay unflushed with which `unflushed` records of its partition are, as
-    /// it is acknowledged when written; None: it is acknowledged when flushed. As with Kafka, every
-    /// `flush.messages`-th record waits for a flush. If only `flush.ms` is set, no count does.
+    /// Returns how long a batch may stay unflushed after its acknowledgement, or `None` if it must
+    /// be flushed first. `unflushed` counts the partition's unflushed records, including the
+    /// batch's. As in Kafka, every `flush.messages`-th record waits for a flush. If only `flush.ms`
+    /// is set, the count is ignored.
     pub fn flush_within(&self, unflushed: u64) -> Option<Span> {
         let counted = self.flush_messages > 1;
         let reached = counted && unflushed >= self.flush_messages as u64;
@@ -185,14 +187,14 @@ impl TopicConfig {
                 return Err(not_supported(key, value));
             }
             "remote.storage.enable" if is_true(value) => return Err(not_supported(key, value)),
-            // Kafka's, without effect here (`ConfigKey::acts`).
+            // A Kafka config that has no effect here (`ConfigKey::acts`).
             _ => {}
         }
         Ok(())
     }
 }
 
-/// What `compression.type` asks for. None: "producer".
+/// Parses `compression.type`. Returns `None` for "producer".
 fn stored_codec(value: &str) -> Option<Codec> {
     match value {
         "uncompressed" => Some(Codec::None),
@@ -205,7 +207,7 @@ fn millionths(share: &str) -> u32 {
     (share.clamp(0.0, 1.0) * 1e6) as u32
 }
 
-/// A record would have to be compacted before it may be.
+/// Rejects a minimum compaction lag above the maximum.
 fn check_lags(overrides: &Overrides) -> Result<(), ConfigError> {
     let (low, high) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
     let value = |name: &str| {

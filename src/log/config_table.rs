@@ -1,6 +1,6 @@
-//! Every topic configuration of Apache Kafka 4.4: names, types, defaults and bounds as in its
-//! `LogConfig` and `TopicConfig`, but for `flush.messages`, whose default is 1 here; and
-//! `compression.validation.enable`, which is ours.
+//! Every topic config of Apache Kafka 4.4, with the names, types, defaults and ranges of its
+//! `LogConfig` and `TopicConfig`. The differences: `flush.messages` defaults to 1, and
+//! `compression.validation.enable` is specific to Thalweg.
 
 use std::fmt;
 
@@ -16,20 +16,20 @@ pub enum ConfigKind {
     List,
 }
 
-/// Which values of its type a configuration may have.
+/// The valid values of a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bounds {
     Any,
-    /// First and last.
+    /// An inclusive range.
     Between(i64, i64),
-    /// From 0 to 1.
+    /// A number from 0 to 1.
     Fraction,
-    /// First and last, or -1.
+    /// A compression level in an inclusive range, or -1 for the default.
     Level(i64, i64),
-    /// `*`, or a list of partition and broker with a colon between them.
+    /// `*`, or a list of `partition:broker` pairs.
     Replicas,
     OneOf(&'static [&'static str]),
-    /// A list of any of these; it may be empty.
+    /// A possibly empty list of these values.
     SomeOf(&'static [&'static str]),
 }
 
@@ -42,19 +42,19 @@ pub struct ConfigKey {
     pub default: &'static str,
     /// The broker-wide configuration that gives the default in Kafka; empty if none does.
     pub broker_name: &'static str,
-    /// False: accepted and shown, without effect here.
+    /// Whether the config has an effect. If not, it is only accepted and shown.
     pub acts: bool,
     pub doc: &'static str,
 }
 
 impl ConfigKey {
-    /// The key of this name.
+    /// Returns the topic config with this name.
     pub fn find(name: &str) -> Option<&'static Self> {
-        let place = TOPIC_CONFIGS.binary_search_by_key(&name, |key| key.name);
-        Some(&TOPIC_CONFIGS[place.ok()?])
+        let index = TOPIC_CONFIGS.binary_search_by_key(&name, |key| key.name);
+        Some(&TOPIC_CONFIGS[index.ok()?])
     }
 
-    /// The key whose default the broker's configuration of this name gives.
+    /// Returns the topic config whose default comes from the broker config `name`.
     pub fn of_broker(name: &str) -> Option<&'static Self> {
         let mut keys = TOPIC_CONFIGS.iter();
         keys.find(|key| !name.is_empty() && key.broker_name == name)
@@ -68,7 +68,7 @@ impl ConfigKey {
     }
 }
 
-/// What a value must be.
+/// The type and range that a config value must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     pub kind: ConfigKind,
@@ -76,7 +76,8 @@ pub struct Expected {
 }
 
 impl Expected {
-    /// None: not such a value. The number, if it is one; of a Boolean 0 or 1.
+    /// Validates `value`. Returns its integer value (0 or 1 for a Boolean, 0 for other
+    /// non-integers), or `None` if it is invalid.
     pub fn check(&self, value: &str) -> Option<i64> {
         let number = match self.kind {
             ConfigKind::Boolean if is_true(value) => 1,
@@ -147,12 +148,12 @@ use Bounds::{Any, Between, Fraction, Level, OneOf, Replicas, SomeOf};
 use ConfigKind::{Boolean, Double, Int, List, Long, String};
 
 const INT_MAX: i64 = i32::MAX as i64;
-/// The largest array that Java allocates: the most that `max.decompressed.message.bytes` may be.
+/// Java's maximum array size, which is the upper limit of `max.decompressed.message.bytes`.
 pub const RECORD_BYTES_MAX: i64 = INT_MAX - 8;
-/// Kafka's word for "not set" in a Long.
+/// The value that Kafka uses for an unset Long config.
 const LONG_MAX: &str = "9223372036854775807";
 
-/// By name.
+/// All topic configs, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     ConfigKey {
         name: "cleanup.policy",
@@ -237,8 +238,8 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "60000",
         broker_name: "log.segment.delete.delay.ms",
         acts: false,
-        doc: "How long Kafka keeps a file after it is given up. The journal reuses its \
-              files.",
+        doc: "How long Kafka keeps a file after its segment is deleted. The journal reuses its \
+             files.",
     },
     ConfigKey {
         name: "flush.messages",
@@ -247,9 +248,9 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "1",
         broker_name: "log.flush.interval.messages",
         acts: true,
-        doc: "1: acknowledged when flushed. More: acknowledged when written, which \
-              survives the process but not the power, and every so-many-th record of \
-              a partition when flushed. Apache Kafka's default is 9223372036854775807.",
+        doc: "1: acknowledged when flushed. More: acknowledged when written, which survives the \
+             process but not the power, and every n-th record of a partition when flushed. Apache \
+             Kafka's default is 9223372036854775807.",
     },
     ConfigKey {
         name: "flush.ms",
@@ -258,8 +259,8 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: LONG_MAX,
         broker_name: "log.flush.interval.ms",
         acts: true,
-        doc: "If set: acknowledged when written, which survives the process but not the \
-              power, and flushed so much later, or after one second.",
+        doc: "If set: acknowledged when written, which survives the process but not the power, \
+             and flushed after this time, but within one second.",
     },
     ConfigKey {
         name: "follower.replication.throttled.replicas",
@@ -313,7 +314,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: LONG_MAX,
         broker_name: "log.cleaner.max.compaction.lag.ms",
         acts: true,
-        doc: "The longest that a record stays out of reach of compaction.",
+        doc: "The longest that a record remains ineligible for compaction.",
     },
     ConfigKey {
         name: "max.decompressed.message.bytes",
@@ -451,7 +452,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "-1",
         broker_name: "log.retention.bytes",
         acts: true,
-        doc: "The bytes that a partition keeps; -1: no bound.",
+        doc: "The bytes that a partition keeps; -1: no limit.",
     },
     ConfigKey {
         name: "retention.ms",
@@ -469,8 +470,8 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "1073741824",
         broker_name: "log.segment.bytes",
         acts: true,
-        doc: "Records of a compacted topic count as dirty once a partition has so many bytes of \
-              them, or after segment.ms.",
+        doc: "Records of a compacted topic count as dirty once a partition has this many bytes of \
+             them, or after segment.ms.",
     },
     ConfigKey {
         name: "segment.index.bytes",
@@ -488,7 +489,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "0",
         broker_name: "log.roll.jitter.ms",
         acts: false,
-        doc: "Spreads the times at which Kafka begins new segments.",
+        doc: "Spreads the times at which Kafka rolls new segments.",
     },
     ConfigKey {
         name: "segment.ms",

@@ -51,7 +51,7 @@ fn values_outside_their_bounds_or_of_another_type_are_refused() {
 }
 
 #[test]
-fn what_this_broker_can_not_do_is_refused_and_not_ignored() {
+fn unsupported_values_are_rejected_and_not_ignored() {
     for (name, value) in [
         ("remote.storage.enable", "true"),
         ("max.decompressed.message.bytes", "1000000"),
@@ -84,7 +84,7 @@ fn only_batches_of_another_codec_are_converted() {
 }
 
 #[test]
-fn what_is_set_is_in_force() {
+fn overrides_take_effect() {
     let cleanup = CleanupPolicy {
         delete: true,
         compact: true,
@@ -119,7 +119,7 @@ fn throttled_replicas_are_all_or_a_list_of_pairs() {
 }
 
 #[test]
-fn the_shortest_lag_of_compaction_is_not_above_the_longest() {
+fn the_min_compaction_lag_may_not_exceed_the_max() {
     let set = |low: &str, high: &str| {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let low = pair("min.compaction.lag.ms", low);
@@ -132,7 +132,7 @@ fn the_shortest_lag_of_compaction_is_not_above_the_longest() {
 }
 
 #[test]
-fn acknowledging_before_the_flush_must_be_asked_for() {
+fn acknowledging_before_the_flush_is_opt_in() {
     let within = |name, value| with(name, value).map(|config| config.flush_within(1));
 
     assert_eq!(TopicConfig::default().flush_within(1), None);
@@ -143,7 +143,7 @@ fn acknowledging_before_the_flush_must_be_asked_for() {
 }
 
 #[test]
-fn every_so_many_messages_one_waits_for_a_flush() {
+fn every_nth_record_waits_for_a_flush_under_flush_messages() {
     let many = with("flush.messages", "100").expect("a configuration");
 
     assert_eq!(many.flush_within(99), Some(UNFLUSHED_WAIT_MAX));
@@ -155,7 +155,7 @@ fn every_so_many_messages_one_waits_for_a_flush() {
 }
 
 #[test]
-fn a_refusal_says_what_would_be_right() {
+fn a_validation_error_states_the_valid_range() {
     let refused = with("retention.ms", "-2")
         .expect_err("a refusal")
         .to_string();

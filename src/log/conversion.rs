@@ -1,4 +1,4 @@
-//! Batches that their topic stores in another codec than they came in (`compression.type`).
+//! Recompression of batches into the topic's codec (`compression.type`).
 
 use super::admit::{check_size, refusal};
 use super::config::TopicConfig;
@@ -6,7 +6,7 @@ use super::error::LogError;
 use crate::base::limits::BATCH_BYTES_MAX;
 use crate::wire::batch::{CheckedBatch, Codec, Compression, Wanted, recode};
 
-/// What is to be done with a batch before it is appended. It takes long: not for a core.
+/// The recompression that a batch needs before it is appended. Too slow for a shard's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conversion {
     to: Compression,
@@ -15,9 +15,9 @@ pub struct Conversion {
 }
 
 impl TopicConfig {
-    /// None: a batch of this codec is stored as it came.
-    pub fn conversion(&self, came_in: Codec) -> Option<Conversion> {
-        let codec = self.compression.filter(|wanted| *wanted != came_in)?;
+    /// Returns the recompression for batches in this codec, or `None` if they are stored unchanged.
+    pub fn conversion(&self, source: Codec) -> Option<Conversion> {
+        let codec = self.compression.filter(|wanted| *wanted != source)?;
         let level = match codec {
             Codec::Gzip => self.gzip_level,
             Codec::Zstd => self.zstd_level,
@@ -31,8 +31,8 @@ impl TopicConfig {
 }
 
 impl Conversion {
-    /// The batch as its topic stores it. As in Kafka, it must not be above `max.message.bytes`,
-    /// neither as it came nor as it is stored. Adds to `cost` the bytes of decompressed records.
+    /// Recompresses the batch. As in Kafka, it must fit `max.message.bytes` both before and after.
+    /// Adds the decompressed bytes to `cost`.
     pub fn convert(
         &self,
         batch: &CheckedBatch,

@@ -1,4 +1,4 @@
-//! The offsets of this shard's partitions that its disk can not return, and their replacement with
+//! The offsets of this shard's partitions that its disk cannot return, and their replacement with
 //! copies from other replicas. `replication::repair` fetches the copies.
 //!
 //! There are two kinds. A *damaged range* has known bounds: a payload fails its checksum, or rows
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::admit::NOBODY;
+use super::admit::NO_PRODUCER;
 use super::error::LogError;
 use super::offset::Offset;
 use super::partition::Partition;
@@ -24,28 +24,28 @@ use crate::runtime::FileId;
 /// Damaged ranges that one shard keeps track of. Further ones are found again by a later read.
 const RANGES_MAX: usize = 100_000;
 
-/// What the search for a good copy has come to.
+/// The status of the search for an intact copy of a damaged range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairStatus {
-    /// No replica has been asked yet.
+    /// No replica has been queried yet.
     Found,
-    /// No replica that answered has a copy, and some did not answer.
+    /// No replica that responded has a copy, and some have not responded.
     Waiting,
-    /// Every replica has answered, and none has a copy.
+    /// Every replica has responded, and none has a copy.
     Gap,
 }
 
-/// Offsets of one partition that can not be read here.
+/// A range of a partition's offsets that this replica cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
     pub first: Offset,
     pub end: Offset,
     /// The batch, if only its payload is damaged.
     pub row: Option<EntryHead>,
-    /// As in `LostRange`.
+    /// The leader epoch of the damaged batch if known, otherwise that of the next batch.
     pub term: Option<Term>,
     pub status: RepairStatus,
-    /// The replicas are not asked again before this time.
+    /// The earliest time for the next repair attempt.
     pub retry_at: Ticks,
     pub resync: Option<Resync>,
 }
@@ -53,26 +53,26 @@ pub struct DamagedRange {
 /// The damage of all partitions of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Damage {
-    /// The node belongs to a cluster. A single node has no other copy, and keeps none of this.
+    /// Whether damage is tracked. A standalone node has no other copy to repair from.
     pub is_tracked: bool,
-    /// Every node of the cluster knows gap markers.
+    /// Whether every node of the cluster supports gap markers.
     pub may_send_gaps: bool,
-    /// By stream and first offset. The ranges of one stream do not overlap.
+    /// The damaged ranges by stream and first offset. Those of one stream do not overlap.
     ranges: BTreeMap<(StreamId, Offset), DamagedRange>,
-    /// The ranges, by their key, of which a replica has answered that it has no copy.
+    /// Pairs of a damaged range's key and a replica that reported having no copy of it.
     lacking: BTreeSet<((StreamId, Offset), NodeId)>,
-    /// Where the stored records end in each partition with a lost tail.
+    /// The end of the stored records in each partition with a lost tail.
     pub lost_tails: BTreeMap<StreamId, Offset>,
     /// Replicas that lacked a piece during a resync of the partition.
     pub failed_sources: BTreeSet<(StreamId, NodeId)>,
-    /// For each partition, the offset below which records may have been rewritten before the start.
+    /// For each partition, the offset below which records may have been rewritten before startup.
     pub rewritten_at_start: BTreeMap<StreamId, Offset>,
-    /// See `rebuild`.
+    /// Partitions whose producer and transaction state is being rebuilt (see `rebuild`).
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
 }
 
 impl DamagedRange {
-    /// True if the records can be read, and are replaced only for a resync.
+    /// Returns whether the records are readable and are replaced only for a resync.
     pub fn is_intact(&self) -> bool {
         self.resync.is_some_and(|resync| resync.is_intact)
     }
@@ -106,13 +106,13 @@ impl Damage {
     }
 
     fn range_at(&self, stream: StreamId, offset: Offset) -> Option<&DamagedRange> {
-        let ((own, _), range) = self.ranges.range(..=(stream, offset)).next_back()?;
-        (*own == stream && offset < range.end).then_some(range)
+        let ((id, _), range) = self.ranges.range(..=(stream, offset)).next_back()?;
+        (*id == stream && offset < range.end).then_some(range)
     }
 
     fn next_after(&self, stream: StreamId, offset: Offset) -> Option<Offset> {
-        let ((own, first), _) = self.ranges.range((stream, offset.plus(1))..).next()?;
-        (*own == stream).then_some(*first)
+        let ((id, first), _) = self.ranges.range((stream, offset.plus(1))..).next()?;
+        (*id == stream).then_some(*first)
     }
 
     /// Records a failed read. A range that is known already keeps its status.
@@ -161,7 +161,7 @@ impl Damage {
         self.ranges.len() > before
     }
 
-    /// Takes `from..until` out of the stream's ranges.
+    /// Removes `from..until` from the stream's damaged ranges.
     pub fn remove(&mut self, stream: StreamId, from: Offset, until: Offset) {
         let lowest = self.range_at(stream, from).map_or(from, |it| it.first);
         let touched = self
@@ -183,15 +183,16 @@ impl Damage {
         }
     }
 
-    /// True if another node leads the partition, or it is replicated and incomplete. `led`: the
-    /// replica sets that are led here.
+    /// Returns whether another node leads the partition, or it is replicated and incomplete. `led`
+    /// holds the replica sets that this node leads.
     #[inline]
     pub fn refuses_writes(&self, partition: &Partition, led: &BTreeSet<SetNumber>) -> bool {
         let is_incomplete = || partition.set().is_some() && self.is_incomplete(partition.stream);
         partition.is_led_elsewhere(led) || is_incomplete()
     }
 
-    /// True if the partition's end, or its producer and transaction state, is not known.
+    /// Returns whether the partition's log end offset, or its producer and transaction state, is
+    /// unknown.
     pub fn is_incomplete(&self, stream: StreamId) -> bool {
         self.lost_tails.contains_key(&stream) || self.rebuilds.contains_key(&stream)
     }
@@ -203,7 +204,7 @@ impl Partitions {
         self.damage.is_tracked = true;
     }
 
-    /// Takes over what recovery has found. To be called once, after the journal has opened.
+    /// Imports the damage that recovery found. Call once, after the journal has opened.
     pub fn note_damage(&mut self, journal: &Journal) {
         if !self.damage.is_tracked {
             return;
@@ -225,7 +226,7 @@ impl Partitions {
             self.damage
                 .note_rewritten(stream, journal.settled_end(stream).into());
         }
-        // The journal is asked, because a lost tail may be older than this start.
+        // Query the journal, because a lost tail may predate this restart.
         let tails = self.slots.iter().flatten().filter_map(|partition| {
             let stored = Offset::from(journal.stored_end(partition.stream)?);
             (stored < partition.end).then_some((partition.stream, stored))
@@ -233,7 +234,7 @@ impl Partitions {
         self.damage.lost_tails = tails.collect();
     }
 
-    /// Takes over the ranges that reads have failed on. Returns true if there were any.
+    /// Imports the ranges on which reads have failed. Returns whether there were any.
     pub fn collect_damage(&mut self, journal: &mut Journal) -> bool {
         let found = journal.take_lost();
         found.iter().for_each(|lost| self.damage.note(*lost));
@@ -248,8 +249,8 @@ impl Partitions {
 
     /// Returns the partitions with any damage, and forgets the damage of deleted records.
     pub fn damaged_streams(&mut self) -> Vec<StreamId> {
-        let (places, slots, damage) = (&self.places, &self.slots, &mut self.damage);
-        let find = |stream: &StreamId| slots[*places.get(stream)? as usize].as_ref();
+        let (slot_of, slots, damage) = (&self.slot_of, &self.slots, &mut self.damage);
+        let find = |stream: &StreamId| slots[*slot_of.get(stream)? as usize].as_ref();
         damage.ranges.retain(|(stream, _), range| {
             find(stream).is_some_and(|it| it.log_start < range.end && range.first < it.end)
         });
@@ -297,7 +298,7 @@ impl Partitions {
         Some(due.first.max(partition.log_start))
     }
 
-    /// True if the partition has damage that another replica may still repair.
+    /// Returns whether the partition has damage that another replica may still repair.
     pub fn has_repairable_damage(&self, stream: StreamId) -> bool {
         let mut ranges = self.damage.ranges_of(stream);
         self.damage.is_incomplete(stream) || ranges.any(|it| it.status != RepairStatus::Gap)
@@ -308,7 +309,7 @@ impl Partitions {
         self.damage.lacking.insert(((stream, first), node));
     }
 
-    /// True if the partition has damage for which `node` has not been asked yet.
+    /// Returns whether the partition has damage for which `node` has not been queried yet.
     pub fn may_repair_from(&self, stream: StreamId, node: NodeId) -> bool {
         let damage = &self.damage;
         let is_open = |range: &DamagedRange| {
@@ -349,16 +350,15 @@ impl Partitions {
     /// Abandons the partition's resync, which its source cannot complete. The next attempt plans
     /// another.
     pub fn abandon_resync(&mut self, stream: StreamId) {
-        self.damage.ranges.retain(|(own, _), range| {
-            *own != stream || range.resync.take().is_none_or(|it| !it.is_intact)
+        self.damage.ranges.retain(|(id, _), range| {
+            *id != stream || range.resync.take().is_none_or(|it| !it.is_intact)
         });
     }
 
-    /// Stores `copies` in the place of the same offsets, which are damaged. `theirs` came with
-    /// them.
+    /// Replaces damaged batches with `copies`. `theirs` is the source replica's compaction state.
     ///
     /// # Errors
-    /// As `Journal::replace`.
+    /// See `Journal::replace`.
     pub fn repair(
         &mut self,
         journal: &mut Journal,
@@ -404,7 +404,7 @@ impl Partitions {
             term: term.unwrap_or_default(),
             count: u32::try_from(count).unwrap_or(u32::MAX),
             time_max: EntryHead::GAP_TIME,
-            note: NOBODY,
+            note: NO_PRODUCER,
             length: 0,
         };
         // A known row keeps its note, so the producer and transaction state stay right there.
@@ -417,9 +417,9 @@ impl Partitions {
         Some(Slice { head, payload })
     }
 
-    /// True if a gap marker has the row of the batch that it stands for.
+    /// Returns whether a gap marker retains the metadata of the batch that it stands for.
     pub fn has_row(marker: &EntryHead) -> bool {
-        marker.note != NOBODY
+        marker.note != NO_PRODUCER
     }
 
     /// Sets whether gap markers may be sent: a node of an older version would take one for a hole
@@ -428,25 +428,26 @@ impl Partitions {
         self.damage.may_send_gaps = is_allowed;
     }
 
-    /// True if a follower that needs the record at `from` has to wait for a repair. It gets a gap
-    /// marker instead once no reachable replica has the record, and repairs that by itself later.
-    /// A marker without the batch's row would spoil its state, so that needs a confirmed gap.
-    /// Above the high watermark the follower is asked first, as its log may show that the record
-    /// was never committed.
+    /// Returns whether a follower that needs the record at `from` must wait for its repair.
+    ///
+    /// Once no reachable replica has the record, the follower gets a gap marker and repairs it
+    /// later. A marker without the batch's row would corrupt its producer state, so that requires a
+    /// confirmed gap. Above the high watermark the follower is queried first, as its log may show
+    /// that the record was never committed.
     pub fn catch_up_waits_at(&self, stream: StreamId, from: Offset, follower: NodeId) -> bool {
         self.damage.range_at(stream, from).is_some_and(|range| {
-            let may_pass = match range.status {
+            let may_skip = match range.status {
                 RepairStatus::Found => false,
                 RepairStatus::Waiting => {
-                    let was_asked = self
+                    let was_queried = self
                         .damage
                         .lacking
                         .contains(&((stream, range.first), follower));
-                    range.row.is_some() && (was_asked || self.has_shown(stream, from))
+                    range.row.is_some() && (was_queried || self.has_shown(stream, from))
                 }
                 RepairStatus::Gap => true,
             };
-            !(may_pass && self.damage.may_send_gaps)
+            !(may_skip && self.damage.may_send_gaps)
         })
     }
 
@@ -483,7 +484,7 @@ impl Partitions {
         Some(self.without_lost_tail(history))
     }
 
-    /// As `histories`, without lost tails.
+    /// Returns the histories of a replica set's partitions, excluding lost tails.
     pub fn stored_histories(&self, set: SetNumber) -> Vec<History> {
         let all = self.histories(set).into_iter();
         all.map(|history| self.without_lost_tail(history)).collect()
@@ -497,10 +498,10 @@ impl Partitions {
         history
     }
 
-    /// Truncates the lost tails of a set that another node leads: catch-up brings what was there.
+    /// Truncates the lost tails of a replica set that another node leads; catch-up restores them.
     ///
     /// # Errors
-    /// The journal takes nothing now; the call can be repeated.
+    /// The journal cannot accept writes now. The call can be retried.
     pub fn truncate_lost_tails(
         &mut self,
         journal: &mut Journal,
@@ -515,20 +516,20 @@ impl Partitions {
         Ok(())
     }
 
-    /// Moves the partition's end back to its last stored record. It stays incomplete until
+    /// Truncates the partition to its last stored record. It stays incomplete until
     /// `end_tail_repair`.
     ///
     /// # Errors
-    /// The journal takes nothing now.
+    /// The journal cannot accept writes now.
     pub fn truncate_lost_tail(
         &mut self,
         journal: &mut Journal,
         stream: StreamId,
     ) -> Result<(), LogError> {
-        let place = self.place(stream)?;
+        let slot = self.slot(stream)?;
         if let Some(from) = self.lost_tail(stream) {
-            journal.cut(stream, from.into())?;
-            self.cut_at(place, from);
+            journal.truncate(stream, from.into())?;
+            self.truncate_state(slot, from);
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Where each leader epoch began in a partition (KIP-101, KIP-320).
+//! The leader epoch cache: the start offset of each epoch in a partition (KIP-101, KIP-320).
 
 use super::offset::{LeaderEpoch, Offset};
 
-/// The newest are kept: each start begins one in every partition that is written to, and 140,000
-/// partitions must stay cheap. A consumer that was away for longer is not told of a truncation.
+/// The number of most recent epochs kept. Each restart adds one to every active partition, and
+/// 140,000 partitions must stay cheap. A consumer that was away longer cannot detect truncation.
 const EPOCHS_MAX: usize = 32;
 
 /// An epoch and the first offset written in it.
@@ -13,7 +13,7 @@ pub(super) struct EpochStart {
     pub start: Offset,
 }
 
-/// The epochs that have records, oldest first; both numbers rise.
+/// The leader epochs that have records, in ascending order of epoch and start offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Epochs {
     starts: Vec<EpochStart>,
@@ -28,7 +28,7 @@ impl Epochs {
         self.starts.last().map(|last| last.epoch)
     }
 
-    /// A batch of `epoch` begins at `start`.
+    /// Records a batch of `epoch` at `start`, adding an entry if the epoch is new.
     pub fn note(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.latest().is_none_or(|latest| latest < epoch) {
             if self.starts.len() >= EPOCHS_MAX {
@@ -39,21 +39,21 @@ impl Epochs {
         }
     }
 
-    /// The epoch that the record at `offset` was written in.
+    /// Returns the epoch in which the record at `offset` was written.
     pub fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.starts.partition_point(|entry| entry.start <= offset);
         Some(self.starts[after.checked_sub(1)?].epoch)
     }
 
-    /// Records below this offset are of epochs before `epoch`, given that the log ends at `end`.
-    /// None: there may be none, or they are too old for their epochs to be known.
+    /// Returns the end of the records of epochs before `epoch`, given the log end offset `end`.
+    /// Returns `None` if no earlier epoch is known.
     pub fn before(&self, epoch: LeaderEpoch, end: Offset) -> Option<Offset> {
         let after = self.starts.partition_point(|entry| entry.epoch < epoch);
         let next = self.starts.get(after).map_or(end, |next| next.start);
         (after > 0).then_some(next)
     }
 
-    /// Records below `start` are gone: forgets epochs that have none left.
+    /// Drops the epochs that have no records at or above the new log start offset.
     pub fn trim(&mut self, start: Offset) {
         let after = self.starts.partition_point(|entry| entry.start <= start);
         if let Some(first) = after.checked_sub(1) {
@@ -62,17 +62,19 @@ impl Epochs {
         }
     }
 
-    /// The largest epoch not above `asked` and the offset after its last record, given that the
-    /// log ends at `end`. As Kafka's `LeaderEpochFileCache.endOffsetFor`: an epoch older than all
-    /// that is kept ends where the oldest begins, one newer than all is unknown.
-    pub fn end_of(&self, asked: LeaderEpoch, end: Offset) -> Option<(LeaderEpoch, Offset)> {
-        let after = self.starts.partition_point(|entry| entry.epoch <= asked);
+    /// Returns the largest epoch not above `requested` and its end offset, given the log end offset
+    /// `end`. As in Kafka's `LeaderEpochFileCache.endOffsetFor`, an epoch older than all entries
+    /// ends where the oldest starts, and one newer than all is unknown.
+    pub fn end_of(&self, requested: LeaderEpoch, end: Offset) -> Option<(LeaderEpoch, Offset)> {
+        let after = self
+            .starts
+            .partition_point(|entry| entry.epoch <= requested);
         let floor = after.checked_sub(1).map(|floor| self.starts[floor]);
         match (floor, self.starts.get(after)) {
             (Some(floor), Some(next)) => Some((floor.epoch, next.start)),
-            (Some(floor), None) if floor.epoch == asked => Some((asked, end)),
+            (Some(floor), None) if floor.epoch == requested => Some((requested, end)),
             (Some(_), None) => None,
-            (None, Some(next)) => Some((asked, next.start)),
+            (None, Some(next)) => Some((requested, next.start)),
             (None, None) => None,
         }
     }
@@ -90,8 +92,8 @@ mod tests {
         epochs
     }
 
-    fn end_of(epochs: &Epochs, asked: i32) -> Option<(i32, i64)> {
-        let found = epochs.end_of(LeaderEpoch(asked), Offset(100));
+    fn end_of(epochs: &Epochs, requested: i32) -> Option<(i32, i64)> {
+        let found = epochs.end_of(LeaderEpoch(requested), Offset(100));
         found.map(|(epoch, end)| (epoch.0, end.0))
     }
 

@@ -1,5 +1,5 @@
-//! Random lives of partitions over a disk that loses what is not flushed: whatever a power cut
-//! leaves is a state that there was, and nothing that was acknowledged is missing from it.
+//! Randomized crash tests: after a power cut, a partition is in a state that it once had, and
+//! includes everything acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -11,39 +11,39 @@ use crate::base::random::Random;
 use crate::journal::{JournalError, StreamId};
 use crate::wire::batch::{BatchBuilder, CheckedBatch, check_produced};
 
-/// A partition's state when it ended at one offset.
+/// A partition's producer and epoch state at one log end offset.
 #[derive(Clone, Debug, Default)]
 struct State {
     producers: Producers,
     epochs: Epochs,
 }
 
-/// What must be true of one partition.
+/// The model of one partition's expected state.
 #[derive(Default)]
-struct Known {
-    /// By end.
+struct Model {
+    /// Past states, by log end offset.
     history: BTreeMap<i64, State>,
-    /// Everything below was acknowledged.
+    /// The offset below which all records were acknowledged.
     acked_end: i64,
-    /// Deletions that were acknowledged, and that were asked for.
+    /// The highest acknowledged and the highest requested log start offset.
     trims: (i64, i64),
-    /// What the producers sent last, to be repeated: batch, offset.
+    /// Each producer's last batch and its offset, for resending.
     last: BTreeMap<i64, (CheckedBatch, i64)>,
 }
 
-struct Life {
+struct Simulation {
     world: World,
     random: Random,
-    known: BTreeMap<StreamId, Known>,
-    /// What each token, once given back, acknowledges: end, or log start.
+    known: BTreeMap<StreamId, Model>,
+    /// The stream, log end offset and log start offset that each pending token acknowledges.
     tokens: BTreeMap<u64, (StreamId, i64, i64)>,
     next_sequence: BTreeMap<(StreamId, i64), i32>,
     crashes: u64,
 }
 
-impl Life {
+impl Simulation {
     fn with_seed(seed: u64) -> Self {
-        let mut life = Self {
+        let mut simulation = Self {
             world: World::with(&[]),
             random: Random::with_seed(seed),
             known: BTreeMap::new(),
@@ -52,10 +52,10 @@ impl Life {
             crashes: 0,
         };
         for stream in [P, Q] {
-            life.known.insert(stream, Known::default());
-            life.remember(stream);
+            simulation.known.insert(stream, Model::default());
+            simulation.remember(stream);
         }
-        life
+        simulation
     }
 
     fn remember(&mut self, stream: StreamId) {
@@ -116,7 +116,7 @@ impl Life {
         let Some((batch, offset)) = known.last.get(&id).cloned() else {
             return;
         };
-        let (again, token) = self.world.append_to(stream, &batch).expect("a repetition");
+        let (again, token) = self.world.append_to(stream, &batch).expect("a duplicate");
         assert!(again.duplicate, "appended twice: {again:?}");
         assert_eq!(again.base_offset, Offset(offset));
         let end = offset + i64::from(batch.header.count);
@@ -192,7 +192,7 @@ impl Life {
         found.trim(Offset(start));
         assert_eq!(found, epochs);
 
-        // What was cut never was: producers go on from what is left.
+        // Forget the lost records. Producers continue from the recovered state.
         known.history.split_off(&(end + 1));
         known.acked_end = end;
         known.trims = (start, start);
@@ -203,21 +203,21 @@ impl Life {
             self.next_sequence.insert((stream, producer.id), next);
         }
         let alive = |id: &i64| partition.producers.iter().any(|known| known.id == *id);
-        let cut: Vec<i64> = (0..5).filter(|id| !alive(id)).collect();
-        for id in cut {
+        let lost: Vec<i64> = (0..5).filter(|id| !alive(id)).collect();
+        for id in lost {
             self.next_sequence.insert((stream, id), 0);
         }
     }
 }
 
 #[test]
-fn whatever_a_power_cut_leaves_is_a_state_that_there_was_with_all_that_was_acknowledged() {
+fn a_power_cut_leaves_an_earlier_state_that_includes_all_acknowledged_changes() {
     let mut crashes = 0;
     for seed in 0..30 {
-        let mut life = Life::with_seed(seed);
-        (0..600).for_each(|_| life.step());
-        life.crash();
-        crashes += life.crashes;
+        let mut simulation = Simulation::with_seed(seed);
+        (0..600).for_each(|_| simulation.step());
+        simulation.crash();
+        crashes += simulation.crashes;
     }
 
     assert!(crashes > 250, "{crashes} crashes");

@@ -1,31 +1,31 @@
-//! The reads that learn the keys of a partition. While another thread works on what one has
-//! brought, the next is made: so memory holds what two of them bring.
+//! The reads that feed compaction's offset map. The next read overlaps with the worker's processing
+//! of the previous one, so at most two results are in memory.
 
 use super::compaction::Task;
 use super::offset::Offset;
 use crate::base::limits::{COMPACTION_ENTRIES, COMPACTION_READ_BYTES};
 use crate::journal::{
-    Journal, JournalError, PASSING, ReadDone, ReadRequest, ReadToken, Slice, StreamId,
+    Journal, JournalError, ReadDone, ReadRequest, ReadToken, Slice, StreamId, UNCACHED,
 };
 
-/// Of these reads.
-pub const COMPACTION_READ: ReadToken = PASSING;
+/// The journal read token of compaction's offset map reads.
+pub const COMPACTION_READ: ReadToken = UNCACHED;
 
 #[derive(Debug)]
 pub(super) struct KeyReads {
     pub stream: StreamId,
-    /// Where the next one begins, and where the last one ends.
+    /// The range of offsets that is left to read.
     from: Offset,
     until: Offset,
-    is_under_way: bool,
-    /// What the last one has brought.
-    found: Option<Found>,
+    is_in_flight: bool,
+    /// The result of the last read, until it is taken.
+    found: Option<KeyRead>,
 }
 
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum KeyRead {
     Entries(Vec<Slice>),
-    /// Nothing can be read up to here.
+    /// The records up to this offset are unreadable.
     Lost(Offset),
     Failed,
 }
@@ -36,17 +36,17 @@ impl KeyReads {
             stream: task.stream,
             from: task.from,
             until: task.until,
-            is_under_way: false,
+            is_in_flight: false,
             found: None,
         }
     }
 
-    /// Begins the next one, once what the last has brought is taken.
-    pub fn go_on(&mut self, journal: &mut Journal) {
-        if self.is_under_way || self.found.is_some() || self.from >= self.until {
+    /// Starts the next read, once the previous result has been taken.
+    pub fn read_next(&mut self, journal: &mut Journal) {
+        if self.is_in_flight || self.found.is_some() || self.from >= self.until {
             return;
         }
-        self.is_under_way = true;
+        self.is_in_flight = true;
         let done = journal.read(ReadRequest {
             token: COMPACTION_READ,
             stream: self.stream,
@@ -61,24 +61,24 @@ impl KeyReads {
         }
     }
 
-    /// What the last one has brought.
-    pub fn take(&mut self) -> Option<Found> {
+    /// Takes the result of the last read.
+    pub fn take(&mut self) -> Option<KeyRead> {
         self.found.take()
     }
 
-    pub fn is_under_way(&self) -> bool {
-        self.is_under_way
+    pub fn is_in_flight(&self) -> bool {
+        self.is_in_flight
     }
 
     pub fn ended(&mut self, done: ReadDone) {
-        self.is_under_way = false;
+        self.is_in_flight = false;
         let (next, found) = match done.result {
             Ok(slices) => {
                 let last = slices.last().map(|slice| slice.head.end().into());
-                (last.unwrap_or(self.until), Found::Entries(slices))
+                (last.unwrap_or(self.until), KeyRead::Entries(slices))
             }
-            Err(JournalError::Lost { end, .. }) => (end.into(), Found::Lost(end.into())),
-            Err(_) => (self.until, Found::Failed),
+            Err(JournalError::Lost { end, .. }) => (end.into(), KeyRead::Lost(end.into())),
+            Err(_) => (self.until, KeyRead::Failed),
         };
         self.from = next;
         self.found = Some(found);

@@ -1,16 +1,17 @@
-//! Log: a partition over the journal.
+//! Partition logs, built on the journal.
 //!
-//! Knows: offsets, leader epochs, producers and their sequences, where transactions begin and end,
-//! the high watermark, who waits for what, retention, a topic's configuration.
+//! Knows: offsets, leader epochs, producers and their sequences, transaction boundaries, the high
+//! watermark, waiting requests, retention, topic configuration.
 //! Must not know: sockets, peers, groups, requests and their versions.
 //! May use: `base`, `wire` (record batches), `runtime` (data types), `journal`.
 //!
 //! A partition is a stream of the journal: offset -> index, leader epoch -> term. Nothing here
-//! waits: what must be durable first is queued, and `Partitions::settle` tells who may be answered.
+//! blocks: changes that must be durable first are queued, and `Partitions::settle` reports which
+//! requests are complete.
 //!
-//! Begin at `Partitions::append`, then `Partitions::settle`, then `read`. What a follower takes
-//! from its leader, or cuts, is in `replicated`. Compaction: `compaction`, who carries it out,
-//! `compactor`, and which partition comes next, `dirt`. Records that the disk has lost: `damage`.
+//! Start reading at `Partitions::append`, then `Partitions::settle`, then `read`. Follower appends
+//! and truncation are in `replicated`. For compaction, `compaction` has the rules, `compactor` runs
+//! them, and `cleanable` picks the partition. `damage` tracks records that the disk has lost.
 
 pub mod partitions;
 
@@ -41,16 +42,16 @@ mod relaxed_sets;
 mod resync;
 mod snapshot;
 
+mod cleanable;
 pub mod compaction;
 pub mod compactor;
-mod dirt;
 mod key_reads;
 mod replaced;
 
 pub mod config;
 pub mod config_table;
+pub mod describe;
 pub mod error;
-pub mod inquiries;
 pub mod offset;
 pub mod settled;
 mod streams;
@@ -61,24 +62,26 @@ mod history_tests;
 pub(crate) mod test_world;
 
 pub use admit::RecordCheck;
-pub use compaction::{Room, Round, keys_in};
+pub use compaction::{MapCapacity, Round, keys_in};
 pub use compactor::{Compactor, Worked};
 pub use config::{CleanupPolicy, ConfigError, Overrides, TopicConfig};
 pub use config_table::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
 pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
+pub use describe::ProducerFacts;
 pub use error::LogError;
-pub use inquiries::ProducerFacts;
 pub use key_reads::COMPACTION_READ;
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 pub use offset_search::OffsetSearch;
 pub use partitions::{Append, Appended, Deleted, PartitionFacts, Partitions, PartitionsSettings};
 pub use producers::FirstSequence;
 pub use read::{
-    Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadAsk, ReadPlan, RecordSearch, SearchPlan,
+    FetchParams, Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadPlan, RecordSearch, SearchPlan,
 };
 pub use replicated::{Followed, History, SetNumber};
 pub use resync::CompactionState;
-pub use retention_clock::{ClockNews, Heard, Inquiry, RetentionClock, RetentionTime, Witnesses};
+pub use retention_clock::{
+    ClockEvent, ClockEvidence, ProducerEvidence, RetentionClock, RetentionTime, TimestampSampler,
+};
 pub use settled::{Decided, Settled};
 pub use transactions::Aborted;

@@ -1,13 +1,13 @@
-//! Numbers that a partition counts by, and the names that callers give to those who wait.
+//! Offsets, leader epochs, and the tokens that identify waiting requests.
 
 use crate::journal::{Index, Term};
 
-/// A record's place in one partition, as Kafka counts it.
+/// The Kafka offset of a record in its partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(pub i64);
 
 impl Offset {
-    /// The offset `count` records later.
+    /// Returns the offset `count` records later.
     pub fn plus(self, count: u32) -> Self {
         Self(self.0 + i64::from(count))
     }
@@ -25,7 +25,7 @@ impl From<Offset> for Index {
     }
 }
 
-/// The reign in which a batch was written (KIP-101). Never falls along a partition.
+/// The leader epoch in which a batch was written (KIP-101). Never decreases along a partition.
 #[derive(
     Clone,
     Copy,
@@ -54,15 +54,15 @@ impl From<LeaderEpoch> for Term {
     }
 }
 
-/// The caller's name for one change that must be durable before its answer leaves: a produced
-/// batch, or a deletion of records. `Settled` gives it back.
+/// The caller's id for an append or DeleteRecords that must be durable before its response.
+/// Returned in `Settled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AckToken(pub u64);
 
-/// The caller's name for one fetch session that watches streams. `Settled` gives it back.
+/// The caller's id for a fetch session that watches partitions. Returned in `Settled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchToken(pub u64);
 
-/// The caller's name for one fetch that waits for data. `Settled` gives it back.
+/// The caller's id for a fetch that waits for data. Returned in `Settled`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FetchToken(pub u64);

@@ -18,14 +18,14 @@ pub struct OffsetSearch {
     current: SearchPlan,
     /// The ranges that are still to be searched.
     pending: Vec<SearchPlan>,
-    /// The best answer so far.
+    /// The best match so far.
     best: OffsetFound,
     /// The client's isolation level hides the records from this offset on.
     visible_end: Offset,
 }
 
 impl Partitions {
-    /// Starts the search that `plan_offset` has asked for.
+    /// Starts the search that `plan_offset` returned.
     pub fn start_search(&self, plan: SearchPlan) -> OffsetSearch {
         // As in Kafka, the largest timestamp is that of the whole partition. If its record is not
         // stable yet, a `read_committed` client gets no offset, rather than that of an older one.
@@ -41,13 +41,13 @@ impl Partitions {
 }
 
 impl OffsetSearch {
-    /// The next search of the journal.
+    /// Returns the next journal search to run.
     pub fn plan(&self) -> SearchPlan {
         self.current
     }
 
-    /// Takes the result of the last `RecordSearch::step`. Returns the answer for the client, or
-    /// None if there is another `plan`.
+    /// Processes the result of the last `RecordSearch::step`. Returns the final result, or `None`
+    /// if there is another `plan`.
     pub fn advance(&mut self, batch: &RecordSearch, found: OffsetFound) -> Option<OffsetFound> {
         let rank = |found: OffsetFound| (found.offset >= 0, found.time, Reverse(found.offset));
         let is_better = match self.current.time {

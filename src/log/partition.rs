@@ -1,14 +1,14 @@
-//! One partition's state. It decides; staging and waiting are `Partitions`' affair.
+//! The state and rules of one partition. `Partitions` does the staging and tracks waiters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::admit::{Noted, RecordCheck, Role, Stamped, admit, claim_of, decode_note};
+use super::admit::{BatchMetadata, RecordCheck, Role, Stamped, admit, claim_of, decode_note};
 use super::config::TopicConfig;
 use super::epochs::Epochs;
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
-use super::producers::{Claim, FirstSequence, Kept, Producers};
+use super::producers::{CachedBatch, FirstSequence, ProducerBatch, Producers};
 use super::replicated::SetNumber;
 use super::retention_arrivals::Arrivals;
 use super::settled::Decided;
@@ -17,55 +17,56 @@ use crate::base::{Now, Span, Ticks, is_planted};
 use crate::journal::{Entry, EntryHead, StreamId};
 use crate::wire::batch::{CheckedBatch, Marker};
 
-/// The number of no replica set.
+/// The `set` of an unreplicated partition.
 const NO_SET: u32 = u32::MAX;
 
-/// One partition. Idle, it takes about a hundred and fifty bytes.
+/// The state of one partition: about 150 bytes when idle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
     pub stream: StreamId,
-    /// Records below it are gone.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The next offset to be given.
+    /// The log end offset: the next offset to assign.
     pub end: Offset,
-    /// Records below it may be read. `log_start <= high_watermark <= end`.
+    /// The end of the records visible to consumers. `log_start <= high_watermark <= end`.
     pub high_watermark: Offset,
     /// The epoch that new batches are written in.
     pub epoch: LeaderEpoch,
-    /// Records since the last batch that asked for a flush, as far as this counts.
+    /// The records appended since the last batch that required a flush, for `flush.messages`.
     unflushed: u32,
     pub config: Arc<TopicConfig>,
     pub epochs: Epochs,
     pub producers: Producers,
-    /// None: none of its records ever was in one that matters still.
+    /// Open and aborted transactions, or `None` if there are none to track.
     pub transactions: Option<Box<Transactions>>,
     pub arrivals: Arrivals,
-    /// Its stream is in `Partitions::brief`.
-    pub is_brief: bool,
-    /// The replica set that it belongs to, or `NO_SET`: an `Option` would take four bytes more.
+    /// Whether the partition is listed in `Partitions::short_retention`.
+    pub has_short_retention: bool,
+    /// The partition's replica set, or `NO_SET`. An `Option` would take four more bytes.
     set: u32,
-    /// Records below this offset were on disk when the process started. They may have been
-    /// committed before, even if no node that is left knows it.
-    pub found: Offset,
+    /// The log end offset at startup. Records below it may have been committed, even if no
+    /// surviving node knows that.
+    pub recovered_end: Offset,
 }
 
-/// What to do with a batch.
+/// The result of validating a batch for append.
 pub(super) enum Verdict {
-    /// Stage this, then `Partition::appended`.
+    /// The batch is valid. Stage it, then call `Partition::appended`.
     Append(Stamped),
-    /// It is here already.
-    Repeated(Kept),
-    /// Its records take more than one turn to check.
+    /// The batch duplicates one that is already in the log.
+    Duplicate(CachedBatch),
+    /// Record validation needs another turn.
     Unfinished,
 }
 
 impl Partition {
-    /// Whether another node leads it. `led`: the sets that are led here.
+    /// Returns whether another node is the leader. `led` holds the replica sets that this node
+    /// leads.
     pub fn is_led_elsewhere(&self, led: &BTreeSet<SetNumber>) -> bool {
         self.set().is_some_and(|set| !led.contains(&set))
     }
 
-    /// None: this node alone has it.
+    /// Returns the replica set, or `None` if the partition is unreplicated.
     pub fn set(&self) -> Option<SetNumber> {
         (self.set != NO_SET).then_some(SetNumber(self.set))
     }
@@ -87,26 +88,26 @@ impl Partition {
             producers: Producers::default(),
             transactions: None,
             arrivals: Arrivals::default(),
-            is_brief: false,
+            has_short_retention: false,
             set: NO_SET,
-            found: Offset(0),
+            recovered_end: Offset(0),
         }
     }
 
-    /// Where the present epoch's records begin, or will.
+    /// Returns the start offset of the current leader epoch, or the log end if it has no records.
     pub fn epoch_start(&self) -> Offset {
         let mut known = self.epochs.iter();
-        let own = known.find(|known| known.epoch == self.epoch);
-        own.map_or(self.end, |own| own.start)
+        let current = known.find(|known| known.epoch == self.epoch);
+        current.map_or(self.end, |current| current.start)
     }
 
-    /// False until the records of earlier leader epochs are committed in this one.
+    /// Returns whether the high watermark has reached the start of the current leader epoch.
     pub fn knows_high_watermark(&self) -> bool {
         self.high_watermark == self.end || self.high_watermark >= self.epoch_start()
     }
 
-    /// Judges a batch. Changes nothing here; `check` and `walked` as for `admit`.
-    pub fn judge(
+    /// Validates a batch without changing the partition. See `admit` for `check` and `walked`.
+    pub fn validate(
         &self,
         batch: &CheckedBatch,
         first: FirstSequence,
@@ -116,13 +117,13 @@ impl Partition {
         walked: &mut usize,
     ) -> Result<Verdict, LogError> {
         if batch.header.is_control() {
-            return self.judge_marker(batch, now);
+            return self.validate_marker(batch, now);
         }
         let claim = claim_of(&batch.header);
-        // Before all else: what was accepted once is answered the same again, whatever the topic's
-        // configuration and the clock say by now.
-        if let Some(kept) = claim.and_then(|claim| self.producers.repeated(&claim)) {
-            return Ok(Verdict::Repeated(kept));
+        // Check for a duplicate first: a retry gets the same response even if the configuration or
+        // the clock has changed.
+        if let Some(kept) = claim.and_then(|claim| self.producers.find_duplicate(&claim)) {
+            return Ok(Verdict::Duplicate(kept));
         }
         let admitted = admit(&self.config, batch, check, now.wall, walked)?;
         let Some(latest) = admitted else {
@@ -135,19 +136,19 @@ impl Partition {
                 return Err(LogError::InvalidTransactionState);
             }
         }
-        let place = (self.end, self.epoch);
-        let stamped = Stamped::new(&self.config, batch, place, now.wall, latest);
+        let position = (self.end, self.epoch);
+        let stamped = Stamped::new(&self.config, batch, position, now.wall, latest);
         Ok(Verdict::Append(stamped))
     }
 
-    /// Recognises the retry of a batch that is too old to be remembered.
+    /// Recognises the retry of a batch that is too old for the producer's batch cache.
     ///
-    /// Java limits its requests in flight per connection, not per partition. It sends new batches
-    /// to a new leader while the previous leader has not answered, and retries those afterwards.
-    /// Only a replicated partition can conclude that it has them: there no batch overtakes an
-    /// earlier one, even if the producer is new to the partition.
+    /// The Java client limits requests in flight per connection, not per partition. It sends new
+    /// batches to a new leader while the previous leader has not responded, and retries the old
+    /// ones afterwards. Only a replicated partition can conclude that it has them, because there no
+    /// batch overtakes an earlier one, even from a new producer.
     #[cold]
-    fn unless_duplicate(&self, error: LogError, claim: &Claim) -> LogError {
+    fn unless_duplicate(&self, error: LogError, claim: &ProducerBatch) -> LogError {
         let LogError::OutOfOrderSequence { expected, found } = error else {
             return error;
         };
@@ -157,42 +158,43 @@ impl Partition {
             Some(end) if end <= self.high_watermark => {
                 LogError::DuplicateSequence { expected, found }
             }
-            // The answer counts as an acknowledgement, so the producer must retry until then.
+            // A duplicate response counts as an acknowledgement, so the producer must retry until
+            // the batch is committed.
             Some(_) => LogError::TimedOut,
         }
     }
 
-    /// Only coordinators write control batches, each of which ends a transaction.
-    fn judge_marker(&self, batch: &CheckedBatch, now: Now) -> Result<Verdict, LogError> {
+    /// Validates a control batch. Only coordinators write them, and each is a transaction marker.
+    fn validate_marker(&self, batch: &CheckedBatch, now: Now) -> Result<Verdict, LogError> {
         let marker = Marker::read(&batch.bytes).ok_or(LogError::InvalidRecord)?;
         self.producers.check_marker(&marker)?;
-        let place = (self.end, self.epoch);
-        let stamped = Stamped::of_marker(&self.config, batch, place, now.wall, marker);
+        let position = (self.end, self.epoch);
+        let stamped = Stamped::of_marker(&self.config, batch, position, now.wall, marker);
         Ok(Verdict::Append(stamped))
     }
 
-    /// Where the producer's open transaction begins in this partition.
+    /// Returns the first offset of the producer's open transaction.
     pub fn open_transaction(&self, producer: i64) -> Option<Offset> {
         self.transactions.as_ref()?.open_of(producer)
     }
 
-    /// Who reads committed records only stops here: before the first transaction that is open.
-    pub fn stable_end(&self) -> Offset {
+    /// Returns the last stable offset (LSO), at which `read_committed` consumers stop.
+    pub fn last_stable_offset(&self) -> Offset {
         let Some(transactions) = &self.transactions else {
             return self.high_watermark;
         };
-        let end = transactions.stable_end(self.high_watermark);
+        let end = transactions.last_stable_offset(self.high_watermark);
         end.max(self.log_start)
     }
 
-    /// As `TopicConfig::flush_within`. Of replicated partitions, only those in the `relaxed` sets
-    /// may have unflushed records.
+    /// Returns how long a batch may stay unflushed (`TopicConfig::flush_within`). A replicated
+    /// partition may defer flushes only if its set is in `relaxed`.
     pub fn flush_within(&self, unflushed: u64, relaxed: &BTreeSet<SetNumber>) -> Option<Span> {
         let within = self.config.flush_within(unflushed);
         within.filter(|_| self.set().is_none_or(|set| relaxed.contains(&set)))
     }
 
-    /// The batch as the journal takes it.
+    /// Builds the journal entry for a batch.
     pub fn entry<'a>(
         &self,
         stamped: &'a Stamped,
@@ -217,11 +219,11 @@ impl Partition {
         }
     }
 
-    /// The batch is staged: it has its offsets. Returns the first.
+    /// Updates the state for a staged batch and returns its base offset.
     pub fn appended(&mut self, stamped: &Stamped, batch: &CheckedBatch, now: Now) -> Offset {
         let base = self.end;
         self.epochs.note(self.epoch, base);
-        self.remember(&stamped.noted(), base, now.ticks);
+        self.update_producer(&stamped.metadata(), base, now.ticks);
         let count = batch.header.count as u32;
         let unflushed = u64::from(self.unflushed) + u64::from(count);
         self.unflushed = match self.config.flush_within(unflushed) {
@@ -232,32 +234,33 @@ impl Partition {
         base
     }
 
-    /// What a batch at `base` says of its producer, and of the producer's transaction.
-    fn remember(&mut self, noted: &Noted, base: Offset, now: Ticks) {
-        let Some(claim) = &noted.claim else {
+    /// Applies a batch at `base` to the producer and transaction state.
+    fn update_producer(&mut self, metadata: &BatchMetadata, base: Offset, now: Ticks) {
+        let Some(claim) = &metadata.claim else {
             return;
         };
-        match noted.role {
+        match metadata.role {
             Role::Plain => {}
-            Role::Part => {
+            Role::Transactional => {
                 let transactions = self.transactions.get_or_insert_default();
                 transactions.note(claim.id, base);
             }
-            Role::End {
+            Role::Marker {
                 commits,
                 coordinator_epoch,
             } => {
                 if let Some(transactions) = &mut self.transactions {
                     transactions.end(claim.id, base, commits);
                 }
-                return self.producers.ended(claim, coordinator_epoch, now);
+                return self.producers.on_marker(claim, coordinator_epoch, now);
             }
         }
-        self.producers.note(claim, base, noted.append_time, now);
+        self.producers.note(claim, base, metadata.append_time, now);
     }
 
-    /// Everything below `end` is as durable as the topic asks.
-    pub fn advance(&mut self, end: Offset) -> bool {
+    /// Raises the high watermark to `end`, up to which records are as durable as the topic
+    /// requires. Returns whether it moved.
+    pub fn advance_high_watermark(&mut self, end: Offset) -> bool {
         assert!(end <= self.end, "durable beyond the end: {end:?} {self:?}");
         let moves = end > self.high_watermark;
         if moves {
@@ -266,7 +269,7 @@ impl Partition {
         moves
     }
 
-    /// Adds the transactions that have ended for good, as their markers are durable.
+    /// Appends to `out` the transactions whose markers are now below the high watermark.
     pub fn settle_transactions(&mut self, out: &mut Vec<Decided>) {
         let Some(transactions) = &mut self.transactions else {
             return;
@@ -284,10 +287,10 @@ impl Partition {
         }
     }
 
-    /// The log begins at `start`. Beyond the end, that means that records were deleted before they
-    /// were copied here. The ends of open transactions may have been among them, and newer batches
-    /// of known producers: so both are forgotten.
-    pub fn begin_at(&mut self, start: Offset) {
+    /// Advances the log start offset, possibly past the log end if the leader deleted records
+    /// before they were replicated. Those may have included markers and newer batches, so producer
+    /// and transaction state is then reset.
+    pub fn start_at(&mut self, start: Offset) {
         if start > self.end {
             self.end = start;
             self.producers = Producers::default();
@@ -296,7 +299,7 @@ impl Partition {
         self.trim(start);
     }
 
-    /// Records below `start` are given up.
+    /// Advances the log start offset to `start`.
     pub fn trim(&mut self, start: Offset) {
         if start <= self.log_start {
             return;
@@ -310,28 +313,27 @@ impl Partition {
         }
     }
 
-    /// An entry that recovery found. What a snapshot covered already changes nothing.
+    /// Applies an entry replayed by recovery, unless the snapshot already covers it.
     pub fn recovered(&mut self, head: &EntryHead, now: Ticks) {
         if Offset::from(head.end()) > self.end {
-            self.took(head, now);
-            // What recovery keeps is on the device: it was, or it was written again before we are
-            // told.
+            self.apply_entry(head, now);
+            // Recovered entries are durable: recovery rewrites and flushes any that may not be.
             self.high_watermark = self.end;
         }
     }
 
-    /// An entry has its place behind the last, as it was written elsewhere or before.
-    pub fn took(&mut self, head: &EntryHead, now: Ticks) {
+    /// Applies a replicated or recovered entry at the log end.
+    pub fn apply_entry(&mut self, head: &EntryHead, now: Ticks) {
         let (first, end) = (Offset::from(head.first), Offset::from(head.end()));
         let epoch = LeaderEpoch::from(head.term);
         self.epochs.note(epoch, first);
         self.epoch = self.epoch.max(epoch);
-        let noted = decode_note(&head.note, head.count, head.time_max);
-        self.remember(&noted, first, now);
+        let metadata = decode_note(&head.note, head.count, head.time_max);
+        self.update_producer(&metadata, first, now);
         self.end = end;
     }
 
-    /// The client's idea of the leader epoch, if it sends one (KIP-320).
+    /// Validates the client's current leader epoch, if it sent one (KIP-320).
     pub fn check_epoch(&self, claimed: Option<LeaderEpoch>) -> Result<(), LogError> {
         let current = self.epoch;
         match claimed {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::admit::RecordCheck;
+use super::cleanable::Compacted;
 use super::config::TopicConfig;
 use super::damage::Damage;
-use super::dirt::Compacted;
 use super::error::LogError;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
-use super::producers::{FirstSequence, Kept, ProducerCount};
+use super::producers::{CachedBatch, FirstSequence, ProducerCount};
 use super::replicated::SetNumber;
 use super::settled::Settled;
 use super::streams::StreamMap;
@@ -39,54 +39,57 @@ impl Default for PartitionsSettings {
     }
 }
 
-/// What came of a batch.
+/// The outcome of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Append {
     Done(Appended),
-    /// It has more records to check than one turn may: it is to be appended again in the next.
+    /// Record validation needs another turn. The caller must repeat the append then.
     Unfinished,
 }
 
-/// A batch that has its offsets. It may be acknowledged once `settle` gives its token back.
+/// A batch with assigned offsets. It may be acknowledged once `settle` returns its token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The first record's offset; the original one for a batch that is a repetition.
+    /// The first record's offset. For a duplicate, that of the original batch.
     pub base_offset: Offset,
-    /// `log_append_time_ms` of the reply: -1 unless the topic stamps append times.
+    /// `log_append_time_ms` of the response: -1 unless the topic uses LogAppendTime.
     pub log_append_time: i64,
-    /// The largest time that its producer gave its records; -1: none, or the batch is a repetition.
+    /// The largest timestamp that the producer set, or -1 if there is none or the batch is a
+    /// duplicate.
     pub record_time: i64,
     pub log_start: Offset,
-    /// An idempotent producer's retry of a batch that is already here.
+    /// Whether the batch is an idempotent producer's retry of one already in the log.
     pub duplicate: bool,
-    /// Nothing to wait for: a repetition of what is already durable. The token is not kept.
+    /// Whether the response can be sent now, because the original is already durable. The token is
+    /// not kept.
     pub settled: bool,
 }
 
-/// What DescribeLogDirs, metrics and the command line show of a partition.
+/// A partition summary for DescribeLogDirs, metrics and the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionFacts {
     pub log_start: Offset,
     pub high_watermark: Offset,
-    /// No transaction is open below it.
+    /// The last stable offset (LSO), below which no transaction is open.
     pub stable_end: Offset,
-    /// The next offset to be given, durable or not.
+    /// The log end offset, including records that are not yet durable.
     pub end: Offset,
     pub leader_epoch: LeaderEpoch,
     pub bytes: ByteCount,
     pub producers: usize,
 }
 
-/// All partitions of one shard, by their streams. The shard owns it; nothing here waits.
+/// All partitions of one shard, keyed by stream. Owned by the shard; no method blocks.
 ///
-/// Boot: `new`, give it to `Journal::open` as `Replay`, then `reconcile` with the metadata.
+/// At startup, call `new`, pass the result to `Journal::open` as `Replay`, then `reconcile` with
+/// the metadata.
 pub struct Partitions {
     pub(super) settings: PartitionsSettings,
-    /// When the process started; what recovery finds counts as written now.
+    /// The process start time, used as the write time of recovered batches.
     pub(super) started: Ticks,
-    /// Where in `slots` a stream's partition is.
-    pub(super) places: StreamMap<u32>,
-    /// A slot that is given up is used again.
+    /// The position of each stream's partition in `slots`.
+    pub(super) slot_of: StreamMap<u32>,
+    /// A slab of partitions. Vacant slots are listed in `free` and reused.
     pub(super) slots: ChunkedVec<Option<Partition>>,
     pub(super) free: Vec<u32>,
     pub(super) pending: PendingQueue,
@@ -94,52 +97,52 @@ pub struct Partitions {
     pub(super) watches: Watches,
     /// Streams of deleted partitions that the journal was too busy to drop.
     pub(super) dropping: VecDeque<StreamId>,
-    /// For partitions whose topic is not known yet, during recovery.
+    /// The default configuration for recovered partitions whose topic is not known yet.
     pub(super) unconfigured: Arc<TopicConfig>,
-    /// What all partitions remember of producers is bounded, too.
+    /// The number of producers tracked across all partitions, for the per-shard limit.
     pub(super) producer_count: ProducerCount,
-    /// The next slot that retention looks at. Each start begins elsewhere: a process that never
-    /// lives for a whole round must come to all of them.
+    /// The next slot for retention to check. It starts at a different slot after each restart, so a
+    /// process that never completes a round still reaches every partition.
     pub(super) retention_cursor: usize,
-    /// Partitions that keep records for less than a round of retention takes. Each is here once.
-    pub(super) brief: VecDeque<StreamId>,
-    /// Records of earlier epochs were here long before the process started.
+    /// Partitions whose retention time is shorter than a retention round, each listed once.
+    pub(super) short_retention: VecDeque<StreamId>,
+    /// The leader epoch before which all records arrived long before this process started.
     pub(super) old_epoch: LeaderEpoch,
     /// Streams whose checkpoint could not be read: their producers are unknown.
     pub(super) unreadable: Vec<StreamId>,
     /// Streams whose last records may be lost to damage.
     pub(super) cut_short: Vec<StreamId>,
-    /// The metadata's last changes may be.
+    /// Whether the latest metadata changes may be lost to damage.
     pub(super) metadata_cut_short: bool,
-    /// Replica sets that are led here.
+    /// Replica sets that this node leads.
     pub(super) led: BTreeSet<SetNumber>,
-    /// Those with fewer replicas in sync than their minimum: nothing is committed in them.
-    pub(super) short: BTreeSet<SetNumber>,
-    /// Those that other nodes have, too.
+    /// Replica sets whose ISR is below `min.insync.replicas`, so that nothing is committed.
+    pub(super) under_min_isr: BTreeSet<SetNumber>,
+    /// Replica sets that have replicas on other nodes.
     pub(super) shared: BTreeSet<SetNumber>,
-    /// Those in which records may be committed before they are flushed.
+    /// Replica sets in which records may be committed before they are flushed.
     pub(super) relaxed: BTreeSet<SetNumber>,
-    /// What this disk has lost, until it is repaired.
+    /// Data that this disk has lost and that is not yet repaired.
     pub(super) damage: Damage,
     /// High watermarks from the last clean stop, until their partitions have entered their sets.
     pub(super) saved_high_watermarks: BTreeMap<StreamId, Offset>,
-    /// Partitions that are compacted.
+    /// The compaction progress of each compacted partition.
     pub(super) compacted: BTreeMap<StreamId, Compacted>,
-    /// Of these the next that is looked at.
+    /// The compacted partition at which the next scan starts.
     pub(super) compacted_cursor: StreamId,
-    /// Records that were cut off, as a new leader did not have them.
+    /// The number of records truncated because a new leader did not have them.
     pub truncated: u64,
-    /// Bytes of records that appends have walked since `take_walked`.
+    /// Decompressed bytes validated by appends since the last `take_walked`.
     walked: usize,
 }
 
 impl Partitions {
-    /// No partitions.
+    /// Creates an empty set of partitions.
     pub fn new(settings: PartitionsSettings, now: Now) -> Self {
         Self {
             settings,
             started: now.ticks,
-            places: StreamMap::default(),
+            slot_of: StreamMap::default(),
             slots: ChunkedVec::default(),
             free: Vec::new(),
             pending: PendingQueue::default(),
@@ -149,13 +152,13 @@ impl Partitions {
             unconfigured: Arc::new(TopicConfig::default()),
             producer_count: ProducerCount::default(),
             retention_cursor: now.ticks.0 as usize,
-            brief: VecDeque::new(),
+            short_retention: VecDeque::new(),
             old_epoch: LeaderEpoch(i32::MIN),
             unreadable: Vec::new(),
             cut_short: Vec::new(),
             metadata_cut_short: false,
             led: BTreeSet::new(),
-            short: BTreeSet::new(),
+            under_min_isr: BTreeSet::new(),
             shared: BTreeSet::new(),
             relaxed: BTreeSet::new(),
             damage: Damage::default(),
@@ -167,14 +170,13 @@ impl Partitions {
         }
     }
 
-    /// `producer.id.expiration.ms` has changed; it holds from the next look at a producer on.
+    /// Sets `producer.id.expiration.ms`, effective from each producer's next check.
     pub fn expire_producers_after(&mut self, span: Span) {
         self.settings.producer_expiration = span;
     }
 
-    /// Gives the batch its offsets and stages it. `token` None: no client waits (acks=0). `check`
-    /// is None at first; after `Unfinished` or `Busy` it belongs to the next call for the same
-    /// batch.
+    /// Assigns offsets to the batch and stages it. `token` is `None` for acks=0. `check` starts as
+    /// `None`; after `Unfinished` or `Busy`, pass it to the retry for the same batch.
     pub fn append(
         &mut self,
         journal: &mut Journal,
@@ -188,7 +190,7 @@ impl Partitions {
         self.append_from(journal, stream, batch, check, token, now)
     }
 
-    /// As `append`, with a rule for producers of which the partition remembers no batch.
+    /// Like `append`, with a rule for the first sequence of an unknown producer.
     pub fn append_from(
         &mut self,
         journal: &mut Journal,
@@ -201,16 +203,18 @@ impl Partitions {
         if journal.failure().is_some() {
             return Err(JournalError::Stopped.into());
         }
-        let place = self.place(stream)?;
-        let partition = partition_at(&mut self.slots, place);
+        let slot = self.slot(stream)?;
+        let partition = partition_at(&mut self.slots, slot);
         if self.damage.refuses_writes(partition, &self.led) {
             return Err(LogError::NotLeader);
         }
         let expiration = self.settings.producer_expiration;
         let walked = &mut self.walked;
-        let stamped = match partition.judge(batch, first, check, now, expiration, walked)? {
+        let stamped = match partition.validate(batch, first, check, now, expiration, walked)? {
             Verdict::Append(stamped) => stamped,
-            Verdict::Repeated(kept) => return self.repeat(place, kept, token).map(Append::Done),
+            Verdict::Duplicate(kept) => {
+                return self.on_duplicate(slot, kept, token).map(Append::Done);
+            }
             Verdict::Unfinished => return Ok(Append::Unfinished),
         };
         let entry = partition.entry(&stamped, batch, &self.relaxed);
@@ -239,11 +243,11 @@ impl Partitions {
         }))
     }
 
-    /// True if the producer has a transaction open in the partition, in this epoch: the coordinator
-    /// need not be asked about its batches any more.
+    /// Returns whether the producer has a transaction open in the partition in this epoch, so that
+    /// its batches need no verification with the coordinator.
     ///
-    /// The epoch must be that of a remembered batch. A truncated marker reopens its transaction
-    /// but leaves the bumped epoch (KIP-890), in which the producer begins its next transaction.
+    /// The epoch must be that of a cached batch. A truncated marker reopens its transaction but
+    /// leaves the bumped epoch (KIP-890), in which the producer starts its next transaction.
     pub fn is_in_transaction(&self, stream: StreamId, producer: i64, epoch: i16) -> bool {
         let Some(partition) = self.find(stream) else {
             return false;
@@ -252,22 +256,22 @@ impl Partitions {
         is_open && partition.producers.has_batch_in(producer, epoch)
     }
 
-    /// True if the producer was shut out of the partition: a later one has its id there.
+    /// Returns whether the producer is fenced: the partition has seen a higher epoch for its id.
     pub fn is_fenced(&self, stream: StreamId, producer: i64, epoch: i16) -> bool {
         let partition = self.find(stream);
         let known = partition.and_then(|partition| partition.producers.epoch_of(producer));
         known.is_some_and(|known| epoch < known)
     }
 
-    /// True if the partition remembers batches of the producer in this epoch.
+    /// Returns whether the partition has state for the producer in this epoch.
     pub fn knows_producer(&self, stream: StreamId, producer: i64, epoch: i16) -> bool {
         let partition = self.find(stream);
         let known = partition.and_then(|partition| partition.producers.epoch_of(producer));
         known == Some(epoch)
     }
 
-    /// How many bytes of records, decompressed, were walked by appends since the last call: some
-    /// topics, and some clients, need it, and it takes time that `bytes` of a batch do not tell.
+    /// Returns and resets the decompressed bytes that appends have validated. This CPU cost depends
+    /// on the topic and the client, and does not follow from the batch size.
     pub fn take_walked(&mut self) -> usize {
         std::mem::take(&mut self.walked)
     }
@@ -277,18 +281,20 @@ impl Partitions {
         self.walked
     }
 
-    /// The answer to a repetition: that of the original, and no earlier.
-    fn repeat(
+    /// Responds to a duplicate batch with the original's result, and no earlier than to the
+    /// original.
+    fn on_duplicate(
         &mut self,
-        place: usize,
-        kept: Kept,
+        slot: usize,
+        kept: CachedBatch,
         token: Option<AckToken>,
     ) -> Result<Appended, LogError> {
-        let partition = partition_at(&mut self.slots, place);
-        // The high watermark tells nothing of it: a later batch that needs no flush moves it, too.
+        let partition = partition_at(&mut self.slots, slot);
+        // The high watermark does not prove durability: a later batch that needs no flush also
+        // advances it.
         let settled = !self.pending.join(partition.stream, kept.end(), token);
         if settled && kept.end() > partition.high_watermark {
-            // The original was given up with its journal.
+            // The original was abandoned when the journal failed.
             return Err(JournalError::Stopped.into());
         }
         Ok(Appended {
@@ -301,24 +307,25 @@ impl Partitions {
         })
     }
 
-    /// Looks how far the journal has come: moves high watermarks and adds to `settled` who may be
-    /// answered. O(what changed). Call it after journal completions, and after `delete`.
+    /// Advances high watermarks to the journal's and replicas' progress, and adds the completed
+    /// requests to `settled`. Takes time proportional to the changes. Call after journal
+    /// completions and after `delete`.
     pub fn settle(&mut self, journal: &Journal, settled: &mut Settled) {
         let (flushed, written) = (journal.flushed(), journal.written());
         let stored = journal.stored_copy();
         self.pending
-            .take_trusting(flushed, stored, &mut settled.acked);
+            .take_leader_acks(flushed, stored, &mut settled.acked);
         while let Some(pending) = self.pending.pop(flushed, written, stored) {
             settled.acked.extend(pending.token);
             let Some(partition) = self.find_mut(pending.stream) else {
                 continue;
             };
-            let moves = partition.advance(pending.end);
+            let moves = partition.advance_high_watermark(pending.end);
             let before = settled.decided.len();
             partition.settle_transactions(&mut settled.decided);
             if settled.decided.len() > before {
-                // More became stable than the marker has bytes.
-                self.waiters.disturbed(pending.stream);
+                // The last stable offset advanced by more than the marker's own bytes.
+                self.waiters.wake_all(pending.stream);
             }
             if moves {
                 settled.advanced.push(pending.stream);
@@ -329,37 +336,37 @@ impl Partitions {
                 self.waiters.advanced(pending.stream, bytes);
             } else if moves {
                 // The records that a replica had at its start have become visible.
-                self.waiters.disturbed(pending.stream);
+                self.waiters.wake_all(pending.stream);
             }
         }
         self.waiters.take_woken(&mut settled.woken);
         self.watches.take_changed(&mut settled.changed);
     }
 
-    /// The journal has failed: gives back every token that waits for durability, none of which may
-    /// be acknowledged.
+    /// Returns all tokens that wait for durability after a journal failure. None may be
+    /// acknowledged.
     pub fn abandon(&mut self) -> Vec<AckToken> {
         self.pending.abandon()
     }
 
-    /// Waits until `missing` more bytes have been made visible in `streams` together. Called again
-    /// for a token, it adds to that wait.
+    /// Parks a fetch until `missing` more bytes are visible across `streams`. Another call for the
+    /// same token extends the wait to more streams.
     pub fn wait(&mut self, token: FetchToken, streams: &[StreamId], missing: ByteCount) {
         self.waiters.wait(token, streams, missing);
     }
 
-    /// The fetch waits no longer (time-out, connection gone). True if it still waited.
+    /// Cancels a waiting fetch, on a timeout or disconnect. Returns whether it was still waiting.
     pub fn cancel(&mut self, token: FetchToken) -> bool {
         self.waiters.cancel(token)
     }
 
-    /// Tells `token` of the next change of `stream`, once. Call it in the step that read the
-    /// stream, so that no change falls between.
+    /// Registers a one-shot notification for the next change of `stream`. Call it in the step that
+    /// read the stream, so that no change is missed.
     pub fn watch(&mut self, token: WatchToken, stream: StreamId) {
         self.watches.watch(token, stream);
     }
 
-    /// The token no longer watches this stream, or any.
+    /// Cancels the token's watch on `stream`, or all its watches for `None`.
     pub fn end_watch(&mut self, token: WatchToken, stream: Option<StreamId>) {
         match stream {
             Some(stream) => self.watches.end(token, stream),
@@ -367,9 +374,9 @@ impl Partitions {
         }
     }
 
-    /// DeleteRecords: gives up everything below `before` (None: below the high watermark). The new
-    /// log start is returned at once and durable when `settle` gives the token back. None in place
-    /// of a wait: there was nothing to give up, and the token is not kept.
+    /// Handles DeleteRecords: deletes everything below `before`, or below the high watermark for
+    /// `None`. Returns the new log start offset, which is durable once `settle` returns the token,
+    /// unless `Deleted::settled` is set.
     pub fn delete_records(
         &mut self,
         journal: &mut Journal,
@@ -377,8 +384,8 @@ impl Partitions {
         before: Option<Offset>,
         token: AckToken,
     ) -> Result<Deleted, LogError> {
-        let place = self.place(stream)?;
-        let partition = partition_at(&mut self.slots, place);
+        let slot = self.slot(stream)?;
+        let partition = partition_at(&mut self.slots, slot);
         if self.damage.refuses_writes(partition, &self.led) {
             return Err(LogError::NotLeader);
         }
@@ -387,7 +394,7 @@ impl Partitions {
         if before.0 < 0 || before > end {
             return Err(LogError::OffsetOutOfRange { start, end });
         }
-        // An earlier deletion may not be durable yet, so a repetition is written, too.
+        // An earlier deletion may not be durable yet, so a repeated one is written too.
         let before = before.max(start);
         if before == Offset(0) {
             return Ok(Deleted {
@@ -418,7 +425,7 @@ impl Partitions {
         Some(PartitionFacts {
             log_start: partition.log_start,
             high_watermark: partition.high_watermark,
-            stable_end: partition.stable_end(),
+            stable_end: partition.last_stable_offset(),
             end: partition.end,
             leader_epoch: partition.epoch,
             bytes: journal.stream_bytes(stream),
@@ -427,22 +434,22 @@ impl Partitions {
     }
 }
 
-/// The partition in a slot that `places` points to; there always is one.
+/// Returns the partition in a slot that `slot_of` points to, which is always occupied.
 pub(super) fn partition_at(
     slots: &mut ChunkedVec<Option<Partition>>,
-    place: usize,
+    slot: usize,
 ) -> &mut Partition {
-    match &mut slots[place] {
+    match &mut slots[slot] {
         Some(partition) => partition,
-        None => panic!("no partition in slot {place}, though a stream points to it"),
+        None => panic!("no partition in slot {slot}, though a stream points to it"),
     }
 }
 
-/// The end of a DeleteRecords.
+/// The result of DeleteRecords for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deleted {
     pub log_start: Offset,
-    /// Nothing to wait for: nothing had to be given up. The token is not kept.
+    /// Whether there was nothing to delete, so the response can be sent now. The token is not kept.
     pub settled: bool,
 }
 

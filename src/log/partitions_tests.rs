@@ -49,11 +49,11 @@ fn offsets_of_each_partition_follow_each_other_without_gaps() {
 }
 
 #[test]
-fn a_retry_on_its_way_gets_the_original_offset_and_waits_for_the_same_flush() {
+fn a_retry_of_a_pending_batch_gets_the_original_offset_and_waits_for_its_flush() {
     let mut world = World::with(&[]);
     world.append(&produced(7, 0)).expect("appended");
 
-    let (again, token) = world.append(&produced(7, 0)).expect("a repetition");
+    let (again, token) = world.append(&produced(7, 0)).expect("a duplicate");
     world.settle();
     assert_eq!(
         (again.base_offset, again.duplicate, again.settled),
@@ -67,12 +67,12 @@ fn a_retry_on_its_way_gets_the_original_offset_and_waits_for_the_same_flush() {
 }
 
 #[test]
-fn a_retry_of_what_is_durable_waits_for_nothing() {
+fn a_retry_of_a_durable_batch_is_acknowledged_immediately() {
     let mut world = World::with(&[]);
     world.append(&produced(7, 0)).expect("appended");
     world.flush();
 
-    let (again, _) = world.append(&produced(7, 0)).expect("a repetition");
+    let (again, _) = world.append(&produced(7, 0)).expect("a duplicate");
 
     assert_eq!(
         (again.base_offset, again.duplicate, again.settled),
@@ -80,7 +80,7 @@ fn a_retry_of_what_is_durable_waits_for_nothing() {
     );
 }
 
-/// A turn of which everything ends but the flushes, which it returns.
+/// Runs a turn and completes all disk operations except the flushes, which it returns.
 fn write(world: &mut World) -> Vec<DiskOp> {
     let mut ops = Vec::new();
     world
@@ -89,7 +89,7 @@ fn write(world: &mut World) -> Vec<DiskOp> {
     let is_flush = |op: &DiskOp| matches!(op, DiskOp::Flush { .. });
     let (flushes, others) = ops.into_iter().partition(is_flush);
     submit(world, others);
-    for ticket in world.disk.under_way() {
+    for ticket in world.disk.in_flight() {
         let done = world.disk.finish(ticket);
         world.journal.completed(world.now, done);
     }
@@ -114,7 +114,7 @@ fn a_retry_waits_for_its_flush_though_a_later_batch_that_needs_none_is_visible()
     }
     assert_eq!(world.high_watermark(P), 9);
 
-    let (again, token) = world.append(&produced(7, 3)).expect("a repetition");
+    let (again, token) = world.append(&produced(7, 3)).expect("a duplicate");
     world.settle();
 
     assert_eq!((again.base_offset, again.settled), (Offset(3), false));
@@ -133,7 +133,7 @@ fn a_retry_after_a_power_cut_is_still_recognised_and_a_gap_still_refused() {
 
     world.crash();
 
-    let (again, _) = world.append(&produced(7, 0)).expect("a repetition");
+    let (again, _) = world.append(&produced(7, 0)).expect("a duplicate");
     assert_eq!((again.base_offset, again.settled), (Offset(0), true));
     let (expected, found) = (6, 7);
     assert_eq!(
@@ -197,7 +197,7 @@ fn deleted_records_stay_deleted_after_a_power_cut() {
 }
 
 #[test]
-fn only_what_is_visible_can_be_deleted() {
+fn only_records_below_the_high_watermark_can_be_deleted() {
     let mut world = World::with(&[]);
     world.append(&batch(&[1, 2])).expect("appended");
 
@@ -226,7 +226,7 @@ fn a_waiting_fetch_is_woken_by_the_commit_and_by_nothing_before() {
 }
 
 #[test]
-fn an_epoch_begins_in_every_partition_and_wakes_whoever_waits_there() {
+fn a_new_leader_epoch_applies_to_every_partition_and_wakes_its_fetches() {
     let mut world = World::with(&[]);
     world.partitions.configure(Q, LeaderEpoch(4), config(&[]));
     world.partitions.wait(FetchToken(5), &[P], ByteCount(1));
@@ -278,7 +278,7 @@ fn producers_are_counted_over_all_partitions_through_a_crash_and_a_deletion() {
 }
 
 #[test]
-fn a_partition_deleted_while_a_batch_is_on_its_way_disturbs_nobody() {
+fn deleting_a_partition_with_a_pending_batch_does_not_affect_its_slots_next_user() {
     let mut world = World::with(&[]);
     let (_, token) = world.append(&batch(&[1])).expect("appended");
 
@@ -322,7 +322,7 @@ fn at_the_start_streams_of_deleted_topics_are_dropped_and_new_partitions_are_emp
 }
 
 #[test]
-fn streams_that_the_metadata_never_gave_out_are_not_those_of_deleted_topics() {
+fn a_stream_that_the_metadata_never_assigned_is_not_dropped_as_deleted() {
     let mut world = World::with(&[]);
     world.append_to(Q, &batch(&[1])).expect("appended");
     world.flush();
@@ -338,7 +338,7 @@ fn streams_that_the_metadata_never_gave_out_are_not_those_of_deleted_topics() {
 }
 
 #[test]
-fn a_journal_that_failed_gives_every_token_back_and_takes_nothing() {
+fn a_failed_journal_returns_every_token_and_rejects_appends() {
     let mut world = World::with(&[]);
     let mut faults = crate::runtime::sim::DiskFaults::NONE;
     (faults.write_error, faults.flush_error) = (1, 1);

@@ -1,4 +1,4 @@
-//! Changes on their way to the device, in order.
+//! Queues of appends and deletions that wait for durability or replication.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,10 +10,10 @@ use crate::journal::{CopyNumber, Sequence, StreamId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pending {
     pub group: Sequence,
-    /// Its copy in the write buffer, by which it may take effect earlier.
+    /// The change's copy in the write buffer, by which it may take effect earlier.
     pub copy: Option<CopyNumber>,
     pub stream: StreamId,
-    /// The high watermark is at least this then.
+    /// The offset to which the high watermark advances when the change takes effect.
     pub end: Offset,
     /// Bytes that become visible.
     pub bytes: u32,
@@ -22,37 +22,37 @@ pub(super) struct Pending {
 
 impl Pending {
     fn is_reached(&self, group: Sequence, copy: CopyNumber) -> bool {
-        self.group <= group || self.copy.is_some_and(|own| own <= copy)
+        self.group <= group || self.copy.is_some_and(|it| it <= copy)
     }
 }
 
-/// From this length on, what nobody waits for is merged. It only comes to that while replicas are
-/// missing and producers with acks=0 or 1 go on.
+/// The queue length from which changes without a waiting client are merged. Only reached while
+/// replicas are missing and producers continue with acks=0 or 1.
 const MERGED_MIN: usize = 16_384;
 
-/// What waits in one replica set.
+/// The uncommitted changes of one replica set.
 #[derive(Debug, Default)]
 struct SetQueue {
     waiting: VecDeque<Pending>,
-    /// Enough replicas hold everything up to this group.
+    /// The leader's write group up to which changes are committed.
     committed: Sequence,
-    /// Of a relaxed set that is led here: enough replicas hold the changes up to this copy.
+    /// The write buffer copy up to which changes are committed, in a relaxed set that this node
+    /// leads.
     committed_copy: CopyNumber,
-    /// Changes that were left when some were last merged.
+    /// The queue length after the last merge.
     merged: usize,
 }
 
 impl SetQueue {
-    /// Of the changes that nobody waits for, keeps the last one of each partition, which tells of
-    /// the others, too.
+    /// Merges each partition's changes that have no waiting client into its last one.
     fn merge(&mut self) {
         let mut newest = BTreeMap::new();
         let mut kept: Vec<Pending> = Vec::new();
         for pending in self.waiting.drain(..).rev() {
             if pending.token.is_none() {
                 let next = kept.len();
-                let place = *newest.entry(pending.stream).or_insert(next);
-                if let Some(later) = kept.get_mut(place) {
+                let index = *newest.entry(pending.stream).or_insert(next);
+                if let Some(later) = kept.get_mut(index) {
                     later.copy = None;
                     later.end = later.end.max(pending.end);
                     later.bytes = later.bytes.saturating_add(pending.bytes);
@@ -66,37 +66,38 @@ impl SetQueue {
     }
 }
 
-/// Who is answered as soon as the leader itself has a change on its disk (acks=1).
+/// A request that is acknowledged once its change is durable on the leader alone (acks=1).
 #[derive(Clone, Copy, Debug)]
-struct Trusting {
+struct LeaderAck {
     set: SetNumber,
     change: Pending,
     token: AckToken,
 }
 
-/// What waits for the flush, for the write, or for enough replicas: a queue each, in the order of
-/// groups. The first three are bounded by what the journal lets be staged.
+/// Pending changes in write group order, with one queue per condition. The unreplicated queues are
+/// bounded by the journal's staging limit.
 #[derive(Debug, Default)]
 pub(super) struct PendingQueue {
-    /// Wait for the flush.
+    /// Changes that wait for the flush.
     strict: VecDeque<Pending>,
-    /// Wait for the end of the write (`flush.messages`, `flush.ms`).
+    /// Changes that wait only for the write (`flush.messages`, `flush.ms`).
     relaxed: VecDeque<Pending>,
-    /// Wait until the write buffer has their copy, or else for the end of the write.
+    /// Changes that wait for their write buffer copy or the write, whichever comes first.
     copied: VecDeque<Pending>,
-    /// Wait until enough replicas hold them.
+    /// Changes that wait for replication, by replica set.
     sets: BTreeMap<SetNumber, SetQueue>,
     /// False only if nothing in `sets` is due. It saves a scan of them in every turn.
     may_be_due: bool,
-    /// Wait for the flush of a change that becomes visible later, and for the copy of one.
-    trusting: [VecDeque<Trusting>; 2],
-    /// Of the changes in sets that are led here: the last copy, and the last group of one without.
+    /// The acks=1 requests that wait for a local flush (index 0) or a write buffer copy (index 1).
+    leader_acks: [VecDeque<LeaderAck>; 2],
+    /// Among changes in replica sets led here, the last buffer copy, and the last group with an
+    /// uncopied change.
     pub last_led_copy: CopyNumber,
     pub last_led_uncopied: Sequence,
 }
 
 impl PendingQueue {
-    /// A change of a partition, which may belong to a replica set.
+    /// Queues a change made as the leader of a partition, which may belong to a replica set.
     pub fn push_of(&mut self, set: Option<SetNumber>, pending: Pending, relaxed: bool) {
         let Some(set) = set else {
             return self.push(pending, relaxed);
@@ -108,14 +109,14 @@ impl PendingQueue {
         self.push_to_set(set, pending);
     }
 
-    /// A change of a partition that belongs to a replica set.
+    /// Queues a change that waits for replication in `set`.
     pub fn push_to_set(&mut self, set: SetNumber, mut pending: Pending) {
         let queue = self.sets.entry(set).or_default();
         if queue.waiting.len() >= MERGED_MIN.max(2 * queue.merged) {
             queue.merge();
         }
-        // What a new leader has found keeps those behind it waiting: they may wait longer than they
-        // must, and never less.
+        // Keep the queue ordered: a change after a new leader's uncommitted records may wait longer
+        // than needed, but never less.
         let last = queue.waiting.back();
         let last = last.map_or(Sequence(0), |last| last.group);
         pending.group = pending.group.max(last);
@@ -123,56 +124,57 @@ impl PendingQueue {
         queue.waiting.push_back(pending);
     }
 
-    /// Who waits for the last change of the set waits for this group of the own journal instead.
-    pub fn trust_leader(&mut self, set: SetNumber, token: AckToken, group: Sequence) {
+    /// Makes `token`, which belongs to the set's last change, wait only for the local `group`
+    /// (acks=1).
+    pub fn ack_on_leader(&mut self, set: SetNumber, token: AckToken, group: Sequence) {
         let queue = self.sets.get_mut(&set);
         let last = queue.and_then(|queue| queue.waiting.back_mut());
         if let Some(last) = last.filter(|last| last.token == Some(token)) {
             last.token = None;
             let change = Pending { group, ..*last };
-            let trusting = &mut self.trusting[usize::from(change.copy.is_some())];
-            trusting.push_back(Trusting { set, change, token });
+            let leader_acks = &mut self.leader_acks[usize::from(change.copy.is_some())];
+            leader_acks.push_back(LeaderAck { set, change, token });
         }
     }
 
-    /// Adds those for whom the own journal has flushed or copied enough.
-    pub fn take_trusting(
+    /// Moves to `out` the acks=1 tokens whose changes are locally flushed or copied.
+    pub fn take_leader_acks(
         &mut self,
         flushed: Sequence,
         stored: CopyNumber,
         out: &mut Vec<AckToken>,
     ) {
-        for queue in &mut self.trusting {
+        for queue in &mut self.leader_acks {
             while let Some(first) = queue.pop_front_if(|it| it.change.is_reached(flushed, stored)) {
                 out.push(first.token);
             }
         }
     }
 
-    /// Enough replicas hold everything of the set up to this group.
+    /// Marks the set's changes as committed up to this write group.
     pub fn commit(&mut self, set: SetNumber, up_to: Sequence) {
         let queue = self.sets.entry(set).or_default();
         queue.committed = queue.committed.max(up_to);
         self.may_be_due |= !queue.waiting.is_empty();
     }
 
-    /// Enough replicas hold the changes of the set that have copies up to this one.
+    /// Marks the set's changes as committed up to this write buffer copy.
     pub fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
         let queue = self.sets.entry(set).or_default();
         queue.committed_copy = up_to;
         self.may_be_due |= !queue.waiting.is_empty();
     }
 
-    /// What waits of this stream waits for another set.
+    /// Moves the stream's pending changes to another replica set.
     pub fn change_set(&mut self, stream: StreamId, from: SetNumber, to: SetNumber) {
         let queue = self.sets.entry(from).or_default();
-        let (own, others) = std::mem::take(&mut queue.waiting)
+        let (moved, others) = std::mem::take(&mut queue.waiting)
             .into_iter()
             .partition(|pending| pending.stream == stream);
         queue.waiting = others;
         self.may_be_due = true;
-        let own: VecDeque<Pending> = own;
-        for pending in own {
+        let moved: VecDeque<Pending> = moved;
+        for pending in moved {
             self.push_to_set(
                 to,
                 Pending {
@@ -183,24 +185,24 @@ impl PendingQueue {
         }
     }
 
-    /// Who waits until enough replicas of the set hold something.
+    /// Returns the tokens that wait for replication in `set`.
     pub fn waiting_in(&self, set: SetNumber) -> impl Iterator<Item = AckToken> {
         let waiting = self.sets.get(&set).map(|set| set.waiting.iter());
         waiting.into_iter().flatten().filter_map(|it| it.token)
     }
 
-    /// The records of this stream from `end` on are given up.
-    pub fn cut(&mut self, set: SetNumber, stream: StreamId, end: Offset) {
+    /// Clamps the stream's pending changes to `end` after a truncation.
+    pub fn truncate(&mut self, set: SetNumber, stream: StreamId, end: Offset) {
         let queue = self.sets.entry(set).or_default();
-        let own = queue.waiting.iter_mut().filter(|it| it.stream == stream);
-        own.for_each(|pending| pending.end = pending.end.min(end));
+        let changes = queue.waiting.iter_mut().filter(|it| it.stream == stream);
+        changes.for_each(|pending| pending.end = pending.end.min(end));
     }
 
-    /// The set has another leader, whose groups count from now on: what waits is committed with
-    /// `group`. Returns the tokens that waited, none of which may be acknowledged by this.
-    pub fn begin_anew(&mut self, set: SetNumber, group: Sequence) -> Vec<AckToken> {
+    /// Rebases the set's pending changes onto `group` of a new leader's journal. Returns the
+    /// waiting tokens, which must not be acknowledged.
+    pub fn on_new_leader(&mut self, set: SetNumber, group: Sequence) -> Vec<AckToken> {
         let mut refused = Vec::new();
-        for queue in &mut self.trusting {
+        for queue in &mut self.leader_acks {
             refused.extend(queue.iter().filter(|it| it.set == set).map(|it| it.token));
             queue.retain(|it| it.set != set);
         }
@@ -227,12 +229,13 @@ impl PendingQueue {
         queue.push_back(pending);
     }
 
-    /// `token` waits, too, for the batch that ends at `end` of `stream`. False: none is on its way.
+    /// Makes `token` also wait for the pending batch that ends at `end`. Returns false if there is
+    /// none.
     pub fn join(&mut self, stream: StreamId, end: Offset, token: Option<AckToken>) -> bool {
-        // A new leader has one entry for everything that it found of a partition.
+        // A new leader has a single entry for all of a partition's recovered records.
         let covers = |pending: &Pending| pending.stream == stream && pending.end >= end;
-        // The last group in the queue and not that of the original, so that groups stay in order: a
-        // repetition may wait a moment longer than it must.
+        // Use the queue's last group rather than the original's, to keep the order. A duplicate may
+        // wait slightly longer than needed.
         let behind = |last: &Pending| Pending {
             group: last.group,
             copy: None,
@@ -256,7 +259,7 @@ impl PendingQueue {
         false
     }
 
-    /// The next change that is durable, given how far the journal has come.
+    /// Removes and returns the next change that is durable or committed.
     pub fn pop(
         &mut self,
         flushed: Sequence,
@@ -286,19 +289,19 @@ impl PendingQueue {
         due?.waiting.pop_front()
     }
 
-    /// Gives up everything; the tokens that waited.
+    /// Drops all pending changes and returns their tokens.
     pub fn abandon(&mut self) -> Vec<AckToken> {
         let strict = self.strict.drain(..);
         let relaxed = self.relaxed.drain(..);
         let sets = std::mem::take(&mut self.sets).into_values();
         let sets = sets.flat_map(|set| set.waiting);
-        let trusting = std::mem::take(&mut self.trusting);
+        let leader_acks = std::mem::take(&mut self.leader_acks);
         strict
             .chain(relaxed)
             .chain(self.copied.drain(..))
             .chain(sets)
             .filter_map(|pending| pending.token)
-            .chain(trusting.into_iter().flatten().map(|it| it.token))
+            .chain(leader_acks.into_iter().flatten().map(|it| it.token))
             .collect()
     }
 }
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repetition_is_answered_no_earlier_than_its_original() {
+    fn a_duplicate_is_acknowledged_no_earlier_than_its_original() {
         let mut queue = PendingQueue::default();
         queue.push(pending(1, 20, 5), false);
 
@@ -350,24 +353,24 @@ mod tests {
     }
 
     #[test]
-    fn who_trusts_the_leader_waits_for_its_flush_and_the_others_for_the_set() {
+    fn acks_1_waits_for_the_leaders_flush_and_acks_all_for_the_replica_set() {
         let (mut queue, set) = (PendingQueue::default(), SetNumber(1));
         let flushed = |queue: &mut PendingQueue, group: u64| {
             let mut out = Vec::new();
-            queue.take_trusting(Sequence(group), CopyNumber(0), &mut out);
+            queue.take_leader_acks(Sequence(group), CopyNumber(0), &mut out);
             out
         };
         for group in 1..=3 {
             queue.push_to_set(set, pending(group, 20, group as i64));
             if group < 3 {
-                queue.trust_leader(set, AckToken(group), Sequence(group));
+                queue.ack_on_leader(set, AckToken(group), Sequence(group));
             }
         }
 
         assert_eq!(flushed(&mut queue, 1), [AckToken(1)]);
         assert!(popped(&mut queue, 9, 9).is_empty());
         assert_eq!(
-            queue.begin_anew(set, Sequence(4)),
+            queue.on_new_leader(set, Sequence(4)),
             [AckToken(2), AckToken(3)]
         );
         assert!(
@@ -377,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_takes_no_more_memory_than_there_are_partitions() {
+    fn changes_without_a_waiting_client_are_merged_per_partition() {
         let (mut queue, set) = (PendingQueue::default(), SetNumber(1));
         let count = 3 * MERGED_MIN as u64;
         for group in 1..=count {

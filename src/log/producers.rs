@@ -1,8 +1,8 @@
-//! What a partition remembers of its idempotent producers (KIP-98, KIP-360).
+//! A partition's idempotent producer state (KIP-98, KIP-360).
 //!
-//! State is a function of the batches in the log alone, so that recovery rebuilds it exactly. Only
-//! when a silent producer is forgotten depends on the clock, and when one is for want of memory on
-//! other partitions: that makes the partition more lenient, as in Kafka.
+//! The state is a function of the log's batches alone, so recovery rebuilds it exactly. The
+//! exceptions are expiry, which depends on the clock, and eviction under the shard's limit, which
+//! depends on other partitions. Both only make validation more lenient, as in Kafka.
 
 use std::fmt;
 
@@ -15,9 +15,9 @@ use crate::base::limits::{
 use crate::base::{Span, Ticks};
 use crate::wire::batch::Marker;
 
-/// What a batch says about its producer.
+/// The producer id, epoch and sequence range in a batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct ProducerBatch {
     pub id: i64,
     pub epoch: i16,
     pub base_sequence: i32,
@@ -25,17 +25,17 @@ pub(super) struct Claim {
     pub count: u32,
 }
 
-/// The sequences that a partition accepts from a producer of which it remembers no batch.
+/// The sequences that a partition accepts from a producer with no cached batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstSequence {
-    /// Only 0. Any other is `LogError::EarlierBatchMissing`.
+    /// Only sequence 0. Any other is `LogError::EarlierBatchMissing`.
     Zero,
-    /// Any, as in Kafka (KIP-360): the partition may have forgotten the producer's earlier batches.
+    /// Any sequence, as in Kafka (KIP-360), since the producer's state may have expired.
     Any,
 }
 
 impl FirstSequence {
-    fn check(self, claim: &Claim) -> Result<(), LogError> {
+    fn check(self, claim: &ProducerBatch) -> Result<(), LogError> {
         if self == Self::Zero && claim.base_sequence > 0 {
             return Err(LogError::EarlierBatchMissing);
         }
@@ -43,21 +43,21 @@ impl FirstSequence {
     }
 }
 
-impl Claim {
-    /// Offsets that are committed in a transaction have no sequence: the coordinator of their group
-    /// writes them.
-    fn is_numbered(&self) -> bool {
+impl ProducerBatch {
+    /// Returns whether the batch has a sequence. Transactional offset commits have none, because
+    /// the group coordinator writes them.
+    fn has_sequence(&self) -> bool {
         self.base_sequence >= 0
     }
 }
 
-/// A batch that is remembered, to recognise its repetition.
+/// The metadata of a recent batch, cached for duplicate detection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct CachedBatch {
     pub base_sequence: i32,
     pub count: u32,
     pub base_offset: Offset,
-    /// The append time that its producer was told; -1 for none.
+    /// The log append time returned to the producer, or -1 if none.
     pub append_time: i64,
 }
 
@@ -67,19 +67,19 @@ pub(super) struct Producer {
     pub id: i64,
     pub epoch: i16,
     kept: u8,
-    /// Of the coordinator that last ended a transaction of it here; -1: none has.
+    /// The coordinator epoch of the producer's last transaction marker, or -1 if there is none.
     pub coordinator_epoch: i32,
-    batches: [Kept; PRODUCER_BATCHES_KEPT],
-    /// When it last wrote here, or when the process started.
+    batches: [CachedBatch; PRODUCER_BATCHES_KEPT],
+    /// The time of the producer's last write, or of process start for a recovered producer.
     seen: Ticks,
 }
 
-/// What is kept of a producer while nothing runs.
+/// A producer's state as stored in a snapshot.
 pub(super) struct Restored<'a> {
     pub id: i64,
     pub epoch: i16,
     pub coordinator_epoch: i32,
-    pub batches: &'a [Kept],
+    pub batches: &'a [CachedBatch],
 }
 
 /// The producers of one partition, by id.
@@ -88,43 +88,43 @@ pub(super) struct Producers {
     list: Vec<Producer>,
 }
 
-/// The producers of all partitions of a shard together.
+/// The total number of producers tracked by a shard's partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProducerCount(pub usize);
 
 impl ProducerCount {
-    /// A partition that had `before` producers has these now. Some are forgotten if there are too
-    /// many in all.
+    /// Updates the total for a partition that had `before` producers, evicting some if the shard is
+    /// over its limit.
     pub fn changed(&mut self, before: usize, producers: &mut Producers) {
         self.0 = self.0 + producers.len() - before;
         let after = producers.len();
         if after > before && after > PRODUCERS_PER_PARTITION_MIN && self.0 > PRODUCERS_PER_SHARD {
-            producers.forget_oldest(PRODUCERS_PER_PARTITION_MIN);
+            producers.evict_oldest(PRODUCERS_PER_PARTITION_MIN);
             producers.list.shrink_to_fit();
             self.0 = self.0 + producers.len() - after;
         }
     }
 }
 
-/// The sequence `steps` after `sequence`; it wraps from `i32::MAX` to 0.
+/// Returns the sequence `steps` after `sequence`, wrapping from `i32::MAX` to 0.
 pub(super) fn sequence_after(sequence: i32, steps: u32) -> i32 {
     let sum = i64::from(sequence) + i64::from(steps);
     (sum % (i64::from(i32::MAX) + 1)) as i32
 }
 
-impl Kept {
+impl CachedBatch {
     pub fn end(&self) -> Offset {
         self.base_offset.plus(self.count)
     }
 
-    /// The sequence that must follow.
+    /// Returns the base sequence expected of the next batch.
     fn next_sequence(&self) -> i32 {
         sequence_after(self.base_sequence, self.count)
     }
 }
 
 impl Producer {
-    pub fn batches(&self) -> &[Kept] {
+    pub fn batches(&self) -> &[CachedBatch] {
         &self.batches[..usize::from(self.kept)]
     }
 
@@ -132,18 +132,18 @@ impl Producer {
         self.seen
     }
 
-    /// The sequence of its last record; -1 if no batch is kept.
+    /// Returns the sequence of the producer's last record, or -1 if no batch is cached.
     pub fn last_sequence(&self) -> i32 {
         self.last().map_or(-1, |last| {
             sequence_after(last.base_sequence, last.count.saturating_sub(1))
         })
     }
 
-    fn last(&self) -> Option<&Kept> {
+    fn last(&self) -> Option<&CachedBatch> {
         self.batches().last()
     }
 
-    fn push(&mut self, batch: Kept) {
+    fn push(&mut self, batch: CachedBatch) {
         let kept = usize::from(self.kept);
         if kept == PRODUCER_BATCHES_KEPT {
             self.batches.rotate_left(1);
@@ -169,31 +169,31 @@ impl Producers {
     }
 
     pub fn epoch_of(&self, id: i64) -> Option<i16> {
-        let place = self.find(id).ok()?;
-        Some(self.list[place].epoch)
+        let index = self.find(id).ok()?;
+        Some(self.list[index].epoch)
     }
 
-    /// True if a batch that the producer wrote in this epoch is remembered.
+    /// Returns whether a batch of the producer in this epoch is cached.
     pub fn has_batch_in(&self, id: i64, epoch: i16) -> bool {
-        let producer = self.find(id).map(|place| &self.list[place]);
+        let producer = self.find(id).map(|index| &self.list[index]);
         producer.is_ok_and(|it| it.epoch == epoch && it.last().is_some())
     }
 
-    /// The remembered batch of which `claim` is a repetition.
-    pub fn repeated(&self, claim: &Claim) -> Option<Kept> {
+    /// Returns the cached batch that `claim` duplicates, if any.
+    pub fn find_duplicate(&self, claim: &ProducerBatch) -> Option<CachedBatch> {
         let producer = &self.list[self.find(claim.id).ok()?];
-        if producer.epoch != claim.epoch || !claim.is_numbered() {
+        if producer.epoch != claim.epoch || !claim.has_sequence() {
             return None;
         }
-        let same = |batch: &&Kept| {
+        let same = |batch: &&CachedBatch| {
             batch.base_sequence == claim.base_sequence && batch.count == claim.count
         };
         producer.batches().iter().find(same).copied()
     }
 
-    /// If the batch's sequences precede those of all remembered batches of its producer, returns
-    /// the offset below which it must have been appended.
-    pub fn appended_below(&self, claim: &Claim) -> Option<Offset> {
+    /// Returns the offset below which the batch must have been appended, if its sequences precede
+    /// all cached batches of its producer.
+    pub fn appended_below(&self, claim: &ProducerBatch) -> Option<Offset> {
         let producer = &self.list[self.find(claim.id).ok()?];
         let oldest = producer.batches().first()?;
         // Sequences wrap from `i32::MAX` to 0, and each of them took an offset.
@@ -203,25 +203,25 @@ impl Producers {
         precedes.then_some(oldest.base_offset)
     }
 
-    /// Whether a batch that is no repetition may follow.
+    /// Validates the epoch and sequence of a batch that is not a duplicate.
     pub fn check(
         &self,
-        claim: &Claim,
+        claim: &ProducerBatch,
         first: FirstSequence,
         now: Ticks,
         expiration: Span,
     ) -> Result<(), LogError> {
-        let Ok(place) = self.find(claim.id) else {
+        let Ok(index) = self.find(claim.id) else {
             return first.check(claim);
         };
-        let producer = &self.list[place];
+        let producer = &self.list[index];
         if claim.epoch < producer.epoch {
             return Err(LogError::InvalidProducerEpoch {
                 current: producer.epoch,
                 found: claim.epoch,
             });
         }
-        if !claim.is_numbered() {
+        if !claim.has_sequence() {
             return Ok(());
         }
         let expired = now.since(producer.seen) >= expiration;
@@ -240,12 +240,12 @@ impl Producers {
         Ok(())
     }
 
-    /// Whether a coordinator may end a transaction of this producer.
+    /// Validates a transaction marker's producer epoch and coordinator epoch.
     pub fn check_marker(&self, marker: &Marker) -> Result<(), LogError> {
-        let Ok(place) = self.find(marker.producer_id) else {
+        let Ok(index) = self.find(marker.producer_id) else {
             return Ok(());
         };
-        let producer = &self.list[place];
+        let producer = &self.list[index];
         if marker.producer_epoch < producer.epoch {
             return Err(LogError::InvalidProducerEpoch {
                 current: producer.epoch,
@@ -261,41 +261,47 @@ impl Producers {
         Ok(())
     }
 
-    /// A coordinator has ended a transaction: earlier epochs of its producer may write no more.
-    pub fn ended(&mut self, claim: &Claim, coordinator_epoch: i32, now: Ticks) {
+    /// Applies a transaction marker, which fences the producer's earlier epochs.
+    pub fn on_marker(&mut self, claim: &ProducerBatch, coordinator_epoch: i32, now: Ticks) {
         let producer = self.entry(claim, now);
         producer.coordinator_epoch = coordinator_epoch;
-        self.keep_bound();
+        self.enforce_limit();
     }
 
-    /// Remembers a batch that is in the log at `base_offset`.
-    pub fn note(&mut self, claim: &Claim, base_offset: Offset, append_time: i64, now: Ticks) {
-        let batch = Kept {
+    /// Records a batch that was appended at `base_offset`.
+    pub fn note(
+        &mut self,
+        claim: &ProducerBatch,
+        base_offset: Offset,
+        append_time: i64,
+        now: Ticks,
+    ) {
+        let batch = CachedBatch {
             base_sequence: claim.base_sequence,
             count: claim.count,
             base_offset,
             append_time,
         };
         let producer = self.entry(claim, now);
-        if claim.is_numbered() {
+        if claim.has_sequence() {
             producer.push(batch);
         }
-        self.keep_bound();
+        self.enforce_limit();
     }
 
-    fn keep_bound(&mut self) {
+    fn enforce_limit(&mut self) {
         if self.list.len() > PRODUCERS_PER_PARTITION_MAX {
-            self.forget_oldest(PRODUCERS_PER_PARTITION_MAX);
+            self.evict_oldest(PRODUCERS_PER_PARTITION_MAX);
         }
     }
 
-    /// The producer, in the epoch that it now writes in.
-    fn entry(&mut self, claim: &Claim, now: Ticks) -> &mut Producer {
-        let place = match self.find(claim.id) {
-            Ok(place) => place,
-            Err(place) => self.insert(place, Producer::new(claim.id, claim.epoch, now)),
+    /// Returns the producer's state, creating it or moving it to the batch's epoch as needed.
+    fn entry(&mut self, claim: &ProducerBatch, now: Ticks) -> &mut Producer {
+        let index = match self.find(claim.id) {
+            Ok(index) => index,
+            Err(index) => self.insert(index, Producer::new(claim.id, claim.epoch, now)),
         };
-        let producer = &mut self.list[place];
+        let producer = &mut self.list[index];
         if producer.epoch != claim.epoch {
             producer.epoch = claim.epoch;
             producer.kept = 0;
@@ -304,7 +310,7 @@ impl Producers {
         producer
     }
 
-    /// Puts back what a snapshot had. False if it can not be.
+    /// Restores a producer from a snapshot. Returns false for a duplicate id or too many batches.
     pub fn restore(&mut self, known: Restored<'_>, now: Ticks) -> bool {
         let Restored {
             id,
@@ -312,7 +318,7 @@ impl Producers {
             coordinator_epoch,
             batches,
         } = known;
-        let Err(place) = self.find(id) else {
+        let Err(index) = self.find(id) else {
             return false;
         };
         if batches.len() > PRODUCER_BATCHES_KEPT {
@@ -321,11 +327,11 @@ impl Producers {
         let mut producer = Producer::new(id, epoch, now);
         producer.coordinator_epoch = coordinator_epoch;
         batches.iter().for_each(|batch| producer.push(*batch));
-        self.insert(place, producer);
+        self.insert(index, producer);
         true
     }
 
-    /// Forgets who has been silent for `producer.id.expiration.ms`.
+    /// Removes producers that have been inactive for `producer.id.expiration.ms`.
     pub fn expire(&mut self, now: Ticks, expiration: Span) {
         if self.list.is_empty() {
             return;
@@ -341,22 +347,23 @@ impl Producers {
         self.list.binary_search_by_key(&id, |producer| producer.id)
     }
 
-    fn insert(&mut self, place: usize, producer: Producer) -> usize {
+    fn insert(&mut self, index: usize, producer: Producer) -> usize {
         if self.list.len() < 4 {
-            // Most partitions have one producer or two; `Vec` would make room for four.
+            // Most partitions have one or two producers; `Vec` would allocate four.
             self.list.reserve_exact(1);
         }
-        self.list.insert(place, producer);
-        place
+        self.list.insert(index, producer);
+        index
     }
 
-    /// Forgets those beyond `most`, and a sixteenth of these: who wrote longest ago by offset. By
-    /// offset and not by time, so that recovery forgets the same; many at once, so that a client
-    /// which makes a new id for every batch does not cost a scan for each. Those without a batch go
-    /// first, all of them: they were only told that a transaction had ended.
-    fn forget_oldest(&mut self, most: usize) {
-        let surplus = self.list.len() - most;
-        let count = surplus + most / 16;
+    /// Evicts the producers with the oldest last offsets, down to 15/16 of `max`.
+    ///
+    /// Using offsets rather than time makes recovery evict the same ones. Evicting many at once
+    /// avoids a scan per batch for a client that always uses a new id. Producers known only from a
+    /// transaction marker are all evicted.
+    fn evict_oldest(&mut self, max: usize) {
+        let surplus = self.list.len() - max;
+        let count = surplus + max / 16;
         let mut last: Vec<Offset> = self.list.iter().map(Producer::last_offset).collect();
         let (_, bound, _) = last.select_nth_unstable(count);
         let bound = *bound;
@@ -375,13 +382,13 @@ impl Producer {
             epoch,
             kept: 0,
             coordinator_epoch: -1,
-            batches: [Kept::default(); PRODUCER_BATCHES_KEPT],
+            batches: [CachedBatch::default(); PRODUCER_BATCHES_KEPT],
             seen,
         }
     }
 }
 
-/// When it was seen last is no part of what recovery must rebuild.
+/// Equality ignores the last write time, which recovery does not rebuild.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
         let numbers = |it: &Self| (it.id, it.epoch, it.coordinator_epoch);

@@ -3,7 +3,7 @@ use super::*;
 const DAY: Span = Span::seconds(86_400);
 const NOW: Ticks = Ticks(1_000);
 
-/// One producer's partition: what was written, from offset 0.
+/// A minimal partition: producer state and a log end offset.
 #[derive(Default)]
 struct World {
     producers: Producers,
@@ -11,13 +11,13 @@ struct World {
 }
 
 impl World {
-    /// Writes if it may, as the partition does.
-    fn write(&mut self, claim: Claim) -> Result<Offset, LogError> {
+    /// Validates and appends a batch as a partition does.
+    fn write(&mut self, claim: ProducerBatch) -> Result<Offset, LogError> {
         self.write_at(claim, NOW)
     }
 
-    fn write_at(&mut self, claim: Claim, now: Ticks) -> Result<Offset, LogError> {
-        if let Some(kept) = self.producers.repeated(&claim) {
+    fn write_at(&mut self, claim: ProducerBatch, now: Ticks) -> Result<Offset, LogError> {
+        if let Some(kept) = self.producers.find_duplicate(&claim) {
             return Ok(kept.base_offset);
         }
         self.producers.check(&claim, FirstSequence::Any, now, DAY)?;
@@ -28,8 +28,8 @@ impl World {
     }
 }
 
-fn claim(epoch: i16, base_sequence: i32, count: u32) -> Claim {
-    Claim {
+fn claim(epoch: i16, base_sequence: i32, count: u32) -> ProducerBatch {
+    ProducerBatch {
         id: 7,
         epoch,
         base_sequence,
@@ -62,7 +62,7 @@ fn each_of_the_last_five_batches_is_recognised_and_the_sixth_last_is_out_of_orde
 }
 
 #[test]
-fn a_repetition_must_have_the_same_first_and_last_sequence() {
+fn a_duplicate_must_have_the_same_first_and_last_sequence() {
     let mut world = World::default();
     world.write(claim(0, 0, 10)).expect("the first batch");
 
@@ -102,7 +102,7 @@ fn a_new_epoch_begins_at_sequence_0_and_forgets_the_batches_of_the_old() {
 }
 
 #[test]
-fn an_old_epoch_is_fenced_even_where_it_repeats() {
+fn an_old_epoch_is_fenced_even_for_a_duplicate() {
     let mut world = World::default();
     world.write(claim(1, 0, 5)).expect("the old epoch");
     world.write(claim(2, 0, 5)).expect("the new epoch");
@@ -131,7 +131,7 @@ fn sequences_wrap_from_the_largest_number_to_0_between_and_within_batches() {
 }
 
 #[test]
-fn a_producer_that_was_silent_too_long_may_go_on_anywhere_but_still_not_with_an_old_epoch() {
+fn an_expired_producer_may_use_any_sequence_but_not_an_old_epoch() {
     let later = Ticks(NOW.0 + DAY.0);
     let mut world = World::default();
     world.write(claim(1, 0, 5)).expect("the first batch");
@@ -141,7 +141,7 @@ fn a_producer_that_was_silent_too_long_may_go_on_anywhere_but_still_not_with_an_
 }
 
 #[test]
-fn expired_producers_leave_and_give_their_memory_back() {
+fn expired_producers_are_removed_and_their_memory_is_freed() {
     let mut world = World::default();
     world.write(claim(0, 0, 5)).expect("a batch");
 
@@ -154,11 +154,11 @@ fn expired_producers_leave_and_give_their_memory_back() {
 }
 
 #[test]
-fn beyond_the_bound_those_that_wrote_longest_ago_by_offset_are_forgotten() {
+fn above_the_limit_producers_with_the_oldest_offsets_are_evicted() {
     let mut producers = Producers::default();
     for n in 0..=PRODUCERS_PER_PARTITION_MAX as i64 {
         // Ids fall while offsets rise: it is the offset that counts.
-        let claim = Claim {
+        let claim = ProducerBatch {
             id: 1_000_000 - n,
             ..claim(0, 0, 1)
         };
@@ -177,7 +177,7 @@ fn with_too_many_producers_on_the_shard_a_partition_that_gets_another_keeps_few(
     let mut count = ProducerCount(PRODUCERS_PER_SHARD);
     for n in 0..=PRODUCERS_PER_PARTITION_MIN as i64 {
         let before = producers.len();
-        let claim = Claim {
+        let claim = ProducerBatch {
             id: n,
             ..claim(0, 0, 1)
         };
@@ -195,17 +195,17 @@ fn with_too_many_producers_on_the_shard_a_partition_that_gets_another_keeps_few(
 #[test]
 fn producers_that_only_ended_transactions_are_bounded_too_and_are_forgotten_first() {
     let mut producers = Producers::default();
-    let writer = Claim {
+    let writer = ProducerBatch {
         id: -1,
         ..claim(0, 0, 1)
     };
     producers.note(&writer, Offset(0), -1, NOW);
     for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 {
-        let ended = Claim {
+        let ended = ProducerBatch {
             id,
             ..claim(0, -1, 1)
         };
-        producers.ended(&ended, 1, NOW);
+        producers.on_marker(&ended, 1, NOW);
     }
 
     let left: Vec<i64> = producers.iter().map(|producer| producer.id).collect();

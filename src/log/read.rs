@@ -1,4 +1,4 @@
-//! Plans for reading: which indexes of the journal answer a Fetch or a ListOffsets.
+//! Read planning: maps a Fetch or ListOffsets to reads and searches of the journal.
 
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
@@ -20,7 +20,7 @@ pub enum Isolation {
 
 /// One partition's part of a Fetch.
 #[derive(Clone, Copy, Debug)]
-pub struct ReadAsk {
+pub struct FetchParams {
     pub from: Offset,
     /// `current_leader_epoch`; None if the client sent -1.
     pub leader_epoch: Option<LeaderEpoch>,
@@ -30,14 +30,15 @@ pub struct ReadAsk {
     pub first_whole: bool,
 }
 
-/// What a reply says about the partition, and what to read, if there is anything.
+/// The offsets to report for one partition of a Fetch, and the range to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPlan {
     pub stream: StreamId,
     pub from: Offset,
-    /// Nothing at or beyond this may be shown. Equal to `from`: there is nothing to read now.
+    /// The exclusive end of the visible records. There is nothing to read unless it is above
+    /// `from`.
     pub until: Offset,
-    /// This and `last_stable` are -1 while a new leader does not know them.
+    /// The high watermark. Like `last_stable`, it is -1 while a new leader does not know it.
     pub high_watermark: Offset,
     pub last_stable: Offset,
     pub log_start: Offset,
@@ -48,13 +49,13 @@ pub struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// True when a read now would bring nothing.
+    /// Returns whether there are no records to read now.
     pub fn is_empty(&self) -> bool {
         self.from >= self.until
     }
 
-    /// The same as the journal takes it, for up to `entries_max` batches. None if there is nothing
-    /// to read now.
+    /// Returns the journal read for up to `entries_max` batches, or `None` if there is nothing to
+    /// read.
     pub fn request(&self, token: ReadToken, entries_max: usize) -> Option<ReadRequest> {
         (!self.is_empty()).then(|| ReadRequest {
             token,
@@ -68,26 +69,26 @@ impl ReadPlan {
     }
 }
 
-/// `timestamp` of ListOffsets, whose negative values are questions of their own.
+/// The `timestamp` field of ListOffsets, whose negative values have special meanings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// -1
+    /// The latest visible offset (-1).
     Latest,
-    /// -2
+    /// The log start offset (-2).
     Earliest,
-    /// -3 (KIP-734)
+    /// The record with the largest timestamp (-3, KIP-734).
     MaxTimestamp,
-    /// -4 (KIP-405)
+    /// The local log start offset (-4, KIP-405).
     EarliestLocal,
-    /// -5 (KIP-1005), and -6 for the first record that is not tiered yet: as nothing ever is, there
-    /// is an answer to neither.
+    /// The last tiered offset (-5, KIP-1005) or the first one pending upload (-6). Neither exists,
+    /// since there is no tiered storage.
     LatestTiered,
     /// The first record at or after this time in milliseconds.
     Time(i64),
 }
 
 impl OffsetSpec {
-    /// None for a negative value that has no meaning.
+    /// Parses the wire value. Returns `None` for an unknown negative value.
     pub fn from_wire(timestamp: i64) -> Option<Self> {
         match timestamp {
             -1 => Some(Self::Latest),
@@ -101,17 +102,17 @@ impl OffsetSpec {
     }
 }
 
-/// An answer to ListOffsets. `offset` and `time` are -1 where there is none.
+/// A ListOffsets result. `offset` and `time` are -1 if absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetFound {
     pub offset: i64,
     pub time: i64,
-    /// -1 if unknown.
+    /// The record's leader epoch, or -1 if unknown.
     pub leader_epoch: i32,
 }
 
 impl OffsetFound {
-    /// No record answers the question.
+    /// The result when no record matches.
     pub const NONE: Self = Self {
         offset: -1,
         time: -1,
@@ -119,7 +120,7 @@ impl OffsetFound {
     };
 }
 
-/// ListOffsets either knows its answer or must find a batch first.
+/// The plan for a ListOffsets: an immediate result, or a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetPlan {
     Known(OffsetFound),
@@ -127,14 +128,14 @@ pub enum OffsetPlan {
     Search(SearchPlan),
 }
 
-/// A batch to be found, in which `look_into` then finds the record.
+/// A journal search for a batch, in which `look_into` then finds the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SearchPlan {
     pub stream: StreamId,
-    /// Records below it are deleted, or were looked at.
+    /// The start of the search range. Earlier records are deleted or already searched.
     pub log_start: Offset,
     pub until: Offset,
-    /// None: the record with the largest time.
+    /// The target timestamp, or `None` to find the largest.
     pub time: Option<i64>,
 }
 
@@ -149,18 +150,17 @@ impl SearchPlan {
         }
     }
 
-    /// Begins to look for the record within the batch that the journal's search brought (None: no
-    /// batch).
+    /// Starts the search for the record within the batch that the journal found, if any.
     pub fn look_into(&self, found: Option<&Slice>) -> RecordSearch {
         let nothing = RecordSearch {
             plan: *self,
             time: 0,
             end: self.until,
-            is_cut: false,
+            matched_deleted: false,
             before: None,
             behind: None,
             indexed_time: i64::MIN,
-            otherwise: OffsetFound::NONE,
+            fallback: OffsetFound::NONE,
             walk: None,
         };
         let Some(slice) = found else {
@@ -186,7 +186,7 @@ impl SearchPlan {
         }
         if let Some(latest) = latest {
             search.time = self.time.unwrap_or(latest);
-            search.otherwise = OffsetFound {
+            search.fallback = OffsetFound {
                 offset: first.max(self.log_start).0,
                 time: latest,
                 leader_epoch: slice.head.term.0,
@@ -201,8 +201,8 @@ impl SearchPlan {
     }
 }
 
-/// The largest timestamp of the records that a batch still has; None if it has no records.
-/// Compaction updates the batch's header, but the journal's index keeps the original timestamp.
+/// Returns the largest timestamp of a batch's remaining records, or `None` if it is empty.
+/// Compaction updates the batch header, but the journal's index keeps the original timestamp.
 fn latest_time(slice: &Slice) -> Option<i64> {
     let is_compacted = |header: &BatchHeader| i64::from(header.count) < i64::from(slice.head.count);
     match BatchHeader::parse(&slice.payload).ok().filter(is_compacted) {
@@ -213,33 +213,33 @@ fn latest_time(slice: &Slice) -> Option<i64> {
     }
 }
 
-/// The search for a record by its time within a batch, in steps: what a few kilobytes decompress to
-/// may take a tenth of a second.
+/// An incremental search by timestamp within one batch. A few compressed kilobytes can take 100 ms
+/// to scan.
 pub struct RecordSearch {
     plan: SearchPlan,
     time: i64,
-    /// Where the batch ends.
+    /// The offset after the batch's last record.
     end: Offset,
-    /// A record that is late enough lies below the log start.
-    is_cut: bool,
+    /// Whether a matching record lies below the log start offset.
+    matched_deleted: bool,
     /// The offsets before the batch, if the largest timestamp may be among them after all.
     before: Option<SearchPlan>,
-    /// As `behind()`.
+    /// The offsets after the batch, if the search must continue there.
     behind: Option<SearchPlan>,
     /// The timestamp by which the journal found the batch.
     indexed_time: i64,
-    /// The batch's first offset: of a batch that can not be walked, or whose header claims a time
-    /// that no record has. A consumer that begins there misses nothing.
-    otherwise: OffsetFound,
+    /// The batch's first offset, returned if its records cannot be parsed or none has the header's
+    /// timestamp. A consumer that starts there misses nothing.
+    fallback: OffsetFound,
     walk: Option<Marks>,
 }
 
 impl RecordSearch {
-    /// Looks at records until that took `bytes` of them, decompressed, which it takes from there.
-    /// None: it is to go on.
+    /// Scans records, deducting their decompressed size from the budget `bytes`. Returns `None` if
+    /// the budget runs out first.
     pub fn step(&mut self, bytes: &mut usize) -> Option<OffsetFound> {
         let Some(walk) = &mut self.walk else {
-            return Some(self.otherwise);
+            return Some(self.fallback);
         };
         let before = walk.walked();
         let until = before.saturating_add(*bytes);
@@ -247,37 +247,39 @@ impl RecordSearch {
             match walk.walk_until(until) {
                 Ok(true) => {}
                 Ok(false) => break None,
-                Err(_) => break Some(self.otherwise),
+                Err(_) => break Some(self.fallback),
             }
             match walk.next() {
                 Some(Ok(record)) if record.timestamp < self.time => {}
-                Some(Ok(record)) if record.offset < self.plan.log_start.0 => self.is_cut = true,
+                Some(Ok(record)) if record.offset < self.plan.log_start.0 => {
+                    self.matched_deleted = true
+                }
                 Some(Ok(record)) => {
                     break Some(OffsetFound {
                         offset: record.offset,
                         time: record.timestamp,
-                        ..self.otherwise
+                        ..self.fallback
                     });
                 }
-                None if self.is_cut && self.plan.time.is_some() => {
+                None if self.matched_deleted && self.plan.time.is_some() => {
                     self.behind = Some(self.plan.starting_at(self.end));
-                    break Some(self.otherwise);
+                    break Some(self.fallback);
                 }
-                Some(Err(_)) | None => break Some(self.otherwise),
+                Some(Err(_)) | None => break Some(self.fallback),
             }
         };
         *bytes = bytes.saturating_sub(walk.walked() - before);
         found
     }
 
-    /// After the last step: the offsets behind the batch, if it was found by records that are
-    /// deleted or compacted away, so that the search must go on there.
+    /// Returns the range after the batch if its matching records were deleted or compacted away, so
+    /// that the search must continue. Call after the last `step`.
     pub fn behind(&self) -> Option<SearchPlan> {
         self.behind
     }
 
-    /// After the last step: the ranges that may still have the answer, given that a record with the
-    /// timestamp `found_time` is known.
+    /// Returns the ranges that may hold a better match than `found_time`. Call after the last
+    /// `step`.
     pub(super) fn remaining(&self, found_time: i64) -> impl Iterator<Item = SearchPlan> {
         // In a search for the largest timestamp, the index has none above this batch's.
         let is_open = self.indexed_time >= found_time;
@@ -287,43 +289,43 @@ impl RecordSearch {
 }
 
 impl Partitions {
-    /// What a Fetch may read. Errors: UnknownPartition, Fenced- or UnknownLeaderEpoch,
-    /// OffsetOutOfRange.
-    pub fn plan_read(&self, stream: StreamId, ask: &ReadAsk) -> Result<ReadPlan, LogError> {
+    /// Plans one partition's read for a Fetch. Fails with `UnknownPartition`, `FencedLeaderEpoch`,
+    /// `UnknownLeaderEpoch`, `NotLeader` or `OffsetOutOfRange`.
+    pub fn plan_read(&self, stream: StreamId, params: &FetchParams) -> Result<ReadPlan, LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
-        partition.check_epoch(ask.leader_epoch)?;
+        partition.check_epoch(params.leader_epoch)?;
         self.check_complete(stream)?;
         let (start, end) = (partition.log_start, partition.high_watermark);
-        // Beyond the high watermark but not beyond the end: what was seen there once will be
-        // there again, so the reader waits (as in Kafka).
-        if ask.from < start || ask.from > partition.end {
+        // As in Kafka, an offset between the high watermark and the log end is not an error: the
+        // records will become visible, so the fetch waits.
+        if params.from < start || params.from > partition.end {
             return Err(LogError::OffsetOutOfRange { start, end });
         }
-        // An earlier leader, or an earlier process, may have told a higher one (KIP-207).
+        // An earlier leader or process may have reported a higher high watermark (KIP-207).
         let is_known = partition.set().is_none() || partition.knows_high_watermark();
-        let told = |offset| if is_known { offset } else { Offset(-1) };
+        let reported = |offset| if is_known { offset } else { Offset(-1) };
         Ok(ReadPlan {
             stream,
-            from: ask.from,
-            until: visible_end(partition, ask.isolation),
-            high_watermark: told(end),
-            last_stable: told(visible_end(partition, Isolation::ReadCommitted)),
+            from: params.from,
+            until: visible_end(partition, params.isolation),
+            high_watermark: reported(end),
+            last_stable: reported(visible_end(partition, Isolation::ReadCommitted)),
             log_start: start,
             leader_epoch: partition.epoch,
-            isolation: ask.isolation,
-            bytes_max: ask.bytes_max,
-            first_whole: ask.first_whole,
+            isolation: params.isolation,
+            bytes_max: params.bytes_max,
+            first_whole: params.first_whole,
         })
     }
 
-    /// The aborted transactions that a reader must skip in what `plan` brought, up to `until`.
+    /// Returns the aborted transactions that overlap the fetched records up to `until`.
     pub fn aborted(&self, plan: &ReadPlan, until: Offset) -> Vec<Aborted> {
         if plan.isolation == Isolation::ReadUncommitted {
             return Vec::new();
         }
         let partition = self.find(plan.stream);
-        let transactions = partition.and_then(|own| own.transactions.as_ref());
-        transactions.map_or_else(Vec::new, |own| own.aborted_in(plan.from, until))
+        let transactions = partition.and_then(|it| it.transactions.as_ref());
+        transactions.map_or_else(Vec::new, |it| it.aborted_in(plan.from, until))
     }
 
     /// Counts the aborted transactions whose markers lie between the start of `plan` and `end`, or
@@ -339,7 +341,7 @@ impl Partitions {
         (below(end) - below(plan.from), end)
     }
 
-    /// ListOffsets for one partition.
+    /// Plans ListOffsets for one partition.
     pub fn plan_offset(
         &self,
         stream: StreamId,
@@ -361,7 +363,7 @@ impl Partitions {
             spec,
             OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::LatestTiered
         );
-        // An end before one that was told earlier would send consumers back.
+        // Reporting a lower end offset than before would rewind consumers.
         if !needs_start_only && !partition.knows_high_watermark() {
             return Err(LogError::EndNotKnown);
         }
@@ -387,8 +389,8 @@ impl Partitions {
         })
     }
 
-    /// OffsetForLeaderEpoch: the largest epoch not above `epoch` that wrote here, and the offset
-    /// where it ends; (-1, -1) if there is none.
+    /// Handles OffsetForLeaderEpoch: returns the largest epoch not above `epoch` and its end
+    /// offset, or (-1, -1) if there is none.
     pub fn epoch_end(
         &self,
         stream: StreamId,
@@ -398,23 +400,23 @@ impl Partitions {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
         partition.check_epoch(current)?;
         self.check_complete(stream)?;
-        // The durable end and not the end: the answer is about records that a client has seen. What
-        // earlier leaders wrote may be among them before a new one knows how far it was visible:
-        // told of a smaller end, consumers would take what they have read for cut off.
+        // Use the high watermark rather than the log end, since the response concerns records that
+        // clients have seen. Include all earlier epochs, because a new leader's high watermark may
+        // lag, and consumers would mistake a lower end for truncation.
         let end = partition.high_watermark.max(partition.epoch_start());
         let mut epochs = partition.epochs.clone();
-        // The epoch of now counts though it may have no records yet.
+        // The current epoch counts even if it has no records yet.
         epochs.note(partition.epoch, end);
         let found = epochs.end_of(epoch, end);
         Ok(found.unwrap_or((LeaderEpoch(-1), Offset(-1))))
     }
 }
 
-/// Where a reader must stop.
+/// Returns the end of the records visible at this isolation level.
 fn visible_end(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::ReadUncommitted => partition.high_watermark,
-        Isolation::ReadCommitted => partition.stable_end(),
+        Isolation::ReadCommitted => partition.last_stable_offset(),
     }
 }
 

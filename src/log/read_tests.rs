@@ -1,10 +1,10 @@
 use super::*;
 use crate::journal::Sequence;
 use crate::log::replicated::SetNumber;
-use crate::log::test_world::{P, World, ask, batch, config};
+use crate::log::test_world::{P, World, batch, config, fetch_from};
 use crate::wire::batch::{BatchBuilder, BatchHeader, Codec, check_produced};
 
-/// Four batches, offsets 0..2, 2..5, 5..6, 6..8, durable.
+/// Returns a partition with four durable batches: offsets 0..2, 2..5, 5..6 and 6..8.
 fn world() -> World {
     let mut world = World::with(&[]);
     for times in [&[10, 20][..], &[15, 40, 30], &[40], &[25, 26]] {
@@ -37,7 +37,7 @@ fn a_fetch_inside_a_batch_returns_the_whole_batch_and_what_follows() {
 }
 
 #[test]
-fn what_is_not_durable_is_not_shown_though_its_place_is_no_error() {
+fn a_fetch_between_the_high_watermark_and_the_log_end_is_empty_but_no_error() {
     let mut world = world();
     world.append(&batch(&[50])).expect("appended");
 
@@ -50,7 +50,7 @@ fn what_is_not_durable_is_not_shown_though_its_place_is_no_error() {
 }
 
 #[test]
-fn below_the_log_start_there_is_nothing() {
+fn a_fetch_below_the_log_start_offset_is_out_of_range() {
     let mut world = world();
     world.trim(Some(3)).expect("trimmed");
 
@@ -67,13 +67,13 @@ fn the_leader_epoch_of_a_client_is_checked_when_it_sends_one() {
     world.partitions.configure(P, current, config(&[]));
     let plan = |epoch| {
         let leader_epoch = Some(LeaderEpoch(epoch));
-        let ask = ReadAsk {
+        let params = FetchParams {
             leader_epoch,
-            ..ask(0)
+            ..fetch_from(0)
         };
         world
             .partitions
-            .plan_read(P, &ask)
+            .plan_read(P, &params)
             .map(|plan| plan.leader_epoch)
     };
 
@@ -95,7 +95,7 @@ fn the_ends_of_a_partition_are_listed() {
 }
 
 #[test]
-fn a_new_leader_names_no_end_before_it_knows_what_was_visible() {
+fn a_new_leader_lists_no_end_offset_until_it_knows_the_high_watermark() {
     let mut world = world();
     let set = SetNumber(1);
     world.partitions.enter_set(P, set);
@@ -135,7 +135,7 @@ fn a_time_finds_the_first_record_at_or_after_it_within_its_batch() {
 }
 
 #[test]
-fn a_time_that_only_deleted_records_of_a_batch_reach_is_looked_for_behind_it() {
+fn a_search_continues_past_a_batch_whose_matching_records_are_deleted() {
     let mut world = World::with(&[]);
     for times in [&[300, 100, 100][..], &[200]] {
         world.append(&batch(times)).expect("appended");
@@ -241,7 +241,7 @@ fn a_search_within_a_batch_goes_on_where_it_was_interrupted() {
 }
 
 #[test]
-fn a_batch_that_can_not_be_walked_answers_with_its_first_offset() {
+fn a_search_in_an_unparsable_batch_returns_its_first_offset() {
     let mut world = world();
     let mut slice = world.read(2).expect("read").swap_remove(0);
     slice.payload = slice.payload.slice(..62);
@@ -258,7 +258,7 @@ fn a_batch_that_can_not_be_walked_answers_with_its_first_offset() {
 }
 
 #[test]
-fn a_new_leader_takes_nothing_back_from_consumers_before_it_knows_what_was_visible() {
+fn a_new_leader_reports_no_false_truncation_while_its_high_watermark_lags() {
     let mut world = world();
     let set = SetNumber(1);
     world.partitions.enter_set(P, set);

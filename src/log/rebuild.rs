@@ -15,12 +15,14 @@ use super::replicated::SetNumber;
 use crate::journal::{Journal, Slice, StreamId};
 
 impl Partitions {
-    /// True if the partition is replicated and must not serve clients, because its end, or its
-    /// producer and transaction state, is not known before a repair.
+    /// Returns whether a replicated partition must not serve clients, because its log end offset,
+    /// or its producer and transaction state, is unknown until a repair.
     pub fn is_incomplete(&self, stream: StreamId) -> bool {
         self.damage.is_tracked && self.damage.is_incomplete(stream) && self.is_shared(stream)
     }
 
+    /// Checks that the partition may serve clients.
+    ///
     /// # Errors
     /// `NotLeader`, which clients retry, if the partition `is_incomplete`.
     pub(super) fn check_complete(&self, stream: StreamId) -> Result<(), LogError> {
@@ -30,17 +32,17 @@ impl Partitions {
         Ok(())
     }
 
-    /// True if a partition of the set is incomplete. Its leader epochs may be wrong, so followers
-    /// must not truncate by them.
+    /// Returns whether a partition of the set is incomplete. Its leader epochs may be wrong, so
+    /// followers must not truncate by them.
     pub fn has_incomplete(&self, set: SetNumber) -> bool {
         let damage = &self.damage;
         let mut streams = damage.lost_tails.keys().chain(damage.rebuilds.keys());
         streams.any(|stream| self.set_of(*stream) == Some(set))
     }
 
-    /// Keeps the partition's state, which covers the rows below `from`, unless an older one is
-    /// kept.
-    pub(super) fn begin_rebuild(&mut self, stream: StreamId, from: Offset) {
+    /// Starts a rebuild from the current state, which covers the rows below `from`, unless one is
+    /// running.
+    pub(super) fn start_rebuild(&mut self, stream: StreamId, from: Offset) {
         let is_due = self.damage.is_tracked && !self.damage.rebuilds.contains_key(&stream);
         let Some(partition) = self.find(stream).filter(|_| is_due) else {
             return;
@@ -54,8 +56,8 @@ impl Partitions {
         self.damage.rebuilds.insert(stream, state);
     }
 
-    /// Returns the offsets whose rows the rebuild needs next. None: there is no rebuild, it has
-    /// just ended, or it waits for a repair.
+    /// Returns the offsets whose rows the rebuild needs next, or `None` if there is no rebuild, it
+    /// has just finished, or it waits for a repair.
     pub fn rows_to_replay(
         &mut self,
         journal: &mut Journal,
@@ -65,7 +67,7 @@ impl Partitions {
         let (start, end) = (partition.log_start, partition.end);
         loop {
             let state = self.damage.rebuilds.get_mut(&stream)?;
-            state.begin_at(start);
+            state.start_at(start);
             let from = state.end;
             if from >= end {
                 self.finish_rebuild(stream);
@@ -92,7 +94,7 @@ impl Partitions {
         };
         for head in rows.iter().map(|row| &row.head) {
             if (head.first..head.end()).contains(&state.end.into()) {
-                state.took(head, self.started);
+                state.apply_entry(head, self.started);
             }
         }
     }
@@ -100,10 +102,10 @@ impl Partitions {
     /// Replaces the partition's state with the rebuilt one, which has reached the log's end.
     pub(super) fn finish_rebuild(&mut self, stream: StreamId) {
         let state = self.damage.rebuilds.remove(&stream);
-        let (Some(mut state), Ok(place)) = (state, self.place(stream)) else {
+        let (Some(mut state), Ok(slot)) = (state, self.slot(stream)) else {
             return;
         };
-        let partition = partition_at(&mut self.slots, place);
+        let partition = partition_at(&mut self.slots, slot);
         assert!(
             state.end >= partition.end,
             "a rebuild ends early: {state:?} {partition:?}"

@@ -1,16 +1,16 @@
-//! How partitions are rebuilt from a journal, and what they give it to keep.
+//! Rebuilding partitions from a journal replay, and snapshotting them for its checkpoints.
 
-use super::dirt::Compacted;
+use super::cleanable::Compacted;
 use super::epochs::Epochs;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
-use super::producers::{Kept, Producers, Restored};
+use super::producers::{CachedBatch, Producers, Restored};
 use super::snapshot;
 use crate::base::is_planted;
 use crate::journal::{EntryHead, Index, LostRange, Replay, Snapshots, StreamId};
 
-/// The journal's own streams and the metadata's are not partitions.
+/// Returns whether the stream is a partition rather than an internal stream.
 fn is_partition(stream: StreamId) -> bool {
     stream.0 >= StreamId::FIRST_FREE
 }
@@ -41,10 +41,10 @@ impl Replay for Partitions {
         self.producer_count = count;
         if is_unreadable {
             self.unreadable.push(stream);
-            self.begin_rebuild(stream, first.into());
+            self.start_rebuild(stream, first.into());
         }
         match state.compacted {
-            Some(saved) if saved < Offset(0) => self.begin_rebuild(stream, Offset(!saved.0)),
+            Some(saved) if saved < Offset(0) => self.start_rebuild(stream, Offset(!saved.0)),
             Some(until) => {
                 let compacted = Compacted {
                     until,
@@ -62,14 +62,14 @@ impl Replay for Partitions {
             return;
         }
         let started = self.started;
-        // One that is not known yet begins at 0: what lies before `head`, if anything does, is lost
-        // and was not deleted, or a note would have said so. So the log start stays in front of it,
-        // and a reader from there is told.
+        // A new partition starts at 0. Any records before `head` were lost rather than deleted, or
+        // there would be a trim row. The log start stays at 0, so that reading them reports the
+        // loss.
         let mut count = self.producer_count;
         let mut partition = self.found_at_recovery(head.stream);
         let end = partition.end;
         if Offset::from(head.first) > end {
-            self.begin_rebuild(head.stream, end);
+            self.start_rebuild(head.stream, end);
             partition = self.found_at_recovery(head.stream);
         }
         let before = partition.producers.len();
@@ -93,9 +93,9 @@ impl Replay for Partitions {
         if !is_partition(stream) {
             return;
         }
-        // All entries may be gone, and the note alone be left.
+        // The trim row may be all that is left of the partition.
         self.found_at_recovery(stream);
-        self.begin_at(self.places[&stream] as usize, first.into());
+        self.start_at(self.slot_of[&stream] as usize, first.into());
     }
 
     fn cut(&mut self, stream: StreamId, end: Index) {
@@ -103,7 +103,7 @@ impl Replay for Partitions {
             return;
         }
         self.found_at_recovery(stream);
-        self.cut_at(self.places[&stream] as usize, end.into());
+        self.truncate_state(self.slot_of[&stream] as usize, end.into());
     }
 
     fn dropped(&mut self, stream: StreamId) {
@@ -113,7 +113,7 @@ impl Replay for Partitions {
     fn lost(&mut self, stream: StreamId, end: Index) {
         if is_partition(stream) {
             let lost_from = self.found_at_recovery(stream).end;
-            self.begin_rebuild(stream, lost_from);
+            self.start_rebuild(stream, lost_from);
             let partition = self.found_at_recovery(stream);
             partition.end = end.into();
             partition.high_watermark = end.into();
@@ -127,25 +127,25 @@ impl Replay for Partitions {
 }
 
 impl Partitions {
-    /// See `Partition::begin_at`.
-    pub(super) fn begin_at(&mut self, place: usize, start: Offset) {
-        let partition = partition_at(&mut self.slots, place);
+    /// Advances the log start offset (`Partition::start_at`) and updates the producer count.
+    pub(super) fn start_at(&mut self, slot: usize, start: Offset) {
+        let partition = partition_at(&mut self.slots, slot);
         let producers = partition.producers.len();
-        partition.begin_at(start);
+        partition.start_at(start);
         self.producer_count
             .changed(producers, &mut partition.producers);
     }
 
-    /// Records from `end` on are given up, and all that is known of them: others may follow there.
-    /// Goes with `Journal::cut`, or a snapshot would tell of records that are gone.
-    pub(super) fn cut_at(&mut self, place: usize, end: Offset) {
-        let partition = partition_at(&mut self.slots, place);
+    /// Truncates a partition's in-memory state to `end`. Must accompany `Journal::truncate`, or a
+    /// snapshot would describe removed records.
+    pub(super) fn truncate_state(&mut self, slot: usize, end: Offset) {
+        let partition = partition_at(&mut self.slots, slot);
         let (stream, producers) = (partition.stream, partition.producers.len());
-        partition.cut(end);
+        partition.truncate(end);
         self.producer_count
             .changed(producers, &mut partition.producers);
         if let Some(set) = partition.set() {
-            self.pending.cut(set, stream, end);
+            self.pending.truncate(set, stream, end);
         }
         if let Some(compacted) = self.compacted.get_mut(&stream) {
             compacted.until = compacted.until.min(end);
@@ -156,22 +156,22 @@ impl Partitions {
         let rebuild = self.damage.rebuilds.get_mut(&stream);
         if let Some(state) = rebuild.filter(|state| state.end >= end) {
             // The missing rows are among the truncated ones.
-            state.cut(end);
+            state.truncate(end);
             self.finish_rebuild(stream);
         }
     }
 }
 
 impl Partition {
-    /// What `Partitions::cut_at` does to the partition itself.
-    fn cut(&mut self, end: Offset) {
+    /// Truncates the offsets, leader epochs, producers and transactions to `end`.
+    fn truncate(&mut self, end: Offset) {
         if end >= self.end {
             return;
         }
         self.end = end;
         self.log_start = self.log_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
-        self.found = self.found.min(end);
+        self.recovered_end = self.recovered_end.min(end);
         let mut epochs = Epochs::default();
         for known in self.epochs.iter().filter(|known| known.start < end) {
             epochs.note(known.epoch, known.start);
@@ -180,12 +180,12 @@ impl Partition {
         let mut producers = Producers::default();
         for known in self.producers.iter() {
             let batches = known.batches();
-            let is_kept = |batch: &Kept| {
+            let is_kept = |batch: &CachedBatch| {
                 batch.base_offset < end || is_planted("producer state not taken back")
             };
             let kept = batches.partition_point(is_kept);
-            // One of which no batch is left may begin anew, as if it had never written. One that
-            // had none was shut out by the end of a transaction.
+            // Drop a producer whose cached batches are all truncated. Keep one that had none, since
+            // a marker fenced its earlier epochs.
             if kept > 0 || batches.is_empty() {
                 let restored = Restored {
                     id: known.id,
@@ -198,7 +198,7 @@ impl Partition {
         }
         self.producers = producers;
         if let Some(transactions) = &mut self.transactions {
-            transactions.cut(end);
+            transactions.truncate(end);
         }
     }
 }
@@ -209,9 +209,9 @@ impl Snapshots for Partitions {
             return;
         };
         if let Some(state) = self.damage.rebuilds.get(&stream) {
-            // The state that is known to be right, with the epochs of the whole log. The offset
-            // that it reaches takes the place of compaction's, inverted: older versions can read
-            // that, and merely compact the partition from its start.
+            // Save the known-good state, with the epochs of the whole log. Its end is stored
+            // bit-inverted in place of the compaction offset: older versions can read that, and
+            // merely compact the partition from its start.
             let mut saved = state.clone();
             saved.epochs = partition.epochs.clone();
             snapshot::encode(&saved, out);
@@ -234,15 +234,15 @@ mod tests {
     use super::*;
     use crate::base::Ticks;
     use crate::log::offset::LeaderEpoch;
-    use crate::log::producers::Claim;
+    use crate::log::producers::ProducerBatch;
 
     #[test]
-    fn a_cut_takes_back_epochs_and_producers_with_the_records() {
+    fn truncation_rolls_back_epochs_and_producers_with_the_records() {
         let mut partition = Partition::new(StreamId(16), LeaderEpoch(3), Arc::default());
         let batches = [(1, 5, 0), (1, 5, 10), (2, 6, 0), (3, 5, 20)];
         for (number, (epoch, id, base_sequence)) in batches.into_iter().enumerate() {
             let base = Offset(number as i64 * 10);
-            let claim = Claim {
+            let claim = ProducerBatch {
                 id,
                 epoch: 0,
                 base_sequence,
@@ -254,7 +254,7 @@ mod tests {
         }
         partition.high_watermark = Offset(30);
 
-        partition.cut(Offset(20));
+        partition.truncate(Offset(20));
 
         assert_eq!(partition.end, Offset(20));
         assert_eq!(partition.high_watermark, Offset(20));

@@ -25,7 +25,7 @@ impl Partitions {
         group <= self.pending.last_led_uncopied
     }
 
-    /// Enough replicas hold the batches of the set that have copies up to this one.
+    /// Marks the set's batches as committed up to this write buffer copy.
     pub(crate) fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
         self.pending.commit_copies(set, up_to);
     }

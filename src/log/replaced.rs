@@ -1,20 +1,20 @@
-//! Which records of a stretch have newer ones of the same key: a bit for each offset.
+//! A bitmap of the offsets that a newer record with the same key supersedes.
 //!
-//! Compaction looks at each record twice, to learn its key and to decide whether it stays. With the
-//! bits the second look needs neither the hash of the key nor its place in the table of keys, which
-//! is larger than any cache of the processor. Where they don't reach, that table tells.
+//! Compaction visits each record twice: to build the offset map, and to decide whether to retain
+//! it. With the bitmap, the second pass needs neither the key's hash nor a lookup in the map, which
+//! is larger than any CPU cache. Offsets outside the bitmap fall back to the map.
 
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
-    /// The offset that the first bit is for.
+    /// The offset of the first bit.
     first: i64,
-    /// No more offsets have bits.
+    /// The maximum number of offsets in the bitmap.
     offsets_max: usize,
     bits: Vec<u64>,
-    /// The newest record that was learned.
+    /// The highest offset visited.
     last: Option<i64>,
-    /// Two records had one offset, or were out of order: no bit says anything of either.
-    is_confused: bool,
+    /// Whether duplicate or out-of-order offsets have made the bitmap unusable.
+    is_invalid: bool,
 }
 
 impl Replaced {
@@ -26,44 +26,44 @@ impl Replaced {
         }
     }
 
-    /// A record is learned. They come in order, unless a producer has broken the rules.
-    pub fn pass(&mut self, offset: i64) {
+    /// Records a visited offset. Offsets ascend unless a producer has violated the protocol.
+    pub fn visit(&mut self, offset: i64) {
         if self.last.is_some_and(|last| offset <= last) {
-            self.is_confused = true;
+            self.is_invalid = true;
             self.bits = Vec::new();
         }
         self.last = self.last.max(Some(offset));
     }
 
-    /// A record that was learned has a newer one.
-    pub fn note(&mut self, offset: i64) {
-        let Some(place) = self.place(offset).filter(|_| !self.is_confused) else {
+    /// Marks a visited record as superseded.
+    pub fn mark(&mut self, offset: i64) {
+        let Some(bit) = self.bit(offset).filter(|_| !self.is_invalid) else {
             return;
         };
-        let word = place / 64;
+        let word = bit / 64;
         if word >= self.bits.len() {
-            // Not by more than may be: a vector would double by itself.
-            let most = self.offsets_max.div_ceil(64);
-            let words = (self.bits.len() * 2).clamp(word + 1, most);
+            // Grow explicitly, because the vector's own doubling could exceed the limit.
+            let max = self.offsets_max.div_ceil(64);
+            let words = (self.bits.len() * 2).clamp(word + 1, max);
             self.bits.reserve_exact(words - self.bits.len());
             self.bits.resize(words, 0);
         }
-        self.bits[word] |= 1 << (place % 64);
+        self.bits[word] |= 1 << (bit % 64);
     }
 
-    /// Whether the record has a newer one. None: the keys are to be asked.
+    /// Returns whether the record is superseded, or `None` if the offset map must be consulted.
     pub fn find(&self, offset: i64) -> Option<bool> {
         if self.last.is_none_or(|last| offset > last) {
             return Some(false);
         }
-        let place = self.place(offset).filter(|_| !self.is_confused)?;
-        let word = self.bits.get(place / 64);
-        Some(word.is_some_and(|word| word & 1 << (place % 64) != 0))
+        let bit = self.bit(offset).filter(|_| !self.is_invalid)?;
+        let word = self.bits.get(bit / 64);
+        Some(word.is_some_and(|word| word & 1 << (bit % 64) != 0))
     }
 
-    fn place(&self, offset: i64) -> Option<usize> {
-        let place = usize::try_from(offset.checked_sub(self.first)?).ok()?;
-        (place < self.offsets_max).then_some(place)
+    fn bit(&self, offset: i64) -> Option<usize> {
+        let bit = usize::try_from(offset.checked_sub(self.first)?).ok()?;
+        (bit < self.offsets_max).then_some(bit)
     }
 }
 
@@ -71,18 +71,18 @@ impl Replaced {
 mod tests {
     use super::*;
 
-    /// Learns records 100 to 199, of which those with an even offset have newer ones.
+    /// Returns a bitmap of offsets 100 to 199, in which the even ones are superseded.
     fn learned(offsets_max: usize) -> Replaced {
         let mut replaced = Replaced::new(100, offsets_max);
-        (100..200).for_each(|offset| replaced.pass(offset));
+        (100..200).for_each(|offset| replaced.visit(offset));
         (100..200)
             .step_by(2)
-            .for_each(|offset| replaced.note(offset));
+            .for_each(|offset| replaced.mark(offset));
         replaced
     }
 
     #[test]
-    fn a_record_is_replaced_if_that_was_noted_and_one_behind_all_never_is() {
+    fn marked_offsets_are_superseded_and_those_past_the_last_are_not() {
         let replaced = learned(1_000);
 
         for offset in 100..200 {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_its_memory_it_says_nothing() {
+    fn offsets_beyond_the_bitmaps_capacity_are_unknown() {
         let replaced = learned(70);
 
         assert_eq!(replaced.find(168), Some(true));
@@ -105,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn records_with_one_offset_can_not_be_told_apart() {
+    fn a_duplicate_offset_invalidates_the_bitmap() {
         for again in [150, 199] {
             let mut replaced = learned(1_000);
 
-            replaced.pass(again);
-            replaced.note(again);
+            replaced.visit(again);
+            replaced.mark(again);
 
             assert_eq!(replaced.find(again), None);
             assert_eq!(replaced.find(200), Some(false));

@@ -1,5 +1,5 @@
-//! Partitions that several nodes have: what the leader appends, or a follower takes over, becomes
-//! visible once enough of them hold it. Which those are is decided elsewhere.
+//! Replicated partitions: follower appends, log reconciliation and truncation. Records become
+//! visible once enough replicas hold them; `replication` decides when that is.
 
 use std::collections::BTreeSet;
 
@@ -15,31 +15,32 @@ use crate::journal::{Entry, EntryHead, Journal, JournalError, Sequence, StreamId
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SetNumber(pub u32);
 
-/// What a replica has of a partition, to be compared with another's.
+/// A replica's offset range and leader epochs for one partition, used in log reconciliation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     pub stream: StreamId,
     pub start: Offset,
     pub end: Offset,
-    /// Epochs that have records, and where each begins.
+    /// The leader epochs that have records, each with its start offset.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-/// What became of an entry that a leader sent.
+/// The outcome of appending a leader's entry on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
     Taken,
-    /// It was here already.
+    /// The follower already has the entry.
     Known,
-    /// Something is missing before it.
+    /// The entry does not continue the follower's log.
     Gap,
 }
 
 impl History {
-    /// The offset up to which a follower's log is known to equal this one, the leader's. An epoch
-    /// has one leader, so two logs that share an epoch are equal up to where it ends in either.
+    /// Returns the offset up to which a follower's log is known to equal this one, the leader's. An
+    /// epoch has one leader, so two logs that share an epoch are equal up to where it ends in
+    /// either.
     ///
-    /// None: nothing of the follower's log is known to be right. That includes its records below
+    /// Returns `None` if none of the follower's log can be trusted. That includes its records below
     /// the leader's log start, from which it has derived producer and transaction state.
     pub fn agreed_end(&self, follower: &Self) -> Option<Offset> {
         // Everything below a log start was committed, so the follower's state up to its own start
@@ -49,26 +50,27 @@ impl History {
             .or(has_start.then_some(follower.start))
     }
 
-    /// As `agreed_end`, for a follower that may have missed an unclean election. What it has
-    /// deleted may then be other records than the leader has at those offsets.
+    /// Like `agreed_end`, for a follower that may have missed an unclean election. The records that
+    /// it has deleted may then differ from the leader's at those offsets.
     pub(crate) fn proven_end(&self, follower: &Self) -> Option<Offset> {
         let has_start = follower.start == self.start;
         self.common_end(follower)
             .or(has_start.then_some(follower.start))
     }
 
-    /// Where the last epoch that both logs have ends in either, unless that is below a log start.
+    /// Returns the lower end offset of the last epoch that both logs share, unless it is below a
+    /// log start.
     fn common_end(&self, follower: &Self) -> Option<Offset> {
         let start = self.start.max(follower.start);
         let theirs = follower.epoch_ends();
-        let mut own = self.epoch_ends().into_iter().rev();
-        own.find_map(|(epoch, end)| {
+        let mut ours = self.epoch_ends().into_iter().rev();
+        ours.find_map(|(epoch, end)| {
             let (_, their_end) = theirs.iter().find(|(other, _)| *other == epoch)?;
             Some(end.min(*their_end)).filter(|agreed| *agreed >= start)
         })
     }
 
-    /// Each epoch with the offset behind its last record.
+    /// Returns each epoch with its end offset.
     fn epoch_ends(&self) -> Vec<(LeaderEpoch, Offset)> {
         let ends = self.epochs.iter().skip(1).map(|(_, start)| *start);
         let epochs = self.epochs.iter().map(|(epoch, _)| *epoch);
@@ -77,13 +79,13 @@ impl History {
 }
 
 impl Partitions {
-    /// Takes the high watermarks that were saved at the last clean stop, before `enter_set`.
+    /// Restores the high watermarks saved at the last clean stop. Call before `enter_set`.
     pub fn restore_high_watermarks(&mut self, saved: impl Iterator<Item = (StreamId, Offset)>) {
         self.saved_high_watermarks.extend(saved);
     }
 
-    /// The partition belongs to this replica set. Beyond its saved high watermark nothing is known
-    /// to be on enough replicas, so nothing more is visible before `commit_set` says so.
+    /// Assigns the partition to a replica set. Records above its saved high watermark are not known
+    /// to be replicated, so they stay hidden until `commit_set`.
     pub fn enter_set(&mut self, stream: StreamId, set: SetNumber) {
         let lost_from = self.lost_tail(stream);
         let saved = self.saved_high_watermarks.remove(&stream);
@@ -95,19 +97,19 @@ impl Partitions {
         }
         partition.enter(set);
         let end = partition.end;
-        partition.found = lost_from.unwrap_or(end);
-        let saved = saved.unwrap_or(Offset(0)).min(partition.found);
+        partition.recovered_end = lost_from.unwrap_or(end);
+        let saved = saved.unwrap_or(Offset(0)).min(partition.recovered_end);
         partition.high_watermark = saved.max(partition.log_start);
         if end > partition.log_start {
-            // Until the set has a leader whose groups count.
+            // A placeholder group until the set has a leader.
             let pending = pending(Sequence(u64::MAX), stream, end, 0);
             self.pending.push_to_set(set, pending);
         }
     }
 
-    /// A partition that is in use belongs to this set from now on. Whoever is in sync there has
-    /// what was committed, so it stays visible. What waited for the former set waits for this one;
-    /// what waited for the own disk alone goes on doing so.
+    /// Moves an active partition to another replica set. That set's ISR has all committed records,
+    /// so they stay visible. Changes that waited for the old set now wait for the new one; those
+    /// that wait only for the local disk are unaffected.
     pub fn change_set(&mut self, stream: StreamId, set: SetNumber) {
         let Some(partition) = self.find_mut(stream) else {
             return;
@@ -122,7 +124,7 @@ impl Partitions {
         }
     }
 
-    /// A mistake that tests must catch: who waits goes on waiting for the former set.
+    /// Planted bug: changes the set but leaves pending changes waiting for the old one.
     #[cfg(test)]
     pub fn change_set_alone(&mut self, stream: StreamId, set: SetNumber) {
         if let Some(partition) = self.find_mut(stream) {
@@ -130,13 +132,14 @@ impl Partitions {
         }
     }
 
-    /// A mistake that tests must catch: what a replica has not shown yet is taken for uncommitted.
+    /// Planted bug: truncates to the local high watermark, as if later records were uncommitted.
     pub fn cut_unshown(&mut self, journal: &mut Journal, set: SetNumber) {
-        for own in self.histories(set) {
-            let shown = self
-                .find(own.stream)
-                .map_or(own.end, |it| it.high_watermark);
-            let _ = self.align(journal, own.stream, (own.start, shown));
+        for history in self.histories(set) {
+            let high_watermark = self
+                .find(history.stream)
+                .map_or(history.end, |it| it.high_watermark);
+            let _ =
+                self.truncate_to_leader(journal, history.stream, (history.start, high_watermark));
         }
     }
 
@@ -144,8 +147,8 @@ impl Partitions {
         self.find(stream)?.set()
     }
 
-    /// Whether this node leads the set. Nothing else is appended: what was on its way when another
-    /// began to lead would take the place of that leader's records.
+    /// Sets whether this node leads the replica set. Only leaders accept appends: a request still
+    /// in flight at a leader change would otherwise take the new leader's offsets.
     pub fn lead_set(&mut self, set: SetNumber, leads: bool) {
         match leads {
             true => self.led.insert(set),
@@ -153,10 +156,13 @@ impl Partitions {
         };
     }
 
-    /// Whether the set has fewer replicas in sync than its minimum, and whether other nodes have
-    /// it, too.
-    pub fn note_replicas(&mut self, set: SetNumber, is_short: bool, is_shared: bool) {
-        for (all, is_in) in [(&mut self.short, is_short), (&mut self.shared, is_shared)] {
+    /// Records whether the set's ISR is below its minimum, and whether it has replicas on other
+    /// nodes.
+    pub fn note_replicas(&mut self, set: SetNumber, is_under_min_isr: bool, is_shared: bool) {
+        for (all, is_in) in [
+            (&mut self.under_min_isr, is_under_min_isr),
+            (&mut self.shared, is_shared),
+        ] {
             match is_in {
                 true => all.insert(set),
                 false => all.remove(&set),
@@ -164,27 +170,27 @@ impl Partitions {
         }
     }
 
-    /// True if another node could lead the partition.
+    /// Returns whether the partition has replicas on other nodes.
     pub fn is_shared(&self, stream: StreamId) -> bool {
         let set = self.set_of(stream);
         set.is_some_and(|set| self.shared.contains(&set))
     }
 
-    /// True if nothing can be committed now, for want of replicas.
+    /// Returns whether the ISR is below `min.insync.replicas`, so that nothing can be committed.
     pub fn lacks_replicas(&self, stream: StreamId) -> bool {
-        let is_short = |set| self.short.contains(&set);
-        !self.short.is_empty() && self.set_of(stream).is_some_and(is_short)
+        let is_short = |set| self.under_min_isr.contains(&set);
+        !self.under_min_isr.is_empty() && self.set_of(stream).is_some_and(is_short)
     }
 
-    /// Who waits in sets that lack replicas.
+    /// Returns the tokens that wait in replica sets whose ISR is below the minimum.
     pub fn waiting_in_short_sets(&self) -> BTreeSet<AckToken> {
-        let short = self.short.iter();
+        let short = self.under_min_isr.iter();
         short
             .flat_map(|set| self.pending.waiting_in(*set))
             .collect()
     }
 
-    /// Who waits for other nodes.
+    /// Returns the tokens that wait for replication to other nodes.
     pub fn waiting_for_others(&self) -> Vec<AckToken> {
         let shared = self.shared.iter();
         shared
@@ -192,22 +198,24 @@ impl Partitions {
             .collect()
     }
 
-    /// The change that was made last, under this token, is acknowledged once it is on the leader's
-    /// own disk (acks=1). It becomes visible with the others.
-    pub fn trust_leader(&mut self, journal: &Journal, stream: StreamId, token: AckToken) {
+    /// Applies acks=1 to the change just made under `token`: it is acknowledged once durable on the
+    /// leader, but still becomes visible only when committed.
+    pub fn ack_on_leader(&mut self, journal: &Journal, stream: StreamId, token: AckToken) {
         if let Some(set) = self.set_of(stream) {
             let group = journal.newest_staged();
-            self.pending.trust_leader(set, token, group);
+            self.pending.ack_on_leader(set, token, group);
         }
     }
 
-    /// Enough replicas hold everything of the set up to this group of the leader's journal.
+    /// Commits the set up to this group of the leader's journal. The next `settle` advances the
+    /// high watermarks.
     pub fn commit_set(&mut self, set: SetNumber, up_to: Sequence) {
         self.pending.commit(set, up_to);
     }
 
-    /// The set is led in a new epoch, here or elsewhere: what waits is committed with `group` of
-    /// that leader. Returns the tokens of those who waited for the former leader.
+    /// Starts a new leader epoch for the set, on leader or follower. Pending changes now commit
+    /// with `group` of the new leader's journal. Returns the tokens that waited under the old
+    /// leader.
     pub fn begin_set_epoch(
         &mut self,
         set: SetNumber,
@@ -217,17 +225,17 @@ impl Partitions {
         for partition in self.slots.iter_mut().flatten() {
             if partition.set() == Some(set) && partition.epoch < epoch {
                 partition.epoch = epoch;
-                self.waiters.disturbed(partition.stream);
+                self.waiters.wake_all(partition.stream);
                 self.watches.changed(partition.stream);
             }
         }
-        self.pending.begin_anew(set, group)
+        self.pending.on_new_leader(set, group)
     }
 
-    /// What is here of each partition of a set.
+    /// Returns the offset range and leader epochs of each partition in the set.
     pub fn histories(&self, set: SetNumber) -> Vec<History> {
         let all = self.slots.iter().flatten();
-        let own = all.filter(|partition| partition.set() == Some(set));
+        let members = all.filter(|partition| partition.set() == Some(set));
         let history = |partition: &super::partition::Partition| History {
             stream: partition.stream,
             start: partition.log_start,
@@ -236,11 +244,11 @@ impl Partitions {
                 .map(|known| (known.epoch, known.start))
                 .collect(),
         };
-        own.map(history).collect()
+        members.map(history).collect()
     }
 
-    /// Takes over an entry as the leader has it. `group` is that of the leader's journal, by which
-    /// it will be committed. After an error of the journal nothing has happened.
+    /// Appends a leader's entry on a follower. It commits with `group` of the leader's journal. A
+    /// journal error leaves the log unchanged.
     pub fn follow(
         &mut self,
         journal: &mut Journal,
@@ -248,8 +256,8 @@ impl Partitions {
         group: Sequence,
         now: Now,
     ) -> Result<Followed, LogError> {
-        let place = self.place(entry.stream)?;
-        let partition = partition_at(&mut self.slots, place);
+        let slot = self.slot(entry.stream)?;
+        let partition = partition_at(&mut self.slots, slot);
         let first = Offset::from(entry.first);
         let head = EntryHead {
             stream: entry.stream,
@@ -261,22 +269,21 @@ impl Partitions {
             length: (entry.head.len() + entry.body.len()) as u32,
         };
         if Offset::from(head.end()) <= partition.end {
-            // Other records in its place: the next comparison cuts them.
-            let is_other = !head.is_hole() && partition.has_other(&head);
+            // Divergent records at these offsets are truncated by the next log reconciliation.
+            let diverges = !head.is_hole() && partition.diverges_from(&head);
             // This would hide the second bug, if a test plants it.
             let bugs = ["an offset names its record", "NothingCut"];
-            return Ok(match is_other && !bugs.into_iter().any(is_planted) {
+            return Ok(match diverges && !bugs.into_iter().any(is_planted) {
                 true => Followed::Gap,
                 false => Followed::Known,
             });
         }
         if first < partition.log_start && partition.log_start == partition.end {
-            // The leader's log begins within this batch, and so does this one once `follow_start`
-            // has said where.
-            journal.cut(entry.stream, entry.first)?;
-            self.cut_at(place, first);
+            // The leader's log starts inside this batch. `follow_start` will set the exact offset.
+            journal.truncate(entry.stream, entry.first)?;
+            self.truncate_state(slot, first);
         }
-        let partition = partition_at(&mut self.slots, place);
+        let partition = partition_at(&mut self.slots, slot);
         if first != partition.end {
             return Ok(Followed::Gap);
         }
@@ -286,7 +293,7 @@ impl Partitions {
             ..*entry
         })?;
         let producers = partition.producers.len();
-        partition.took(&head, now.ticks);
+        partition.apply_entry(&head, now.ticks);
         self.producer_count
             .changed(producers, &mut partition.producers);
         let end = partition.end;
@@ -300,35 +307,35 @@ impl Partitions {
         Ok(Followed::Taken)
     }
 
-    /// True if this entry was once written here, and is gone by a cut.
-    pub fn has_cut(&self, head: &EntryHead) -> bool {
+    /// Returns whether an entry once written here has since been truncated.
+    pub fn was_truncated(&self, head: &EntryHead) -> bool {
         let partition = self.find(head.stream);
-        partition.is_some_and(|it| Offset::from(head.end()) > it.end || it.has_other(head))
+        partition.is_some_and(|it| Offset::from(head.end()) > it.end || it.diverges_from(head))
     }
 
-    /// True if consumers may have read records from `end` on.
+    /// Returns whether the high watermark is above `end`, so consumers may have read past it.
     pub fn has_shown(&self, stream: StreamId, end: Offset) -> bool {
         let partition = self.find(stream);
         partition.is_some_and(|partition| partition.high_watermark > end)
     }
 
-    /// True if there were records from `end` on when the process started. When all nodes lose their
-    /// power at once, nothing else tells of what was acknowledged.
+    /// Returns whether the log extended past `end` at startup. After a power cut on all nodes, this
+    /// is the only evidence of what was acknowledged.
     pub fn has_found(&self, stream: StreamId, end: Offset) -> bool {
         let partition = self.find(stream);
-        partition.is_some_and(|partition| partition.found > end)
+        partition.is_some_and(|partition| partition.recovered_end > end)
     }
 
-    /// The leader has given up everything below `start`.
+    /// Advances a follower's log start offset to the leader's.
     pub fn follow_start(
         &mut self,
         journal: &mut Journal,
         stream: StreamId,
         start: Offset,
     ) -> Result<(), LogError> {
-        let place = self.place(stream)?;
-        let partition = partition_at(&mut self.slots, place);
-        // What is not here yet comes without it, or is compared again.
+        let slot = self.slot(stream)?;
+        let partition = partition_at(&mut self.slots, slot);
+        // Records not yet replicated will arrive already trimmed, or be reconciled again.
         let start = start.min(partition.end);
         if start > partition.log_start {
             journal.trim(stream, start.into())?;
@@ -338,47 +345,46 @@ impl Partitions {
         Ok(())
     }
 
-    /// Cuts the records from `end` on, which the leader of the newest epoch does not have, or has
-    /// others in their place. If all that is here lies before `start`, where that leader's log
-    /// begins, nothing of it stays.
-    pub fn align(
+    /// Truncates a follower to `end`, where it diverges from the current leader, and advances its
+    /// log start offset to the leader's `start`. A log that ends before `start` is emptied.
+    pub fn truncate_to_leader(
         &mut self,
         journal: &mut Journal,
         stream: StreamId,
         (start, end): (Offset, Offset),
     ) -> Result<(), LogError> {
-        let place = self.place(stream)?;
-        let partition = partition_at(&mut self.slots, place);
+        let slot = self.slot(stream)?;
+        let partition = partition_at(&mut self.slots, slot);
         if end < partition.end && journal.range(stream).is_some() {
             if end.max(start) < partition.high_watermark
                 && let Some((first, last)) = journal.range(StreamId::COMMITTED)
                 && first < last
             {
-                // Committed records are given up, so saved high watermarks no longer hold.
+                // Committed records are being truncated, so the saved high watermarks are invalid.
                 journal.trim(StreamId::COMMITTED, last)?;
             }
-            // The journal lets only an empty stream begin below its start.
+            // Two steps, because the journal truncates only an empty stream below its start.
             for end in [end.max(partition.log_start), end] {
-                let before = partition_at(&mut self.slots, place).end;
-                journal.cut(stream, end.into())?;
+                let before = partition_at(&mut self.slots, slot).end;
+                journal.truncate(stream, end.into())?;
                 self.truncated += (before.0 - end.0).unsigned_abs();
-                self.cut_at(place, end);
+                self.truncate_state(slot, end);
             }
         }
-        let partition = partition_at(&mut self.slots, place);
+        let partition = partition_at(&mut self.slots, slot);
         if start > partition.log_start {
             journal.trim(stream, start.into())?;
-            self.begin_at(place, start);
+            self.start_at(slot, start);
         }
         Ok(())
     }
 }
 
 impl Partition {
-    /// True if the record where this entry begins is of another epoch.
-    fn has_other(&self, head: &EntryHead) -> bool {
-        let own = self.epochs.at(Offset::from(head.first));
-        own.is_some_and(|own| own.0 != head.term.0)
+    /// Returns whether the local record at the entry's first offset has a different leader epoch.
+    fn diverges_from(&self, head: &EntryHead) -> bool {
+        let epoch = self.epochs.at(Offset::from(head.first));
+        epoch.is_some_and(|epoch| epoch.0 != head.term.0)
     }
 }
 
@@ -393,8 +399,8 @@ fn pending(group: Sequence, stream: StreamId, end: Offset, bytes: u32) -> Pendin
     }
 }
 
-/// True for what a later turn may try again.
-pub fn may_pass(error: &LogError) -> bool {
+/// Returns whether the operation can be retried in a later turn.
+pub fn is_retriable(error: &LogError) -> bool {
     matches!(
         error,
         LogError::Journal(JournalError::Busy | JournalError::Full)
@@ -406,7 +412,7 @@ mod tests {
     use super::*;
     use crate::base::crc::crc32c;
     use crate::journal::{Index, Term};
-    use crate::log::admit::NOBODY;
+    use crate::log::admit::NO_PRODUCER;
     use crate::log::test_world::{P, World, batch, config, produced, transactional};
 
     fn history(start: i64, end: i64, epochs: &[(i32, i64)]) -> History {
@@ -427,7 +433,8 @@ mod tests {
         for (follower, agreed) in [
             (history(0, 30, &[(1, 0), (3, 20)]), Some(30)),
             (history(0, 45, &[(1, 0), (3, 20)]), Some(40)),
-            // It took more of epoch 1 than the next leader had, and an epoch that was lost.
+            // The follower has more of epoch 1 than the next leader had, and an epoch that was
+            // lost.
             (history(0, 35, &[(1, 0), (2, 25)]), Some(20)),
             (history(0, 60, &[(1, 0), (3, 20), (5, 40)]), Some(50)),
             (history(0, 0, &[]), Some(0)),
@@ -446,7 +453,7 @@ mod tests {
             trimmed.agreed_end(&history(0, 30, &[(1, 0), (3, 20)])),
             None
         );
-        // All that is left of one is a tail that the other never had.
+        // The follower has only a tail that the leader never had.
         let tail = history(20, 30, &[(2, 20)]);
         assert_eq!(leader.agreed_end(&tail), Some(Offset(20)));
         // The follower's own tail hides what the leader wrote there and has deleted since.
@@ -457,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_when_another_begins_to_lead_is_told_so_and_never_acknowledged() {
+    fn a_produce_pending_at_a_leader_change_fails_and_is_never_acknowledged() {
         let set = SetNumber(1);
         let mut world = World::with(&[]);
         world.partitions.enter_set(P, set);
@@ -475,7 +482,8 @@ mod tests {
         assert!(world.acked.is_empty());
     }
 
-    /// It had deleted records as the leader, and the next leader never heard of that.
+    /// The follower deleted records while it was the leader, and the next leader never replicated
+    /// that.
     #[test]
     fn a_follower_truncates_below_its_own_log_start() {
         let mut world = World::with(&[]);
@@ -486,7 +494,7 @@ mod tests {
         world.trim(Some(2)).expect("trimmed");
 
         let (partitions, journal) = (&mut world.partitions, &mut world.journal);
-        let aligned = partitions.align(journal, P, (Offset(1), Offset(1)));
+        let aligned = partitions.truncate_to_leader(journal, P, (Offset(1), Offset(1)));
         world.flush();
         world.crash();
 
@@ -495,7 +503,7 @@ mod tests {
         assert_eq!((facts.log_start, facts.end), (Offset(1), Offset(1)));
     }
 
-    /// What is counted counts against a limit.
+    /// The count matters because it is checked against the shard's producer limit.
     #[test]
     fn producers_whose_batches_a_leaders_batch_replaces_are_no_longer_counted() {
         let mut world = World::with(&[]);
@@ -511,7 +519,7 @@ mod tests {
             term: Term(0),
             count: 9,
             time_max: 7,
-            note: NOBODY,
+            note: NO_PRODUCER,
             head: &[],
             body: b"batch",
             body_sum: crc32c(b"batch"),
@@ -526,9 +534,9 @@ mod tests {
         assert_eq!(world.end(P), 12);
     }
 
-    /// The markers of its transactions were deleted with their records while it was away.
+    /// The markers of the replica's open transactions were deleted while it was offline.
     #[test]
-    fn a_replica_that_goes_on_behind_deleted_records_holds_up_no_reader() {
+    fn a_replica_that_skips_deleted_records_does_not_block_the_last_stable_offset() {
         for restarts in [false, true] {
             let mut world = World::with(&[]);
             world.partitions.enter_set(P, SetNumber(1));
@@ -536,7 +544,7 @@ mod tests {
             world.append(&transactional(5, 7)).expect("appended");
 
             let (partitions, journal) = (&mut world.partitions, &mut world.journal);
-            let aligned = partitions.align(journal, P, (Offset(30), Offset(1)));
+            let aligned = partitions.truncate_to_leader(journal, P, (Offset(30), Offset(1)));
             assert_eq!(aligned, Ok(()));
             world.flush();
             if restarts {
@@ -552,8 +560,8 @@ mod tests {
 
             let partition = world.partitions.find(P).expect("it is there");
             assert_eq!(partition.high_watermark, Offset(31), "{restarts}");
-            assert_eq!(partition.stable_end(), Offset(31), "{restarts}");
-            // What the producer wrote last was deleted, too: any sequence may follow.
+            assert_eq!(partition.last_stable_offset(), Offset(31), "{restarts}");
+            // The producer's last batch was deleted too, so any sequence may follow.
             assert_eq!(world.partitions.producer_count.0, 0, "{restarts}");
             world.append(&produced(5, 100)).expect("appended");
         }

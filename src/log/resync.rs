@@ -20,16 +20,16 @@ pub struct CompactionState {
     pub until: Offset,
     /// Tombstones and markers below this offset may have been dropped.
     pub forgotten: Offset,
-    /// The aborted transactions that reach into the batches which this state comes with. None if
-    /// the replica can not tell.
+    /// The aborted transactions that overlap the batches sent with this state, or `None` if the
+    /// replica does not know them.
     pub aborted: Option<Vec<Aborted>>,
 }
 
-/// The part that a range has in a resync.
+/// The role of a range in a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resync {
     pub source: NodeId,
-    /// The records can be read here. False: it is the damaged range that has caused the resync.
+    /// Whether the records are readable here. False for the damaged range that caused the resync.
     pub is_intact: bool,
 }
 
@@ -72,16 +72,16 @@ impl Partitions {
             return false;
         };
         let (start, end) = (partition.log_start, partition.end);
-        let own = self.compaction_state(journal, stream, &[]);
-        // The checkpoints of an incomplete partition have no room for the flag.
+        let ours = self.compaction_state(journal, stream, &[]);
+        // The checkpoints of an incomplete partition cannot store the flag.
         let is_mixed =
-            compacted.is_mixed || self.damage.is_incomplete(stream) && own.forgotten > start;
+            compacted.is_mixed || self.damage.is_incomplete(stream) && ours.forgotten > start;
         let ranges = if is_planned || !is_mixed && range.row == Some(copy.head) {
             Vec::new()
         } else if is_mixed {
-            vec![(start, range.first), (range.end, own.forgotten)]
+            vec![(start, range.first), (range.end, ours.forgotten)]
         } else {
-            resync_ranges((range.first, range.end), &own, theirs).collect()
+            resync_ranges((range.first, range.end), &ours, theirs).collect()
         };
         let mut is_needed = false;
         for (from, until) in ranges {
@@ -113,7 +113,7 @@ impl Partitions {
         let has_more = self.damage.ranges_of(stream).any(is_other);
         if let Some(compacted) = self.compacted.get_mut(&stream) {
             compacted.is_mixed =
-                has_more && (is_mixed || is_needed && theirs.until < own.forgotten);
+                has_more && (is_mixed || is_needed && theirs.until < ours.forgotten);
         }
         is_needed
     }
@@ -124,7 +124,8 @@ impl Partitions {
         self.damage.failed_sources.insert((stream, source))
     }
 
-    /// True if the partition is repaired from `source` only when no other replica has a copy.
+    /// Returns whether `source` has failed a resync, and is used only if no other replica has a
+    /// copy.
     pub(crate) fn is_failed_source(&self, stream: StreamId, source: NodeId) -> bool {
         self.damage.failed_sources.contains(&(stream, source))
     }
@@ -144,11 +145,11 @@ impl Partitions {
         compacted.until = compacted.until.min(from);
         compacted.is_changed |= !is_planted("a round ignores a repair");
         compacted.forgotten = compacted.forgotten.max(theirs.forgotten.min(until));
-        let (Some(aborted), Ok(place)) = (&theirs.aborted, self.place(stream)) else {
+        let (Some(aborted), Ok(slot)) = (&theirs.aborted, self.slot(stream)) else {
             return;
         };
         let rebuilt = self.damage.rebuilds.get_mut(&stream).map(|it| &mut **it);
-        for state in self.slots[place].iter_mut().chain(rebuilt) {
+        for state in self.slots[slot].iter_mut().chain(rebuilt) {
             let end = state.end;
             let known = state.transactions.get_or_insert_default();
             known.aborted.retain(|it| !(from..until).contains(&it.last));
@@ -165,16 +166,16 @@ impl Partitions {
 /// Returns the offsets that must be resynced before and after the damaged range `first..end`.
 fn resync_ranges(
     (first, end): (Offset, Offset),
-    own: &CompactionState,
+    ours: &CompactionState,
     theirs: &CompactionState,
 ) -> impl Iterator<Item = (Offset, Offset)> + use<> {
-    let after = (theirs.until < own.forgotten).then_some((end, own.forgotten));
+    let after = (theirs.until < ours.forgotten).then_some((end, ours.forgotten));
     let replaced_end = after.map_or(end, |(_, until)| until.max(end));
     // The copies may lack a tombstone that compaction has not reached here. Its key's value can be
     // at any earlier offset, in the compacted part of the log too.
-    let may_miss_tombstone = first.max(own.until) < replaced_end.min(theirs.forgotten);
+    let may_miss_tombstone = first.max(ours.until) < replaced_end.min(theirs.forgotten);
     let from = match is_planted("compacted records are not resynced") {
-        true => own.until,
+        true => ours.until,
         false => Offset(0),
     };
     let before = may_miss_tombstone.then_some((from, first));
@@ -185,14 +186,14 @@ fn resync_ranges(
 mod tests {
     use super::*;
 
-    /// Of damage at 50..60. Each state is `until` and `forgotten`.
-    fn ranges(own: (i64, i64), theirs: (i64, i64)) -> Vec<(i64, i64)> {
-        let [own, theirs] = [own, theirs].map(|(until, forgotten)| CompactionState {
+    /// Returns the resync ranges for damage at 50..60. Each state is (`until`, `forgotten`).
+    fn ranges(ours: (i64, i64), theirs: (i64, i64)) -> Vec<(i64, i64)> {
+        let [ours, theirs] = [ours, theirs].map(|(until, forgotten)| CompactionState {
             until: Offset(until),
             forgotten: Offset(forgotten),
             aborted: None,
         });
-        let ranges = resync_ranges((Offset(50), Offset(60)), &own, &theirs);
+        let ranges = resync_ranges((Offset(50), Offset(60)), &ours, &theirs);
         ranges.map(|(from, until)| (from.0, until.0)).collect()
     }
 

@@ -1,4 +1,4 @@
-//! Retention: what is given up. By which clock: `retention_clock`.
+//! Time- and size-based retention. See `retention_clock` for the clock that it uses.
 
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
@@ -9,10 +9,10 @@ use crate::base::{Span, WallMs, is_planted};
 use crate::journal::{Extent, Journal, JournalError, StreamId};
 
 impl Partitions {
-    /// Applies retention to the next `count` partitions in turn, and forgets producers that have
-    /// been silent too long. Returns how many records were given up. Call it every few seconds, so
-    /// that a round takes no longer than `log.retention.check.interval.ms`. Partitions that keep
-    /// records for less than that come more often.
+    /// Applies retention to the next `count` partitions, round-robin, and expires their idle
+    /// producers. Returns the number of records deleted. Call every few seconds, so that a round
+    /// fits in `log.retention.check.interval.ms`. Partitions with shorter retention are checked
+    /// more often.
     pub fn retain(
         &mut self,
         journal: &mut Journal,
@@ -33,53 +33,54 @@ impl Partitions {
         if count >= self.slots.len() {
             return Ok(removed);
         }
-        for _ in 0..count.min(self.brief.len()) {
-            removed += self.retain_brief(journal, time)?;
+        for _ in 0..count.min(self.short_retention.len()) {
+            removed += self.retain_short(journal, time)?;
         }
         Ok(removed)
     }
 
-    /// What came in earlier leader epochs than this one had been here for long when the process
-    /// started: it has not to wait again.
+    /// Declares that records of leader epochs before `epoch` arrived long before startup, so that
+    /// they need no further grace period.
     pub fn found_old(&mut self, epoch: LeaderEpoch) {
         self.old_epoch = epoch;
     }
 
-    /// The partition is new, or has another configuration.
-    pub(super) fn note_brief(&mut self, stream: StreamId) {
+    /// Adds a new or reconfigured partition to `short_retention` if it qualifies.
+    pub(super) fn note_short_retention(&mut self, stream: StreamId) {
         let round = self.settings.retention_check;
         if let Some(partition) = self.find_mut(stream)
-            && !partition.is_brief
-            && wait_of(partition, round) < round
+            && !partition.has_short_retention
+            && grace_period(partition, round) < round
         {
-            partition.is_brief = true;
-            self.brief.push_back(stream);
+            partition.has_short_retention = true;
+            self.short_retention.push_back(stream);
         }
     }
 
-    /// Looks at the next partition that keeps records for a short time.
-    fn retain_brief(
+    /// Applies retention to the next partition with a short retention time.
+    fn retain_short(
         &mut self,
         journal: &mut Journal,
         time: RetentionTime,
     ) -> Result<u64, LogError> {
         let round = self.settings.retention_check;
-        let Some(stream) = self.brief.pop_front() else {
+        let Some(stream) = self.short_retention.pop_front() else {
             return Ok(0);
         };
         let Some(partition) = self.find_mut(stream) else {
             return Ok(0);
         };
-        partition.is_brief = wait_of(partition, round) < round;
-        if !partition.is_brief {
+        partition.has_short_retention = grace_period(partition, round) < round;
+        if !partition.has_short_retention {
             return Ok(0);
         }
-        self.brief.push_back(stream);
-        let slot = self.place(stream)?;
+        self.short_retention.push_back(stream);
+        let slot = self.slot(stream)?;
         Ok(self.retain_slot(slot, journal, time)?.unwrap_or(0))
     }
 
-    /// How many records were given up; None: the journal is too busy for it, or full.
+    /// Applies retention to one slot. Returns the records deleted, or `None` if the journal is busy
+    /// or full.
     fn retain_slot(
         &mut self,
         slot: usize,
@@ -94,7 +95,7 @@ impl Partitions {
         partition.producers.expire(time.ticks, expiration);
         self.producer_count
             .changed(producers, &mut partition.producers);
-        // Replicas give up what their leader does: they have other clocks and other segments.
+        // Followers mirror the leader's log start offset, since their clocks and segments differ.
         let is_refused = self.damage.refuses_writes(partition, &self.led);
         if is_refused && !is_planted("a follower trims by itself") {
             return Ok(Some(0));
@@ -104,7 +105,7 @@ impl Partitions {
         {
             partition.arrivals.found(found);
         }
-        let wait = wait_of(partition, self.settings.retention_check);
+        let wait = grace_period(partition, self.settings.retention_check);
         let settled = partition.arrivals.settle(partition.end, wait, time.ticks);
         match retain_one(partition, journal, time.at, settled) {
             Ok(0) => Ok(Some(0)),
@@ -118,16 +119,16 @@ impl Partitions {
     }
 }
 
-/// How long a record must have been here before its time alone deletes it: the smaller of
+/// Returns how long a record must be stored before it can expire by timestamp: the smaller of
 /// `retention.ms` and `log.retention.check.interval.ms`.
-fn wait_of(partition: &Partition, round: Span) -> Span {
+fn grace_period(partition: &Partition, round: Span) -> Span {
     let kept = partition.config.retention_ms;
     let kept = kept.and_then(|allowed| u64::try_from(allowed).ok());
     kept.map_or(round, |allowed| round.min(Span::millis(allowed)))
 }
 
-/// Gives up the oldest parts of a partition, as far as `retention.ms` and `retention.bytes` say.
-/// By time only what lies below `settled`.
+/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`. Only records
+/// below `settled` expire by time.
 fn retain_one(
     partition: &mut Partition,
     journal: &mut Journal,
@@ -141,12 +142,12 @@ fn retain_one(
     while let Some((extent, sealed)) = journal.oldest_extent(partition.stream) {
         let kept = journal.stream_bytes(partition.stream).0;
         let end = Offset::from(extent.end);
-        // Never what may not be read yet.
+        // Never delete above the high watermark.
         if end > partition.high_watermark || end <= partition.log_start {
             break;
         }
         let is_old = end <= settled && is_too_old(partition, extent, now);
-        if !is_old && !is_too_much(partition, extent, sealed, kept) {
+        if !is_old && !exceeds_size(partition, extent, sealed, kept) {
             break;
         }
         journal.trim(partition.stream, extent.end)?;
@@ -156,8 +157,8 @@ fn retain_one(
     Ok((partition.log_start.0 - before.0) as u64)
 }
 
-/// Gives up the old records of an extent that is still written to. Kafka ends a segment after
-/// `segment.ms`; ours ends when it is full, and a slow topic's newest record is always young.
+/// Deletes expired records of the extent in the open segment. Kafka rolls after `segment.ms`, but
+/// our segments roll only when full, so a slow topic's extent never expires as a whole.
 fn trim_open(
     partition: &mut Partition,
     journal: &mut Journal,
@@ -167,7 +168,7 @@ fn trim_open(
     let Some(allowed) = partition.config.retention_ms else {
         return Ok(());
     };
-    // Spares the walk through the segment's rows: at most visits nothing has been here long enough.
+    // Skip the row scan in the common case that no record is past its grace period.
     if settled <= partition.log_start {
         return Ok(());
     }
@@ -175,7 +176,7 @@ fn trim_open(
     let Some(end) = journal.old_until(partition.stream, oldest_kept) else {
         return Ok(());
     };
-    // Never what may not be read yet.
+    // Never delete above the high watermark.
     let end = Offset::from(end).min(partition.high_watermark).min(settled);
     if end > partition.log_start {
         journal.trim(partition.stream, end.into())?;
@@ -184,18 +185,18 @@ fn trim_open(
     Ok(())
 }
 
-/// Whether an extent goes for its age, with the same rule by which Kafka lets go of a segment: all
-/// of it is older than `retention.ms`, and the newest extent goes, too.
+/// Returns whether the whole extent is older than `retention.ms`. As with Kafka's segments, this
+/// also applies to the newest one.
 fn is_too_old(partition: &Partition, extent: Extent, now: WallMs) -> bool {
     let allowed = partition.config.retention_ms;
     let age = now.0.saturating_sub(extent.time_max);
-    // Of a compacted partition nothing may be left there.
+    // Compaction may have emptied the extent.
     let is_older = |allowed| extent.bytes.0 == 0 || extent.time_max >= 0 && age > allowed;
     allowed.is_some_and(is_older)
 }
 
-/// Whether an extent goes for its size, likewise: at least `retention.bytes` remain without it.
-fn is_too_much(partition: &Partition, extent: Extent, sealed: bool, kept: u64) -> bool {
+/// Returns whether the extent is sealed and at least `retention.bytes` remain without it.
+fn exceeds_size(partition: &Partition, extent: Extent, sealed: bool, kept: u64) -> bool {
     let allowed = partition.config.retention_bytes;
     let remain = kept.saturating_sub(extent.bytes.0);
     sealed && allowed.is_some_and(|allowed| remain >= allowed)

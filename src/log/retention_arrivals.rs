@@ -1,33 +1,34 @@
-//! How long records have been here. Time alone would delete old records that were just copied
-//! before any consumer has come, so it deletes only what has been here for a while, too.
+//! Tracks how long records have been stored. Records copied in with old timestamps would expire
+//! before any consumer saw them, so time-based retention gives them a grace period.
 
 use super::offset::Offset;
 use crate::base::{Span, Ticks};
 
-/// Up to where a partition's records came long enough ago. The end of the partition is marked, and
-/// once that is long ago, all below the mark came before: 24 bytes a partition, and no record has
-/// to carry when it came. So a record waits for up to twice the time.
+/// The offset below which a partition's records are past their grace period.
+///
+/// The log end offset is sampled, and the sample takes effect one period later. This costs 24 bytes
+/// per partition and nothing per record, but a record waits for up to two periods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Arrivals {
     settled: Offset,
     marked: Offset,
-    /// Zero: no mark was set since the process started.
+    /// When `marked` was sampled, or zero before the first sample.
     marked_at: Ticks,
 }
 
 impl Arrivals {
-    /// No look at the partition has come before.
+    /// Returns whether no sample has been taken yet.
     pub fn is_new(&self) -> bool {
         self.marked_at == Ticks(0)
     }
 
-    /// The process found these: they came long before it started.
+    /// Exempts the records below `end`, which arrived long before startup, from the grace period.
     pub fn found(&mut self, end: Offset) {
         self.settled = end;
     }
 
-    /// Records below the offset that is returned have been here for `wait`, in a partition that
-    /// ends at `end` now.
+    /// Samples the log end offset `end`, and returns the offset below which records have been
+    /// stored for `wait`.
     pub fn settle(&mut self, end: Offset, wait: Span, now: Ticks) -> Offset {
         let is_new = self.is_new();
         if is_new || now.since(self.marked_at) >= wait {
@@ -47,9 +48,9 @@ mod tests {
     const WAIT: Span = Span::seconds(300);
 
     #[test]
-    fn every_record_stays_for_the_wait_and_goes_after_two_at_the_latest() {
+    fn every_record_is_kept_for_one_to_two_grace_periods() {
         let mut arrivals = Arrivals::default();
-        // A record a second, and a look every five.
+        // One record per second, and a check every five.
         for second in 1..10_000 {
             let (now, end) = (Ticks(0) + Span::seconds(second), Offset(second as i64));
             if second % 5 > 0 {
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_long_ago_need_not_wait() {
+    fn records_from_long_before_startup_get_no_grace_period() {
         let mut arrivals = Arrivals::default();
         assert!(arrivals.is_new());
         arrivals.found(Offset(7));

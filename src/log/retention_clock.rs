@@ -1,115 +1,116 @@
-//! The clock of retention: by which time records expire.
+//! The retention clock, which protects records against wall clock jumps.
 //!
-//! A wall clock that jumps forward by mistake would delete what is young. So where it is further on
-//! than the time that can have passed, retention goes by that time, until something has vouched for
-//! the wall clock for up to a minute; most mistakes are mended by then. What vouches:
+//! An erroneous forward jump would delete recent records. So while the wall clock is ahead of the
+//! time that can have elapsed, retention uses the elapsed time, until the new time has been
+//! confirmed for up to a minute. Most errors are corrected by then. Confirmation comes from:
 //!
-//! - **The kernel**, if it calls the clock synchronised. A clock that was set by hand is not, until
-//!   a time server has confirmed it.
-//! - **Producers**, whose new records carry times near it. One on another machine has a clock of
-//!   its own, which hardly makes the same mistake. One on this machine shares the clock and proves
-//!   less: only that the data goes by it, and by the data's own times the old records are old. So
-//!   a batch whose time is near the time that was believed instead outweighs them all. After a
-//!   start one batch and half a minute are enough, for a machine that was off explains the jump.
-//!   While the process runs its monotonic clock speaks against it, and it takes several batches.
+//! - **The kernel**, if it reports the clock as synchronised. A manually set clock is not, until a
+//!   time server confirms it.
+//! - **Producers**, if their new records have timestamps near the wall clock. A remote producer has
+//!   its own clock, which is unlikely to have the same error. A local one proves less: only that
+//!   the data uses this clock, by which the old records are old. So a single batch near the
+//!   previously trusted time overrides them all. After a restart, one batch and 30 seconds suffice,
+//!   since downtime explains the jump. While the process runs, the monotonic clock contradicts the
+//!   jump, so several batches are needed.
 //! - **Peers** whose clocks agree.
 
 use crate::base::{Now, Span, Ticks, WallMs};
 
-/// What each restart may add to the retention clock.
+/// The most that each restart may advance the retention clock without confirmation.
 const RESTART_ALLOWANCE_MS: i64 = 10 * 60 * 1_000;
-/// Times so close are of the same clock: batches may wait for a while before they are sent.
+/// The tolerance for matching a batch's timestamp to a clock. Batches may be sent with some delay.
 const NEAR_MS: i64 = 5 * 60 * 1_000;
-/// Rounding and leap seconds, which need no confirmation.
+/// The tolerance for rounding and leap seconds, which need no confirmation.
 const SLIGHT_MS: i64 = 1_000;
-/// A clock that moves by more against the monotonic one has jumped once more.
+/// The change against the monotonic clock that counts as another jump.
 const STEADY_MS: i64 = 60 * 1_000;
-/// How long something must vouch for a clock before it is believed.
-const VOUCHED: Span = Span::seconds(60);
-/// The same for producers, if the jump was there at the start.
-const VOUCHED_FROM_START: Span = Span::seconds(30);
-/// How often producers must have confirmed a jump that came while the process ran.
-const LOOKS_MIN: u32 = 3;
-/// A jump for which nothing has vouched by then is told.
-const PATIENCE: Span = Span::seconds(300);
+/// How long a wall clock jump must be confirmed before it is trusted.
+const CONFIRMATION: Span = Span::seconds(60);
+/// How long producers must confirm a jump that was already present at startup.
+const CONFIRMATION_AT_START: Span = Span::seconds(30);
+/// The number of checks in which producers must confirm a jump that happened at runtime.
+const CONFIRMATIONS_MIN: u32 = 3;
+/// The delay after which an unconfirmed jump is reported.
+const REPORT_DELAY: Span = Span::seconds(300);
 
-/// The clock of retention: wall time that can not be pushed forward. It is the smaller of the wall
-/// clock and what was last persisted plus the monotonic time run since, plus ten minutes for each
-/// restart, until something vouches for the wall clock.
+/// A wall clock for retention that does not follow unconfirmed forward jumps. It is capped at the
+/// last persisted time, plus the monotonic time since, plus ten minutes per restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionClock {
-    /// A time that was surely reached at `anchored`.
+    /// A wall time that had certainly been reached at `anchored`.
     reached: WallMs,
     anchored: Ticks,
-    /// How much further the wall clock may be without a doubt.
+    /// How far the wall clock may be ahead without needing confirmation.
     allowance_ms: i64,
-    doubt: Option<Doubt>,
+    jump: Option<SuspectJump>,
 }
 
 /// A reading of the retention clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetentionTime {
     pub at: WallMs,
-    /// How far the wall clock runs ahead, in milliseconds: more than ten minutes are a jump;
-    /// retention is held back until something vouches for the wall clock, or it is accepted.
+    /// How far the wall clock is ahead of `at`, in milliseconds. More than ten minutes is a jump,
+    /// which delays retention until it is confirmed or the operator accepts it.
     pub held_back_ms: i64,
     pub ticks: Ticks,
 }
 
-/// What was heard of the wall clock since the last look.
+/// Evidence about the wall clock's correctness, gathered since the last check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Witnesses {
-    /// The kernel calls it synchronised.
+pub struct ClockEvidence {
+    /// Whether the kernel reports the clock as synchronised.
     pub kernel: bool,
-    pub producers: Heard,
-    /// The clocks of other nodes agree with it. There are no other nodes yet.
+    pub producers: ProducerEvidence,
+    /// Whether the clocks of other nodes agree with the wall clock. The broker never sets this yet.
     pub peers: bool,
 }
 
-/// What the times of new batches say of the wall clock.
+/// Evidence about the wall clock from the timestamps of new batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
-    /// One was near it.
+pub struct ProducerEvidence {
+    /// Whether a batch's timestamp was near the wall clock.
     pub agrees: bool,
-    /// One was near the time that is believed instead.
+    /// Whether a batch's timestamp was near the previously trusted time instead.
     pub disagrees: bool,
 }
 
-/// A look at the wall clock brought something to tell.
+/// An event from checking the wall clock, for the caller to report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockNews {
-    /// Retention goes by it from now on, because of this: to be noted, so that every shard follows.
+pub enum ClockEvent {
+    /// The wall clock is trusted again, for the given reason. The caller must persist the time, so
+    /// that every shard follows.
     Believed {
         ahead_ms: i64,
         because: &'static str,
     },
-    /// It has jumped forward, and nothing vouches for it. Told once for each jump.
+    /// The wall clock has jumped forward without confirmation. Reported once per jump.
     Jumped { ahead_ms: i64 },
 }
 
-/// A wall clock that is elsewhere than the time run explains.
+/// A wall clock offset that elapsed time does not explain and that is not yet confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Doubt {
+struct SuspectJump {
     ahead_ms: i64,
     since: Ticks,
-    /// It was there when the process started.
+    /// Whether the jump was already present at startup.
     from_start: bool,
-    /// Since when producers have agreed with the clock, and at how many looks some did.
+    /// When producers first agreed with the wall clock, and in how many checks they have.
     agreed: Option<Ticks>,
-    looks: u32,
-    told: bool,
+    confirmations: u32,
+    reported: bool,
 }
 
-/// Asks new batches what time it is, while the wall clock is in doubt.
+/// A sampler of new batches' timestamps, active while a jump is unconfirmed. `heard` holds the
+/// result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Inquiry {
+pub struct TimestampSampler {
     ahead_ms: i64,
-    pub heard: Heard,
+    pub heard: ProducerEvidence,
 }
 
-impl Inquiry {
-    /// A batch has come whose largest time is `time`.
-    pub fn hear(&mut self, time: i64, wall: WallMs) {
+impl TimestampSampler {
+    /// Records the largest timestamp of a new batch.
+    pub fn observe(&mut self, time: i64, wall: WallMs) {
         let near = |clock: i64| clock.saturating_sub(time).saturating_abs() < NEAR_MS;
         if near(wall.0) {
             self.heard.agrees = true;
@@ -120,20 +121,20 @@ impl Inquiry {
 }
 
 impl RetentionClock {
-    /// The clock after a start. `persisted` is the last reading that was made durable; None on the
-    /// first start. `accepted` is the wall clock at the moment when the operator said that it was
-    /// right (`thalweg doctor --accept-clock`): surely reached, as if it had been persisted.
+    /// Creates the clock at startup. `persisted` is the last durable reading, or `None` on the
+    /// first start. `accepted` is the wall time that the operator confirmed with `thalweg doctor
+    /// --accept-clock`, which counts as persisted.
     pub fn started(persisted: Option<WallMs>, accepted: Option<WallMs>, now: Now) -> Self {
         let reached = persisted.map(|at| at.max(accepted.unwrap_or(at)));
         let mut clock = Self {
             reached: reached.unwrap_or(now.wall),
             anchored: now.ticks,
             allowance_ms: reached.map_or(0, |_| RESTART_ALLOWANCE_MS),
-            doubt: None,
+            jump: None,
         };
-        clock.look(now);
-        if let Some(doubt) = &mut clock.doubt {
-            doubt.from_start = true;
+        clock.detect_jump(now);
+        if let Some(jump) = &mut clock.jump {
+            jump.from_start = true;
         }
         clock
     }
@@ -147,113 +148,118 @@ impl RetentionClock {
         }
     }
 
-    /// The time that was surely reached by now: to be persisted. It does not go back with the wall
-    /// clock, or that would have jumped when it returns.
+    /// Returns the time that has certainly been reached, for persisting. It does not follow the
+    /// wall clock backwards, or that clock's correction would look like a jump.
     pub fn reached(&self, now: Ticks) -> WallMs {
         let Span(run_nanos) = now.since(self.anchored);
         let run_ms = (run_nanos / 1_000_000) as i64;
         WallMs(self.reached.0.saturating_add(run_ms))
     }
 
-    /// What new batches are to be asked, if the wall clock is in doubt.
-    pub fn inquiry(&self) -> Option<Inquiry> {
-        self.doubt.map(|doubt| Inquiry {
-            ahead_ms: doubt.ahead_ms,
-            heard: Heard::default(),
+    /// Returns a sampler for batch timestamps if a jump is unconfirmed.
+    pub fn sampler(&self) -> Option<TimestampSampler> {
+        self.jump.map(|jump| TimestampSampler {
+            ahead_ms: jump.ahead_ms,
+            heard: ProducerEvidence::default(),
         })
     }
 
-    /// Weighs what was heard since the last call. Call it every few seconds.
-    pub fn judge(&mut self, now: Now, witnesses: &Witnesses) -> Option<ClockNews> {
-        self.look(now);
-        let doubt = self.doubt.as_mut()?;
-        let ahead_ms = doubt.ahead_ms;
-        if let Some(because) = doubt.weigh(now.ticks, witnesses) {
-            self.believe(now);
-            return Some(ClockNews::Believed { ahead_ms, because });
+    /// Checks the wall clock against the evidence gathered since the last call. Call every few
+    /// seconds.
+    pub fn check(&mut self, now: Now, evidence: &ClockEvidence) -> Option<ClockEvent> {
+        self.detect_jump(now);
+        let jump = self.jump.as_mut()?;
+        let ahead_ms = jump.ahead_ms;
+        if let Some(because) = jump.confirm(now.ticks, evidence) {
+            self.trust(now);
+            return Some(ClockEvent::Believed { ahead_ms, because });
         }
-        let is_due = now.ticks.since(doubt.since) >= PATIENCE && !doubt.told;
+        let is_due = now.ticks.since(jump.since) >= REPORT_DELAY && !jump.reported;
         if is_due && ahead_ms > RESTART_ALLOWANCE_MS {
-            doubt.told = true;
-            return Some(ClockNews::Jumped { ahead_ms });
+            jump.reported = true;
+            return Some(ClockEvent::Jumped { ahead_ms });
         }
         None
     }
 
-    /// `at` was noted: another shard may have come to believe the wall clock.
-    pub fn noted(&mut self, at: WallMs, now: Now) -> Option<ClockNews> {
-        let ahead_ms = self.doubt?.ahead_ms;
+    /// Applies a newly persisted time, which shows whether another shard now trusts the wall clock.
+    pub fn noted(&mut self, at: WallMs, now: Now) -> Option<ClockEvent> {
+        let ahead_ms = self.jump?.ahead_ms;
         let from = |clock: WallMs| clock.0.saturating_sub(at.0).saturating_abs();
         if from(now.wall) >= from(self.reached(now.ticks)) {
             return None;
         }
-        self.believe(now);
-        let because = "another core has heard what vouches for it";
-        Some(ClockNews::Believed { ahead_ms, because })
+        self.trust(now);
+        let because = "another shard has confirmed it";
+        Some(ClockEvent::Believed { ahead_ms, because })
     }
 
-    /// Compares the wall clock with the time run.
-    fn look(&mut self, now: Now) {
+    /// Compares the wall clock with the elapsed monotonic time.
+    fn detect_jump(&mut self, now: Now) {
         let ahead_ms = now.wall.0.saturating_sub(self.reached(now.ticks).0);
         if (1..=self.allowance_ms).contains(&ahead_ms) {
             self.allowance_ms -= ahead_ms;
-            self.believe(now);
+            self.trust(now);
         } else if (-RESTART_ALLOWANCE_MS..=self.allowance_ms + SLIGHT_MS).contains(&ahead_ms) {
-            self.doubt = None;
+            self.jump = None;
         } else {
-            let is_same = |doubt: &Doubt| {
-                doubt.ahead_ms.saturating_sub(ahead_ms).saturating_abs() < STEADY_MS
+            let is_same = |jump: &SuspectJump| {
+                jump.ahead_ms.saturating_sub(ahead_ms).saturating_abs() < STEADY_MS
             };
-            let known = self.doubt.filter(is_same);
-            self.doubt = Some(known.unwrap_or(Doubt::new(ahead_ms, now.ticks)));
+            let known = self.jump.filter(is_same);
+            self.jump = Some(known.unwrap_or(SuspectJump::new(ahead_ms, now.ticks)));
         }
     }
 
-    fn believe(&mut self, now: Now) {
+    fn trust(&mut self, now: Now) {
         (self.reached, self.anchored) = (now.wall, now.ticks);
-        self.doubt = None;
+        self.jump = None;
     }
 }
 
-impl Doubt {
+impl SuspectJump {
     fn new(ahead_ms: i64, since: Ticks) -> Self {
         Self {
             ahead_ms,
             since,
             from_start: false,
             agreed: None,
-            looks: 0,
-            told: false,
+            confirmations: 0,
+            reported: false,
         }
     }
 
-    /// Why the wall clock is to be believed, if it is.
-    fn weigh(&mut self, now: Ticks, witnesses: &Witnesses) -> Option<&'static str> {
-        if witnesses.producers.disagrees {
-            (self.agreed, self.looks) = (None, 0);
-        } else if witnesses.producers.agrees {
+    /// Adds new evidence, and returns the reason to trust the wall clock if there now is one.
+    fn confirm(&mut self, now: Ticks, evidence: &ClockEvidence) -> Option<&'static str> {
+        if evidence.producers.disagrees {
+            (self.agreed, self.confirmations) = (None, 0);
+        } else if evidence.producers.agrees {
             self.agreed.get_or_insert(now);
-            self.looks += 1;
+            self.confirmations += 1;
         }
-        let is_long = |since: Ticks| now.since(since) >= VOUCHED;
-        if witnesses.kernel && is_long(self.since) {
+        let is_long = |since: Ticks| now.since(since) >= CONFIRMATION;
+        if evidence.kernel && is_long(self.since) {
             return Some("the kernel calls it synchronised");
         }
-        if witnesses.peers && is_long(self.since) {
+        if evidence.peers && is_long(self.since) {
             return Some("the clocks of other nodes agree with it");
         }
         let first = self.agreed?;
         let agreed = match self.from_start {
-            true => now.since(first) >= VOUCHED_FROM_START,
-            // The last of several comes a minute after the first.
-            false => witnesses.producers.agrees && self.looks >= LOOKS_MIN && is_long(first),
+            true => now.since(first) >= CONFIRMATION_AT_START,
+            // The last of several confirmations must come a minute after the first.
+            false => {
+                evidence.producers.agrees
+                    && self.confirmations >= CONFIRMATIONS_MIN
+                    && is_long(first)
+            }
         };
         agreed.then_some("producers write records with times near it")
     }
 }
 
 impl RetentionTime {
-    /// True when the wall clock has jumped, by more than restarts and clock drift explain.
+    /// Returns whether the wall clock has jumped by more than restarts and drift explain.
     pub fn is_jump(&self) -> bool {
         self.held_back_ms > RESTART_ALLOWANCE_MS
     }

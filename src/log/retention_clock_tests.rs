@@ -5,22 +5,22 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const WEEKEND_MS: i64 = 48 * HOUR_MS;
 const YEAR_MS: i64 = 8_760 * HOUR_MS;
-/// How often a shard looks.
-const LOOK: Span = Span::seconds(5);
+/// The interval at which a shard checks the clock.
+const CHECK_INTERVAL: Span = Span::seconds(5);
 
-const NOTHING: Witnesses = Witnesses {
+const NOTHING: ClockEvidence = ClockEvidence {
     kernel: false,
-    producers: Heard {
+    producers: ProducerEvidence {
         agrees: false,
         disagrees: false,
     },
     peers: false,
 };
-const KERNEL: Witnesses = Witnesses {
+const KERNEL: ClockEvidence = ClockEvidence {
     kernel: true,
     ..NOTHING
 };
-const PEERS: Witnesses = Witnesses {
+const PEERS: ClockEvidence = ClockEvidence {
     peers: true,
     ..NOTHING
 };
@@ -32,25 +32,25 @@ fn at(ticks_ms: u64, wall: i64) -> Now {
     }
 }
 
-/// A broker's clocks, and what it has been told of them.
+/// A broker's clocks and the clock events reported so far.
 struct World {
     now: Now,
     clock: RetentionClock,
-    news: Vec<ClockNews>,
+    events: Vec<ClockEvent>,
 }
 
 impl World {
-    /// Its first start, at a time that is right.
+    /// Simulates a first start with a correct wall clock.
     fn new() -> Self {
         let now = at(7, 50 * YEAR_MS);
         Self {
             now,
             clock: RetentionClock::started(None, None, now),
-            news: Vec::new(),
+            events: Vec::new(),
         }
     }
 
-    /// The process ends, and starts again after `off_ms`. What it had noted was up to date.
+    /// Restarts the process after `off_ms` of downtime, with an up-to-date persisted time.
     fn restart_after(&mut self, off_ms: i64) {
         let persisted = self.clock.reached(self.now.ticks);
         self.now = at(11, self.now.wall.0 + off_ms);
@@ -61,20 +61,20 @@ impl World {
         self.now.wall.0 += by_ms;
     }
 
-    /// Time passes. `batches` are the times of the batches that come within each look, by the wall
-    /// clock, in milliseconds.
-    fn pass(&mut self, seconds: i64, witnesses: Witnesses, batches: &[i64]) {
+    /// Advances time. `batches` are the timestamps produced in each interval, in milliseconds
+    /// relative to the wall clock.
+    fn pass(&mut self, seconds: i64, evidence: ClockEvidence, batches: &[i64]) {
         for _ in 0..seconds / 5 {
-            let mut witnesses = witnesses;
-            if let Some(mut inquiry) = self.clock.inquiry() {
+            let mut evidence = evidence;
+            if let Some(mut sampler) = self.clock.sampler() {
                 for time in batches {
-                    inquiry.hear(self.now.wall.0 + time, self.now.wall);
+                    sampler.observe(self.now.wall.0 + time, self.now.wall);
                 }
-                witnesses.producers = inquiry.heard;
+                evidence.producers = sampler.heard;
             }
-            self.now.ticks = self.now.ticks + LOOK;
+            self.now.ticks = self.now.ticks + CHECK_INTERVAL;
             self.now.wall.0 += 5_000;
-            self.news.extend(self.clock.judge(self.now, &witnesses));
+            self.events.extend(self.clock.check(self.now, &evidence));
         }
     }
 
@@ -82,9 +82,9 @@ impl World {
         self.now.wall.0 - self.clock.read(self.now).at.0
     }
 
-    fn is_told(&self) -> usize {
-        let is_jump = |news: &&ClockNews| matches!(news, ClockNews::Jumped { .. });
-        self.news.iter().filter(is_jump).count()
+    fn jumps_reported(&self) -> usize {
+        let is_jump = |events: &&ClockEvent| matches!(events, ClockEvent::Jumped { .. });
+        self.events.iter().filter(is_jump).count()
     }
 }
 
@@ -138,7 +138,7 @@ fn an_acceptance_holds_for_the_jump_before_it_and_for_no_later_one() {
 }
 
 #[test]
-fn a_clock_that_was_set_right_after_a_restart_is_believed() {
+fn a_clock_corrected_after_a_restart_is_trusted() {
     let before = WallMs(1_000 * HOUR_MS);
     let clock = RetentionClock::started(Some(before), None, at(0, 0));
 
@@ -162,27 +162,31 @@ fn after_a_weekend_off_one_batch_and_half_a_minute_are_enough() {
     world.pass(10, NOTHING, &[]);
 
     assert_eq!(world.lag_ms(), 0);
-    assert_eq!(world.is_told(), 0, "{:?}", world.news);
+    assert_eq!(world.jumps_reported(), 0, "{:?}", world.events);
     world.restart_after(1_000);
     assert_eq!(world.lag_ms(), 0, "what is believed stays so");
 }
 
 #[test]
-fn the_kernel_and_peers_vouch_for_a_clock_once_it_has_held_for_a_minute() {
-    for witnesses in [KERNEL, PEERS] {
+fn the_kernel_or_peers_confirm_a_jump_after_one_minute() {
+    for evidence in [KERNEL, PEERS] {
         let mut world = World::new();
         world.jump(WEEKEND_MS);
 
-        world.pass(60, witnesses, &[]);
-        assert!(world.lag_ms() > 0, "such a mistake may be mended soon");
-        world.pass(10, witnesses, &[]);
+        world.pass(60, evidence, &[]);
+        assert!(world.lag_ms() > 0, "the error may still be corrected");
+        world.pass(10, evidence, &[]);
 
-        assert_eq!((world.lag_ms(), world.is_told()), (0, 0), "{witnesses:?}");
+        assert_eq!(
+            (world.lag_ms(), world.jumps_reported()),
+            (0, 0),
+            "{evidence:?}"
+        );
     }
 }
 
 #[test]
-fn a_jump_for_which_nothing_vouches_is_held_back_and_told_once() {
+fn an_unconfirmed_jump_delays_retention_and_is_reported_once() {
     for is_start in [true, false] {
         let mut world = World::new();
         match is_start {
@@ -190,12 +194,12 @@ fn a_jump_for_which_nothing_vouches_is_held_back_and_told_once() {
             false => world.jump(WEEKEND_MS),
         }
 
-        // Old records speak for no clock.
+        // Old timestamps match neither clock.
         world.pass(24 * 3_600, NOTHING, &[-YEAR_MS, -HOUR_MS]);
 
         assert!(world.lag_ms() > WEEKEND_MS - HOUR_MS);
-        assert_eq!(world.news.len(), 1, "{:?}", world.news);
-        assert_eq!(world.is_told(), 1);
+        assert_eq!(world.events.len(), 1, "{:?}", world.events);
+        assert_eq!(world.jumps_reported(), 1);
     }
 }
 
@@ -210,11 +214,11 @@ fn while_the_process_runs_one_batch_proves_nothing_and_several_over_a_minute_do(
     assert!(world.lag_ms() > 0);
     world.pass(10, NOTHING, &[0]);
 
-    assert_eq!((world.lag_ms(), world.is_told()), (0, 0));
+    assert_eq!((world.lag_ms(), world.jumps_reported()), (0, 0));
 }
 
 #[test]
-fn producers_that_go_by_the_time_before_the_jump_outweigh_those_who_share_the_clock() {
+fn producers_on_the_old_time_override_producers_that_share_the_jumped_clock() {
     for is_start in [true, false] {
         let mut world = World::new();
         match is_start {
@@ -228,12 +232,12 @@ fn producers_that_go_by_the_time_before_the_jump_outweigh_those_who_share_the_cl
         }
 
         assert!(world.lag_ms() > YEAR_MS - HOUR_MS);
-        assert_eq!(world.is_told(), 1);
+        assert_eq!(world.jumps_reported(), 1);
     }
 }
 
 #[test]
-fn a_backlog_that_begins_where_the_machine_went_off_delays_the_belief_only() {
+fn a_backlog_from_the_time_of_shutdown_only_delays_confirmation() {
     let mut world = World::new();
     world.restart_after(WEEKEND_MS);
 
@@ -244,7 +248,7 @@ fn a_backlog_that_begins_where_the_machine_went_off_delays_the_belief_only() {
 }
 
 #[test]
-fn a_clock_that_jumps_again_must_be_vouched_for_again() {
+fn a_second_jump_needs_a_new_confirmation() {
     let mut world = World::new();
     world.jump(WEEKEND_MS);
     world.pass(50, NOTHING, &[0]);
@@ -255,12 +259,12 @@ fn a_clock_that_jumps_again_must_be_vouched_for_again() {
         "the old evidence was for another time"
     );
     world.pass(300, NOTHING, &[]);
-    assert_eq!(world.is_told(), 1);
+    assert_eq!(world.jumps_reported(), 1);
 
     world.jump(WEEKEND_MS);
     world.pass(310, NOTHING, &[]);
 
-    assert_eq!(world.is_told(), 2, "each jump is told");
+    assert_eq!(world.jumps_reported(), 2, "each jump is reported");
     world.pass(90, NOTHING, &[0]);
     assert_eq!(world.lag_ms(), 0);
 }
@@ -278,11 +282,11 @@ fn a_clock_that_went_back_and_returns_has_not_jumped_even_over_a_restart() {
     world.jump(YEAR_MS);
     world.pass(5, NOTHING, &[]);
 
-    assert_eq!((world.lag_ms(), world.news.len()), (0, 0));
+    assert_eq!((world.lag_ms(), world.events.len()), (0, 0));
 }
 
 #[test]
-fn who_started_in_the_future_is_guarded_again_once_the_clock_is_right() {
+fn a_broker_started_with_a_future_time_is_protected_again_after_a_correction() {
     let mut world = World::new();
     world.jump(YEAR_MS);
     world.restart_after(0);
@@ -297,7 +301,7 @@ fn who_started_in_the_future_is_guarded_again_once_the_clock_is_right() {
 }
 
 #[test]
-fn other_shards_follow_what_one_has_noted_and_a_usual_note_changes_nothing() {
+fn other_shards_follow_a_persisted_confirmation_but_not_a_routine_update() {
     let mut world = World::new();
     world.restart_after(WEEKEND_MS);
     let mut other = world.clock;
@@ -316,14 +320,14 @@ fn other_shards_follow_what_one_has_noted_and_a_usual_note_changes_nothing() {
     assert_eq!(other.noted(noted, world.now), None);
 }
 
-/// Whatever the wall clock does: with producers whose clocks are right, retention never runs far
-/// ahead of the true time, and goes by the wall clock soon after that is right.
+/// If producers have correct clocks, retention never runs far ahead of the true time, and follows
+/// the wall clock soon after that is corrected.
 #[test]
-fn with_honest_producers_no_jump_deletes_and_none_holds_up_for_good() {
+fn with_correct_producer_clocks_no_jump_deletes_early_or_stalls_retention() {
     let mut random = Random::for_fuzz("retention clock");
     for round in 0..300 {
         let mut world = World::new();
-        // How far the wall clock is from the truth.
+        // The wall clock's error.
         let (mut error_ms, mut restarts) = (0, 0);
         for _ in 0..random.below(12) {
             let wrong = random.below(3 * YEAR_MS as u64) as i64 - YEAR_MS;
@@ -343,10 +347,10 @@ fn with_honest_producers_no_jump_deletes_and_none_holds_up_for_good() {
                 let truth: &[i64] = if random.one_in(2) { &[-error_ms] } else { &[] };
                 world.pass(5, NOTHING, truth);
                 let ahead = world.clock.read(world.now).at.0 - (world.now.wall.0 - error_ms);
-                let most = NEAR_MS + (restarts + 1) * RESTART_ALLOWANCE_MS;
+                let max = NEAR_MS + (restarts + 1) * RESTART_ALLOWANCE_MS;
                 assert!(
-                    ahead <= most,
-                    "round {round}: {ahead} ms ahead, {most} may be"
+                    ahead <= max,
+                    "round {round}: {ahead} ms ahead, {max} may be"
                 );
             }
         }

@@ -6,21 +6,21 @@ use crate::log::{LeaderEpoch, OffsetSpec};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// `log.retention.check.interval.ms`
+/// The default `log.retention.check.interval.ms`.
 const ROUND: Span = Span::seconds(300);
 
-/// Applies retention as if the clock showed `wall`, to records that have been here for long.
+/// Lets the grace period pass, then applies retention at the time `wall`.
 fn retain(world: &mut World, wall: i64) -> u64 {
     let mut removed = 0;
     for _ in 0..2 {
-        removed += look(world, 0);
+        removed += check_once(world, 0);
         world.now.ticks = world.now.ticks + ROUND;
     }
-    removed + look(world, wall)
+    removed + check_once(world, wall)
 }
 
-/// One look of retention, as if the clock showed `wall`.
-fn look(world: &mut World, wall: i64) -> u64 {
+/// Runs one retention check at the time `wall`.
+fn check_once(world: &mut World, wall: i64) -> u64 {
     let time = RetentionTime {
         at: WallMs(wall),
         held_back_ms: 0,
@@ -30,7 +30,7 @@ fn look(world: &mut World, wall: i64) -> u64 {
     removed.expect("retention runs")
 }
 
-/// Fills about `segments` segments of the journal with batches whose times count up from 0.
+/// Returns a partition with `batches` batches of 30 KB, whose timestamps count up from 0.
 fn filled(overrides: &[(&str, &str)], batches: i64) -> World {
     let mut world = World::with(overrides);
     for n in 0..batches {
@@ -43,7 +43,7 @@ fn filled(overrides: &[(&str, &str)], batches: i64) -> World {
 }
 
 #[test]
-fn extents_go_whole_once_all_of_them_is_too_old() {
+fn a_sealed_extent_is_deleted_once_all_its_records_have_expired() {
     let mut world = filled(&[("retention.ms", "1000")], 20);
     let (extent, sealed) = world.journal.oldest_extent(P).expect("an extent");
     assert!(sealed && extent.end.0 < 19, "{extent:?}");
@@ -59,7 +59,7 @@ fn extents_go_whole_once_all_of_them_is_too_old() {
 }
 
 #[test]
-fn the_newest_extent_goes_too_when_it_is_too_old_and_offsets_go_on() {
+fn the_newest_extent_also_expires_and_offsets_continue() {
     let mut world = filled(&[("retention.ms", "1000")], 20);
 
     assert_eq!(retain(&mut world, 1_020), 20);
@@ -106,7 +106,7 @@ fn old_records_before_young_ones_are_kept_until_they_are_visible() {
 }
 
 #[test]
-fn by_size_the_oldest_go_as_long_as_enough_remains() {
+fn size_retention_deletes_the_oldest_extents_while_enough_bytes_remain() {
     let keep = 300_000;
     let mut world = filled(
         &[
@@ -126,7 +126,7 @@ fn by_size_the_oldest_go_as_long_as_enough_remains() {
 }
 
 #[test]
-fn what_is_not_visible_yet_is_never_given_up() {
+fn records_above_the_high_watermark_are_never_deleted() {
     let mut world = World::with(&[("retention.ms", "1")]);
     world.append(&batch(&[5])).expect("appended");
 
@@ -136,7 +136,7 @@ fn what_is_not_visible_yet_is_never_given_up() {
 }
 
 #[test]
-fn for_ever_and_compacted_topics_keep_everything() {
+fn unlimited_retention_and_compacted_topics_delete_nothing() {
     for kept in [("retention.ms", "-1"), ("cleanup.policy", "compact")] {
         let mut world = World::with(&[]);
         world.append(&batch(&[5])).expect("appended");
@@ -150,11 +150,11 @@ fn for_ever_and_compacted_topics_keep_everything() {
 }
 
 #[test]
-fn a_topic_that_is_compacted_and_deletes_gives_up_what_is_too_old_and_too_much() {
+fn a_compact_and_delete_topic_applies_time_and_size_retention() {
     let with = |key, value| {
         let mut world = filled(&[], 20);
-        let own = config(&[("cleanup.policy", "compact,delete"), (key, value)]);
-        world.partitions.configure(P, LeaderEpoch(0), own);
+        let configured = config(&[("cleanup.policy", "compact,delete"), (key, value)]);
+        world.partitions.configure(P, LeaderEpoch(0), configured);
         world
     };
 
@@ -164,7 +164,7 @@ fn a_topic_that_is_compacted_and_deletes_gives_up_what_is_too_old_and_too_much()
 }
 
 #[test]
-fn retention_comes_round_to_every_partition() {
+fn retention_eventually_visits_every_partition() {
     let mut world = World::with(&[("retention.ms", "1")]);
     for n in 30..60 {
         world.create(StreamId(n), &[("retention.ms", "1")]);
@@ -176,7 +176,7 @@ fn retention_comes_round_to_every_partition() {
 
     let mut removed = 0;
     for _ in 0..8 {
-        removed += look(&mut world, HOUR_MS);
+        removed += check_once(&mut world, HOUR_MS);
         world.now.ticks = world.now.ticks + ROUND;
     }
 
@@ -184,8 +184,8 @@ fn retention_comes_round_to_every_partition() {
 }
 
 #[test]
-fn old_records_that_were_copied_here_stay_for_a_round_and_go_after_two() {
-    // Nothing is deleted for its time before the smaller of retention.ms and the interval.
+fn records_with_old_timestamps_are_kept_for_one_to_two_grace_periods() {
+    // The grace period is the smaller of retention.ms and the check interval.
     for (kept_ms, wait) in [("86400000", ROUND), ("20000", Span::seconds(20))] {
         let mut world = World::with(&[("retention.ms", kept_ms)]);
         let (wall, mut came) = (world.now.wall.0, world.now.ticks);
@@ -194,7 +194,7 @@ fn old_records_that_were_copied_here_stay_for_a_round_and_go_after_two() {
             world.flush();
             came = world.now.ticks;
             let mut stayed = Span(0);
-            while look(&mut world, wall) == 0 {
+            while check_once(&mut world, wall) == 0 {
                 world.now.ticks = world.now.ticks + Span::seconds(5);
                 stayed = world.now.ticks.since(came);
                 assert!(stayed <= Span(2 * wait.0 + 10_000_000_000), "{stayed:?}");
@@ -206,7 +206,7 @@ fn old_records_that_were_copied_here_stay_for_a_round_and_go_after_two() {
 }
 
 #[test]
-fn what_was_here_long_before_a_start_goes_at_once_and_the_rest_waits_anew() {
+fn after_a_restart_only_recent_records_get_a_new_grace_period() {
     let mut world = World::with(&[]);
     for epoch in 1..4 {
         world.partitions.begin_epoch(LeaderEpoch(epoch));
@@ -218,22 +218,22 @@ fn what_was_here_long_before_a_start_goes_at_once_and_the_rest_waits_anew() {
 
     world.partitions.found_old(LeaderEpoch(3));
 
-    assert_eq!(look(&mut world, wall), 2);
-    assert_eq!(look(&mut world, wall), 0);
+    assert_eq!(check_once(&mut world, wall), 2);
+    assert_eq!(check_once(&mut world, wall), 0);
     world.now.ticks = world.now.ticks + ROUND;
-    assert_eq!(look(&mut world, wall), 1);
+    assert_eq!(check_once(&mut world, wall), 1);
 }
 
 #[test]
-fn size_and_deletions_wait_for_nothing() {
+fn size_retention_and_delete_records_have_no_grace_period() {
     let mut world = filled(&[("retention.bytes", "300000")], 40);
-    assert!(look(&mut world, 0) > 0);
+    assert!(check_once(&mut world, 0) > 0);
 
     assert_eq!(world.trim(None), Ok(Offset(40)));
 }
 
 #[test]
-fn among_many_partitions_those_that_keep_little_come_more_often() {
+fn partitions_with_short_retention_are_checked_more_often() {
     let mut world = World::with(&[]);
     for n in 30..1_030 {
         world.create(StreamId(n), &[]);
@@ -247,19 +247,19 @@ fn among_many_partitions_those_that_keep_little_come_more_often() {
 
     let mut removed = 0;
     for _ in 0..5 {
-        removed += look(&mut world, wall);
+        removed += check_once(&mut world, wall);
         world.now.ticks = world.now.ticks + Span::seconds(5);
     }
 
     assert_eq!(removed, 1);
-    // One that keeps more again is like the others.
+    // Raising the retention returns the partition to the normal schedule.
     world.partitions.configure(P, LeaderEpoch(0), config(&[]));
-    look(&mut world, wall);
-    assert!(world.partitions.brief.is_empty());
+    check_once(&mut world, wall);
+    assert!(world.partitions.short_retention.is_empty());
 }
 
 #[test]
-fn records_without_times_expire_by_when_they_came() {
+fn records_without_timestamps_expire_by_append_time() {
     let mut world = World::with(&[("retention.ms", "1000")]);
     world.append(&batch(&[-1, -1])).expect("appended");
     world.flush();
@@ -269,7 +269,7 @@ fn records_without_times_expire_by_when_they_came() {
     assert_eq!(retain(&mut world, came + 1_001), 2);
 }
 
-/// Of the batches of one record each that the partition had, the first is lost.
+/// Returns a partition with one batch per value, the first of which is lost to corruption.
 fn without_its_first(values: &[&[u8]]) -> World {
     let mut world = World::with(&[]);
     for value in values {
@@ -285,7 +285,7 @@ fn without_its_first(values: &[&[u8]]) -> World {
 }
 
 #[test]
-fn retention_and_deletions_pass_a_lost_beginning_and_nothing_else_does() {
+fn only_retention_and_delete_records_advance_the_log_start_past_lost_records() {
     const YEAR_MS: i64 = 8_760 * HOUR_MS;
     let ways: [fn(&mut World); 2] = [
         |world| assert_eq!(world.trim(Some(1)), Ok(Offset(1))),
@@ -316,9 +316,9 @@ fn retention_and_deletions_pass_a_lost_beginning_and_nothing_else_does() {
     }
 }
 
-/// Its own clock or disk may be another: what is given up, the leader says.
+/// A follower's clock and segments may differ, so the leader decides what is deleted.
 #[test]
-fn a_replica_gives_up_nothing_by_itself_unless_it_leads() {
+fn only_the_leader_applies_retention() {
     let set = crate::log::SetNumber(1);
     let mut world = filled(&[("retention.ms", "1000")], 20);
     world.partitions.enter_set(P, set);

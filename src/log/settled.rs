@@ -1,32 +1,33 @@
-//! What one look at the journal's progress let happen.
+//! The completions that result from the journal's and replicas' progress.
 
 use super::offset::{AckToken, FetchToken, Offset, WatchToken};
 use crate::journal::StreamId;
 
-/// Filled by `Partitions::settle`; the caller drains and reuses it.
+/// Completed requests and partition changes. `Partitions::settle` fills it; the caller drains and
+/// reuses it.
 #[derive(Debug, Default)]
 pub struct Settled {
-    /// Changes that are now durable as far as their topic asks; answer them. In the order in which
-    /// they were made, except between topics of different durability.
+    /// Changes that are now as durable as their topic requires and can be acknowledged. In append
+    /// order, except across topics of different durability.
     pub acked: Vec<AckToken>,
-    /// Fetches that waited and now have what they asked for, or whose partition changed under
-    /// them: plan them again and answer. They are forgotten here.
+    /// Fetches that now have enough data or whose partition changed. They are no longer waiting,
+    /// and must be planned again and completed.
     pub woken: Vec<FetchToken>,
-    /// Partitions whose high watermark moved, with repetitions.
+    /// Partitions whose high watermark advanced, possibly with duplicates.
     pub advanced: Vec<StreamId>,
-    /// Transactions whose markers are now as durable.
+    /// Transactions whose markers are now below the high watermark.
     pub decided: Vec<Decided>,
-    /// Watched streams that changed: their end, their start or their leader. Those watches are
-    /// over.
+    /// Watched partitions whose high watermark, log start or leader changed. These watches have
+    /// ended.
     pub changed: Vec<(WatchToken, StreamId)>,
 }
 
-/// The end of a producer's transaction in one partition.
+/// The outcome of a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decided {
     pub stream: StreamId,
     pub producer: i64,
-    /// Its marker.
+    /// The offset of the transaction marker.
     pub marker: Offset,
     pub commits: bool,
 }

@@ -1,28 +1,28 @@
-//! A partition's state as bytes, for the journal's checkpoints.
+//! The encoding of a partition's state for journal checkpoints.
 //!
 //! Little-endian: version u8; the number of leader epochs u16, each epoch i32 and start i64; the
-//! number of producers u32, each id i64, epoch i16, batches u8, each batch base sequence i32,
-//! count u32, base offset i64, append time i64. Log start and end are the journal's to keep.
+//! number of producers u32, each id i64, epoch i16, batches u8, each batch base sequence i32, count
+//! u32, base offset i64, append time i64. The journal stores the log start and end offsets.
 //!
-//! Version 2 is that of partitions that had transactions: each producer has the coordinator's
-//! epoch, i32, behind its own, and three lists follow, each with its number u32: open transactions
-//! (producer i64, first offset i64), ended ones (the same, the marker's offset i64, commits u8),
-//! and aborted ones (producer i64, first and last offset i64).
+//! Version 2 is used for partitions that had transactions. Each producer's epoch is followed by the
+//! coordinator epoch i32. Three lists follow, each with its length u32: open transactions (producer
+//! i64, first offset i64), ended ones (the same, marker offset i64, commits u8), and aborted ones
+//! (producer i64, first and last offset i64).
 //!
-//! Of a compacted partition 8 bytes may follow: the first offset that was in no round, or 0 while
-//! a resync is unfinished.
+//! A compacted partition may add 8 bytes: the first dirty offset, or 0 while a resync is
+//! unfinished.
 
 use super::epochs::Epochs;
 use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
-use super::producers::{Kept, Producers, Restored};
+use super::producers::{CachedBatch, Producers, Restored};
 use super::transactions::{Aborted, Ended, Open, Transactions};
 use crate::base::Ticks;
 
 const PLAIN: u8 = 1;
 const TRANSACTIONAL: u8 = 2;
 
-/// What a snapshot holds of a partition.
+/// The partition state stored in a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub epochs: Epochs,
@@ -89,7 +89,7 @@ fn put<const N: usize>(out: &mut Vec<u8>, numbers: [i64; N]) {
     }
 }
 
-/// Puts a state back into a fresh partition. None: these are not the bytes that `encode` writes.
+/// Decodes a snapshot. Returns `None` if it is malformed.
 pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
     let at = &mut bytes;
     let is_plain = match take(at)? {
@@ -111,7 +111,7 @@ pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
         };
         let [count] = take(at)?;
         let batches = (0..count).map(|_| decode_batch(at));
-        let batches: Vec<Kept> = batches.collect::<Option<_>>()?;
+        let batches: Vec<CachedBatch> = batches.collect::<Option<_>>()?;
         let restored = Restored {
             id,
             epoch,
@@ -158,8 +158,8 @@ fn decode_transactions(at: &mut &[u8]) -> Option<Transactions> {
     Some(transactions)
 }
 
-fn decode_batch(at: &mut &[u8]) -> Option<Kept> {
-    Some(Kept {
+fn decode_batch(at: &mut &[u8]) -> Option<CachedBatch> {
+    Some(CachedBatch {
         base_sequence: i32::from_le_bytes(take(at)?),
         count: u32::from_le_bytes(take(at)?),
         base_offset: offset(at)?,

@@ -16,7 +16,7 @@ const NOW: Now = Now {
 };
 const DAY: Span = Span::seconds(86_400);
 
-/// A partition that lives through random batches, and what the journal would know of it.
+/// A partition fed with random batches, and the entries that the journal would hold for it.
 struct World {
     live: Partition,
     entries: Vec<EntryHead>,
@@ -38,8 +38,9 @@ impl World {
         }
     }
 
-    /// Mostly what a producer would send next, and some of everything else.
-    fn draw(&mut self) -> CheckedBatch {
+    /// Returns a random batch: usually a producer's next one, sometimes a duplicate, invalid one or
+    /// marker.
+    fn random_batch(&mut self) -> CheckedBatch {
         let random = &mut self.random;
         let count = 1 + random.below(3);
         let add = |builder: BatchBuilder, n: u64| builder.value(1_000_000 + n as i64, b"v");
@@ -86,8 +87,8 @@ impl World {
         if self.random.one_in(40) {
             self.live.epoch = LeaderEpoch(self.live.epoch.0 + 1 + self.random.below(2) as i32);
         }
-        let batch = self.draw();
-        let stamped = match self.live.judge(
+        let batch = self.random_batch();
+        let stamped = match self.live.validate(
             &batch,
             crate::log::FirstSequence::Any,
             &mut None,
@@ -96,7 +97,7 @@ impl World {
             &mut 0,
         ) {
             Ok(Verdict::Append(stamped)) => stamped,
-            Ok(Verdict::Repeated(_)) => return,
+            Ok(Verdict::Duplicate(_)) => return,
             Ok(Verdict::Unfinished) => panic!("one turn is enough for these"),
             Err(
                 LogError::OutOfOrderSequence { .. }
@@ -124,7 +125,7 @@ impl World {
         bytes
     }
 
-    /// What recovery makes of a snapshot taken when the log ended at `end`, and all entries.
+    /// Rebuilds the partition from a snapshot taken at log end offset `end`, plus all entries.
     fn recovered(&self, snapshot: &[u8], end: Offset) -> Partition {
         let mut partition = Partition::new(StreamId(16), LeaderEpoch(0), self.live.config.clone());
         let state = decode(snapshot, NOW.ticks).expect("readable");
@@ -140,7 +141,7 @@ impl World {
 }
 
 #[test]
-fn a_snapshot_and_what_follows_it_rebuild_exactly_the_state_that_lived() {
+fn a_snapshot_and_the_later_entries_rebuild_exactly_the_live_state() {
     for seed in 0..300 {
         let mut world = World::with_seed(seed);
         let steps = world.random.below(200);
@@ -164,7 +165,7 @@ fn a_snapshot_and_what_follows_it_rebuild_exactly_the_state_that_lived() {
 }
 
 #[test]
-fn the_log_alone_rebuilds_the_same() {
+fn the_log_alone_rebuilds_the_live_state() {
     for seed in 300..400 {
         let mut world = World::with_seed(seed);
         (0..150).for_each(|_| world.step());
@@ -188,7 +189,7 @@ fn an_idle_partition_takes_seven_bytes_of_a_checkpoint() {
 }
 
 #[test]
-fn bytes_that_are_cut_or_changed_are_refused_and_never_panic() {
+fn truncated_snapshots_are_rejected_and_corrupt_ones_never_panic() {
     let mut world = World::with_seed(2);
     (0..100).for_each(|_| world.step());
     let whole = world.snapshot();
@@ -199,16 +200,16 @@ fn bytes_that_are_cut_or_changed_are_refused_and_never_panic() {
             "{length} bytes"
         );
     }
-    for place in 0..whole.len() {
+    for index in 0..whole.len() {
         let mut changed = whole.clone();
-        changed[place] ^= 1 << world.random.below(8);
+        changed[index] ^= 1 << world.random.below(8);
         let _ = decode(&changed, NOW.ticks);
     }
 }
 
 #[test]
-fn spoiled_states_never_panic_and_are_read_in_bounded_memory() {
-    // The dearest is a producer without batches: 13 bytes become an entry of two maps.
+fn corrupt_snapshots_never_panic_and_are_decoded_in_bounded_memory() {
+    // The worst case is a producer without batches: 13 bytes become a whole producer entry.
     let bound = |length: usize| 2_048 + 32 * length;
     let mut world = World::with_seed(3);
     (0..200).for_each(|_| world.step());
@@ -217,7 +218,7 @@ fn spoiled_states_never_panic_and_are_read_in_bounded_memory() {
     let mut refused = 0;
     for _ in 0..fuzz_runs(3_000) {
         let mut bytes = whole.clone();
-        random.spoil(&mut bytes);
+        random.corrupt(&mut bytes);
 
         let (taken, rise) = rise(|| decode(&bytes, NOW.ticks).is_some());
 
@@ -228,5 +229,5 @@ fn spoiled_states_never_panic_and_are_read_in_bounded_memory() {
             bytes.len()
         );
     }
-    assert!(refused > 0, "whatever comes is taken");
+    assert!(refused > 0, "no input was rejected");
 }

@@ -1,4 +1,4 @@
-//! Which partitions there are.
+//! The partition table: creating, configuring, finding and deleting partitions.
 
 use std::sync::Arc;
 
@@ -12,44 +12,46 @@ use crate::journal::{Journal, JournalError, StreamId};
 
 impl Partitions {
     pub fn count(&self) -> usize {
-        self.places.len()
+        self.slot_of.len()
     }
 
     pub fn contains(&self, stream: StreamId) -> bool {
-        self.places.contains_key(&stream)
+        self.slot_of.contains_key(&stream)
     }
 
-    /// Streams whose producers could not be recovered, because their checkpoint is not readable.
+    /// Returns the streams whose producer state was lost to an unreadable checkpoint.
     pub fn unreadable(&self) -> &[StreamId] {
         &self.unreadable
     }
 
-    /// Streams that may have lost their last records to damage: their offsets go on beyond what may
-    /// have been given, and a fetch of the offsets between is an error.
+    /// Returns the streams that may have lost their last records to damage. They continue past any
+    /// offset that may have been assigned, and fetching the skipped offsets is an error.
     pub fn cut_short(&self) -> &[StreamId] {
         &self.cut_short
     }
 
-    /// True if the metadata, which lies in shard 0's journal, may have lost its last changes.
+    /// Returns whether the metadata, stored in shard 0's journal, may have lost its latest changes.
     pub fn is_metadata_cut_short(&self) -> bool {
         self.metadata_cut_short
     }
 
-    /// After the journal has opened and the metadata is known: `wanted` are this shard's partitions
-    /// (`cluster::Metadata::partitions_of`). Partitions without a stream yet are empty, or may have
-    /// lost all they had, as the journal knows; streams that no partition wants belong to deleted
-    /// topics and are dropped. `next_stream` is the metadata's, too: no partition has had it yet.
+    /// Reconciles the recovered partitions with the metadata. `wanted` lists this shard's
+    /// partitions (`cluster::Metadata::partitions_of`), and `next_stream` is the metadata's next
+    /// unassigned stream id.
+    ///
+    /// A partition without a stream is empty, unless the journal reports that its records may be
+    /// lost. A stream without a partition belongs to a deleted topic and is dropped.
     ///
     /// # Errors
     ///
-    /// `MetadataLost`, before anything is changed, if the journal has that stream or a later one.
+    /// `MetadataLost`, before anything is changed, if the journal has `next_stream` or a later one.
     pub fn reconcile(
         &mut self,
         wanted: &mut dyn Iterator<Item = (StreamId, LeaderEpoch, Arc<TopicConfig>)>,
         next_stream: StreamId,
         journal: &mut Journal,
     ) -> Result<(), LogError> {
-        let last = self.places.keys().copied().max();
+        let last = self.slot_of.keys().copied().max();
         if let Some(stream) = last.filter(|last| *last >= next_stream)
             && !is_planted("streams dropped by stale metadata")
         {
@@ -62,8 +64,8 @@ impl Partitions {
                 without.push(stream);
             }
             self.create(stream, epoch, config);
-            let place = self.places[&stream] as usize;
-            if let Some(kept) = keep.get_mut(place) {
+            let slot = self.slot_of[&stream] as usize;
+            if let Some(kept) = keep.get_mut(slot) {
                 *kept = true;
             }
         }
@@ -75,27 +77,27 @@ impl Partitions {
         for stream in unwanted {
             self.forget(stream);
             // After a snapshot on a running node, fetches may be waiting for the partition.
-            self.waiters.disturbed(stream);
+            self.waiters.wake_all(stream);
             self.watches.changed(stream);
             self.dropping.push_back(stream);
         }
         self.drop_streams(journal)
     }
 
-    /// A new, empty partition. Nothing is written until its first batch.
+    /// Creates an empty partition, or reconfigures an existing one. Nothing is written until its
+    /// first batch.
     pub fn create(&mut self, stream: StreamId, epoch: LeaderEpoch, config: Arc<TopicConfig>) {
         match self.find_mut(stream) {
             Some(_) => self.configure(stream, epoch, config),
             None => {
                 self.insert(Partition::new(stream, epoch, config));
-                self.note_brief(stream);
+                self.note_short_retention(stream);
                 self.note_compacted(stream);
             }
         }
     }
 
-    /// The topic's configuration or the leader epoch changed. Fetches that wait are woken if the
-    /// epoch changed.
+    /// Updates the partition's configuration and leader epoch. A new epoch wakes waiting fetches.
     pub fn configure(&mut self, stream: StreamId, epoch: LeaderEpoch, config: Arc<TopicConfig>) {
         let Some(partition) = self.find_mut(stream) else {
             return;
@@ -103,78 +105,79 @@ impl Partitions {
         partition.config = config;
         if partition.epoch < epoch {
             partition.epoch = epoch;
-            self.waiters.disturbed(stream);
+            self.waiters.wake_all(stream);
             self.watches.changed(stream);
         }
-        self.note_brief(stream);
+        self.note_short_retention(stream);
         self.note_compacted(stream);
     }
 
-    /// The latest leader epoch that any partition is in, or has records of.
+    /// Returns the highest leader epoch of any partition or its records.
     pub fn latest_epoch(&self) -> LeaderEpoch {
-        let epochs = self.slots.iter().flatten().map(|own| own.epoch);
+        let epochs = self.slots.iter().flatten().map(|it| it.epoch);
         epochs.max().unwrap_or_default()
     }
 
-    /// Every partition has a new leader: this shard again, after a start.
+    /// Starts a new leader epoch in all unreplicated partitions, after a restart.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         for partition in self.slots.iter_mut().flatten() {
             // Replica sets have epochs of their own.
             if partition.epoch < epoch && partition.set().is_none() {
                 partition.epoch = epoch;
-                self.waiters.disturbed(partition.stream);
+                self.waiters.wake_all(partition.stream);
                 self.watches.changed(partition.stream);
             }
         }
     }
 
-    /// Gives up the partition and all its records. Fetches that wait for it are woken by the next
-    /// `settle`; what awaits durability is still acknowledged.
+    /// Deletes the partition and its records. The next `settle` wakes its fetches; pending changes
+    /// are still acknowledged.
     pub fn delete(&mut self, journal: &mut Journal, stream: StreamId) -> Result<(), LogError> {
         if !self.forget(stream) {
             return Err(LogError::UnknownPartition);
         }
-        self.waiters.disturbed(stream);
+        self.waiters.wake_all(stream);
         self.watches.changed(stream);
         self.dropping.push_back(stream);
         self.drop_streams(journal)
     }
 
     pub(super) fn find(&self, stream: StreamId) -> Option<&Partition> {
-        let place = *self.places.get(&stream)?;
-        self.slots[place as usize].as_ref()
+        let slot = *self.slot_of.get(&stream)?;
+        self.slots[slot as usize].as_ref()
     }
 
     pub(super) fn find_mut(&mut self, stream: StreamId) -> Option<&mut Partition> {
-        let place = *self.places.get(&stream)?;
-        self.slots[place as usize].as_mut()
+        let slot = *self.slot_of.get(&stream)?;
+        self.slots[slot as usize].as_mut()
     }
 
-    /// The partition of `stream`, made if recovery speaks of one that is not known yet.
+    /// Returns the partition of `stream`, creating it when recovery first encounters it.
     pub(super) fn found_at_recovery(&mut self, stream: StreamId) -> &mut Partition {
         if !self.contains(stream) {
             let config = self.unconfigured.clone();
             self.insert(Partition::new(stream, LeaderEpoch(0), config));
         }
-        let place = self.places[&stream] as usize;
-        partition_at(&mut self.slots, place)
+        let slot = self.slot_of[&stream] as usize;
+        partition_at(&mut self.slots, slot)
     }
 
-    /// Forgets the partition; what the journal has of it is not touched. False: it is not here.
+    /// Removes the partition from memory without touching the journal. Returns false if it does not
+    /// exist.
     pub(super) fn forget(&mut self, stream: StreamId) -> bool {
-        let Some(place) = self.places.remove(&stream) else {
+        let Some(slot) = self.slot_of.remove(&stream) else {
             return false;
         };
-        if let Some(partition) = self.slots[place as usize].take() {
+        if let Some(partition) = self.slots[slot as usize].take() {
             self.producer_count.0 -= partition.producers.len();
         }
-        self.free.push(place);
+        self.free.push(slot);
         self.compacted.remove(&stream);
         true
     }
 
-    /// Drops what the journal still has of deleted partitions. What it is too busy or too full for
-    /// now is done by a later call, and at the latest by the next start.
+    /// Drops the streams of deleted partitions. If the journal is busy or full, a later call or the
+    /// next restart continues.
     pub(super) fn drop_streams(&mut self, journal: &mut Journal) -> Result<(), LogError> {
         while let Some(stream) = self.dropping.front().copied() {
             if journal.range(stream).is_some() {
@@ -189,9 +192,12 @@ impl Partitions {
         Ok(())
     }
 
-    pub(super) fn place(&self, stream: StreamId) -> Result<usize, LogError> {
-        let place = self.places.get(&stream).ok_or(LogError::UnknownPartition)?;
-        Ok(*place as usize)
+    pub(super) fn slot(&self, stream: StreamId) -> Result<usize, LogError> {
+        let slot = self
+            .slot_of
+            .get(&stream)
+            .ok_or(LogError::UnknownPartition)?;
+        Ok(*slot as usize)
     }
 
     fn insert(&mut self, partition: Partition) {
@@ -200,14 +206,14 @@ impl Partitions {
             stream.0 >= StreamId::FIRST_FREE,
             "not a partition: {stream:?}"
         );
-        let place = match self.free.pop() {
-            Some(place) => place,
+        let slot = match self.free.pop() {
+            Some(slot) => slot,
             None => {
                 self.slots.push(None);
                 (self.slots.len() - 1) as u32
             }
         };
-        self.slots[place as usize] = Some(partition);
-        self.places.insert(stream, place);
+        self.slots[slot as usize] = Some(partition);
+        self.slot_of.insert(stream, slot);
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
-    AckToken, Append, Appended, FetchToken, Isolation, LeaderEpoch, LogError, Offset, OffsetFound,
-    OffsetPlan, OffsetSpec, Overrides, Partitions, PartitionsSettings, ReadAsk, Settled,
+    AckToken, Append, Appended, FetchParams, FetchToken, Isolation, LeaderEpoch, LogError, Offset,
+    OffsetFound, OffsetPlan, OffsetSpec, Overrides, Partitions, PartitionsSettings, Settled,
     TopicConfig,
 };
 use crate::base::{ByteCount, Now, Span, Ticks, WallMs};
@@ -20,7 +20,7 @@ use crate::wire::batch::{BatchBuilder, Marker, check_produced};
 
 /// The stream of the partition that most tests use.
 pub(crate) const P: StreamId = StreamId(20);
-/// Another.
+/// The stream of a second partition.
 pub(crate) const Q: StreamId = StreamId(21);
 
 pub(crate) struct World {
@@ -29,7 +29,7 @@ pub(crate) struct World {
     pub partitions: Partitions,
     pub now: Now,
     settled: Settled,
-    /// What `settle` has told.
+    /// The tokens that `settle` has acknowledged and woken.
     pub acked: BTreeSet<u64>,
     pub woken: Vec<u64>,
     next_token: u64,
@@ -57,7 +57,7 @@ fn open(disk: &mut SimDisk, now: Now) -> (Journal, Partitions) {
 }
 
 impl World {
-    /// An empty journal, and no partitions.
+    /// Creates an empty journal without partitions.
     pub fn empty() -> Self {
         let now = Now {
             ticks: Ticks(1),
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// With partitions `P` and `Q` of a topic so configured.
+    /// Creates partitions `P` and `Q` with these config overrides.
     pub fn with(overrides: &[(&str, &str)]) -> Self {
         let mut world = Self::empty();
         world.create(P, overrides);
@@ -90,7 +90,7 @@ impl World {
             .create(stream, LeaderEpoch(0), config(overrides));
     }
 
-    /// Stages a batch; its token's number.
+    /// Appends a batch to `P`. Returns the result and its token's number.
     pub fn append(&mut self, batch: &CheckedBatch) -> Result<(Appended, u64), LogError> {
         self.append_to(P, batch)
     }
@@ -123,12 +123,12 @@ impl World {
         Ok(deleted.log_start)
     }
 
-    /// The number of the newest token.
+    /// Returns the number of the newest token.
     pub fn last_token(&self) -> u64 {
         self.next_token
     }
 
-    /// Lets the disk end one operation of each kind that is under way, oldest first.
+    /// Runs one turn and completes the disk operations in flight, oldest first.
     pub fn step(&mut self) {
         let mut ops = Vec::new();
         self.journal.end_turn(self.now, &self.partitions, &mut ops);
@@ -136,7 +136,7 @@ impl World {
             self.disk.submit(self.now.ticks, op);
         }
         self.now.ticks = self.now.ticks + Span::millis(1);
-        for ticket in self.disk.under_way() {
+        for ticket in self.disk.in_flight() {
             let done = self.disk.finish(ticket);
             self.journal.completed(self.now, done);
         }
@@ -156,24 +156,24 @@ impl World {
     pub fn flush(&mut self) {
         for _ in 0..1_000 {
             self.step();
-            if self.journal.at_rest() {
+            if self.journal.is_idle() {
                 return;
             }
         }
-        panic!("the journal does not come to rest");
+        panic!("the journal does not become idle");
     }
 
-    /// Power fails, and the machine comes back.
+    /// Simulates a power cut and a restart.
     pub fn crash(&mut self) {
         self.disk.cut_power();
         (self.journal, self.partitions) = open(&mut self.disk, self.now);
     }
 
-    /// Tells what a start would be told of the disk.
-    pub fn replay(&mut self, told: &mut dyn Replay) {
+    /// Runs recovery on the disk and reports its contents to `replay`.
+    pub fn replay(&mut self, replay: &mut dyn Replay) {
         let pool = BlockPool::default();
         let mut directory = self.disk.directory(pool.clone(), None);
-        let opened = Journal::open(settings(), &mut directory, pool, self.now, told);
+        let opened = Journal::open(settings(), &mut directory, pool, self.now, replay);
         opened.expect("the journal opens");
     }
 
@@ -185,10 +185,13 @@ impl World {
         self.facts(stream).high_watermark.0
     }
 
-    /// How far readers of committed records get.
+    /// Returns the last stable offset.
     pub fn stable_end(&self, stream: StreamId) -> i64 {
         let partition = self.partitions.find(stream);
-        partition.expect("the partition is there").stable_end().0
+        partition
+            .expect("the partition is there")
+            .last_stable_offset()
+            .0
     }
 
     pub fn facts(&self, stream: StreamId) -> super::PartitionFacts {
@@ -196,7 +199,7 @@ impl World {
         facts.expect("the partition is there")
     }
 
-    /// All entries of a partition, visible or not.
+    /// Returns all entries of a partition, including those above the high watermark.
     pub fn entries(&mut self, stream: StreamId) -> Vec<EntryHead> {
         let Some((mut from, until)) = self.journal.range(stream) else {
             return Vec::new();
@@ -219,9 +222,9 @@ impl World {
         all
     }
 
-    /// All that a consumer gets from `from` on.
+    /// Fetches from partition `P`, starting at `from`.
     pub fn read(&mut self, from: i64) -> Result<Vec<Slice>, LogError> {
-        let plan = self.partitions.plan_read(P, &ask(from))?;
+        let plan = self.partitions.plan_read(P, &fetch_from(from))?;
         let Some(request) = plan.request(ReadToken(1), usize::MAX) else {
             return Ok(Vec::new());
         };
@@ -272,8 +275,8 @@ impl World {
     }
 }
 
-pub(crate) fn ask(from: i64) -> ReadAsk {
-    ReadAsk {
+pub(crate) fn fetch_from(from: i64) -> FetchParams {
+    FetchParams {
         from: Offset(from),
         leader_epoch: None,
         isolation: Isolation::ReadUncommitted,
@@ -288,23 +291,23 @@ pub(crate) fn config(overrides: &[(&str, &str)]) -> Arc<TopicConfig> {
     Arc::new(TopicConfig::from_overrides(&overrides).expect("a valid configuration"))
 }
 
-/// A batch with a record for each time.
+/// Returns a batch with one record per timestamp.
 pub(crate) fn batch(times: &[i64]) -> CheckedBatch {
     built(BatchBuilder::new(), times)
 }
 
-/// A batch of three records from an idempotent producer.
+/// Returns a batch of three records from an idempotent producer.
 pub(crate) fn produced(id: i64, sequence: i32) -> CheckedBatch {
     built(BatchBuilder::new().producer(id, 0, sequence), &[5, 6, 7])
 }
 
-/// A batch with one record of a producer's transaction.
+/// Returns a transactional batch with one record.
 pub(crate) fn transactional(producer: i64, time: i64) -> CheckedBatch {
     let builder = BatchBuilder::new().producer(producer, 0, 0);
     built(builder.transactional(), &[time])
 }
 
-/// The end of such a transaction.
+/// Returns a commit or abort marker for the producer.
 pub(crate) fn marker(producer: i64, commits: bool, time: i64) -> CheckedBatch {
     let marker = Marker {
         producer_id: producer,

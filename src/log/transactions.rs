@@ -1,22 +1,22 @@
-//! What a partition knows of transactions (KIP-98): which are open in it, and which were aborted.
+//! A partition's open and aborted transactions (KIP-98).
 //!
-//! A function of the log's entries alone, as producers are, so that recovery and followers come to
-//! the same. Consumers that read committed records stop before the first open transaction, and are
-//! told of the aborted ones.
+//! Like producer state, this is a function of the log alone, so recovery and followers derive the
+//! same. `read_committed` consumers stop at the first open transaction, and receive the list of
+//! aborted ones.
 
 use std::collections::VecDeque;
 
 use super::offset::Offset;
 use crate::base::is_planted;
 
-/// A transaction with records here that has not ended.
+/// An ongoing transaction with records in this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Open {
     pub producer: i64,
     pub first: Offset,
 }
 
-/// One that has ended, with a marker that not enough replicas have yet.
+/// A completed transaction whose marker is not yet below the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ended {
     pub producer: i64,
@@ -25,12 +25,12 @@ pub(super) struct Ended {
     pub commits: bool,
 }
 
-/// A transaction whose records no reader of committed ones may see.
+/// An aborted transaction, whose records `read_committed` consumers must skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted {
     pub producer: i64,
     pub first: Offset,
-    /// Its marker.
+    /// The offset of the abort marker.
     pub last: Offset,
 }
 
@@ -38,7 +38,7 @@ pub struct Aborted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Transactions {
     pub open: Vec<Open>,
-    /// In the order of their markers, as are the aborted.
+    /// Completed transactions with unreplicated markers. Like `aborted`, ordered by marker offset.
     pub ended: VecDeque<Ended>,
     pub aborted: Vec<Aborted>,
 }
@@ -48,27 +48,27 @@ impl Transactions {
         self.open.is_empty() && self.ended.is_empty() && self.aborted.is_empty()
     }
 
-    /// Where the producer's open transaction begins.
+    /// Returns the first offset of the producer's open transaction.
     pub fn open_of(&self, producer: i64) -> Option<Offset> {
         let mut open = self.open.iter();
-        let own = open.find(|one| one.producer == producer)?;
-        Some(own.first)
+        let transaction = open.find(|one| one.producer == producer)?;
+        Some(transaction.first)
     }
 
-    /// A batch of the producer's transaction is at `first`.
+    /// Records a transactional batch at `first`, opening the transaction if needed.
     pub fn note(&mut self, producer: i64, first: Offset) {
         if self.open_of(producer).is_none() {
             self.open.push(Open { producer, first });
         }
     }
 
-    /// The marker of the producer's transaction is at `marker`. It may have had no records here.
+    /// Completes the producer's transaction with the marker at `marker`, if it has records here.
     pub fn end(&mut self, producer: i64, marker: Offset, commits: bool) {
         let found = self.open.iter().position(|one| one.producer == producer);
-        let Some(place) = found else {
+        let Some(index) = found else {
             return;
         };
-        let first = self.open.remove(place).first;
+        let first = self.open.remove(index).first;
         self.ended.push_back(Ended {
             producer,
             first,
@@ -84,14 +84,15 @@ impl Transactions {
         }
     }
 
-    /// The next transaction whose end is settled: its marker lies below `high_watermark`.
+    /// Removes and returns the next completed transaction whose marker is below `high_watermark`.
     pub fn settle(&mut self, high_watermark: Offset) -> Option<Ended> {
         self.ended
             .pop_front_if(|first| first.marker < high_watermark)
     }
 
-    /// Every transaction with records below this offset has ended for good.
-    pub fn stable_end(&self, high_watermark: Offset) -> Offset {
+    /// Returns the last stable offset (LSO), below which every transaction is decided and
+    /// replicated.
+    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         if is_planted("open transactions are read") {
             return high_watermark;
         }
@@ -102,18 +103,19 @@ impl Transactions {
         open.chain(ended).fold(high_watermark, Offset::min)
     }
 
-    /// Those with records in `from .. until`, by their first offset, as clients expect them.
+    /// Returns the aborted transactions that overlap `from..until`, sorted by first offset as
+    /// clients expect.
     pub fn aborted_in(&self, from: Offset, until: Offset) -> Vec<Aborted> {
         let begin = self.aborted.partition_point(|one| one.last < from);
-        let own = self.aborted[begin..].iter().filter(|one| one.first < until);
-        let mut found: Vec<Aborted> = own.copied().collect();
+        let overlapping = self.aborted[begin..].iter().filter(|one| one.first < until);
+        let mut found: Vec<Aborted> = overlapping.copied().collect();
         if !is_planted("aborted list unsorted") {
             found.sort_unstable_by_key(|one| one.first);
         }
         found
     }
 
-    /// Records below `start` are gone.
+    /// Drops the aborted transactions that end below the new log start offset.
     pub fn trim(&mut self, start: Offset) {
         let gone = self.aborted.partition_point(|one| one.last < start);
         self.aborted.drain(..gone);
@@ -122,7 +124,7 @@ impl Transactions {
     /// Truncates to `end`: a transaction whose marker is removed is open again. Below the high
     /// watermark only aborted ones are still known, and only they matter: their first batches must
     /// stay hidden when the marker comes again. Those of a committed one may be read either way.
-    pub fn cut(&mut self, end: Offset) {
+    pub fn truncate(&mut self, end: Offset) {
         while let Some(last) = self.ended.pop_back_if(|last| last.marker >= end) {
             let Ended {
                 producer, first, ..
@@ -136,7 +138,7 @@ impl Transactions {
         });
         self.open.extend(reopened);
         self.open.retain(|one| one.first < end);
-        // In the order in which a replica that was never truncated has them.
+        // Restore the order that a replica which was never truncated has.
         self.open.sort_unstable_by_key(|one| one.first);
         self.open.dedup();
     }
@@ -159,23 +161,23 @@ mod tests {
     }
 
     #[test]
-    fn the_stable_end_stays_before_a_transaction_until_its_marker_is_safe() {
+    fn the_last_stable_offset_stays_before_a_transaction_until_its_marker_commits() {
         let mut transactions = Transactions::default();
         transactions.note(1, at(10));
         transactions.note(1, at(20));
-        assert_eq!(transactions.stable_end(at(30)), at(10));
+        assert_eq!(transactions.last_stable_offset(at(30)), at(10));
 
         transactions.end(1, at(30), true);
 
         assert_eq!(transactions.settle(at(30)), None);
-        assert_eq!(transactions.stable_end(at(30)), at(10));
+        assert_eq!(transactions.last_stable_offset(at(30)), at(10));
         assert!(transactions.settle(at(31)).is_some());
-        assert_eq!(transactions.stable_end(at(31)), at(31));
+        assert_eq!(transactions.last_stable_offset(at(31)), at(31));
         assert!(transactions.is_empty());
     }
 
     #[test]
-    fn aborted_transactions_come_by_their_first_offset_though_they_ended_in_another_order() {
+    fn aborted_transactions_are_listed_by_first_offset_and_not_by_marker() {
         let mut transactions = Transactions::default();
         transactions.note(1, at(0));
         transactions.note(2, at(5));
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_takes_back_markers_and_what_began_behind_it() {
+    fn truncation_undoes_removed_markers_and_drops_later_transactions() {
         let mut transactions = Transactions::default();
         transactions.note(1, at(0));
         transactions.note(2, at(5));
@@ -200,9 +202,9 @@ mod tests {
         transactions.note(3, at(12));
         let before = transactions.clone();
 
-        transactions.cut(at(13));
+        transactions.truncate(at(13));
         assert_eq!(transactions, before);
-        transactions.cut(at(10));
+        transactions.truncate(at(10));
 
         assert_eq!(transactions.open_of(1), Some(at(0)));
         assert_eq!(transactions.open_of(2), Some(at(5)));
@@ -217,8 +219,8 @@ mod tests {
         transactions.end(1, at(3), false);
         assert!(transactions.settle(at(4)).is_some());
 
-        transactions.cut(at(1));
-        assert_eq!(transactions.stable_end(at(1)), at(0));
+        transactions.truncate(at(1));
+        assert_eq!(transactions.last_stable_offset(at(1)), at(0));
         transactions.note(1, at(1));
         transactions.end(1, at(3), false);
 

@@ -1,4 +1,4 @@
-//! Fetches that wait for data. Nothing polls: what becomes visible wakes them.
+//! Delayed fetches that wait for data. They are woken when records become visible, without polling.
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
@@ -22,12 +22,12 @@ pub(super) struct Waiters {
     by_token: NumberMap<FetchToken, Waiter>,
     /// The fetches that wait for each stream; streams without any are left out.
     by_stream: StreamMap<BTreeSet<FetchToken>>,
-    /// Woken, not yet told.
+    /// Woken fetches that the caller has not taken yet.
     woken: Vec<FetchToken>,
 }
 
 impl Waiters {
-    /// Who waits already waits for these streams as well, and for the lesser number of bytes.
+    /// Parks a fetch. If it is already waiting, adds the streams and keeps the lower byte count.
     pub fn wait(&mut self, token: FetchToken, streams: &[StreamId], missing: ByteCount) {
         let mut streams = streams.to_vec();
         streams.sort_unstable();
@@ -64,12 +64,12 @@ impl Waiters {
         true
     }
 
-    /// `bytes` more of `stream` can be read.
+    /// Credits `bytes` of newly visible data in `stream`, and wakes the fetches that have enough.
     pub fn advanced(&mut self, stream: StreamId, bytes: u64) {
         let Some(tokens) = self.by_stream.get(&stream) else {
             return;
         };
-        let told = self.woken.len();
+        let first_new = self.woken.len();
         for token in tokens {
             let waiter = self.by_token.get_mut(token);
             let Some(waiter) = waiter else { continue };
@@ -78,26 +78,26 @@ impl Waiters {
                 self.woken.push(*token);
             }
         }
-        self.forget_from(told);
+        self.forget_from(first_new);
     }
 
-    /// `stream` has changed in another way: fetches that wait for it must look again.
-    pub fn disturbed(&mut self, stream: StreamId) {
-        let told = self.woken.len();
+    /// Wakes all fetches that wait for `stream`, after a change other than new data.
+    pub fn wake_all(&mut self, stream: StreamId) {
+        let first_new = self.woken.len();
         if let Some(tokens) = self.by_stream.get(&stream) {
             self.woken.extend(tokens);
-            self.forget_from(told);
+            self.forget_from(first_new);
         }
     }
 
-    /// Moves those who were woken to `out`, each once.
+    /// Moves the woken fetches to `out`, each once.
     pub fn take_woken(&mut self, out: &mut Vec<FetchToken>) {
         out.append(&mut self.woken);
     }
 
-    fn forget_from(&mut self, told: usize) {
-        for place in told..self.woken.len() {
-            let token = self.woken[place];
+    fn forget_from(&mut self, first_new: usize) {
+        for index in first_new..self.woken.len() {
+            let token = self.woken[index];
             self.cancel(token);
         }
     }
@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_changes_wakes_everyone_who_waits_for_it() {
+    fn a_changed_stream_wakes_all_its_waiting_fetches() {
         let mut waiters = Waiters::default();
         waiters.wait(FetchToken(1), &[A], ByteCount(1_000));
         waiters.wait(FetchToken(2), &[A, B], ByteCount(1_000));
         waiters.wait(FetchToken(3), &[B], ByteCount(1_000));
 
-        waiters.disturbed(A);
+        waiters.wake_all(A);
 
         assert_eq!(woken(&mut waiters), [1, 2]);
     }
@@ -174,7 +174,7 @@ mod tests {
         let mut waiters = Waiters::default();
         waiters.wait(FetchToken(1), &[A, A], ByteCount(1));
 
-        waiters.disturbed(A);
+        waiters.wake_all(A);
         waiters.advanced(A, 5);
 
         assert_eq!(woken(&mut waiters), [1]);

@@ -1,4 +1,4 @@
-//! Fetch sessions that are told of changes: each stream once, until it is watched again.
+//! One-shot change notifications for fetch sessions.
 
 use std::collections::BTreeSet;
 
@@ -8,20 +8,19 @@ use crate::journal::StreamId;
 
 /// All watches of a shard.
 ///
-/// A watch ends with the change that it is told of: a session asks about the stream then, and
-/// watches it again in that step. So a change costs something only for sessions that have seen all
-/// changes before it.
+/// A watch ends when it fires. The session then reads the stream and renews the watch in the same
+/// step, so a change costs work only for sessions that are up to date.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     /// The watches of each stream; streams without any are left out.
     by_stream: StreamMap<Vec<WatchToken>>,
     by_token: NumberMap<WatchToken, BTreeSet<StreamId>>,
-    /// Changed, not yet told.
+    /// Fired watches that the caller has not taken yet.
     changed: Vec<(WatchToken, StreamId)>,
 }
 
 impl Watches {
-    /// Tells `token` of the next change of `stream`. Watching twice is watching once.
+    /// Registers `token` for the next change of `stream`. Idempotent.
     pub fn watch(&mut self, token: WatchToken, stream: StreamId) {
         if self.by_token.entry(token).or_default().insert(stream) {
             self.by_stream.entry(stream).or_default().push(token);
@@ -46,7 +45,7 @@ impl Watches {
         }
     }
 
-    /// The session is over.
+    /// Cancels all watches of a session.
     pub fn end_all(&mut self, token: WatchToken) {
         for stream in self.by_token.remove(&token).unwrap_or_default() {
             if let Some(tokens) = self.by_stream.get_mut(&stream) {
@@ -58,7 +57,7 @@ impl Watches {
         }
     }
 
-    /// Something about `stream` is no longer what it was: its end, its start, its leader.
+    /// Fires the watches of `stream` after its high watermark, log start or leader changed.
     pub fn changed(&mut self, stream: StreamId) {
         let Some(tokens) = self.by_stream.remove(&stream) else {
             return;
@@ -74,7 +73,7 @@ impl Watches {
         }
     }
 
-    /// Moves what changed to `out`.
+    /// Moves the fired watches to `out`.
     pub fn take_changed(&mut self, out: &mut Vec<(WatchToken, StreamId)>) {
         out.append(&mut self.changed);
     }
@@ -96,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_is_told_once_and_again_only_after_it_was_renewed() {
+    fn a_watch_fires_once_and_again_only_after_it_is_renewed() {
         let mut watches = Watches::default();
         watches.watch(ONE, A);
         watches.watch(ONE, A);
@@ -113,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ended_is_told_of_nothing_and_leaves_nothing_behind() {
+    fn a_cancelled_watch_never_fires_and_leaves_no_state() {
         let mut watches = Watches::default();
         for stream in [A, B] {
             watches.watch(ONE, stream);

@@ -1,4 +1,4 @@
-//! What travels on a link: the kind u8, then little-endian fields.
+//! The messages of the replication protocol: a kind u8, then little-endian fields.
 
 use bytes::Bytes;
 
@@ -7,32 +7,33 @@ use crate::cluster::quorum::{In, Out};
 use crate::journal::{Entry, Sequence, StreamId};
 use crate::log::{History, LeaderEpoch, Offset};
 
-/// The most histories of partitions in one frame.
+/// Maximum partition histories (offsets and leader epochs) per frame.
 pub const HISTORIES_MAX: usize = 2_000;
 
-/// First bytes of the frames that metadata level 8 has extended, and of their older forms.
+/// The kind bytes of the frames that metadata version 8 extended: the old form, then the new.
 const BEGIN: [u8; 2] = [1, 10];
 const HOLDS: [u8; 2] = [2, 9];
 const ENTRIES: [u8; 2] = [4, 8];
-/// First bytes of the frames of metadata level 9. The first is followed by an `Entries` frame.
+/// The kind bytes of the frames of metadata version 9. The first is followed by an `Entries` frame.
 const RELAXED_ENTRIES: u8 = 11;
 const BUFFERED: u8 = 12;
 
-/// One message of a link. Those of one direction arrive in order, each once.
+/// A replication message. In each direction of a link, frames arrive in order and exactly once.
 ///
-/// A `version` is that of the sender's metadata. A follower handles the frame only when its own
-/// is at least as new. In `Begin` and `Holds` it is `None` while some node is below level 8.
+/// `version` is the sender's `Metadata::version`. A follower handles the frame only once its own is
+/// at least as high. In `Begin` and `Holds` it is `None` below metadata version 8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// From the leader: asks for the follower's offsets and leader epochs of a set. `round`
-    /// distinguishes the request from earlier ones.
+    /// From the leader: starts log reconciliation by requesting the follower's offsets and leader
+    /// epochs for a set. `round` distinguishes the request from earlier ones.
     Begin {
         set: SetId,
         epoch: LeaderEpoch,
         round: u64,
         version: Option<u64>,
     },
-    /// The response to `Begin`, in chunks. `is_last` marks the final chunk.
+    /// The response to `Begin`: offsets and leader epochs per partition, in chunks. `is_last` marks
+    /// the final chunk.
     Holds {
         set: SetId,
         epoch: LeaderEpoch,
@@ -41,8 +42,8 @@ pub enum Frame {
         histories: Vec<History>,
         is_last: bool,
     },
-    /// From the leader: the log start offset of these partitions, and where to truncate them. What
-    /// remains is committed with `group`.
+    /// From the leader: a truncation request, with the log start and end offset per partition. The
+    /// remaining records are committed once the write group `group` is.
     Align {
         set: SetId,
         epoch: LeaderEpoch,
@@ -52,17 +53,18 @@ pub enum Frame {
     },
     /// From the leader: entries in the order of its journal.
     Entries(Entries),
-    /// As `Entries`, if nobody waits for their flush. The follower's write group may linger.
+    /// From the leader: entries whose flush no producer waits for. The follower may delay its
+    /// write.
     RelaxedEntries(Entries),
-    /// From a follower: the entries of relaxed sets in this many frames survive its process.
+    /// From a follower: the relaxed entries of this many frames would survive a process crash.
     Buffered { frames: u64 },
     /// From a follower: how many `Entries` frames of this link it has flushed or refused. It counts
     /// frames and not write groups, because a group may come in several frames.
     Confirmed { frames: u64 },
-    /// From a follower: it has skipped entries of this set, or will. The leader must compare the
-    /// logs again before any later `Confirmed` counts for the set.
+    /// From a follower: it has skipped entries of this set, or will. The leader must reconcile the
+    /// logs again before a later `Confirmed` counts for the set.
     Refused { set: SetId, epoch: LeaderEpoch },
-    /// From the leader: the set is committed up to this write group of its journal.
+    /// From the leader: the set's high watermark, as a write group of the leader's journal.
     Committed {
         set: SetId,
         epoch: LeaderEpoch,
@@ -70,21 +72,21 @@ pub enum Frame {
     },
 }
 
-/// Entries with their payloads, not copied.
+/// Journal entries for a follower. The payloads share the journal's buffers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entries {
     /// The entries become visible once this write group of the leader's journal is committed.
     pub group: Sequence,
-    /// The version of the leader's metadata.
+    /// The leader's `Metadata::version`.
     pub version: u64,
     /// The replica set of each row, and then of each of `starts`, as the leader knows it. Empty
-    /// below metadata level 8.
+    /// below metadata version 8.
     pub sets: Vec<SetRun>,
     /// New log start offsets.
     pub starts: Vec<(StreamId, Offset)>,
-    /// `Entry::ROW_BYTES` for each entry.
+    /// The entry headers, of `Entry::ROW_BYTES` each.
     pub rows: Vec<u8>,
-    /// One behind the other; neighbours of a write group are one piece.
+    /// The payloads in order. Adjacent payloads of a write group share one slice.
     pub payloads: Vec<Bytes>,
 }
 
@@ -120,7 +122,7 @@ impl Entries {
         }
         out.u32(self.starts.len() as u32);
         let starts = self.starts.iter();
-        starts.for_each(|(stream, start)| write_place(*stream, *start, &mut out));
+        starts.for_each(|(stream, start)| write_offset(*stream, *start, &mut out));
         out.bytes(&self.rows);
         let payloads = self.payloads.iter().cloned();
         std::iter::once(out.0.into()).chain(payloads).collect()
@@ -142,9 +144,9 @@ impl Entries {
         let starts: Vec<_> = starts.collect::<Option<_>>()?;
         let rows = bytes.bytes()?.to_vec();
         let named: usize = sets.iter().map(|run| run.count as usize).sum();
-        let is_whole = rows.len().is_multiple_of(Entry::ROW_BYTES)
+        let is_valid = rows.len().is_multiple_of(Entry::ROW_BYTES)
             && (!names_sets || named == rows.len() / Entry::ROW_BYTES + starts.len());
-        is_whole.then(|| Self {
+        is_valid.then(|| Self {
             group,
             version,
             sets,
@@ -156,7 +158,7 @@ impl Entries {
 }
 
 impl Frame {
-    /// As pieces to be sent one after the other.
+    /// Encodes the frame as buffers to be sent in order.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Out::default();
         match self {
@@ -194,7 +196,7 @@ impl Frame {
                 out.u64(group.0);
                 out.u32(ends.len() as u32);
                 for (stream, start, end) in ends {
-                    write_place(*stream, *start, &mut out);
+                    write_offset(*stream, *start, &mut out);
                     out.u64(end.0 as u64);
                 }
             }
@@ -214,7 +216,7 @@ impl Frame {
         vec![out.0.into()]
     }
 
-    /// None: malformed.
+    /// Decodes a frame. Returns `None` if it is malformed.
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let mut bytes = In(frame);
         let kind = bytes.u8()?;
@@ -232,7 +234,7 @@ impl Frame {
             _ => {
                 let set = SetId(bytes.u32()?);
                 let epoch = LeaderEpoch(bytes.u32()? as i32);
-                of_set(kind, (set, epoch), &mut bytes)?
+                decode_set_frame(kind, (set, epoch), &mut bytes)?
             }
         };
         bytes.end()?;
@@ -240,7 +242,11 @@ impl Frame {
     }
 }
 
-fn of_set(kind: u8, (set, epoch): (SetId, LeaderEpoch), bytes: &mut In<'_>) -> Option<Frame> {
+fn decode_set_frame(
+    kind: u8,
+    (set, epoch): (SetId, LeaderEpoch),
+    bytes: &mut In<'_>,
+) -> Option<Frame> {
     let version_if = |is_sent: bool, bytes: &mut In<'_>| {
         if is_sent {
             bytes.u64().map(Some)
@@ -317,7 +323,7 @@ fn round_head(
     version.into_iter().for_each(|version| out.u64(version));
 }
 
-fn write_place(stream: StreamId, offset: Offset, out: &mut Out) {
+fn write_offset(stream: StreamId, offset: Offset, out: &mut Out) {
     out.u64(stream.0);
     out.u64(offset.0 as u64);
 }
@@ -327,7 +333,7 @@ fn offset(bytes: &mut In<'_>) -> Option<Offset> {
 }
 
 fn write_history(history: &History, out: &mut Out) {
-    write_place(history.stream, history.start, out);
+    write_offset(history.stream, history.start, out);
     out.u64(history.end.0 as u64);
     out.u8(history.epochs.len() as u8);
     for (epoch, start) in &history.epochs {
@@ -413,17 +419,17 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_survives_its_bytes_and_spoilt_ones_are_refused_or_read_otherwise() {
+    fn frames_round_trip_and_corrupt_ones_never_panic() {
         let mut random = Random::with_seed(3);
         for frame in [all(None), all(Some(5))].concat() {
             let bytes = frame.encode().concat();
             assert_eq!(Frame::decode(&bytes.clone().into()), Some(frame));
             for _ in 0..2_000 {
-                let mut spoilt = bytes.clone();
-                let at = random.below(spoilt.len() as u64) as usize;
-                spoilt[at] = random.next_u64() as u8;
-                spoilt.truncate(1 + random.below(spoilt.len() as u64) as usize);
-                let _ = Frame::decode(&spoilt.into());
+                let mut corrupt = bytes.clone();
+                let at = random.below(corrupt.len() as u64) as usize;
+                corrupt[at] = random.next_u64() as u8;
+                corrupt.truncate(1 + random.below(corrupt.len() as u64) as usize);
+                let _ = Frame::decode(&corrupt.into());
             }
         }
     }

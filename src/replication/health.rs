@@ -1,42 +1,42 @@
-//! Whether the own journal is fit to hold replicas: a seat that is not gives its sets away.
+//! Detects whether a shard's storage is offline, in which case it hands off its leaderships.
 //!
-//! The rules are those of a slow patient: trouble is said at once, and a recovery only after a
-//! while without any, longer each time it was too early. So nothing flaps.
+//! A fault is reported immediately. A recovery is reported only after a fault-free period, which
+//! doubles after each premature recovery, to prevent flapping.
 
 use crate::base::{Span, Ticks};
 use crate::journal::{Journal, Sequence};
 
-/// Ticks, about 1.5 s, for which a journal may write nothing of what it should. Not a time: a
-/// process that was paused has not seen its disk fail.
-const STILL_TICKS_MAX: u32 = 30;
-/// This long without trouble is a recovery. Doubled each time that one did not last.
-const WELL_MIN: Span = Span::seconds(1);
-const WELL_MAX: Span = Span::seconds(60);
+/// Ticks without write progress, about 1.5 s, after which a disk counts as hung. Counting ticks
+/// instead of time keeps a process pause from looking like a disk failure.
+const STALLED_TICKS_MAX: u32 = 30;
+/// The fault-free time before storage is back online. It doubles after each premature recovery.
+const RECOVERY_WAIT_MIN: Span = Span::seconds(1);
+const RECOVERY_WAIT_MAX: Span = Span::seconds(60);
 
-/// Why a journal takes nothing.
+/// The reason why a journal accepts no writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ailment {
-    /// For good, until the process starts again.
+pub enum StorageFault {
+    /// The journal has failed, and stays offline until the process restarts.
     Failed,
     Full,
-    /// The disk answers nothing.
+    /// The disk completes no I/O.
     Hung,
 }
 
-/// What is seen of a journal.
+/// A sample of a journal's state, as input to the health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pulse {
+pub struct JournalSample {
     pub has_failed: bool,
     pub is_full: bool,
     /// The last write group that was written.
     pub written: Sequence,
-    /// There is more to write.
+    /// Whether staged write groups are waiting to be written.
     pub owes: bool,
-    /// Other replicas have written more: what holds this one up is its own.
+    /// Whether other replicas have written more, which shows that a stall is local.
     pub is_behind: bool,
 }
 
-impl Pulse {
+impl JournalSample {
     pub fn of(journal: &Journal, is_behind: bool) -> Self {
         Self {
             has_failed: journal.failure().is_some(),
@@ -48,84 +48,90 @@ impl Pulse {
     }
 }
 
-/// The judge of one journal.
+/// The health monitor of one journal.
 #[derive(Debug)]
 pub struct Health {
-    ailment: Option<Ailment>,
-    /// Since when nothing is wrong any more, though it is not yet believed.
-    better_since: Option<Ticks>,
-    /// When it was last believed to be well again.
+    fault: Option<StorageFault>,
+    /// The time at which the fault cleared, while the recovery is not yet reported.
+    healthy_since: Option<Ticks>,
+    /// The time of the last reported recovery.
     recovered: Option<Ticks>,
-    /// How long it must be better next time.
+    /// The fault-free time that the next recovery requires.
     wait: Span,
     written: Sequence,
-    still_ticks: u32,
+    stalled_ticks: u32,
 }
 
 impl Default for Health {
     fn default() -> Self {
         Self {
-            ailment: None,
-            better_since: None,
+            fault: None,
+            healthy_since: None,
             recovered: None,
-            wait: WELL_MIN,
+            wait: RECOVERY_WAIT_MIN,
             written: Sequence(0),
-            still_ticks: 0,
+            stalled_ticks: 0,
         }
     }
 }
 
 impl Health {
-    /// What others are to be told. None: this seat can hold and lead replicas.
-    pub fn ailment(&self) -> Option<Ailment> {
-        self.ailment
+    /// Returns the fault to report to the controller, or `None` if the storage is online.
+    pub fn fault(&self) -> Option<StorageFault> {
+        self.fault
     }
 
-    /// Several times a second.
-    pub fn tick(&mut self, pulse: Pulse, now: Ticks) {
-        let is_still = pulse.owes && pulse.written == self.written;
-        self.still_ticks = if is_still { self.still_ticks + 1 } else { 0 };
-        self.written = pulse.written;
-        let Some(found) = self.examine(pulse) else {
-            return self.note_better(now);
+    /// Updates the health from a new sample. Called several times per second.
+    pub fn tick(&mut self, sample: JournalSample, now: Ticks) {
+        let is_stalled = sample.owes && sample.written == self.written;
+        self.stalled_ticks = if is_stalled {
+            self.stalled_ticks + 1
+        } else {
+            0
         };
-        if self.ailment.is_none() {
-            self.note_ill(now);
+        self.written = sample.written;
+        let Some(found) = self.detect_fault(sample) else {
+            return self.on_healthy(now);
+        };
+        if self.fault.is_none() {
+            self.on_fault(now);
         }
-        self.ailment = Some(found);
-        self.better_since = None;
+        self.fault = Some(found);
+        self.healthy_since = None;
     }
 
-    fn examine(&self, pulse: Pulse) -> Option<Ailment> {
-        // A disk hangs if it stands still while those of other nodes go on. A node that is ill
-        // already has given its partitions away, and has no others to compare itself with.
-        let is_alone_in_it = pulse.is_behind || self.ailment.is_some();
-        match pulse {
-            Pulse {
+    fn detect_fault(&self, sample: JournalSample) -> Option<StorageFault> {
+        // A disk is hung if it stalls while other replicas progress. A shard that is already
+        // offline has left its ISRs, and has no replicas to compare with.
+        let is_local = sample.is_behind || self.fault.is_some();
+        match sample {
+            JournalSample {
                 has_failed: true, ..
-            } => Some(Ailment::Failed),
-            Pulse { is_full: true, .. } => Some(Ailment::Full),
-            _ if self.still_ticks >= STILL_TICKS_MAX && is_alone_in_it => Some(Ailment::Hung),
+            } => Some(StorageFault::Failed),
+            JournalSample { is_full: true, .. } => Some(StorageFault::Full),
+            _ if self.stalled_ticks >= STALLED_TICKS_MAX && is_local => Some(StorageFault::Hung),
             _ => None,
         }
     }
 
-    fn note_ill(&mut self, now: Ticks) {
+    fn on_fault(&mut self, now: Ticks) {
         let lasted = self.recovered.map(|since| now.since(since));
         self.wait = match lasted {
-            Some(lasted) if lasted < WELL_MAX => Span((2 * self.wait.0).min(WELL_MAX.0)),
-            _ => WELL_MIN,
+            Some(lasted) if lasted < RECOVERY_WAIT_MAX => {
+                Span((2 * self.wait.0).min(RECOVERY_WAIT_MAX.0))
+            }
+            _ => RECOVERY_WAIT_MIN,
         };
     }
 
-    fn note_better(&mut self, now: Ticks) {
-        if self.ailment.is_none() {
+    fn on_healthy(&mut self, now: Ticks) {
+        if self.fault.is_none() {
             return;
         }
-        let since = *self.better_since.get_or_insert(now);
+        let since = *self.healthy_since.get_or_insert(now);
         if now.since(since) >= self.wait {
-            self.ailment = None;
-            self.better_since = None;
+            self.fault = None;
+            self.healthy_since = None;
             self.recovered = Some(now);
         }
     }
@@ -137,12 +143,12 @@ mod tests {
 
     const TICK: Span = Span::millis(50);
 
-    struct Patient {
+    struct Fixture {
         health: Health,
         now: Ticks,
     }
 
-    impl Patient {
+    impl Fixture {
         fn new() -> Self {
             Self {
                 health: Health::default(),
@@ -150,13 +156,13 @@ mod tests {
             }
         }
 
-        /// Ticks with the same pulse until the judgement changes; how long that took. None: it does
-        /// not within two minutes.
-        fn changes_after(&mut self, pulse: Pulse) -> Option<Span> {
-            let (before, since) = (self.health.ailment(), self.now);
+        /// Ticks with the same sample until the health changes, and returns the elapsed time.
+        /// Returns `None` if it does not change within two minutes.
+        fn changes_after(&mut self, sample: JournalSample) -> Option<Span> {
+            let (before, since) = (self.health.fault(), self.now);
             while self.now.since(since) < Span::seconds(120) {
-                self.health.tick(pulse, self.now);
-                if self.health.ailment() != before {
+                self.health.tick(sample, self.now);
+                if self.health.fault() != before {
                     return Some(self.now.since(since));
                 }
                 self.now = self.now + TICK;
@@ -165,32 +171,32 @@ mod tests {
         }
     }
 
-    const FULL: Pulse = Pulse {
+    const FULL: JournalSample = JournalSample {
         is_full: true,
         has_failed: false,
         written: Sequence(5),
         owes: false,
         is_behind: false,
     };
-    const WELL: Pulse = Pulse {
+    const HEALTHY: JournalSample = JournalSample {
         is_full: false,
         ..FULL
     };
-    /// It has more to write, and others have written that.
-    const HUNG: Pulse = Pulse {
+    /// A journal with pending writes that other replicas have completed.
+    const HUNG: JournalSample = JournalSample {
         owes: true,
         is_behind: true,
-        ..WELL
+        ..HEALTHY
     };
 
     #[test]
-    fn a_full_disk_is_told_at_once_and_a_recovery_waits_twice_as_long_each_time() {
-        let mut patient = Patient::new();
+    fn a_full_disk_is_reported_immediately_and_the_recovery_wait_doubles() {
+        let mut fixture = Fixture::new();
         let mut waits = Vec::new();
         for _ in 0..8 {
-            assert_eq!(patient.changes_after(FULL), Some(Span(0)));
-            assert_eq!(patient.health.ailment(), Some(Ailment::Full));
-            waits.extend(patient.changes_after(WELL));
+            assert_eq!(fixture.changes_after(FULL), Some(Span(0)));
+            assert_eq!(fixture.health.fault(), Some(StorageFault::Full));
+            waits.extend(fixture.changes_after(HEALTHY));
         }
 
         let expected = [1, 2, 4, 8, 16, 32, 60, 60];
@@ -198,53 +204,57 @@ mod tests {
     }
 
     #[test]
-    fn after_a_minute_in_health_the_next_recovery_is_believed_after_a_second_again() {
-        let mut patient = Patient::new();
+    fn the_recovery_wait_resets_after_a_healthy_minute() {
+        let mut fixture = Fixture::new();
         for _ in 0..3 {
-            patient.changes_after(FULL);
-            patient.changes_after(WELL);
+            fixture.changes_after(FULL);
+            fixture.changes_after(HEALTHY);
         }
 
-        assert_eq!(patient.changes_after(WELL), None, "two minutes pass");
-        patient.changes_after(FULL);
+        assert_eq!(fixture.changes_after(HEALTHY), None, "two minutes pass");
+        fixture.changes_after(FULL);
 
-        assert_eq!(patient.changes_after(WELL), Some(WELL_MIN));
+        assert_eq!(fixture.changes_after(HEALTHY), Some(RECOVERY_WAIT_MIN));
     }
 
     #[test]
-    fn a_disk_that_answers_nothing_is_hung_after_a_second_and_a_half_if_others_go_on() {
-        let mut patient = Patient::new();
-        let alone = Pulse {
+    fn a_stalled_disk_counts_as_hung_after_1500_ms_if_other_replicas_progress() {
+        let mut fixture = Fixture::new();
+        let alone = JournalSample {
             is_behind: false,
             ..HUNG
         };
-        assert_eq!(patient.changes_after(alone), None, "all stand still alike");
+        assert_eq!(
+            fixture.changes_after(alone),
+            None,
+            "all replicas are stalled"
+        );
 
-        let mut patient = Patient::new();
-        patient.health.tick(HUNG, patient.now);
-        let after = patient.changes_after(HUNG);
+        let mut fixture = Fixture::new();
+        fixture.health.tick(HUNG, fixture.now);
+        let after = fixture.changes_after(HUNG);
         assert_eq!(after, Some(Span::millis(50 * 29)));
-        assert_eq!(patient.health.ailment(), Some(Ailment::Hung));
+        assert_eq!(fixture.health.fault(), Some(StorageFault::Hung));
 
-        assert_eq!(patient.changes_after(alone), None, "it is no better");
-        let moves = Pulse {
+        assert_eq!(fixture.changes_after(alone), None, "the disk is still hung");
+        let moves = JournalSample {
             written: Sequence(6),
-            ..WELL
+            ..HEALTHY
         };
-        assert_eq!(patient.changes_after(moves), Some(WELL_MIN));
+        assert_eq!(fixture.changes_after(moves), Some(RECOVERY_WAIT_MIN));
     }
 
     #[test]
     fn a_failed_journal_never_recovers() {
-        let mut patient = Patient::new();
-        let failed = Pulse {
+        let mut fixture = Fixture::new();
+        let failed = JournalSample {
             has_failed: true,
-            ..WELL
+            ..HEALTHY
         };
 
-        patient.changes_after(failed);
+        fixture.changes_after(failed);
 
-        assert_eq!(patient.changes_after(failed), None);
-        assert_eq!(patient.health.ailment(), Some(Ailment::Failed));
+        assert_eq!(fixture.changes_after(failed), None);
+        assert_eq!(fixture.health.fault(), Some(StorageFault::Failed));
     }
 }

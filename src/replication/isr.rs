@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::frame::Frame;
-use super::leading::{LeaderState, Phase};
+use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use crate::base::{NodeId, Now, Span, Ticks, is_planted};
 use crate::cluster::SetId;
@@ -14,21 +14,25 @@ use crate::log::SetNumber;
 
 /// A follower whose link has been down for this long is removed from the ISR.
 const LINK_LOST_MAX: Span = Span::millis(100);
-/// A leader that has reached no follower for this long lets another replica try.
+/// A leader that has reached no follower for this long resigns in favor of another replica.
 const ISOLATION_MAX: Span = Span::seconds(3);
 
 impl Replicator {
-    /// Advances the high watermark of each set that is led here, and proposes followers that have
-    /// caught up for the ISR.
-    pub(super) fn commit(&mut self, seat: &mut ShardStorage<'_>) {
-        let flushed = seat.journal.flushed();
+    /// Advances the high watermark of each set that this shard leads, and proposes to expand the
+    /// ISR by followers that have caught up (Kafka's `maybeIncrementLeaderHW` and
+    /// `maybeExpandIsr`).
+    pub(super) fn advance_high_watermarks_and_expand_isr(
+        &mut self,
+        storage: &mut ShardStorage<'_>,
+    ) {
+        let flushed = storage.journal.flushed();
         let sent_counts = planted!(self, SentCounts);
         let passes_mark = planted!(self, MarkPassedOver);
         let forgets_entrant = planted!(self, EntrantForgotten);
         for (id, role) in &mut self.roles {
-            let Role::Leads(led) = role else { continue };
+            let Role::Leads(state) = role else { continue };
             // Most sets have no partitions, and this runs in every turn.
-            if !led.has_partitions && led.set.is_whole() {
+            if !state.has_partitions && state.set.has_full_isr() {
                 continue;
             }
             for (node, Link { sending, .. }) in &self.links {
@@ -40,35 +44,38 @@ impl Replicator {
                 if let Some(Phase::Live(mark)) = sending.sets.get(id)
                     && (reached >= *mark || passes_mark)
                 {
-                    let known = led.reached.entry(*node).or_default();
+                    let known = state.reached.entry(*node).or_default();
                     *known = reached.max(*known);
                 }
             }
-            if led.commit(flushed) {
-                seat.partitions.commit_set(SetNumber(id.0), led.committed);
+            if state.maybe_advance_high_watermark(flushed) {
+                storage
+                    .partitions
+                    .commit_set(SetNumber(id.0), state.high_watermark);
             }
-            if led.set.is_relaxed {
-                let followers = led.awaited_followers();
+            if state.set.is_relaxed {
+                let followers = state.awaited_followers();
                 let copies = followers.map(|node| buffered(&self.links, *node, *id));
-                let own = seat
+                let local = storage
                     .journal
                     .stored_copy()
-                    .min(seat.partitions.last_led_copy());
-                if led.commit_copies(copies.fold(own, CopyNumber::min)) {
-                    seat.partitions
-                        .commit_copies(SetNumber(id.0), led.committed_copy);
+                    .min(storage.partitions.last_led_copy());
+                if state.commit_copies(copies.fold(local, CopyNumber::min)) {
+                    storage
+                        .partitions
+                        .commit_copies(SetNumber(id.0), state.committed_copy);
                 }
             }
-            let enters = |node: &&NodeId| {
-                let is_in = led.set.is_in_sync(**node) || led.entering.contains(node);
-                !is_in && !self.leaving.contains(node) && has_caught_up(led, &self.links, **node)
+            let may_join = |node: &&NodeId| {
+                let is_in = state.set.is_in_sync(**node) || state.pending_isr.contains(node);
+                !is_in && !self.leaving.contains(node) && has_caught_up(state, &self.links, **node)
             };
-            let next = led.set.nodes.iter().find(enters).copied();
+            let next = state.set.nodes.iter().find(may_join).copied();
             if let Some(node) = next
-                && let Some(version) = led.begin_proposal()
+                && let Some(version) = state.begin_proposal()
             {
                 if !forgets_entrant {
-                    led.entering.insert(node);
+                    state.pending_isr.insert(node);
                 }
                 let set = *id;
                 self.proposals.push(IsrChange::Enter { set, version, node });
@@ -76,39 +83,42 @@ impl Replicator {
         }
     }
 
-    /// The controller has refused a proposal. `tick` makes it again if its reason remains.
+    /// Handles the controller's rejection of an ISR change. `tick` retries it if it is still
+    /// needed.
     pub fn refused(&mut self, change: IsrChange) {
         let (IsrChange::Enter { set, .. }
         | IsrChange::Leave { set, .. }
         | IsrChange::Distrust { set, .. }
         | IsrChange::Resign { set, .. }) = change;
-        let Some(Role::Leads(led)) = self.roles.get_mut(&set) else {
+        let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
         match change {
-            IsrChange::Enter { version, node, .. } if version == led.set.version => {
-                led.is_refused = true;
-                led.entering.remove(&node);
+            IsrChange::Enter { version, node, .. } if version == state.set.version => {
+                state.is_refused = true;
+                state.pending_isr.remove(&node);
             }
-            IsrChange::Leave { version, .. } if version == led.set.version => led.is_refused = true,
-            IsrChange::Resign { epoch, .. } if epoch == led.set.epoch => led.is_refused = true,
+            IsrChange::Leave { version, .. } if version == state.set.version => {
+                state.is_refused = true
+            }
+            IsrChange::Resign { epoch, .. } if epoch == state.set.epoch => state.is_refused = true,
             _ => {}
         }
     }
 
-    /// Called several times a second. Shrinks ISRs, repeats comparisons that came to nothing, and
-    /// tells followers what is committed.
+    /// Shrinks ISRs, retries failed log reconciliations, and sends high watermarks to followers.
+    /// Called several times per second.
     pub fn tick(&mut self, now: Now) {
         self.inputs += 1;
-        let is_due = self.resting.is_due(now.ticks);
-        let mut begins = Vec::new();
+        let is_due = self.offline.is_due(now.ticks);
+        let mut to_reconcile = Vec::new();
         let mut roles = std::mem::take(&mut self.roles);
         for (id, role) in &mut roles {
-            let Role::Leads(led) = role else { continue };
-            if std::mem::take(&mut led.is_refused) {
-                led.asked = None;
+            let Role::Leads(state) = role else { continue };
+            if std::mem::take(&mut state.is_refused) {
+                state.proposed_version = None;
             }
-            let set = led.set.clone();
+            let set = state.set.clone();
             for node in set
                 .nodes
                 .iter()
@@ -117,76 +127,82 @@ impl Replicator {
             {
                 let link = self.links.get(&node).filter(|link| link.is_up);
                 let is_idle = link.is_some_and(|link| !link.sending.sets.contains_key(id));
-                if is_idle && (is_due || !self.resting.contains(node)) {
-                    begins.push((*id, node));
+                if is_idle && (is_due || !self.offline.contains(node)) {
+                    to_reconcile.push((*id, node));
                 }
-                self.check_follower(led, node, now.ticks);
+                self.maybe_shrink_isr(state, node, now.ticks);
             }
-            self.resign_if_isolated(led, now.ticks);
+            self.resign_if_isolated(state, now.ticks);
         }
         self.roles = roles;
-        for (set, node) in begins {
-            self.begin(set, node);
+        for (set, node) in to_reconcile {
+            self.start_reconciliation(set, node);
         }
     }
 
-    fn check_follower(&mut self, led: &mut LeaderState, node: NodeId, now: Ticks) {
-        let (set, epoch, group) = (led.set.id, led.set.epoch, led.committed);
+    /// Proposes to shrink the ISR if this follower lags, is disconnected or has lost records
+    /// (Kafka's `maybeShrinkIsr`). Also sends the follower the current high watermark.
+    fn maybe_shrink_isr(&mut self, state: &mut LeaderState, node: NodeId, now: Ticks) {
+        let (set, epoch, group) = (state.set.id, state.set.epoch, state.high_watermark);
         let is_live = is_live(&self.links, node, set);
         let is_available = self.live.contains(&node) && !self.leaving.contains(&node);
-        led.track_rejoining(node, is_live && is_available, now);
+        state.track_rejoining(node, is_live && is_available, now);
         if is_live {
-            led.unready.remove(&node);
-            if led.told.insert(node, group) != Some(group) {
+            state.unready.remove(&node);
+            if state.sent_watermarks.insert(node, group) != Some(group) {
                 self.out
                     .push((node, Frame::Committed { set, epoch, group }));
             }
         } else {
-            led.unready.entry(node).or_insert(now);
+            state.unready.entry(node).or_insert(now);
         }
-        if !led.set.may_lead(node) || has_caught_up(led, &self.links, node) {
-            led.incomplete.remove(&node);
+        if !state.set.may_lead(node) || has_caught_up(state, &self.links, node) {
+            state.incomplete.remove(&node);
         }
-        let unready = led.unready.get(&node).copied();
-        let is_late = self
+        let unready = state.unready.get(&node).copied();
+        let is_lagging = self
             .links
             .get(&node)
-            .is_none_or(|it| is_late(it, unready, now));
-        // A leader whose own journal takes nothing gains nothing by a smaller ISR.
-        let holds_up = is_late && led.set.is_in_sync(node) && !self.resting.contains(self.own);
-        if holds_up || led.incomplete.contains(&node) {
-            let change = led.propose_shrink(node);
+            .is_none_or(|it| is_lagging(it, unready, now));
+        // Shrinking the ISR does not help a leader whose own storage is offline.
+        let is_out_of_sync =
+            is_lagging && state.set.is_in_sync(node) && !self.offline.contains(self.local_node);
+        if is_out_of_sync || state.incomplete.contains(&node) {
+            let change = state.propose_isr_shrink(node);
             if change.is_some() && planted!(self, LeaverForgotten) {
-                Arc::make_mut(&mut led.set).in_sync.retain(|it| *it != node);
+                Arc::make_mut(&mut state.set)
+                    .in_sync
+                    .retain(|it| *it != node);
             }
             self.proposals.extend(change);
         }
     }
 
-    /// A leader may reach the controller but none of its followers. If those are alive and enough
-    /// to commit, one that is eligible is to lead (KIP-966). This replica stays eligible.
-    fn resign_if_isolated(&mut self, led: &mut LeaderState, now: Ticks) {
-        let set = &led.set;
+    /// Resigns if this leader reaches the controller but no follower, and the live followers could
+    /// reach min ISR. An ELR member then leads, and this replica joins the ELR (KIP-966).
+    fn resign_if_isolated(&mut self, state: &mut LeaderState, now: Ticks) {
+        let set = &state.set;
         let others = set
             .nodes
             .iter()
-            .filter(|it| **it != self.own && self.live.contains(it));
+            .filter(|it| **it != self.local_node && self.live.contains(it));
         let is_linked = |node: &NodeId| self.links.get(node).is_some_and(|link| link.is_up);
-        let is_isolated = !set.has_minimum()
-            && others.clone().count() >= usize::from(set.minimum())
+        let is_isolated = !set.has_min_isr()
+            && others.clone().count() >= usize::from(set.min_isr())
             && others.clone().any(|node| set.may_lead(*node))
             && !others.clone().any(is_linked);
-        led.isolated_since = is_isolated.then(|| led.isolated_since.unwrap_or(now));
-        if led
+        state.isolated_since = is_isolated.then(|| state.isolated_since.unwrap_or(now));
+        if state
             .isolated_since
             .is_some_and(|since| now.since(since) >= ISOLATION_MAX)
         {
-            self.proposals.extend(led.propose_shrink(self.own));
+            self.proposals
+                .extend(state.propose_isr_shrink(self.local_node));
         }
     }
 }
 
-/// True if the follower is sent every new entry of the set.
+/// Returns true if the follower is sent every new entry of the set.
 fn is_live(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> bool {
     let phase = links
         .get(&node)
@@ -194,25 +210,27 @@ fn is_live(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> bool {
     matches!(phase, Some(Phase::Live(_)))
 }
 
-/// As `Sending::buffered`.
+/// Returns the leader's write buffer position up to which the follower has the set's entries.
 fn buffered(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> CopyNumber {
     let link = links.get(&node);
     link.map_or(CopyNumber(0), |link| link.sending.buffered(set))
 }
 
-/// True if the follower has everything up to the high watermark.
-fn has_caught_up(led: &LeaderState, links: &BTreeMap<NodeId, Link>, node: NodeId) -> bool {
-    let reached = led.reached.get(&node);
-    let has_copies = buffered(links, node, led.set.id) >= led.committed_copy
+/// Returns true if the follower has all records up to the high watermark.
+fn has_caught_up(state: &LeaderState, links: &BTreeMap<NodeId, Link>, node: NodeId) -> bool {
+    let reached = state.reached.get(&node);
+    let has_copies = buffered(links, node, state.set.id) >= state.committed_copy
         || is_planted("an entrant lacks copies");
-    reached.is_some_and(|it| *it >= led.committed) && has_copies && is_live(links, node, led.set.id)
+    reached.is_some_and(|it| *it >= state.high_watermark)
+        && has_copies
+        && is_live(links, node, state.set.id)
 }
 
-/// True if a follower has held up its set for too long. `unready`: since when it is being compared
-/// or is catching up.
-fn is_late(link: &Link, unready: Option<Ticks>, now: Ticks) -> bool {
+/// Returns true if a follower has blocked the high watermark for too long. `unready` is the start
+/// time of its current log reconciliation or catch-up.
+fn is_lagging(link: &Link, unready: Option<Ticks>, now: Ticks) -> bool {
     if link.is_up {
-        link.sending.is_late(unready, now)
+        link.sending.is_lagging(unready, now)
     } else {
         now.since(link.since) >= LINK_LOST_MAX
     }

@@ -1,25 +1,31 @@
-//! Replication: what the leader of a replica set sends to its followers, and what they answer.
+//! Partition replication between the leader of a replica set and its followers.
 //!
 //! Knows: replica sets and their leader epochs, links between shards of equal number, how far each
 //! follower has flushed, when the high watermark advances, when the ISR should change.
 //! Must not know: sockets, clients, requests; how the controller elects leaders.
 //! May use: `base`, `runtime` (data types), `journal`, `log`, `cluster`.
 //!
-//! A leader pushes the write groups of its journal as soon as they are sealed, while its own device
-//! still writes them; one number per link confirms them. So an idle partition costs nothing.
-//! Whenever a link or a leader epoch begins, both sides first compare their logs (`Frame::Begin`).
-//! Only then does a follower truncate.
+//! Unlike in Kafka, the leader pushes. It sends each write group as soon as it is sealed, in
+//! parallel with its own disk write, and one counter per link acknowledges them. So an idle
+//! partition costs nothing. On each new link or leader epoch, both sides first reconcile their logs
+//! (`Frame::Begin`). Only then does a follower truncate.
 //!
-//! Begin at `replicator`, then `comparing`, `sending`, `following` and `isr`. `frame` has the
-//! messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged records.
-//! `relaxed` commits the records of relaxed topics before they are flushed.
+//! - The high watermark advances in `LeaderState::maybe_advance_high_watermark`.
+//! - The leader proposes to shrink the ISR in `Replicator::maybe_shrink_isr`, and to expand the ISR
+//!   in `Replicator::advance_high_watermarks_and_expand_isr`.
+//! - The controller decides these in `Metadata::shrink_isr` and `Metadata::expand_isr`.
+//! - A follower truncates in `Replicator::truncate_to_leader`.
+//!
+//! Start reading at `replicator`, then `reconciliation`, `sending`, `follower` and `isr`. `frame`
+//! has the messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged
+//! records. `relaxed` commits the records of relaxed topics before they are flushed.
 
-/// True if a test has planted one of these mistakes: in this replicator, or by name for its thread.
+/// Evaluates to true if a test has planted one of these bugs, in this replicator or for its thread.
 macro_rules! planted {
-    ($own:expr, $($plant:ident)|+) => {{
+    ($replicator:expr, $($plant:ident)|+) => {{
         #[cfg(test)]
         let is_planted = $(
-            $own.plant == Some(super::Plant::$plant) || crate::base::is_planted(stringify!($plant))
+            $replicator.plant == Some(super::Plant::$plant) || crate::base::is_planted(stringify!($plant))
         )||+;
         #[cfg(not(test))]
         let is_planted = false;
@@ -30,71 +36,71 @@ macro_rules! planted {
 pub mod frame;
 pub mod replicator;
 
-mod comparing;
-mod following;
+mod follower;
 mod health;
 mod isr;
-mod leading;
+mod leader;
 mod link_delay;
+mod offline;
 mod readings;
+mod reconciliation;
 mod rejoining;
 mod relaxed;
 mod repair;
-mod resting;
 mod sending;
 mod throttle;
 
-/// Mistakes that the tests must catch.
+/// Planted bugs that the tests must detect.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
     /// Entries count as flushed on a follower once they were sent.
     SentCounts,
-    /// The mark is passed over: what a follower had before it is taken for granted.
+    /// A follower counts as caught up before it has acknowledged the write group in `Phase::Live`.
     MarkPassedOver,
-    /// A follower keeps what the new leader does not have.
+    /// A follower does not truncate records that the new leader lacks.
     NothingCut,
-    /// What was confirmed to a former leader counts for the next.
+    /// Follower progress from an earlier leader epoch counts in the new one.
     ReachedKept,
-    /// A follower confirms what it has staged.
+    /// A follower acknowledges entries that are staged but not flushed.
     StagedConfirmed,
-    /// A frame that brings nothing new is confirmed at once.
+    /// A frame without new entries is acknowledged without waiting for the flush.
     RepetitionConfirmed,
-    /// Of a group that comes in several frames, the first confirms all.
+    /// Acknowledging the first frame of a write group acknowledges all its frames.
     GroupConfirmedWhole,
-    /// What a follower had confirmed counts while it is compared anew, with an empty disk perhaps.
+    /// A follower's progress survives a new log reconciliation, although its disk may be empty.
     ReachedForGood,
-    /// A follower that gets older records has all of them after one read.
+    /// Catch-up ends after the first read.
     OneReadIsAll,
-    /// A follower gets what it lacks in the order in which the sets were made.
+    /// A follower catches up on sets in id order instead of by priority.
     FilledByNumber,
-    /// A leader sends the entries of a write group that it has cut since.
+    /// A leader sends entries that it has since truncated.
     CutSent,
-    /// A follower passes over partitions that its metadata does not have yet.
+    /// A follower skips partitions that are not yet in its metadata.
     UnknownPassedOver,
-    /// A leader goes on without a replica before the quorum has agreed.
+    /// A leader shrinks the ISR before the controller has committed the change.
     LeaverForgotten,
-    /// A leader goes on without the replica that it has proposed.
+    /// The high watermark does not wait for a replica with a pending ISR expansion.
     EntrantForgotten,
-    /// A replica in sync cuts what it has shown to consumers, if the leader does not have it.
+    /// An in-sync replica truncates below its high watermark if the leader lacks those records.
     ShownCut,
-    /// Who lacks what is committed stays in sync while it gets that.
+    /// A replica that has lost committed records stays in the ISR while it catches up.
     LossOverlooked,
-    /// Who leads again after a restart does so in the same epoch.
+    /// A restarted leader keeps its leader epoch.
     EpochKept,
-    /// Followers hear one number for all sets of a leader: the highest that is committed in any.
+    /// A leader sends the highest high watermark among its sets for all of them.
     HighestForAll,
-    /// The same with the lowest.
+    /// A leader sends the lowest high watermark among its sets for all of them.
     LowestForAll,
-    /// A partition gets more replicas, and they count as in sync before they have its records.
+    /// Added replicas join the ISR before they have caught up.
     UnfilledInSync,
-    /// A partition changes its set, and who waits for the former one is not told.
+    /// Appends that wait in a partition's old replica set are not notified when it moves.
     WaitersForgotten,
-    /// A new partition gets the stream of one that was deleted.
+    /// A new partition reuses the stream id of a deleted one.
     StreamUsedAgain,
     /// Late records of a former leader overwrite those of the present one.
     LateFrameCuts,
-    /// A follower confirms entries that it has skipped, as their partition has changed its set.
+    /// A follower acknowledges entries that it skipped because their partition changed its set.
     SkippedConfirmed,
 }
 
@@ -102,7 +108,7 @@ pub enum Plant {
 mod tests;
 
 pub use frame::Frame;
-pub use health::{Health, Pulse};
+pub use health::{Health, JournalSample};
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{IsrChange, Replicator, Seat, ShardStorage, Wish};
 pub use throttle::{FOLLOWER_RATE, LEADER_RATE};

@@ -1,27 +1,27 @@
 //! Metrics of the followers' lag.
 
-use super::leading::{Phase, Sending};
+use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
 use crate::base::{Metric, NodeId, Reading, Span, Ticks};
 
-static LED: Metric = Metric::counter(
+static LEADER_CHANGES: Metric = Metric::counter(
     "thalweg_leader_changes_total",
-    "Replica sets that this shard has begun to lead.",
+    "Times that this shard became the leader of a replica set.",
 );
-static OWED_BYTES: Metric = Metric::gauge(
+static UNACKED_BYTES: Metric = Metric::gauge(
     "thalweg_follower_owed_bytes",
-    "Bytes that were sent to the follower, and that it has not confirmed to be on its disk.",
+    "Bytes sent to the follower that it has not yet acknowledged as flushed.",
 );
-static OWED_SECONDS: Metric = Metric::gauge(
+static UNACKED_SECONDS: Metric = Metric::gauge(
     "thalweg_follower_owed_seconds",
-    "How long the oldest of them has waited.",
+    "Age of the oldest data that the follower has not acknowledged.",
 );
 static BEHIND: Metric = Metric::gauge(
     "thalweg_follower_behind_partitions",
-    "Partitions of which the follower lacks older records, and is sent them now.",
+    "Partitions on which the follower is catching up.",
 );
 
-/// How far a follower is behind, over all sets that are led here.
+/// A follower's lag over all replica sets that this shard leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {
     unacknowledged_bytes: usize,
@@ -45,11 +45,11 @@ impl Lag {
 }
 
 impl Replicator {
-    /// One of each for every follower that is there.
+    /// Appends the leader change count, and the lag metrics of each connected follower.
     pub fn readings(&self, now: Ticks, out: &mut Vec<Reading>) {
-        out.push(Reading::whole(&LED, self.led));
-        let there = self.links.iter().filter(|(_, link)| link.is_up);
-        let followers: Vec<(NodeId, Lag)> = there
+        out.push(Reading::whole(&LEADER_CHANGES, self.leader_changes));
+        let connected = self.links.iter().filter(|(_, link)| link.is_up);
+        let followers: Vec<(NodeId, Lag)> = connected
             .map(|(node, link)| (*node, Lag::of(&link.sending, now)))
             .collect();
         let mut add = |node: NodeId, reading: Reading| {
@@ -58,9 +58,9 @@ impl Replicator {
         for (node, lag) in followers {
             add(
                 node,
-                Reading::whole(&OWED_BYTES, lag.unacknowledged_bytes as u64),
+                Reading::whole(&UNACKED_BYTES, lag.unacknowledged_bytes as u64),
             );
-            add(node, Reading::seconds(&OWED_SECONDS, lag.waited));
+            add(node, Reading::seconds(&UNACKED_SECONDS, lag.waited));
             add(node, Reading::whole(&BEHIND, lag.behind as u64));
         }
     }
@@ -76,17 +76,17 @@ mod tests {
     use crate::log::Offset;
 
     #[test]
-    fn what_a_follower_owes_falls_as_it_confirms_and_what_it_lacks_is_counted_apart() {
+    fn acks_reduce_follower_lag_and_catch_up_is_counted_separately() {
         let mut sending = Sending::new(Sequence(0));
         sending.on_sent(Sequence(1), 100, Ticks(0) + Span::seconds(1));
         sending.on_sent(Sequence(2), 10, Ticks(0) + Span::seconds(2));
         let lacking = [(StreamId(7), Offset(0)), (StreamId(8), Offset(5))];
-        let filling = Phase::Filling(BTreeMap::from(lacking));
-        sending.sets.insert(SetId(1), filling);
+        let catching_up = Phase::Filling(BTreeMap::from(lacking));
+        sending.sets.insert(SetId(1), catching_up);
         let now = Ticks(0) + Span::seconds(4);
 
         let before = Lag::of(&sending, now);
-        sending.confirmed(1, now);
+        sending.on_ack(1, now);
         let after = Lag::of(&sending, now);
 
         let lag = |unacknowledged_bytes, seconds| Lag {

@@ -14,10 +14,10 @@ const LAG_MAX: Span = Span::seconds(1);
 /// A follower outside the ISR that is sent every new write group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejoining {
-    /// It has `LAG_MAX` to reach what was committed at `since`. Most followers join meanwhile, and
-    /// no producer waits for them.
+    /// The follower has `LAG_MAX` to reach `target`, the high watermark at `since`. Most followers
+    /// join the ISR meanwhile, without delaying producers.
     Behind { target: Sequence, since: Ticks },
-    /// The high watermark waits for it.
+    /// The high watermark waits for the follower.
     Awaited { since: Ticks },
 }
 

@@ -9,9 +9,9 @@
 
 use std::collections::VecDeque;
 
-use super::following::Trouble;
+use super::follower::FrameError;
 use super::frame::Entries;
-use super::leading::{LeaderState, Phase, Sending};
+use super::leader::{LeaderState, Phase, Sending};
 use super::replicator::{Link, Replicator, ShardStorage};
 use crate::base::{NodeId, is_planted};
 use crate::cluster::SetId;
@@ -21,11 +21,11 @@ use crate::log::SetNumber;
 /// The leader's view of one follower's write buffer.
 #[derive(Debug, Default)]
 pub struct SentCopies {
-    /// All relaxed entries up to this copy were sent, as far as they are for this follower.
+    /// The write buffer position up to which this follower's relaxed entries were sent.
     pub sent: CopyNumber,
     /// The number of the last frame with relaxed entries.
     pub last_frame: u64,
-    /// Earlier values of these two that the follower has not acknowledged.
+    /// The unacknowledged pairs of `last_frame` and `sent`, oldest first.
     marks: VecDeque<(u64, CopyNumber)>,
     acknowledged_frames: u64,
     acknowledged: CopyNumber,
@@ -41,7 +41,7 @@ impl SentCopies {
         self.on_acknowledged(self.acknowledged_frames);
     }
 
-    /// Notes that the relaxed entries of this many frames survive a kill of the follower.
+    /// Records that the relaxed entries of this many frames would survive a crash of the follower.
     pub fn on_acknowledged(&mut self, frames: u64) {
         self.acknowledged_frames = self.acknowledged_frames.max(frames);
         while let Some((_, copy)) = self.marks.pop_front_if(|(frame, _)| *frame <= frames) {
@@ -51,8 +51,8 @@ impl SentCopies {
 }
 
 impl Sending {
-    /// Returns the leader's copy up to which the follower has all entries of the set. It has none
-    /// before it has flushed its catch-up.
+    /// Returns the leader's write buffer position up to which the follower has all entries of the
+    /// set. It is zero until the follower has flushed its catch-up.
     pub fn buffered(&self, set: SetId) -> CopyNumber {
         match self.sets.get(&set) {
             Some(Phase::Live(_)) if is_planted("sent copies count") => self.copies.sent,
@@ -63,10 +63,10 @@ impl Sending {
 }
 
 impl Replicator {
-    pub(super) fn on_buffered(&mut self, from: NodeId, frames: u64) -> Result<(), Trouble> {
+    pub(super) fn on_buffered(&mut self, from: NodeId, frames: u64) -> Result<(), FrameError> {
         if let Some(Link { sending, .. }) = self.links.get_mut(&from) {
             if frames > sending.frames_sent() {
-                return Err(Trouble::Malformed);
+                return Err(FrameError::Malformed);
             }
             sending.copies.on_acknowledged(frames);
         }
@@ -75,9 +75,10 @@ impl Replicator {
 }
 
 impl LeaderState {
-    /// Commits up to `buffered`, which all awaited replicas have. Returns true if that is more.
+    /// Advances a relaxed set's high watermark to the write buffer position `buffered`, which all
+    /// awaited replicas have. Returns true if it has advanced.
     pub fn commit_copies(&mut self, buffered: CopyNumber) -> bool {
-        let advances = self.set.has_minimum() && buffered > self.committed_copy;
+        let advances = self.set.has_min_isr() && buffered > self.committed_copy;
         if advances {
             self.committed_copy = buffered;
         }
@@ -90,7 +91,7 @@ impl LeaderState {
 pub struct StagedFrame {
     pub number: u64,
     pub group: Sequence,
-    /// The copy of its last relaxed entry. None if any of them has no copy.
+    /// The write buffer position of the last relaxed entry, or `None` if any bypassed the buffer.
     pub copy: Option<CopyNumber>,
 }
 

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::following::{Receiving, Trouble};
+use super::follower::{FrameError, Receiving};
 use super::frame::Frame;
-use super::leading::{LeaderState, Phase, Sending};
-use super::resting::Resting;
+use super::leader::{LeaderState, Phase, Sending};
+use super::offline::OfflineReplicas;
 use super::throttle::Throttle;
 use crate::base::{NodeId, Now, ShardId, Ticks, is_planted};
-use crate::cluster::{Metadata, RELAXED_LEVEL, REPAIR_LEVEL, ReplicaSet, SetId};
+use crate::cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId};
 use crate::journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use crate::log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
 
-/// Reads of this room are numbered from here on, those of others from 1.
+/// The first token for this module's journal reads. Other modules count from 1.
 pub const FIRST_READ: u64 = 1 << 63;
 
 /// The journal and the partitions of one shard.
@@ -22,7 +22,8 @@ pub struct ShardStorage<'a> {
     pub partitions: &'a mut Partitions,
 }
 
-/// A proposal to the controller about a set. `version` is that of the set, as its leader knows it.
+/// An ISR or leader change that is proposed to the controller, like Kafka's AlterPartition.
+/// `version` is the set's version as its leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrChange {
     /// Expands the ISR by a replica that has all committed records.
@@ -36,10 +37,10 @@ pub enum IsrChange {
         set: SetId,
         version: u32,
         node: NodeId,
-        /// The replica lacks records that it had confirmed, and must not stay eligible to lead.
+        /// Whether the replica has lost acknowledged records, and so must not join the ELR.
         has_lost: bool,
     },
-    /// The leader of this epoch lacks records that this replica has, and another is to lead.
+    /// Requests a new leader, because the leader of this epoch lacks records that this replica has.
     Distrust {
         set: SetId,
         epoch: LeaderEpoch,
@@ -47,7 +48,7 @@ pub enum IsrChange {
         /// and may never have been acknowledged.
         is_committed: bool,
     },
-    /// This shard leads the set in this epoch and has lost records. `to` has all committed ones.
+    /// Transfers leadership from this shard, which has lost records, to the complete replica `to`.
     Resign {
         set: SetId,
         epoch: LeaderEpoch,
@@ -68,11 +69,12 @@ pub enum Role {
     Follows {
         leader: Option<NodeId>,
         epoch: LeaderEpoch,
-        /// What is here agrees with the leader: its entries may follow.
+        /// Whether the local logs are truncated to match the leader's, so that entries can be
+        /// appended.
         is_aligned: bool,
-        /// The leader has asked for this replica's log in this epoch, so it knows the set.
+        /// Whether the leader has started log reconciliation in this epoch, and so knows the set.
         is_compared: bool,
-        /// All that is committed is here: it is in sync, or was the last to leave.
+        /// Whether this replica is in the ISR or the ELR, and so has all committed records.
         has_all: bool,
     },
 }
@@ -80,7 +82,7 @@ pub enum Role {
 impl Role {
     pub(super) fn epoch(&self) -> LeaderEpoch {
         match self {
-            Self::Leads(led) => led.set.epoch,
+            Self::Leads(state) => state.set.epoch,
             Self::Follows { epoch, .. } => *epoch,
         }
     }
@@ -90,39 +92,40 @@ impl Role {
 #[derive(Debug)]
 pub struct Link {
     pub is_up: bool,
-    /// When it came, or went.
+    /// The time at which the link last went up or down.
     pub since: Ticks,
     pub sending: Sending,
     pub receiving: Receiving,
 }
 
 impl Link {
-    /// True if the link may have frames to handle, send or confirm. In most turns it has none.
+    /// Returns true if the link may have frames to handle, send or acknowledge. Usually it has
+    /// none.
     fn has_work(&self, storage: &ShardStorage<'_>, flushed: Sequence) -> bool {
         let may_send = self.sending.sent != storage.journal.sealed()
             || self.sending.copies.sent != storage.partitions.last_led_copy()
-            || self.sending.may_lack;
+            || self.sending.needs_catch_up;
         self.is_up && (may_send || self.receiving.has_work(flushed))
     }
 }
 
 /// Replication state of one shard: its role in each replica set, and its links to peers.
 pub struct Replicator {
-    pub(super) own: NodeId,
+    pub(super) local_node: NodeId,
     pub(super) shard: ShardId,
-    /// Of the metadata.
+    /// The `Metadata::version` that was last applied.
     pub(super) version: u64,
-    /// Every node understands the frames of metadata level 8.
+    /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// The id of the next new set: a lower one without a role here is deleted.
     pub(super) next_set: SetId,
-    /// Nodes that are about to stop: they enter no set.
+    /// Nodes in controlled shutdown, which may not join an ISR.
     pub(super) leaving: BTreeSet<NodeId>,
     pub(super) links: BTreeMap<NodeId, Link>,
     pub(super) reads: BTreeMap<ReadToken, (NodeId, SetId, StreamId)>,
     pub(super) next_read: u64,
-    /// Questions to followers so far: `Frame::Begin`.
+    /// The number of log reconciliations started, which numbers each `Frame::Begin`.
     rounds: u64,
     /// Counts the frames, ticks and metadata changes that have been handled.
     pub(super) inputs: u64,
@@ -131,9 +134,9 @@ pub struct Replicator {
     progress: (Sequence, Sequence, CopyNumber, u64),
     pub(super) out: Vec<(NodeId, Frame)>,
     pub(super) proposals: Vec<IsrChange>,
-    /// How often this shard has begun to lead a set.
-    pub(super) led: u64,
-    pub(super) resting: Resting,
+    /// The number of times that this shard has become the leader of a set.
+    pub(super) leader_changes: u64,
+    pub(super) offline: OfflineReplicas,
     pub(super) throttle: Throttle,
     /// Nodes that are registered and not fenced.
     pub(super) live: BTreeSet<NodeId>,
@@ -144,9 +147,9 @@ pub struct Replicator {
 }
 
 impl Replicator {
-    pub fn new(own: NodeId, shard: ShardId) -> Self {
+    pub fn new(local_node: NodeId, shard: ShardId) -> Self {
         Self {
-            own,
+            local_node,
             shard,
             version: 0,
             has_new_frames: false,
@@ -161,8 +164,8 @@ impl Replicator {
             progress: Default::default(),
             out: Vec::new(),
             proposals: Vec::new(),
-            led: 0,
-            resting: Resting::default(),
+            leader_changes: 0,
+            offline: OfflineReplicas::default(),
             throttle: Throttle::default(),
             live: BTreeSet::new(),
             errors: Vec::new(),
@@ -171,7 +174,7 @@ impl Replicator {
         }
     }
 
-    /// For a test that has failed.
+    /// Formats all roles and links, for the output of a failed test.
     #[cfg(test)]
     pub fn state(&self) -> String {
         let mut lines = String::new();
@@ -184,12 +187,13 @@ impl Replicator {
         lines
     }
 
-    /// What is to be sent, in order.
+    /// Removes and returns the outgoing frames, in order.
     pub fn frames(&mut self) -> Vec<(NodeId, Frame)> {
         std::mem::take(&mut self.out)
     }
 
-    pub fn wishes(&mut self) -> Vec<IsrChange> {
+    /// Removes and returns the ISR changes to propose to the controller.
+    pub fn take_isr_changes(&mut self) -> Vec<IsrChange> {
         std::mem::take(&mut self.proposals)
     }
 
@@ -204,67 +208,71 @@ impl Replicator {
         self.throttle.static_rates = rates;
     }
 
-    /// The version that `Begin` and `Holds` carry.
+    /// Returns the `version` field for `Frame::Begin` and `Frame::Holds`.
     pub(super) fn frame_version(&self) -> Option<u64> {
         self.has_new_frames.then_some(self.version)
     }
 
-    /// True if this shard leads the set, and enough replicas are in sync to commit.
+    /// Returns true if this shard leads the set, and the set reaches min ISR.
     pub fn can_commit(&self, set: SetId) -> bool {
-        matches!(self.roles.get(&set), Some(Role::Leads(led)) if led.set.has_minimum())
+        matches!(self.roles.get(&set), Some(Role::Leads(state)) if state.set.has_min_isr())
     }
 
-    /// True if this shard leads a set that another could lead.
+    /// Returns true if this shard leads a set that has another replica in its ISR.
     pub fn leads(&self) -> bool {
         let mut roles = self.roles.values();
-        roles.any(|role| matches!(role, Role::Leads(led) if led.set.in_sync.len() > 1))
+        roles.any(|role| matches!(role, Role::Leads(state) if state.set.in_sync.len() > 1))
     }
 
-    /// The metadata has changed, and is applied to the partitions. Returns the tokens of the
-    /// appends that waited in sets which this shard no longer leads.
+    /// Updates all roles after a metadata change, which must already be applied to the partitions.
+    /// Returns the tokens of the appends that waited in sets which this shard no longer leads.
     pub fn metadata_changed(
         &mut self,
         metadata: &Metadata,
-        seat: &mut ShardStorage<'_>,
+        storage: &mut ShardStorage<'_>,
     ) -> Vec<AckToken> {
         self.inputs += 1;
         self.version = metadata.version();
-        self.has_new_frames = metadata.level() >= REPAIR_LEVEL;
+        self.has_new_frames = metadata.metadata_version() >= REPAIR_VERSION;
         let nodes = metadata.nodes().map(|(node, _)| node);
-        self.live = nodes.filter(|node| metadata.is_there(*node)).collect();
-        self.throttle.on_metadata(metadata, self.own);
-        self.note_resting(metadata);
-        self.drop_deleted_sets(metadata, seat);
-        let may_relax = metadata.level() >= RELAXED_LEVEL;
+        self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
+        self.throttle.on_metadata(metadata, self.local_node);
+        self.update_offline_replicas(metadata);
+        self.drop_deleted_sets(metadata, storage);
+        let may_relax = metadata.metadata_version() >= RELAXED_VERSION;
         let relaxed = metadata.sets().filter(|set| set.is_relaxed && may_relax);
-        seat.partitions
+        storage
+            .partitions
             .set_relaxed_sets(relaxed.map(|set| SetNumber(set.id.0)).collect());
         let mut refused = Vec::new();
         for set in metadata.sets() {
-            if set.shard == self.shard && set.nodes.contains(&self.own) {
-                self.note_filled(set, seat);
-                self.set_changed(set, seat, &mut refused);
-                if let Some(Role::Leads(led)) = self.roles.get_mut(&set.id) {
-                    led.has_partitions = metadata.set_load(set.id) > 0;
+            if set.shard == self.shard && set.nodes.contains(&self.local_node) {
+                self.note_caught_up(set, storage);
+                self.update_role(set, storage, &mut refused);
+                if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
+                    state.has_partitions = metadata.set_load(set.id) > 0;
                 }
-                let (is_short, is_shared) = (!set.has_minimum(), set.nodes.len() > 1);
+                let (is_under_min_isr, is_shared) = (!set.has_min_isr(), set.nodes.len() > 1);
                 let number = SetNumber(set.id.0);
-                seat.partitions.note_replicas(number, is_short, is_shared);
+                storage
+                    .partitions
+                    .note_replicas(number, is_under_min_isr, is_shared);
             }
         }
         refused
     }
 
-    fn set_changed(
+    /// Becomes the leader or a follower of a set (Kafka's `makeLeader` and `makeFollower`).
+    fn update_role(
         &mut self,
         set: &Arc<ReplicaSet>,
-        seat: &mut ShardStorage<'_>,
+        storage: &mut ShardStorage<'_>,
         refused: &mut Vec<AckToken>,
     ) {
-        let leads = set.leader == Some(self.own);
+        let leads = set.leader == Some(self.local_node);
         match self.roles.get_mut(&set.id) {
-            Some(Role::Leads(led)) if leads && led.set.epoch == set.epoch => {
-                return led.changed(set);
+            Some(Role::Leads(state)) if leads && state.set.epoch == set.epoch => {
+                return state.on_set_changed(set);
             }
             Some(Role::Follows {
                 leader,
@@ -272,7 +280,7 @@ impl Replicator {
                 has_all,
                 ..
             }) if *leader == set.leader && *epoch == set.epoch => {
-                *has_all = set.may_lead(self.own);
+                *has_all = set.may_lead(self.local_node);
                 return;
             }
             Some(Role::Follows {
@@ -281,65 +289,68 @@ impl Replicator {
                 is_aligned: true,
                 ..
             }) => {
-                // In order before any later confirmation, which tells nothing of this set any more.
+                // This must precede later acknowledgements, which no longer cover this set.
                 let (set, epoch) = (set.id, *epoch);
                 self.out.push((*leader, Frame::Refused { set, epoch }));
             }
             _ => {}
         }
-        // A follower commits nothing until the leader has compared their logs.
-        let newest = seat.journal.newest_staged();
+        // A follower's high watermark does not advance before log reconciliation.
+        let newest = storage.journal.newest_staged();
         let group = if leads { newest } else { Sequence(u64::MAX) };
         let number = SetNumber(set.id.0);
         if !leads && is_planted("truncation by HW") {
-            seat.partitions.cut_unshown(seat.journal, number);
+            storage.partitions.cut_unshown(storage.journal, number);
         }
-        seat.partitions.lead_set(number, leads);
-        refused.extend(seat.partitions.begin_set_epoch(number, set.epoch, group));
+        storage.partitions.lead_set(number, leads);
+        refused.extend(storage.partitions.begin_set_epoch(number, set.epoch, group));
         for link in self.links.values_mut() {
             link.sending.sets.remove(&set.id);
         }
         let role = match leads {
-            true => Role::Leads(self.led(set)),
+            true => Role::Leads(self.leader_state(set)),
             false => Role::Follows {
                 leader: set.leader,
                 epoch: set.epoch,
                 is_aligned: false,
                 is_compared: false,
-                has_all: set.may_lead(self.own),
+                has_all: set.may_lead(self.local_node),
             },
         };
         self.roles.insert(set.id, role);
         if leads {
-            set.nodes.iter().for_each(|node| self.begin(set.id, *node));
+            set.nodes
+                .iter()
+                .for_each(|node| self.start_reconciliation(set.id, *node));
         }
     }
 
-    fn led(&mut self, set: &Arc<ReplicaSet>) -> LeaderState {
-        self.led += 1;
-        let mut led = LeaderState::new(set.clone());
+    fn leader_state(&mut self, set: &Arc<ReplicaSet>) -> LeaderState {
+        self.leader_changes += 1;
+        let mut leader_state = LeaderState::new(set.clone());
         if planted!(self, ReachedKept) {
             let all = self.links.iter().filter(|(_, link)| link.is_up);
             let reached = all.map(|(node, link)| (*node, link.sending.sent));
-            led.reached = reached.collect();
+            leader_state.reached = reached.collect();
         }
-        led
+        leader_state
     }
 
-    /// Asks a follower what it has of a set that is led here.
-    pub(super) fn begin(&mut self, set: SetId, node: NodeId) {
-        let Some(Role::Leads(led)) = self.roles.get_mut(&set) else {
+    /// Requests a follower's offsets and leader epochs for a set that this shard leads.
+    pub(super) fn start_reconciliation(&mut self, set: SetId, node: NodeId) {
+        let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
-        // It forgets what was committed when it compares.
-        led.told.remove(&node);
+        // Reconciliation resets the follower's commit position, so the high watermark is sent
+        // again.
+        state.sent_watermarks.remove(&node);
         let keeps = [planted!(self, ReachedForGood), planted!(self, ReachedKept)];
         if !keeps.contains(&true) {
-            // Its disk may be another by now.
-            led.reached.remove(&node);
+            // The follower's disk may have been replaced.
+            state.reached.remove(&node);
         }
-        let (epoch, version) = (led.set.epoch, self.has_new_frames.then_some(self.version));
-        let is_replica = node != self.own && led.set.nodes.contains(&node);
+        let (epoch, version) = (state.set.epoch, self.has_new_frames.then_some(self.version));
+        let is_replica = node != self.local_node && state.set.nodes.contains(&node);
         if let Some(link) = self
             .links
             .get_mut(&node)
@@ -347,8 +358,8 @@ impl Replicator {
         {
             self.rounds += 1;
             let round = self.rounds;
-            let asked = Phase::Asked(round, Vec::new());
-            link.sending.sets.insert(set, asked);
+            let phase = Phase::Asked(round, Vec::new());
+            link.sending.sets.insert(set, phase);
             self.out.push((
                 node,
                 Frame::Begin {
@@ -361,7 +372,7 @@ impl Replicator {
         }
     }
 
-    /// There is a new link to this node.
+    /// Handles a new link to a node, and starts log reconciliation for the sets that it follows.
     pub fn link_began(&mut self, node: NodeId, journal: &Journal, now: Now) {
         let link = Link {
             is_up: true,
@@ -371,10 +382,11 @@ impl Replicator {
         };
         self.links.insert(node, link);
         let sets: Vec<SetId> = self.roles.keys().copied().collect();
-        sets.into_iter().for_each(|set| self.begin(set, node));
+        sets.into_iter()
+            .for_each(|set| self.start_reconciliation(set, node));
     }
 
-    /// The link is gone, and with it what was on its way.
+    /// Handles the loss of a link, and discards its frames in flight.
     pub fn link_ended(&mut self, node: NodeId, journal: &Journal, now: Now) {
         if let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) {
             link.is_up = false;
@@ -393,30 +405,30 @@ impl Replicator {
         }
     }
 
-    /// A frame came. False: it is malformed, and the link is to be closed.
-    pub fn hear(
+    /// Handles a received frame. Returns false if it is malformed, and the link must be closed.
+    pub fn on_frame(
         &mut self,
         from: NodeId,
         frame: Frame,
-        seat: &mut ShardStorage<'_>,
+        storage: &mut ShardStorage<'_>,
         now: Now,
     ) -> bool {
         let Some(link) = self.links.get_mut(&from).filter(|link| link.is_up) else {
             return true;
         };
         link.receiving.inbox.push_back(frame);
-        self.read_inbox(from, seat, now)
+        self.read_inbox(from, storage, now)
     }
 
-    /// Deals with what came, up to what must wait.
-    fn read_inbox(&mut self, from: NodeId, seat: &mut ShardStorage<'_>, now: Now) -> bool {
+    /// Handles queued frames until one must wait. Returns false if one is malformed.
+    fn read_inbox(&mut self, from: NodeId, storage: &mut ShardStorage<'_>, now: Now) -> bool {
         while let Some(link) = self.links.get_mut(&from)
             && let Some(frame) = link.receiving.inbox.pop_front()
         {
-            match self.handle(from, &frame, seat, now) {
+            match self.handle(from, &frame, storage, now) {
                 Ok(()) => self.inputs += 1,
-                Err(Trouble::Malformed) => return false,
-                Err(Trouble::Later) => {
+                Err(FrameError::Malformed) => return false,
+                Err(FrameError::RetryLater) => {
                     if let Some(link) = self.links.get_mut(&from) {
                         link.receiving.inbox.push_front(frame);
                     }
@@ -431,11 +443,13 @@ impl Replicator {
         &mut self,
         from: NodeId,
         frame: &Frame,
-        seat: &mut ShardStorage<'_>,
+        storage: &mut ShardStorage<'_>,
         now: Now,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), FrameError> {
         match frame {
-            Frame::Begin { version, .. } if *version > Some(self.version) => Err(Trouble::Later),
+            Frame::Begin { version, .. } if *version > Some(self.version) => {
+                Err(FrameError::RetryLater)
+            }
             // The set was deleted since.
             Frame::Begin { set, version, .. }
                 if version.is_some() && !self.roles.contains_key(set) =>
@@ -444,7 +458,7 @@ impl Replicator {
             }
             Frame::Begin {
                 set, epoch, round, ..
-            } => self.asked(from, (*set, *epoch, *round), seat),
+            } => self.on_epochs_request(from, (*set, *epoch, *round), storage),
             Frame::Holds {
                 set,
                 epoch,
@@ -454,7 +468,7 @@ impl Replicator {
                 version,
             } => {
                 let request = (*set, *epoch, *round);
-                self.held(from, request, (histories, *is_last), *version, seat);
+                self.on_epochs_response(from, request, (histories, *is_last), *version, storage);
                 Ok(())
             }
             Frame::Align {
@@ -463,77 +477,78 @@ impl Replicator {
                 version,
                 group,
                 ends,
-            } => self.align(from, (*set, *epoch, *version), *group, ends, seat),
-            Frame::Entries(entries) => self.on_entries(from, entries, false, seat, now),
-            Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, seat, now),
+            } => self.truncate_to_leader(from, (*set, *epoch, *version), *group, ends, storage),
+            Frame::Entries(entries) => self.on_entries(from, entries, false, storage, now),
+            Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now),
             Frame::Buffered { frames } => self.on_buffered(from, *frames),
-            Frame::Confirmed { frames } => self.on_confirmed(from, *frames, now),
+            Frame::Confirmed { frames } => self.on_ack(from, *frames, now),
             Frame::Refused { set, epoch } => {
                 self.on_refused(from, *set, *epoch);
                 Ok(())
             }
             Frame::Committed { set, epoch, group } => {
                 if self.follows(from, *set) == Some(*epoch) {
-                    seat.partitions.commit_set(SetNumber(set.0), *group);
+                    storage.partitions.commit_set(SetNumber(set.0), *group);
                 }
                 Ok(())
             }
         }
     }
 
-    fn on_confirmed(&mut self, from: NodeId, frames: u64, now: Now) -> Result<(), Trouble> {
+    fn on_ack(&mut self, from: NodeId, frames: u64, now: Now) -> Result<(), FrameError> {
         let confirms_group = planted!(self, GroupConfirmedWhole);
         let Some(Link { sending, .. }) = self.links.get_mut(&from) else {
             return Ok(());
         };
         if frames > sending.frames_sent() {
-            return Err(Trouble::Malformed);
+            return Err(FrameError::Malformed);
         }
-        let last = sending.confirmed(frames, now.ticks);
+        let last = sending.on_ack(frames, now.ticks);
         if confirms_group {
             let same = sending
                 .unacknowledged
                 .iter()
                 .take_while(|unacknowledged| Some(unacknowledged.0) == last);
-            sending.confirmed(frames + same.count() as u64, now.ticks);
+            sending.on_ack(frames + same.count() as u64, now.ticks);
         }
         Ok(())
     }
 
     fn on_refused(&mut self, from: NodeId, set: SetId, epoch: LeaderEpoch) {
         let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
-        // A refusal that arrives during a comparison is about entries that were sent before it.
+        // A refusal that arrives during reconciliation concerns entries that were sent before it.
         if let Some(Link { sending, .. }) = self.links.get_mut(&from).filter(|_| leads)
             && !matches!(sending.sets.get(&set), Some(Phase::Asked(..)))
         {
-            // `tick` begins the next comparison.
+            // `tick` starts the next reconciliation.
             sending.sets.remove(&set);
         }
     }
 
-    /// The epoch in which this shard follows `leader`, once both agree on what it has.
+    /// Returns the epoch in which this shard follows `leader`, once their logs are reconciled.
     pub(super) fn follows(&self, leader: NodeId, set: SetId) -> Option<LeaderEpoch> {
         match self.roles.get(&set)? {
             Role::Follows {
-                leader: Some(own),
+                leader: Some(current),
                 epoch,
                 is_aligned: true,
                 ..
-            } if *own == leader => Some(*epoch),
+            } if *current == leader => Some(*epoch),
             Role::Follows { .. } | Role::Leads(_) => None,
         }
     }
 
-    /// The epoch that the metadata here has, whoever leads.
+    /// Returns the set's leader epoch according to the local metadata.
     pub(super) fn epoch_of(&self, set: SetId) -> Option<LeaderEpoch> {
         self.roles.get(&set).map(Role::epoch)
     }
 
-    /// Once a turn, after the journal has moved: sends what was sealed, confirms what was flushed,
-    /// commits what enough replicas have. Returns links to be closed, as what came is malformed.
-    pub fn end_turn(&mut self, seat: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
+    /// Sends sealed write groups, acknowledges flushed frames, and advances high watermarks. Called
+    /// once per turn, after the journal. Returns the nodes whose links must be closed for a
+    /// malformed frame.
+    pub fn end_turn(&mut self, storage: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
-        let flushed = seat.journal.flushed();
+        let flushed = storage.journal.flushed();
         let stored = if planted!(self, StagedConfirmed) {
             Sequence(u64::MAX)
         } else {
@@ -542,32 +557,32 @@ impl Replicator {
         let busy = self
             .links
             .iter()
-            .filter(|(_, it)| it.has_work(seat, stored));
+            .filter(|(_, it)| it.has_work(storage, stored));
         let nodes: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
         for node in nodes {
-            if !self.read_inbox(node, seat, now) {
+            if !self.read_inbox(node, storage, now) {
                 broken.push(node);
             }
-            self.push(node, seat, now);
-            self.fill_all(node, seat, now);
+            self.push(node, storage, now);
+            self.drive_catch_up(node, storage, now);
             if let Some(Link { receiving, .. }) = self.links.get_mut(&node) {
                 let confirmed = receiving
-                    .confirm(stored)
+                    .take_ack(stored)
                     .map(|frames| Frame::Confirmed { frames });
                 let frames = confirmed
                     .into_iter()
-                    .chain(receiving.buffered(seat.journal));
+                    .chain(receiving.buffered(storage.journal));
                 self.out.extend(frames.map(|frame| (node, frame)));
             }
         }
         let progress = (
             flushed,
-            seat.journal.sealed(),
-            seat.journal.stored_copy(),
+            storage.journal.sealed(),
+            storage.journal.stored_copy(),
             self.inputs,
         );
         if std::mem::replace(&mut self.progress, progress) != progress {
-            self.commit(seat);
+            self.advance_high_watermarks_and_expand_isr(storage);
         }
         broken
     }

@@ -1,9 +1,9 @@
-//! What followers get: each write group as it is sealed, and before that what they lack.
+//! Sends records to followers: each write group as it is sealed, and older records for catch-up.
 
 use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
-use super::leading::{Need, Phase, Sending};
+use super::leader::{CatchUpPriority, Phase, Sending};
 use super::replicator::{Link, Replicator, Role, ShardStorage};
 use crate::base::scale::scaled_in_tests;
 use crate::base::{ByteCount, NodeId, Now};
@@ -19,22 +19,25 @@ pub(super) fn unacknowledged_bytes_max() -> usize {
 }
 
 impl Replicator {
-    /// Sends what was sealed since the last time, and the open group if it has new relaxed entries.
-    pub(super) fn push(&mut self, node: NodeId, seat: &mut ShardStorage<'_>, now: Now) {
+    /// Sends the newly sealed write groups, and the open group if it has new relaxed entries.
+    pub(super) fn push(&mut self, node: NodeId, storage: &mut ShardStorage<'_>, now: Now) {
         let Some(sending) = self.sending_to(node) else {
             return;
         };
-        let (sealed, copy) = (seat.journal.sealed(), seat.partitions.last_led_copy());
+        let (sealed, copy) = (storage.journal.sealed(), storage.partitions.last_led_copy());
         let is_live = |phase: &Phase| !matches!(phase, Phase::Asked(..));
         if !sending.sets.values().any(is_live) {
             sending.sent = sealed;
             return sending.copies.on_sent(copy);
         }
-        let Some(groups) = seat.journal.sealed_after(sending.sent) else {
-            // What it lacks is not in memory any more: it is compared and filled.
+        let Some(groups) = storage.journal.sealed_after(sending.sent) else {
+            // The missing write groups are no longer in memory, so the follower reconciles and
+            // catches up.
             let sets: Vec<SetId> = sending.sets.keys().copied().collect();
             sending.sent = sealed;
-            return sets.into_iter().for_each(|set| self.begin(set, node));
+            return sets
+                .into_iter()
+                .for_each(|set| self.start_reconciliation(set, node));
         };
         for group in groups {
             let Some(sending) = self.sending_to(node).filter(|it| has_capacity(it)) else {
@@ -42,18 +45,18 @@ impl Replicator {
             };
             sending.sent = group.sequence();
             let rest = group.skip(sending.rows_sent_of(group.sequence()));
-            self.push_rows(node, rest, seat, now);
+            self.push_rows(node, rest, storage, now);
         }
         if let Some(sending) = self.sending_to(node)
             && sending.copies.sent != copy
             && has_capacity(sending)
         {
-            let open = seat.journal.staged();
+            let open = storage.journal.staged();
             let skipped = sending.rows_sent_of(open);
-            let rows = seat.journal.open_rows(skipped);
+            let rows = storage.journal.open_rows(skipped);
             if rows.count > 0 {
                 sending.sent_open = (open, skipped + rows.count);
-                self.push_rows(node, rows.group(), seat, now);
+                self.push_rows(node, rows.group(), storage, now);
             }
             if let Some(sending) = self.sending_to(node) {
                 sending.copies.on_sent(copy);
@@ -67,9 +70,15 @@ impl Replicator {
         link.map(|link| &mut link.sending)
     }
 
-    /// Sends those of these rows that are for this follower, in one frame.
-    fn push_rows(&mut self, node: NodeId, group: TailGroup<'_>, seat: &ShardStorage<'_>, now: Now) {
-        let sends_cut = planted!(self, CutSent);
+    /// Sends a write group's entries for this follower's partitions, in one frame.
+    fn push_rows(
+        &mut self,
+        node: NodeId,
+        group: TailGroup<'_>,
+        storage: &ShardStorage<'_>,
+        now: Now,
+    ) {
+        let sends_truncated = planted!(self, CutSent);
         let Some(Link { sending, .. }) = self.links.get_mut(&node) else {
             return;
         };
@@ -80,7 +89,7 @@ impl Replicator {
         };
         // The set and its epoch, if the follower is sent the partition's new entries.
         let set_of = |stream: StreamId| {
-            let set = SetId(seat.partitions.set_of(stream)?.0);
+            let set = SetId(storage.partitions.set_of(stream)?.0);
             let is_sent = match sending.sets.get(&set)? {
                 Phase::Live(_) => true,
                 Phase::Filling(behind) => !behind.contains_key(&stream),
@@ -89,10 +98,10 @@ impl Replicator {
             is_sent.then_some((set, self.roles.get(&set)?.epoch()))
         };
         // On a slow disk a group waits while this node follows, truncates, and leads again.
-        let may_be_cut = seat.journal.may_be_cut(entries.group) && !sends_cut;
-        let is_cut = |head| may_be_cut && seat.partitions.has_cut(&head);
+        let may_be_truncated = storage.journal.may_be_truncated(entries.group) && !sends_truncated;
+        let is_truncated = |head| may_be_truncated && storage.partitions.was_truncated(&head);
         add_entries(&mut entries, group, |head| {
-            set_of(head.stream).filter(|_| !is_cut(head))
+            set_of(head.stream).filter(|_| !is_truncated(head))
         });
         for (stream, start) in group.trims() {
             if let Some((set, epoch)) = set_of(stream) {
@@ -107,25 +116,30 @@ impl Replicator {
             return;
         }
         count_frame(sending, &entries, now);
-        if entries.has_relaxed_set(seat) {
+        if entries.has_relaxed_set(storage) {
             sending.copies.last_frame = sending.frames_sent();
-            if !seat.partitions.awaits_flush_of(entries.group) {
+            if !storage.partitions.awaits_flush_of(entries.group) {
                 return self.out.push((node, Frame::RelaxedEntries(entries)));
             }
         }
         self.out.push((node, Frame::Entries(entries)));
     }
 
-    /// Reads what a follower lacks, the most urgent set first, until a read has to wait for the
+    /// Reads and sends catch-up data, the most urgent set first, until a read has to wait for the
     /// disk.
-    pub(super) fn fill_all(&mut self, node: NodeId, seat: &mut ShardStorage<'_>, now: Now) {
+    pub(super) fn drive_catch_up(
+        &mut self,
+        node: NodeId,
+        storage: &mut ShardStorage<'_>,
+        now: Now,
+    ) {
         let by_number = planted!(self, FilledByNumber);
         loop {
             let is_reading = self.reads.values().any(|(reader, _, _)| *reader == node);
             let Some(link) = self
                 .links
                 .get_mut(&node)
-                .filter(|it| it.is_up && it.sending.may_lack && !is_reading)
+                .filter(|it| it.is_up && it.sending.needs_catch_up && !is_reading)
             else {
                 return;
             };
@@ -133,22 +147,22 @@ impl Replicator {
             if !has_capacity(sending) {
                 return;
             }
-            let need = |set| match self.roles.get(&set) {
-                Some(Role::Leads(led)) if !by_number => led.need_of(node),
-                _ => Need::Other,
+            let priority = |set| match self.roles.get(&set) {
+                Some(Role::Leads(state)) if !by_number => state.priority_of(node),
+                _ => CatchUpPriority::Other,
             };
-            let waits = |(stream, from)| seat.partitions.catch_up_waits_at(stream, from, node);
+            let waits = |(stream, from)| storage.partitions.catch_up_waits_at(stream, from, node);
             let ready = sending
-                .lacking()
+                .catch_up_positions()
                 .filter(|(_, next)| !next.is_some_and(waits));
-            let Some((set, next)) = ready.min_by_key(|(set, _)| need(*set)) else {
-                let waits_for_repair = sending.lacking().next().is_some();
-                sending.may_lack = waits_for_repair;
+            let Some((set, next)) = ready.min_by_key(|(set, _)| priority(*set)) else {
+                let waits_for_repair = sending.catch_up_positions().next().is_some();
+                sending.needs_catch_up = waits_for_repair;
                 return;
             };
             let Some((stream, from)) = next else {
-                // It has all, or will once this is confirmed.
-                let mark = sending.sent.max(seat.journal.newest_staged());
+                // The follower has caught up once it acknowledges this frame.
+                let mark = sending.sent.max(storage.journal.newest_staged());
                 sending.sets.insert(set, Phase::Live(mark));
                 let entries = Entries {
                     group: sending.sent,
@@ -159,13 +173,13 @@ impl Replicator {
                 continue;
             };
             let may_send = sending.catch_up.is_open() && self.throttle.allows(node, now.ticks);
-            if !may_send && (by_number || need(set) != Need::Awaited) {
+            if !may_send && (by_number || priority(set) != CatchUpPriority::Awaited) {
                 return;
             }
             self.next_read += 1;
             let token = ReadToken(self.next_read);
-            match read_for_catch_up(token, stream, from, seat) {
-                Some(done) => self.fill(node, set, (stream, done), seat, now),
+            match read_for_catch_up(token, stream, from, storage) {
+                Some(done) => self.send_catch_up(node, set, (stream, done), storage, now),
                 None => {
                     self.reads.insert(token, (node, set, stream));
                     return;
@@ -174,16 +188,16 @@ impl Replicator {
         }
     }
 
-    /// Sends what was read.
-    pub(super) fn fill(
+    /// Sends the result of a catch-up read, and advances the catch-up position.
+    pub(super) fn send_catch_up(
         &mut self,
         node: NodeId,
         set: SetId,
         (stream, done): (StreamId, ReadDone),
-        seat: &mut ShardStorage<'_>,
+        storage: &mut ShardStorage<'_>,
         now: Now,
     ) {
-        if has_found_damage(stream, &done, seat) {
+        if has_found_damage(stream, &done, storage) {
             return;
         }
         let one_is_all = planted!(self, OneReadIsAll);
@@ -195,13 +209,13 @@ impl Replicator {
             return;
         };
         let Ok(slices) = done.result else {
-            // The records were deleted meanwhile: the next comparison tells.
+            // The records were deleted meanwhile. The next reconciliation finds the new log start.
             sending.sets.remove(&set);
             return;
         };
-        // How much came says nothing: a batch more may not have fitted. What is staged from now on
-        // is sent as it is sealed.
-        let Some((start, end)) = seat.journal.range(stream) else {
+        // A short read does not imply the log end: the next batch may not have fit. Entries staged
+        // from now on are sent when they are sealed.
+        let Some((start, end)) = storage.journal.range(stream) else {
             return;
         };
         match slices.last().map(|last| last.head.end()) {
@@ -210,19 +224,19 @@ impl Replicator {
         };
         if !slices.is_empty() {
             let mut entries = Entries {
-                // What was read may be newer than what was sent.
-                group: seat.journal.newest_staged(),
+                // The read may include entries newer than the last write group sent.
+                group: storage.journal.newest_staged(),
                 version: self.version,
                 sets: Vec::new(),
                 starts: vec![(stream, start.into())],
                 rows: slices.iter().flat_map(Entry::row_of).collect(),
                 payloads: slices.into_iter().map(|slice| slice.payload).collect(),
             };
-            if let Some(Role::Leads(led)) = self.roles.get(&set) {
+            if let Some(Role::Leads(state)) = self.roles.get(&set) {
                 if self.has_new_frames {
-                    entries.name_set(set, led.set.epoch, entries.payloads.len() + 1);
+                    entries.name_set(set, state.set.epoch, entries.payloads.len() + 1);
                 }
-                if led.need_of(node) != Need::Awaited {
+                if state.priority_of(node) != CatchUpPriority::Awaited {
                     let bytes = entries.payloads.iter().map(Bytes::len).sum();
                     let frame = sending.frames_sent() + 1;
                     sending.catch_up.on_sent(frame, bytes, now.ticks);
@@ -233,15 +247,15 @@ impl Replicator {
         }
     }
 
-    /// A read that this room asked for has ended.
-    pub fn read_ended(&mut self, done: ReadDone, seat: &mut ShardStorage<'_>, now: Now) {
+    /// Handles a completed catch-up read.
+    pub fn read_ended(&mut self, done: ReadDone, storage: &mut ShardStorage<'_>, now: Now) {
         if let Some((node, set, stream)) = self.reads.remove(&done.token) {
-            // What found nothing is tried again: only memory knows that there is no more.
+            // An empty disk read is retried, because only the in-memory state knows the log end.
             let is_empty = matches!(&done.result, Ok(slices) if slices.is_empty());
             if !is_empty {
-                self.fill(node, set, (stream, done), seat, now);
+                self.send_catch_up(node, set, (stream, done), storage, now);
             }
-            self.fill_all(node, seat, now);
+            self.drive_catch_up(node, storage, now);
         }
     }
 }
@@ -259,12 +273,12 @@ fn add_entries(
         };
         entries.name_set(set, epoch, 1);
         entries.rows.extend_from_slice(&entry.row());
-        let place = entry.place();
-        if place.start != piece.end {
+        let range = entry.payload_range();
+        if range.start != piece.end {
             entries.payloads.extend(nonempty(group.slice(piece)));
-            piece = place.start..place.start;
+            piece = range.start..range.start;
         }
-        piece.end = place.end;
+        piece.end = range.end;
     }
     entries.payloads.extend(nonempty(group.slice(piece)));
 }
@@ -275,16 +289,16 @@ fn read_for_catch_up(
     token: ReadToken,
     stream: StreamId,
     from: Offset,
-    seat: &mut ShardStorage<'_>,
+    storage: &mut ShardStorage<'_>,
 ) -> Option<ReadDone> {
-    if let Some(marker) = seat.partitions.gap_marker(stream, from) {
+    if let Some(marker) = storage.partitions.gap_marker(stream, from) {
         let result = Ok(vec![marker]);
         return Some(ReadDone { token, result });
     }
-    let range = seat.journal.range(stream);
+    let range = storage.journal.range(stream);
     let end = range.map_or(from, |(_, end)| end.into());
-    let damage = seat.partitions.next_damage(stream, from);
-    seat.journal.read(ReadRequest {
+    let damage = storage.partitions.next_damage(stream, from);
+    storage.journal.read(ReadRequest {
         token,
         stream,
         from: from.into(),
@@ -295,14 +309,17 @@ fn read_for_catch_up(
     })
 }
 
-/// True if the read has failed on damage that is now waiting for a repair. Catch-up then goes on up
+/// Returns true if the read has failed on damage that now awaits repair. Catch-up then continues up
 /// to the damage, and waits there.
-fn has_found_damage(stream: StreamId, done: &ReadDone, seat: &mut ShardStorage<'_>) -> bool {
+fn has_found_damage(stream: StreamId, done: &ReadDone, storage: &mut ShardStorage<'_>) -> bool {
     let Err(JournalError::Lost { first, .. }) = done.result else {
         return false;
     };
-    seat.partitions.collect_damage(seat.journal);
-    seat.partitions.damaged_at(stream, first.into()).is_some()
+    storage.partitions.collect_damage(storage.journal);
+    storage
+        .partitions
+        .damaged_at(stream, first.into())
+        .is_some()
 }
 
 fn nonempty(piece: Bytes) -> Option<Bytes> {

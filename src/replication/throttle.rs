@@ -50,7 +50,7 @@ impl Window {
         self.in_flight.push_back((frame, bytes, now));
     }
 
-    /// The follower has acknowledged the frames up to this number.
+    /// Releases the frames up to this number, and adapts the window to their latency.
     pub fn on_acknowledged(&mut self, frames: u64, now: Ticks) {
         while let Some((_, bytes, sent)) = self.in_flight.pop_front_if(|it| it.0 <= frames) {
             let took = now.since(sent);
@@ -109,10 +109,10 @@ pub struct Throttle {
 
 impl Throttle {
     /// Divides each node's rate evenly among the shards that have catch-up to send.
-    pub fn on_metadata(&mut self, metadata: &Metadata, own: NodeId) {
+    pub fn on_metadata(&mut self, metadata: &Metadata, local_node: NodeId) {
         let mut transfers = BTreeSet::<(NodeId, NodeId, ShardId)>::new();
         for set in metadata.sets_with_partitions() {
-            let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_there(**node);
+            let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_live(**node);
             for follower in set.nodes.iter().filter(is_behind) {
                 transfers.extend(set.leader.map(|leader| (*follower, leader, set.shard)));
             }
@@ -124,11 +124,11 @@ impl Throttle {
             let rate = rate.filter(|rate| *rate < i64::MAX)?.unsigned_abs();
             Some(rate.div_ceil(senders.max(1) as u64))
         };
-        let led = transfers.iter().filter(|it| it.1 == own);
+        let led = transfers.iter().filter(|it| it.1 == local_node);
         let shards: BTreeSet<ShardId> = led.map(|it| it.2).collect();
         let [leader_rate, follower_rate] = self.static_rates;
         self.leader
-            .set_rate(share(own, LEADER_RATE, leader_rate, shards.len()));
+            .set_rate(share(local_node, LEADER_RATE, leader_rate, shards.len()));
         for (node, _) in metadata.nodes() {
             let senders = transfers.iter().filter(|it| it.0 == node).count();
             let quota = self.followers.entry(node).or_default();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_lets_its_rate_pass_and_a_rate_of_zero_nothing() {
+    fn a_quota_enforces_its_rate_and_a_rate_of_zero_blocks() {
         for (rate, expected) in [(1_000_000, 10_000_000..10_200_000), (0, 0..1)] {
             let mut quota = Quota::default();
             quota.set_rate(Some(rate));

@@ -1,4 +1,4 @@
-//! Aligned memory that is written once, front to back, while what is already written is shared.
+//! Aligned, append-only buffers whose filled part can be shared.
 
 use std::fmt;
 use std::mem::ManuallyDrop;
@@ -8,15 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::fresh::{Haste, Keeper, Stock};
 use super::pool::Pool;
+use super::prefault::{Prefaulter, Reserve, Urgency};
 use super::raw::Raw;
 use crate::base::ByteCount;
 use crate::base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX, RECEIVE_BYTES_MAX};
 
-/// Memory aligned for direct I/O. One holder appends; parts that are filled can be shared as
-/// `Bytes`, which keep the memory alive and may cross threads. It goes home to its pool when the
-/// last holder is gone.
+/// A buffer aligned for direct I/O. One owner appends; filled ranges can be shared across threads
+/// as `Bytes`. The memory returns to its pool when the last reference is dropped.
 pub struct Block {
     memory: Arc<Memory>,
     filled: usize,
@@ -27,27 +26,27 @@ impl Block {
         self.memory.capacity
     }
 
-    /// False: too large for a pool's free lists, so that its memory comes as it is written.
+    /// Returns false if the block is too large for the free lists, and so is faulted in on demand.
     fn is_pooled(&self) -> bool {
         self.memory.capacity <= POOLED_BYTES_MAX.as_usize()
     }
 
-    /// False: large, and never used before, so that writing to it costs several times as much.
+    /// Returns false for a large, never used block, whose page faults make writes much slower.
     pub fn is_ready(&self) -> bool {
-        self.is_pooled() || self.memory.raw.was_used()
+        self.is_pooled() || self.memory.raw.is_resident()
     }
 
-    /// The memory that it takes, with what the next receive may add.
+    /// Returns the memory to account for this block, including what the next receive may add.
     pub fn charge(&self) -> usize {
         match self.is_pooled() {
             true => self.memory.capacity,
-            // What was used before is there whole, whatever is filled of it.
+            // Reused memory is fully resident, however little is filled.
             false if self.is_ready() => self.memory.raw.size.bytes(),
             false => (self.filled + RECEIVE_BYTES_MAX.as_usize()).min(self.memory.capacity),
         }
     }
 
-    /// The number of bytes written so far.
+    /// Returns the number of bytes written so far.
     pub fn filled(&self) -> usize {
         self.filled
     }
@@ -57,11 +56,11 @@ impl Block {
         unsafe { std::slice::from_raw_parts(self.memory.pointer.as_ptr(), self.filled) }
     }
 
-    /// The rest of the memory; what is written to it counts once `advance` says so.
+    /// Returns the unfilled part. Call `advance` after writing to it.
     pub fn spare(&mut self) -> &mut [u8] {
         let rest = self.memory.capacity - self.filled;
-        // SAFETY: the range lies inside the allocation and is initialised (zeroed, or written in an
-        // earlier life). `Block` is the only writer and is borrowed mutably; shared views cover
+        // SAFETY: the range lies inside the allocation and is initialised (zeroed, or written by an
+        // earlier user). `Block` is the only writer and is borrowed mutably; shared views cover
         // only bytes below `filled`, which this range does not touch.
         unsafe {
             std::slice::from_raw_parts_mut(self.memory.pointer.as_ptr().add(self.filled), rest)
@@ -77,7 +76,7 @@ impl Block {
         self.filled += count;
     }
 
-    /// Appends as much of `bytes` as fits; returns how much did.
+    /// Appends as much of `bytes` as fits, and returns the count.
     pub fn append(&mut self, bytes: &[u8]) -> usize {
         let count = bytes.len().min(self.capacity() - self.filled);
         self.spare()[..count].copy_from_slice(&bytes[..count]);
@@ -85,7 +84,7 @@ impl Block {
         count
     }
 
-    /// A view of a part that is filled. Cheap to clone and to slice further.
+    /// Returns a view of a filled range, which is cheap to clone and slice.
     pub fn share(&self, range: Range<usize>) -> Bytes {
         assert!(
             range.start <= range.end,
@@ -104,7 +103,7 @@ impl Block {
         })
     }
 
-    /// The filled part, given up to be shared.
+    /// Converts the block into a view of its filled part.
     pub fn freeze(self) -> Bytes {
         self.share(0..self.filled)
     }
@@ -134,13 +133,13 @@ impl AsRef<[u8]> for View {
 struct Memory {
     pointer: NonNull<u8>,
     capacity: usize,
-    /// What goes home when this is dropped.
+    /// The allocation, returned to `pool` on drop.
     raw: ManuallyDrop<Raw>,
-    home: Arc<Pool>,
+    pool: Arc<Pool>,
 }
 
-// SAFETY: the memory is plain bytes; `Block` decides which part may be written. The pool may be
-// given a piece by any thread.
+// SAFETY: the memory is plain bytes; `Block` decides which part may be written. Any thread may
+// return an allocation to the pool.
 unsafe impl std::marker::Send for Memory {}
 // SAFETY: as above; shared views only read what is never written again.
 unsafe impl Sync for Memory {}
@@ -149,49 +148,47 @@ impl Drop for Memory {
     fn drop(&mut self) {
         // SAFETY: taken out once, here, and not touched afterwards.
         let raw = unsafe { ManuallyDrop::take(&mut self.raw) };
-        self.home.put(raw);
+        self.pool.put(raw);
     }
 }
 
-/// Where blocks come from and go back to. Clones share their memory; see `pool` for how, and for
-/// which thread it is fastest.
+/// An allocator that recycles blocks. Clones share one pool; see `pool` for its threading.
 #[derive(Clone, Default)]
 pub struct BlockPool {
     pool: Arc<Pool>,
 }
 
 impl BlockPool {
-    /// A pool for which the keeper makes memory ready.
-    pub fn with_keeper(keeper: Keeper) -> Self {
+    /// Creates a pool whose memory is prefaulted in the background.
+    pub fn with_keeper(prefaulter: Prefaulter) -> Self {
         Self {
-            pool: Arc::new(Pool::with_keeper(keeper)),
+            pool: Arc::new(Pool::with_prefaulter(prefaulter)),
         }
     }
 
-    /// Claims up to `most` bytes of memory that was made ready ahead of need. The caller may hold
-    /// them beside what it holds already, and gets them by `take`. More is made ready meanwhile, up
-    /// to what the caller still wants. Without a keeper all of `most` is granted at once, and is
-    /// slow when it is first written to.
-    pub fn claim(&self, most: ByteCount, haste: Haste) -> ByteCount {
-        let Some(stock) = self.pool.stock() else {
-            return most;
+    /// Claims up to `max` bytes of prefaulted memory, which the caller may then `take` in addition
+    /// to what it holds. The remainder is prefaulted in the background. Without a prefaulter, all
+    /// of `max` is granted at once and faults on first use.
+    pub fn claim(&self, max: ByteCount, urgency: Urgency) -> ByteCount {
+        let Some(reserve) = self.pool.reserve() else {
+            return max;
         };
-        ByteCount(stock.claim(&self.pool, most.as_usize(), haste) as u64)
+        ByteCount(reserve.claim(&self.pool, max.as_usize(), urgency) as u64)
     }
 
-    /// The machine is short of memory: caches give back what they can do without.
+    /// Returns true if the host is low on memory, so that caches should shrink.
     pub fn is_short(&self) -> bool {
-        self.pool.stock().is_some_and(Stock::is_short)
+        self.pool.reserve().is_some_and(Reserve::is_short)
     }
 
-    /// Bytes that were ordered for this pool, or are ready, and that no cache has claimed yet.
-    pub fn asked_ready(&self) -> ByteCount {
-        let asked = self.pool.stock().map_or(0, Stock::asked);
-        ByteCount(asked as u64)
+    /// Returns the unclaimed bytes that are prefaulted or queued for prefaulting.
+    pub fn prefault_bytes(&self) -> ByteCount {
+        let requested = self.pool.reserve().map_or(0, Reserve::requested);
+        ByteCount(requested as u64)
     }
 
-    /// A block of at least `bytes`, rounded up to whole units, with nothing filled. What `spare`
-    /// shows may be left from an earlier life.
+    /// Returns an empty block of at least `bytes`, rounded up to the alignment. Its spare capacity
+    /// may hold stale data.
     pub fn take(&self, bytes: ByteCount) -> Block {
         let capacity = bytes
             .as_usize()
@@ -203,7 +200,7 @@ impl BlockPool {
                 pointer: raw.pointer(),
                 capacity,
                 raw: ManuallyDrop::new(raw),
-                home: self.pool.clone(),
+                pool: self.pool.clone(),
             }),
             filled: 0,
         }

@@ -1,35 +1,34 @@
-//! What every driver must do, as machines that try it. A driver's tests make a `Rig` of it and
-//! call `run_all`.
+//! The conformance suite for drivers. A driver's tests implement `Rig` and call `run_all`.
 //!
-//! A machine here asserts what it sees as it goes; it says `stopped(0)` when it is content. A
-//! driver that never gets there fails by its rig's own time-out.
+//! Each test is a state machine that asserts on its events and stops with code 0 on success. A
+//! driver that never gets there fails by its rig's timeout.
 //!
-//! What journal and shard rely on, by the file that tries it:
+//! The guarantees that journal and shard rely on, by test file:
 //!
-//! - `disk`, `flight`: an operation ends once, under its ticket, with the length that it was asked
-//!   for, however many are under way and in whatever order they end; reads end where the file
-//!   does; what is not there is refused, with its place, and not made; files prepared again,
-//!   removed, made anew and listed are what they were said to be.
-//! - `keep`: what a flush covered, and a durable write, survive the loss of everything else.
-//! - `net`, `ends`, `pressure`: bytes keep their order, every send is told before the end, and the
-//!   end once, with its reason: asked for (at once, or behind what is queued), reset, finished by
-//!   the peer; nothing is received unasked, nothing has left that the peer does not take; old
-//!   connections outlive the listening, none outlives the process.
-//! - `listeners`: what is bound late listens once it is opened, on every core, and no more once it
-//!   is shut; a port that is in use is refused.
-//! - `dial`: who listens is reached, and who does not is told apart; the connection is as one that
-//!   was accepted, and moves as such.
-//! - `migration`: a connection that moves loses nothing, nor the block that it was lent.
-//! - `mesh`: messages arrive in order, each once; a shard that has stopped hears nothing; an errand
-//!   comes back to the shard that sent it.
-//! - `timer`: a wake comes once and not before its time, for the newest wish; a question about the
-//!   wall clock is answered once.
+//! - `disk`, `flight`: each operation completes once, with its ticket and requested length, at any
+//!   concurrency and in any order. Reads stop at the end of the file. I/O on a missing file fails
+//!   with its position and creates nothing. Preparing, removing, recreating and listing files are
+//!   consistent.
+//! - `durability`: flushed and durable writes survive a power cut.
+//! - `net`, `close`, `pressure`: bytes stay in order. Every send is reported before the close, and
+//!   the close once, with its reason: requested (immediate or after draining), reset, or peer EOF.
+//!   Nothing is received unrequested, and sends are subject to backpressure. Connections outlive
+//!   their listener but not the process.
+//! - `listeners`: a listener bound at run time accepts on every core from open until shut. Binding
+//!   a port in use fails.
+//! - `dial`: a refused connection is distinguished from other failures. An outbound connection
+//!   behaves and migrates like an accepted one.
+//! - `migration`: a migrating connection loses neither data nor its receive block.
+//! - `mesh`: messages arrive once and in order. A stopped shard receives nothing. A background
+//!   task's result returns to its shard.
+//! - `timer`: only the latest deadline fires, once and never early. A clock query gets one
+//!   response.
 
+mod close;
 mod dial;
 mod disk;
-mod ends;
+mod durability;
 mod flight;
-mod keep;
 mod listeners;
 mod mesh;
 mod migration;
@@ -43,67 +42,66 @@ use crate::runtime::disk::Directory;
 use crate::runtime::event::{Actions, Event};
 use crate::runtime::machine::{Boot, Machine};
 
-/// A driver, and the way to reach what it runs.
+/// A test harness for one driver.
 pub trait Rig {
-    /// Runs one process of `shards` machines on `cores` cores over fresh directories until all of
-    /// them have stopped; returns the exit code. `client` plays a peer meanwhile. Then the power
-    /// fails, if this driver can play that, and `look` sees what the next start of the first shard
-    /// would.
-    fn run_and_look<M, F>(
+    /// Runs `shards` state machines on `cores` cores over new directories until all have stopped,
+    /// and returns the exit code. Meanwhile `client` acts as the peer. Then simulates a power cut,
+    /// if the driver can, and calls `inspect` on the first shard's directory.
+    fn run_and_inspect<M, F>(
         &mut self,
-        shape: Shape,
+        topology: Topology,
         make: F,
         client: fn(&mut dyn Network),
-        look: impl FnOnce(&mut dyn Directory),
+        inspect: impl FnOnce(&mut dyn Directory),
     ) -> u8
     where
         M: Machine + 'static,
         F: Fn(Boot<'_>) -> M + Clone + Send + 'static;
 
-    fn run<M, F>(&mut self, shape: Shape, make: F, client: fn(&mut dyn Network)) -> u8
+    fn run<M, F>(&mut self, topology: Topology, make: F, client: fn(&mut dyn Network)) -> u8
     where
         M: Machine + 'static,
         F: Fn(Boot<'_>) -> M + Clone + Send + 'static,
     {
-        self.run_and_look(shape, make, client, |_| {})
+        self.run_and_inspect(topology, make, client, |_| {})
     }
 
-    /// Something happened that a driver may do, and need not.
+    /// Records that an optional driver behaviour was observed.
     fn note(&mut self, seen: &'static str);
 
-    /// More bytes than the network takes for a peer that does not read.
-    fn flood(&self) -> usize;
+    /// Returns a size that exceeds the socket buffers towards a peer that does not read.
+    fn flood_bytes(&self) -> usize;
 }
 
-/// How large the process is.
+/// The number of shards and cores of the process under test.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct Topology {
     pub shards: u16,
     pub cores: usize,
 }
 
-impl Shape {
+impl Topology {
     pub const ONE: Self = Self {
         shards: 1,
         cores: 1,
     };
 }
 
-/// The outside world, for code that may wait.
+/// The test client's blocking interface to the process under test.
 pub trait Network {
     /// Connects to the process; waits until it listens.
     fn connect(&mut self) -> Box<dyn Peer>;
-    /// The same at another port of the process; None if connections there are refused.
+    /// Connects to another port of the process. Returns `None` if the connection is refused.
     fn connect_at(&mut self, port: u16) -> Option<Box<dyn Peer>>;
-    /// True if a new connection is refused.
+    /// Returns true if a new connection is refused.
     fn is_refused(&mut self) -> bool;
     /// Listens outside of the process, at 127.0.0.1; returns the port.
     fn listen(&mut self) -> u16;
-    /// Waits until the process has connected there.
+    /// Waits for the process to connect to the port from `listen`.
     fn accept(&mut self) -> Box<dyn Peer>;
-    /// Listens there no more.
+    /// Closes the listener opened by `listen`.
     fn shut(&mut self);
-    /// Asks the process to end, as SIGTERM would.
+    /// Requests a shutdown of the process, as SIGTERM would.
     fn stop(&mut self);
 }
 
@@ -113,19 +111,19 @@ pub trait Peer {
     fn finish_sending(&mut self);
     /// Waits for `count` bytes. Returns fewer if the connection ends first, for whatever reason.
     fn read(&mut self, count: usize) -> Vec<u8>;
-    /// Ends the connection without a word.
+    /// Resets the connection.
     fn reset(self: Box<Self>);
 }
 
-pub use keep::LOST;
+pub use durability::LOST;
 pub use ops::REORDERED;
 
 pub fn run_all(rig: &mut impl Rig) {
     disk::run(rig);
     flight::run(rig);
-    keep::run(rig);
+    durability::run(rig);
     net::run(rig);
-    ends::run(rig);
+    close::run(rig);
     pressure::run(rig);
     listeners::run(rig);
     dial::run(rig);
@@ -141,7 +139,7 @@ fn stops_on_request(network: &mut dyn Network) {
     network.stop();
 }
 
-/// A machine that is one function of its events.
+/// A state machine implemented by one event handler closure.
 struct Script<F>(F);
 
 impl<F: FnMut(Now, Event<u64>, &mut Actions<u64>)> Machine for Script<F> {
@@ -155,7 +153,7 @@ impl<F: FnMut(Now, Event<u64>, &mut Actions<u64>)> Machine for Script<F> {
 }
 
 fn stops_with_the_largest_code(rig: &mut impl Rig) {
-    let shape = Shape {
+    let topology = Topology {
         shards: 3,
         cores: 2,
     };
@@ -169,10 +167,10 @@ fn stops_with_the_largest_code(rig: &mut impl Rig) {
         })
     };
 
-    let code = rig.run(shape, make, stops_on_request);
+    let code = rig.run(topology, make, stops_on_request);
 
     assert_eq!(code, 74);
 }
 
-/// A size that all pieces of the suite agree on.
+/// The unit of I/O used throughout the suite.
 const PAGE: ByteCount = crate::base::limits::ALIGN_BYTES;

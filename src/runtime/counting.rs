@@ -1,4 +1,4 @@
-//! The allocator of the unit tests: how far memory rose while something ran.
+//! The unit tests' allocator, which measures peak memory use.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -10,7 +10,7 @@ thread_local! {
     static PEAK: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts what each thread holds, and the most that it held.
+/// An allocator that tracks each thread's live and peak bytes.
 struct Counting;
 
 #[global_allocator]
@@ -24,19 +24,18 @@ unsafe impl GlobalAlloc for Counting {
             live.set(live.get().wrapping_add(layout.size()));
             let _ = PEAK.try_with(|peak| peak.set(peak.get().max(live.get())));
         });
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { MiMalloc.alloc(layout) }
     }
 
-    unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         let _ = LIVE.try_with(|live| live.set(live.get().wrapping_sub(layout.size())));
-        // SAFETY: the caller's.
-        unsafe { MiMalloc.dealloc(place, layout) }
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
+        unsafe { MiMalloc.dealloc(pointer, layout) }
     }
 }
 
-/// Runs `work` on this thread and says by how many bytes memory rose meanwhile. It frees nothing
-/// that was there before.
+/// Runs `work` and returns its result and peak allocation. It must not free older allocations.
 pub fn rise<T>(work: impl FnOnce() -> T) -> (T, usize) {
     LIVE.with(|live| live.set(0));
     PEAK.with(|peak| peak.set(0));

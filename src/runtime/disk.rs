@@ -1,16 +1,15 @@
-//! A shard's directory: numbered files, written and read directly, flushed on demand.
+//! Disk operations on a shard's directory: numbered files, direct I/O, explicit flushes.
 //!
-//! Rules of the medium, which both drivers keep and the machine must live with: a write may end
-//! short, and says so; writes in flight end in any order; a flush covers the writes that had ended
-//! when it was handed over, and no others; after a failed write or flush nothing is known about
-//! the bytes. Positions and lengths of writes and reads are multiples of `limits::ALIGN_BYTES`: any
-//! other is a bug of the machine, and both drivers end the process for it. A write, flush or read
-//! of a file that is not there is refused (ENOENT) and makes none. A file is removed when the
-//! operation ends: a read handed over before that finds it or does not.
+//! The contract for all drivers: a write may be short, and reports its length. Writes in flight
+//! complete in any order. A flush covers only the writes that completed before it was submitted.
+//! After a failed write or flush, the contents are unknown. Positions and lengths must be multiples
+//! of `limits::ALIGN_BYTES`; anything else is a bug that ends the process. A write, flush or read
+//! of a missing file fails with ENOENT and does not create it. A read that races with the file's
+//! removal may or may not find it.
 //!
-//! What is fast (2026-11-22, 2-core reference machine, ext4 on a virtual disk, through the real
-//! driver, `benches/disk.rs`, medians of 5 interleaved rounds while other programs ran: believe the
-//! ratios). MB/s of prepared files, and the p50 of one durable group in us:
+//! Measured by `benches/disk.rs` (2 cores, ext4 on a virtual disk, medians of 5 interleaved rounds
+//! on a busy machine, so trust the ratios). MB/s on prepared files, and the p50 of one durable
+//! write group:
 //!
 //! | group    | durable, 1 in flight | write + flush, 1 | durable, 2 | write + flush, 2 |
 //! |----------|----------------------|------------------|------------|------------------|
@@ -19,8 +18,9 @@
 //! | 256 KiB  |   680 (335 us)       |   621 (389 us)   |  1075      |   851            |
 //! | 1 MiB    |  1361 (687 us)       |  1208 (781 us)   |  1712      |  1555            |
 //!
-//! So: `Write { durable: true }`, two in flight. In merely allocated files a durable group of 4 KiB
-//! takes 228 us instead of 161, in growing ones 262; of 64 KiB 257 and 340 instead of 197.
+//! So `Write { durable: true }` with two in flight is fastest. A durable 4 KiB group takes 228 us
+//! in a merely allocated file and 262 us in a growing one, instead of 161; 64 KiB take 257 and 340
+//! instead of 197.
 
 use bytes::Bytes;
 
@@ -28,8 +28,8 @@ use super::block::Block;
 use crate::base::limits::ALIGN_BYTES;
 use crate::base::{ByteCount, Position};
 
-/// A file of a shard's directory. The number is the name (`00000012.journal`): a file needs no
-/// opening. File 0 is the superblock's.
+/// The number of a file in a shard's directory (`00000012.journal`). The driver opens files on
+/// demand. File 0 holds the superblock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId(pub u32);
 
@@ -47,16 +47,16 @@ impl FileId {
     }
 }
 
-/// The machine's name for one disk operation; unique among those under way.
+/// The caller-chosen id of a disk operation, unique among those in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
 /// A disk operation. The driver performs it and reports back with an event.
 #[derive(Clone, Debug)]
 pub enum DiskOp {
-    /// Writes `data` (from an aligned block, in whole units) at `at`. `durable`: the write's end
-    /// means that it is on stable storage (as O_DSYNC), as if a flush had followed it; of other
-    /// writes it says nothing. Said for each write (RWF_DSYNC), so one descriptor serves both.
+    /// Writes aligned `data` at `at`. If `durable`, completion means that this write, but no other,
+    /// is on stable storage. The flag is per write (RWF_DSYNC), so one descriptor serves both
+    /// kinds.
     Write {
         ticket: Ticket,
         file: FileId,
@@ -64,25 +64,25 @@ pub enum DiskOp {
         data: Bytes,
         durable: bool,
     },
-    /// Makes every write to `file` that had ended by now durable.
+    /// Makes all completed writes to `file` durable.
     Flush { ticket: Ticket, file: FileId },
-    /// Reads `length` bytes at `at`. Beyond the end of the file it ends short.
+    /// Reads `length` bytes at `at`, or fewer at the end of the file.
     Read {
         ticket: Ticket,
         file: FileId,
         at: Position,
         length: ByteCount,
     },
-    /// Makes `file` exist with `length` bytes, all of them zero and allocated; ends when file and
-    /// directory are durable. An existing longer file keeps its length.
+    /// Creates `file` with `length` allocated zero bytes, and completes when file and directory are
+    /// durable. An existing longer file keeps its length.
     Prepare {
         ticket: Ticket,
         file: FileId,
         length: ByteCount,
     },
-    /// Removes `file`; ends when the directory is durable.
+    /// Removes `file`, and completes when the directory is durable.
     Remove { ticket: Ticket, file: FileId },
-    /// Asks how many bytes the file system has, and how many it can still give.
+    /// Queries the file system's total and available space.
     Space { ticket: Ticket },
 }
 
@@ -98,7 +98,7 @@ impl DiskOp {
         }
     }
 
-    /// A bug of the machine, which direct I/O would refuse and the page cache would not see.
+    /// Panics on misaligned I/O, which direct I/O would reject but the page cache would hide.
     pub(super) fn assert_aligned(&self) {
         let (at, length) = match self {
             Self::Write { file, .. } if *file == FileId::WRITE_BUFFER => return,
@@ -114,23 +114,23 @@ impl DiskOp {
     }
 }
 
-/// The end of an operation.
+/// The completion of a disk operation.
 #[derive(Debug)]
 pub struct DiskDone {
     pub ticket: Ticket,
     pub result: Result<DiskOutput, DiskError>,
 }
 
-/// What an operation brought.
+/// The result of a successful disk operation.
 #[derive(Debug)]
 pub enum DiskOutput {
-    /// This many bytes were written; fewer than asked is a fault of the medium.
+    /// The number of bytes written. A short write is a disk fault.
     Written(ByteCount),
     Flushed,
-    /// The bytes read, as the filled part of the block; fewer than asked at the end of the file.
+    /// The bytes read, as the filled part of the block. Short at the end of the file.
     Read(Block),
-    /// `written`: no later write there changes metadata of the file system. Else the first write to
-    /// each block does, which makes it slower when it is durable.
+    /// The file is prepared. Unless zeros were `written`, the first write to each block updates
+    /// file system metadata, which slows durable writes.
     Prepared {
         written: bool,
     },
@@ -138,15 +138,15 @@ pub enum DiskOutput {
     Space(DiskSpace),
 }
 
-/// The bytes of a file system.
+/// The capacity and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// That it can still give to us.
+    /// The bytes still available to this process.
     pub usable: ByteCount,
     pub total: ByteCount,
 }
 
-/// A call that the system refused.
+/// A failed disk system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskError {
     pub call: &'static str,
@@ -156,14 +156,13 @@ pub struct DiskError {
 }
 
 impl DiskError {
-    /// True if a place of the medium could not be read, as Linux says it: EIO, ENODATA (a medium
-    /// error of the block layer), EILSEQ (protection information) and EBADMSG (a file system's own
-    /// sums). Other places may be as good as ever.
+    /// Returns true for a media error, which may affect only this position: EIO, ENODATA (block
+    /// layer), EILSEQ (protection information) or EBADMSG (file system checksum).
     pub fn is_medium(&self) -> bool {
         matches!(self.errno, 5 | 61 | 74 | 84)
     }
 
-    /// True for ENOENT.
+    /// Returns true for ENOENT.
     pub(crate) fn is_missing_file(&self) -> bool {
         self.errno == 2
     }
@@ -176,27 +175,27 @@ pub struct Found {
     pub length: ByteCount,
 }
 
-/// The same directory for code that may wait: a machine that boots, and `inspect`. Writes made
-/// here and flushed are durable before any event is delivered.
+/// Blocking access to a shard's directory, for startup and `inspect`. Writes flushed here are
+/// durable before any event is delivered.
 pub trait Directory {
-    /// The journal's files, by number. Others are passed over.
+    /// Lists the journal's files by number, skipping other files.
     fn list(&mut self) -> Result<Vec<Found>, DiskError>;
 
-    /// Up to `length` bytes at `at`; fewer at the end of the file.
+    /// Reads `length` bytes at `at`, or fewer at the end of the file.
     fn read(&mut self, file: FileId, at: Position, length: ByteCount) -> Result<Block, DiskError>;
 
-    /// Writes all of `data`; the file is made if it is not there.
+    /// Writes all of `data`, creating the file if needed.
     fn write(&mut self, file: FileId, at: Position, data: &Bytes) -> Result<(), DiskError>;
 
     /// Makes every write to `file` so far durable, and the file's name too.
     fn flush(&mut self, file: FileId) -> Result<(), DiskError>;
 
-    /// As `DiskOp::Prepare`.
+    /// Creates a zeroed file, like `DiskOp::Prepare`.
     fn prepare(&mut self, file: FileId, length: ByteCount) -> Result<(), DiskError>;
 
-    /// As `DiskOp::Remove`.
+    /// Removes a file durably, like `DiskOp::Remove`.
     fn remove(&mut self, file: FileId) -> Result<(), DiskError>;
 
-    /// As `DiskOp::Space`.
+    /// Returns the file system's total and available space.
     fn space(&mut self) -> Result<DiskSpace, DiskError>;
 }

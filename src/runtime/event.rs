@@ -1,4 +1,4 @@
-//! Events and actions: all that a machine and its driver say to each other.
+//! Events and actions: the whole interface between a state machine and its driver.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,124 +10,124 @@ use super::block::Block;
 use super::disk::{DiskDone, DiskOp};
 use crate::base::{ByteCount, ShardId, Ticks};
 
-/// A connection of one shard. Never used twice in the life of a process.
+/// The id of a shard's connection, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// A listener of the process. Those of the start have the numbers from 0 on, in their order; the
-/// machine names the others, none of them twice in the life of a process.
+/// The id of a listener, never reused within a process. Startup listeners are numbered from 0; the
+/// state machine chooses the ids of later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerId(pub u32);
 
-/// A wish for one more listener.
+/// A request to bind another listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bind {
     pub listener: ListenerId,
-    /// A name or an address; IPv6 without brackets.
+    /// A host name or IP address; IPv6 without brackets.
     pub host: String,
-    /// 0: any that is free at every address of the host.
+    /// The port, or 0 for any that is free on all of the host's addresses.
     pub port: u16,
 }
 
-/// Why a listener could not be had.
+/// The reason why a listener could not be bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindRefusal {
     pub listener: ListenerId,
-    /// For the operator: the address, what the system said, what to do about it.
+    /// The message for the operator: address, system error and remedy.
     pub words: String,
 }
 
-/// The addresses that each listener of an `Actions::bind` got, in the order of asking, with real
-/// ports; of a row of ports the first.
+/// The result of `Actions::bind`: each listener's addresses with their actual ports, in request
+/// order. With a port per shard, only the first is given.
 pub type Bound = Result<Vec<Vec<SocketAddr>>, BindRefusal>;
 
-/// A machine's name of a dial; the machine chooses it.
+/// The caller-chosen id of a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DialTicket(pub u64);
 
-/// A wish for a connection to another process.
+/// A request for an outbound connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dial {
     pub ticket: DialTicket,
-    /// A name or an address; IPv6 without brackets.
+    /// A host name or IP address; IPv6 without brackets.
     pub host: String,
     pub port: u16,
 }
 
-/// Why a dial brought no connection.
+/// The reason why a connection attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DialRefusal {
-    /// The peer's machine answered, and nobody listens there: a process that did has ended, or has
-    /// shut that listener. False: nothing is known of the peer (time-out, no such name).
+    /// Whether the host refused the connection, which proves that no process listens there. False
+    /// if the peer's state is unknown, as after a timeout or DNS failure.
     pub nobody_listens: bool,
-    /// For the operator: the address, and what the system said.
+    /// The message for the operator: address and system error.
     pub words: String,
 }
 
-/// Something happened.
+/// An input from the driver to a state machine.
 #[derive(Debug)]
 pub enum Event<M> {
-    /// The first event of every machine, and once only.
+    /// The first event of every state machine, delivered once.
     Started,
-    /// A peer connected. Nothing is received until the machine asks for it.
+    /// A peer connected. Nothing is received until a `Receive` is submitted.
     Accepted {
         connection: ConnectionId,
         peer: SocketAddr,
         local: SocketAddr,
     },
-    /// What `Actions::dial` asked for, once for each, in any order, about a second later at most.
-    /// The connection is as one that was accepted: nothing is received until the machine asks.
+    /// The result of one `Actions::dial`, in any order and within about a second. Nothing is
+    /// received until a `Receive` is submitted.
     Dialled {
         ticket: DialTicket,
         outcome: Result<ConnectionId, DialRefusal>,
     },
-    /// Bytes arrived: `count` of them were appended to the filled part of `block`. Zero: the peer
-    /// has finished sending; nothing more will be received, and the machine asks for no more.
+    /// `count` received bytes were appended to `block`. Zero means EOF, after which no further
+    /// `Receive` may be submitted.
     Received {
         connection: ConnectionId,
         block: Block,
         count: usize,
     },
-    /// The oldest unfinished `Send` of the connection has left, whole, for the kernel.
+    /// The connection's oldest pending `Send` was fully passed to the kernel.
     Sent { connection: ConnectionId },
-    /// What `Actions::detach` asked for: the connection is no longer this machine's, and no
-    /// further event names it. `Closed` comes instead if it ended first.
+    /// The result of `Actions::detach`, and the last event for this connection id. `Closed` is
+    /// delivered instead if the connection ended first.
     Detached {
         connection: ConnectionId,
         socket: DetachedSocket,
-        /// The block of the receive that was under way, as it was lent.
+        /// The unchanged block of the pending `Receive`, if any.
         block: Option<Block>,
     },
-    /// What `Actions::attach` asked for, in the order of asking. Nothing is received until the
-    /// machine asks for it.
+    /// The result of `Actions::attach`, in request order. Nothing is received until a `Receive` is
+    /// submitted.
     Attached { connection: ConnectionId },
-    /// The connection is gone; no further event names it. Follows every `close` too.
+    /// The connection was closed, by either side. This is its last event.
     Closed {
         connection: ConnectionId,
         reason: CloseReason,
     },
-    /// A disk operation ended.
+    /// A disk operation completed.
     Disk(DiskDone),
-    /// What `Actions::bind` asked for, in the order of asking. Refused: nothing of it is bound.
+    /// The result of `Actions::bind`, in request order. After an error, nothing was bound.
     Bound(Bound),
-    /// A message of another shard. Messages of one sender arrive in order, each once. Drivers do
-    /// not bound them: shards bound how many they have under way to each other.
+    /// A message from another shard. Each sender's messages arrive once and in order. The queue is
+    /// unbounded, so shards must limit their messages in flight.
     Mesh { from: ShardId, message: M },
-    /// The time given to `Actions::wake_at` has come.
+    /// The deadline in `Actions::wake_at` was reached.
     Wake,
-    /// What `Actions::ask_clock` asked for: whether the kernel calls the wall clock synchronised.
+    /// The result of a clock query: whether the kernel considers the wall clock synchronised.
     Clock { is_synchronised: bool },
-    /// The process was asked to end. The machine winds up and says `Actions::stopped`.
+    /// Shutdown was requested. The state machine finishes its work and sets `Actions::stopped`.
     Stop,
 }
 
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The machine asked for it.
-    Asked,
-    /// The peer or the network reset it. Told while something is to be received or sent; a
-    /// connection that does neither may not hear of it before.
+    /// The state machine requested the close.
+    Requested,
+    /// The peer or the network reset the connection. This may go unnoticed until a receive or send
+    /// is pending.
     Reset,
 }
 
@@ -136,37 +136,37 @@ pub enum CloseReason {
 #[derive(Debug)]
 pub struct DetachedSocket(pub(super) SocketHandle);
 
-/// The socket, as its driver names it.
+/// A driver-specific socket handle.
 #[derive(Debug)]
 pub(super) enum SocketHandle {
     Socket(socket2::Socket),
-    /// The simulator's name of it; it notices when the token is gone.
+    /// A simulated socket. The simulator closes it when the token is dropped.
     Simulated {
         socket: u64,
         _token: Arc<()>,
     },
 }
 
-/// Bytes to a peer. Pieces leave in order; sends of one connection leave in order.
+/// A request to send bytes. The pieces and sends of a connection are transmitted in order.
 #[derive(Debug)]
 pub struct Send {
     pub connection: ConnectionId,
     pub pieces: Vec<Bytes>,
 }
 
-/// A wish for bytes from a peer; one at a time per connection, answered by `Event::Received`.
+/// A request to receive bytes, completed by `Event::Received`. At most one per connection.
 #[derive(Debug)]
 pub struct Receive {
     pub connection: ConnectionId,
-    /// Where to append. None: the connection is at rest and owns no memory; the driver takes a
-    /// block of at least `want` bytes from the pool once there is something to receive.
+    /// The block to append to. With `None`, an idle connection holds no memory: the driver takes a
+    /// block of at least `want` bytes when data arrives.
     pub into: Option<Block>,
-    /// The size of block that a connection at rest should get.
+    /// The block size to allocate if `into` is `None`.
     pub want: ByteCount,
 }
 
-/// Work that takes long and needs nothing but what it was given. It is done on another thread, so
-/// that the machine and its neighbours have their turns meanwhile. It must not panic.
+/// A slow, self-contained background task. It runs on another thread, so that it does not block the
+/// event loop, and must not panic.
 pub struct Errand<M>(pub Box<dyn FnOnce() -> M + std::marker::Send>);
 
 impl<M> fmt::Debug for Errand<M> {
@@ -175,62 +175,56 @@ impl<M> fmt::Debug for Errand<M> {
     }
 }
 
-/// What the machine wants done, gathered over a turn and then performed. Disk operations are
-/// handed over in order and may end in any order; the machine waits for what must come first.
+/// The I/O requests that a state machine collects during a turn. Disk operations are submitted in
+/// order but may complete in any order, so the caller must sequence dependent ones.
 #[derive(Debug)]
 pub struct Actions<M> {
     pub receive: Vec<Receive>,
     pub send: Vec<Send>,
-    /// Closed once what is queued on it has left (or at once, if true).
+    /// Connections to close after their queued sends, or immediately if the flag is true.
     pub close: Vec<(ConnectionId, bool)>,
-    /// Closed at once, and the peer is told though it reads nothing. It may lose what it has not
-    /// read yet.
+    /// Connections to reset. The peer notices even if it is not reading, and may lose unread data.
     pub reset: Vec<ConnectionId>,
-    /// Connections on which nothing more will be sent: the peer is told together with the last of
-    /// what is queued. They are received from as before.
+    /// Connections to half-close: the FIN goes out with the last queued send. Receiving continues.
     pub finish: Vec<ConnectionId>,
-    /// Connections to be taken out, to be attached to another machine. Each owes nothing: every
-    /// `Send` has left, and no close was asked for.
+    /// Connections to detach for migration. They must have no pending `Send` or close.
     pub detach: Vec<ConnectionId>,
-    /// Connections that came from other machines.
+    /// Sockets migrated from other shards.
     pub attach: Vec<DetachedSocket>,
     pub disk: Vec<DiskOp>,
     pub mesh: Vec<(ShardId, M)>,
-    /// The result of each arrives as an `Event::Mesh` from the machine itself, in any order.
+    /// Background tasks. Each result arrives as an `Event::Mesh` from this shard, in any order.
     pub errands: Vec<Errand<M>>,
-    /// Errands that no client waits for, such as compaction. They have a thread of low priority of
-    /// their own: it runs while the processor is free, and gets about a tenth of a core otherwise.
+    /// Background tasks that no client waits for, such as compaction. Their low-priority thread
+    /// uses idle CPU time, or about a tenth of a busy core.
     pub chores: Vec<Errand<M>>,
-    /// One timer per machine: the newest value replaces the older. None leaves it as it was.
+    /// The new deadline of the state machine's single timer. `None` leaves it unchanged.
     pub wake_at: Option<Ticks>,
-    /// Tell by `Event::Clock` whether the wall clock can be trusted.
+    /// Requests an `Event::Clock`, which reports whether the wall clock is synchronised.
     pub ask_clock: bool,
-    /// Connections to be made to other processes. One that hangs holds up nothing else.
-    /// `Event::Dialled` follows.
+    /// Outbound connections to open, independently of each other. `Event::Dialled` follows.
     pub dial: Vec<Dial>,
-    /// Listeners to be bound for every core of the process, or for every shard: all of them, or
-    /// none. `Event::Bound` follows. No client can connect there before a machine opens them.
+    /// Listeners to bind atomically, for every core or every shard. `Event::Bound` follows. Clients
+    /// cannot connect until a state machine opens them.
     pub bind: Vec<Bind>,
-    /// Accept connections of these too, which were bound. Said by every machine for itself, once
-    /// it has said `listen`, or with it; done before anything else of the turn.
+    /// Bound listeners on which this shard starts accepting, with or after `listen`. Applied before
+    /// the turn's other actions.
     pub open: Vec<ListenerId>,
-    /// Accept no more of these, which were bound or are of the start; said by every machine for
-    /// itself. Connections that came by them stay.
+    /// Listeners on which this shard stops accepting. Existing connections stay open.
     pub shut: Vec<ListenerId>,
-    /// Start to accept connections of the start's listeners that were not shut; said once.
+    /// Starts accepting on the startup listeners that were not shut. Set once.
     pub listen: bool,
-    /// Clients are served from now on: who asks after the process hears it. Said once, with
-    /// `listen` or later.
+    /// Marks this shard as ready for readiness checks. Set once, with or after `listen`.
     pub serves: bool,
-    /// Accept no more; said once.
+    /// Stops accepting connections. Set once.
     pub stop_listening: bool,
-    /// The machine has wound up and is told nothing after this turn; the exit code of the process
-    /// is the largest that any shard says.
+    /// The exit code, set when the state machine has shut down and wants no further events. The
+    /// process exits with the largest code of any shard.
     pub stopped: Option<u8>,
 }
 
 impl<M> Actions<M> {
-    /// Empty actions for the next turn. The lists that most turns use keep their memory.
+    /// Clears the actions for the next turn, keeping the capacity of the frequently used lists.
     pub(super) fn emptied(mut self) -> Self {
         self.receive.clear();
         self.send.clear();

@@ -1,20 +1,19 @@
-//! Faults that a real process plays, for tests of durability. Only builds with the feature
-//! `faults`, and unit tests, have them; the environment variable THALWEG_FAULTS says which,
-//! separated by commas:
+//! Fault injection in a real process, for durability tests. Available with the `faults` feature and
+//! in unit tests. THALWEG_FAULTS is a comma-separated list of:
 //!
 //! - `volatile-disk`: written bytes stay in process memory and reach the file when a flush or the
-//!   durable write itself completes. A kill of the process is then as bad as a power cut.
+//!   durable write itself completes. Killing the process then acts as a power cut.
 //! - `flush-delay-ms=N`: flushes and durable writes take at least N ms.
-//! - `flushes-per-second=N`: the process gets a tenth of N flushes and durable writes in every
-//!   100 ms, and further ones wait, as on a throttled cloud disk.
-//! - `plant=ack-before-flush`: flushes and durable writes are reported done before they begin.
+//! - `flushes-per-second=N`: the process gets a tenth of N flushes and durable writes in every 100
+//!   ms, and further ones wait, as on a throttled cloud disk.
+//! - `plant=ack-before-flush`: flushes and durable writes are reported done before they start.
 //! - `plant=no-flush`: flushes and durable writes are reported done and never happen.
 
 use std::num::NonZeroU32;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// What THALWEG_FAULTS says.
+/// The parsed value of THALWEG_FAULTS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
     pub volatile_disk: bool,
@@ -41,7 +40,7 @@ impl Faults {
             } else if let Some(plant) = word.strip_prefix("plant=") {
                 faults.plants.push(plant.to_owned());
             } else {
-                return Err(format!("THALWEG_FAULTS: {word} is no fault that we know"));
+                return Err(format!("THALWEG_FAULTS: {word} is not a known fault"));
             }
         }
         Ok(faults)
@@ -52,17 +51,17 @@ impl Faults {
     }
 }
 
-/// The faults of this process; the variable is read once.
+/// Returns this process's faults. The variable is read once.
 ///
 /// # Errors
-/// A word that is no fault: a test that misspells one must not pass for it.
+/// A fault is unknown, so that a test cannot pass because of a typo.
 pub fn current() -> Result<&'static Faults, String> {
     static CURRENT: OnceLock<Result<Faults, String>> = OnceLock::new();
     let read = || Faults::parse(&std::env::var("THALWEG_FAULTS").unwrap_or_default());
     CURRENT.get_or_init(read).as_ref().map_err(String::clone)
 }
 
-/// True if this process was started with the bug `name` planted.
+/// Returns true if this process was started with the planted bug `name`.
 pub fn planted(name: &str) -> bool {
     current().is_ok_and(|faults| faults.has_plant(name))
 }
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_read_and_unknown_ones_refused() {
+    fn faults_are_parsed_and_unknown_ones_rejected() {
         let faults = Faults::parse("volatile-disk,flush-delay-ms=3, plant=no-flush").unwrap();
 
         assert!(faults.volatile_disk);

@@ -1,17 +1,17 @@
-//! What a driver drives.
+//! The state machine interface that drivers run.
 
 use super::block::BlockPool;
 use super::disk::Directory;
 use super::event::{Actions, Event};
 use crate::base::{Now, Reading, ShardId};
 
-/// One shard: plain code that turns events into actions. It never waits, never reads a clock and
-/// never draws a random number that it was not given, so that a simulator can run it.
+/// A deterministic state machine, such as a shard, that turns events into actions. It never blocks,
+/// reads a clock or uses unseeded randomness, so that the simulator can run it.
 pub trait Machine {
-    /// The messages between shards of this machine.
+    /// The type of the messages between shards.
     type Message: std::marker::Send + 'static;
 
-    /// Decides what follows from one event. Called for each event of a turn.
+    /// Handles one event of a turn, adding the resulting I/O to `actions`.
     fn handle(
         &mut self,
         now: Now,
@@ -19,25 +19,25 @@ pub trait Machine {
         actions: &mut Actions<Self::Message>,
     );
 
-    /// Called once after the events of a turn, before its actions are performed: the place to seal
-    /// what has gathered, so that one write and one send serve the whole turn.
+    /// Finishes a turn before its actions are performed. Batches are sealed here, so that one write
+    /// and one send serve the whole turn.
     fn end_turn(&mut self, now: Now, actions: &mut Actions<Self::Message>);
 
-    /// Readings of the machine for its operator; asked for a few times a second at most.
+    /// Appends the current metrics. Called at most a few times per second.
     fn readings(&self, _out: &mut Vec<Reading>) {}
 }
 
-/// What a machine is given to start from. While it boots, and only then, it may wait for its disk.
+/// The startup context of a state machine. Blocking disk I/O is allowed only during startup.
 pub struct Boot<'a> {
     pub shard: ShardId,
     /// All shards of this process, this one included, in order.
     pub shards: &'a [ShardId],
     pub directory: &'a mut dyn Directory,
-    /// Memory for groups, receives and reads.
+    /// The pool for write groups, receive buffers and disk reads.
     pub pool: BlockPool,
     pub now: Now,
-    /// Fresh for every start; the simulator derives it from its own seed.
+    /// A random seed, new at each start. The simulator derives it from its own seed.
     pub seed: u64,
-    /// Called with the steps that the boot has done and the number of all steps.
+    /// A callback that reports startup progress as (completed steps, total steps).
     pub progress: &'a dyn Fn(u32, u32),
 }

@@ -1,15 +1,16 @@
-//! Runtime: the one room that touches the system.
+//! Runtime: the only module that touches the operating system.
 //!
-//! Knows: cores, memory, sockets, files, clocks; how a machine of events and actions is driven.
+//! Knows: cores, memory, sockets, files, clocks; how a state machine is driven by events and
+//! actions.
 //! Must not know: Kafka, the meaning of bytes.
-//! May use: `base`. Used by: every room that is driven, and by `cli`.
+//! May use: `base`. Used by: every module that is driven, and by `cli`.
 //!
-//! Three drivers stand behind one contract. `real` runs machines on pinned threads, over io_uring
-//! or, where that is refused, over epoll and a few threads more; `sim` runs them over a disk, a
-//! network and a clock that one seed decides. `conformance` is the suite that all three pass.
-//! `unsafe`, atomics, locks and channels live here only.
+//! Three drivers implement one contract. `real` runs state machines on pinned threads, over
+//! io_uring or, where that is unavailable, over epoll and worker threads. `sim` runs them over a
+//! disk, network and clock determined by one seed. `conformance` is the suite that all three pass.
+//! `unsafe`, atomics, locks and channels are confined to this module.
 //!
-//! Begin at `machine`, then `event` and `disk`.
+//! Start reading at `machine`, then `event` and `disk`.
 
 pub mod machine;
 
@@ -18,8 +19,8 @@ pub mod disk;
 pub mod event;
 #[cfg(any(test, feature = "faults"))]
 pub mod faults;
-mod fresh;
 mod pool;
+mod prefault;
 pub mod probe;
 mod raw;
 pub mod real;
@@ -41,7 +42,7 @@ pub use event::{
     Actions, Bind, BindRefusal, Bound, CloseReason, ConnectionId, DetachedSocket, Dial,
     DialRefusal, DialTicket, Errand, Event, ListenerId, Send,
 };
-pub use fresh::{Haste, Keeper};
 pub use machine::{Boot, Machine};
+pub use prefault::{Prefaulter, Urgency};
 pub use system::{end_with_closed_pipe, keep_freed_memory};
 pub use watched::Watched;

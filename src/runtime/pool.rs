@@ -1,66 +1,64 @@
-//! Memory for blocks: kept for reuse by the thread that took it first, in a few sizes.
+//! Size-class free lists for block memory, owned by the first thread that allocates.
 //!
-//! A core's blocks are taken and mostly given back on the core's own thread, which needs no lock
-//! and no atomic instruction for its free lists. What other threads give back waits in a stack per
-//! size, linked through the memory itself, until the home thread comes for it. A pool with a keeper
-//! also has memory that the keeper made ready (`fresh`).
+//! A core allocates and mostly frees on its own thread, without locks or atomic instructions. Other
+//! threads free into one intrusive stack per size, which the owner drains. A pool can also draw on
+//! prefaulted memory (`prefault`).
 //!
-//! 2026-11-22, 2-core reference machine, `benches/block.rs`, medians, one allocation per block
-//! before and the pool after: 4 KiB taken and dropped 72 and 40 ns; 64 KiB 1237 and 40 ns, of 32
-//! in turn 2447 and 42 ns, dropped by another thread 14.0 and 0.24 us; 2 MiB 651 us and 45 ns.
-//! An echo of 100 bytes over 16 connections, each receive into 64 KiB: 50,000 and 105,000 trips/s.
+//! Medians of `benches/block.rs` on the 2-core reference machine, without and with the pool: taking
+//! and dropping 4 KiB, 72 and 40 ns; 64 KiB, 1237 and 40 ns; cycling through 32 of those, 2447 and
+//! 42 ns; dropping on another thread, 14.0 and 0.24 us; 2 MiB, 651 us and 45 ns. A 100-byte echo
+//! over 16 connections with 64 KiB buffers: 50,000 and 105,000 round trips/s.
 
 use std::cell::{Cell, UnsafeCell};
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use super::fresh::{Haste, Keeper, SLAB_BYTES, SLAB_PIECES, Stock};
+use super::prefault::{Prefaulter, Reserve, SLAB_BYTES, SLAB_PIECES, Urgency};
 use super::raw::{HUGE, Raw, SIZES, Size};
 use super::stack::Stack;
 use crate::base::limits::FRAME_BYTES_MAX;
 
-/// The most memory that a pool keeps idle, and the most that it keeps of what other threads gave
-/// back. The chunks that one request of the largest size fills come back together and are wanted
-/// together by the next one: with 64 MiB a third of them was unmapped and faulted in again each
-/// time, which held up the core for 2 to 10 ms (`benches/stalls.rs`).
+/// Maximum idle bytes in the free lists, and again in the remote-free stacks. It covers all chunks
+/// of a maximum-size request. With 64 MiB, a third of them was unmapped and faulted in again per
+/// request, stalling the core for 2 to 10 ms (`benches/stalls.rs`).
 const IDLE_BYTES_MAX: usize = FRAME_BYTES_MAX.as_usize() + 28 * (1 << 20);
 
-/// How many pieces in small pages a pool remembers; it forgets the oldest.
+/// Maximum number of tracked small-page allocations. The oldest are forgotten.
 const SMALL_PAGED_MAX: usize = 128;
 
-/// Free memory. Only its home thread may take from it without a lock.
+/// A cache of free memory, which only its owner thread can allocate from.
 pub(super) struct Pool {
-    /// The home thread: the first that took a piece. Zero: none yet.
-    home: AtomicU64,
-    /// Touched by the home thread only.
-    kept: UnsafeCell<Kept>,
-    /// What other threads gave back, by size.
+    /// The id of the first thread that allocated, or 0.
+    owner: AtomicU64,
+    /// The free lists, accessed only by the owner thread.
+    lists: UnsafeCell<FreeLists>,
+    /// Memory freed by other threads, by size class.
     returned: [Stack; SIZES.len()],
     returned_bytes: AtomicUsize,
-    stock: Option<Stock>,
+    reserve: Option<Reserve>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct FreeLists {
     free: [Vec<NonNull<u8>>; SIZES.len()],
     /// The bytes in `free`.
     bytes: usize,
-    /// What the keeper made ready: `HUGE` bytes each, never used yet.
+    /// Unused prefaulted allocations of `HUGE` bytes.
     ready: Vec<Raw>,
     small_paged: SmallPaged,
 }
 
-/// Pieces of `HUGE` bytes that the pool mapped itself because none was ready, and that therefore
-/// lie in small pages. The device writes more slowly from those (`raw::slab`), and a cache that
-/// does not grow would reuse them for ever. So they are exchanged for ready ones.
+/// Allocations of `HUGE` bytes that were mapped on demand, and so use small pages. Disk writes from
+/// them are slower (`raw::slab`), and a full cache would reuse them forever, so they are exchanged
+/// for prefaulted ones.
 #[derive(Default)]
 struct SmallPaged {
-    /// Only compared. The address of a piece that was freed costs at most one needless exchange.
+    /// The addresses, never dereferenced. A stale one costs at most one needless exchange.
     addresses: Vec<NonNull<u8>>,
-    /// How many there have been. Fewer than a slab has are not worth ordering one.
+    /// Number of such allocations so far. Less than a slab's worth is not exchanged.
     total: usize,
-    /// Ready bytes that were claimed for exchanges, so that they are not taken from a cache.
+    /// Prefaulted bytes claimed for exchanges, so that they are not taken from a cache.
     claimed: usize,
 }
 
@@ -74,144 +72,147 @@ impl SmallPaged {
     }
 }
 
-// SAFETY: `kept` is reached only on the home thread (see `take`), or with the pool borrowed
-// mutably; everything else is atomic. The pieces are plain memory that no one else points to.
+// SAFETY: `lists` is reached only on the owner thread (see `take`), or with the pool borrowed
+// mutably; everything else is atomic. The allocations are plain, unaliased memory.
 unsafe impl Send for Pool {}
 // SAFETY: as above.
 unsafe impl Sync for Pool {}
 
 impl Pool {
-    pub(super) fn with_keeper(keeper: Keeper) -> Self {
-        Self::with_stock(Some(Stock::new(keeper)))
+    pub(super) fn with_prefaulter(prefaulter: Prefaulter) -> Self {
+        Self::with_reserve(Some(Reserve::new(prefaulter)))
     }
 
-    fn with_stock(stock: Option<Stock>) -> Self {
+    fn with_reserve(reserve: Option<Reserve>) -> Self {
         Self {
-            home: AtomicU64::default(),
-            kept: UnsafeCell::default(),
+            owner: AtomicU64::default(),
+            lists: UnsafeCell::default(),
             returned: Default::default(),
             returned_bytes: AtomicUsize::default(),
-            stock,
+            reserve,
         }
     }
 
-    pub(super) fn stock(&self) -> Option<&Stock> {
-        self.stock.as_ref()
+    pub(super) fn reserve(&self) -> Option<&Reserve> {
+        self.reserve.as_ref()
     }
 
-    /// A piece of at least `bytes`.
+    /// Returns an allocation of at least `bytes`.
     pub(super) fn take(self: &Arc<Self>, bytes: usize) -> Raw {
         let size = Size::for_bytes(bytes);
-        let Size::Kept(index) = size else {
+        let Size::Class(index) = size else {
             let spare = self
-                .stock
+                .reserve
                 .as_ref()
-                .and_then(|stock| stock.take_spare(bytes));
+                .and_then(|reserve| reserve.take_spare(bytes));
             return spare.unwrap_or_else(|| Raw::new(size));
         };
-        let me = this_thread();
-        if self.home.load(Ordering::Relaxed) != me && !self.settle(me) {
+        let thread = this_thread();
+        if self.owner.load(Ordering::Relaxed) != thread && !self.claim_ownership(thread) {
             return Raw::new(size);
         }
-        // SAFETY: this is the home thread, and no other borrow of `kept` is alive: none outlives
+        // SAFETY: this is the owner thread, and no other borrow of `lists` is alive: none outlives
         // the method that makes it, and none calls back.
-        let kept = unsafe { &mut *self.kept.get() };
-        if kept.free[index].is_empty() {
-            self.collect(kept, index);
+        let lists = unsafe { &mut *self.lists.get() };
+        if lists.free[index].is_empty() {
+            self.collect(lists, index);
         }
-        let used = kept.free[index].pop().map(|pointer| {
-            kept.bytes -= SIZES[index];
-            Raw::again(pointer, size)
+        let used = lists.free[index].pop().map(|pointer| {
+            lists.bytes -= SIZES[index];
+            Raw::resident(pointer, size)
         });
         match (used, SIZES[index] == HUGE) {
             (Some(used), false) => used,
             (None, false) => Raw::new(size),
-            (Some(used), true) => self.exchange_if_small_paged(kept, used),
-            (None, true) => self.take_ready(kept).unwrap_or_else(|| {
+            (Some(used), true) => self.exchange_if_small_paged(lists, used),
+            (None, true) => self.take_ready(lists).unwrap_or_else(|| {
                 let new = Raw::new(size);
-                kept.small_paged.note(new.pointer);
+                lists.small_paged.note(new.pointer);
                 new
             }),
         }
     }
 
-    /// Returns a ready piece in place of one in small pages, or orders some and returns `used`.
-    fn exchange_if_small_paged(self: &Arc<Self>, kept: &mut Kept, used: Raw) -> Raw {
-        let small = &mut kept.small_paged;
+    /// Replaces a small-page allocation with a prefaulted one, or requests some and returns `used`.
+    fn exchange_if_small_paged(self: &Arc<Self>, lists: &mut FreeLists, used: Raw) -> Raw {
+        let small = &mut lists.small_paged;
         let at = small.addresses.iter().position(|it| *it == used.pointer);
-        let (Some(at), Some(stock)) = (at, &self.stock) else {
+        let (Some(at), Some(reserve)) = (at, &self.reserve) else {
             return used;
         };
-        if small.claimed < HUGE && small.total >= SLAB_PIECES && !stock.is_short() {
-            small.claimed += stock.claim(self, SLAB_BYTES, Haste::Slow);
+        if small.claimed < HUGE && small.total >= SLAB_PIECES && !reserve.is_short() {
+            small.claimed += reserve.claim(self, SLAB_BYTES, Urgency::Slow);
         }
         if small.claimed < HUGE {
             return used;
         }
         small.claimed -= HUGE;
-        let Some(ready) = self.take_ready(kept) else {
+        let Some(ready) = self.take_ready(lists) else {
             return used;
         };
-        kept.small_paged.addresses.remove(at);
-        stock.free(used);
+        lists.small_paged.addresses.remove(at);
+        reserve.free(used);
         ready
     }
 
-    /// A piece of `HUGE` bytes that the keeper made ready.
-    fn take_ready(&self, kept: &mut Kept) -> Option<Raw> {
-        if kept.ready.is_empty() {
-            self.stock.as_ref()?.take_ready(|raw| kept.ready.push(raw));
+    /// Takes a prefaulted allocation of `HUGE` bytes.
+    fn take_ready(&self, lists: &mut FreeLists) -> Option<Raw> {
+        if lists.ready.is_empty() {
+            self.reserve
+                .as_ref()?
+                .take_ready(|raw| lists.ready.push(raw));
         }
-        kept.ready.pop()
+        lists.ready.pop()
     }
 
-    /// Makes the calling thread the home if there is none.
-    fn settle(&self, me: u64) -> bool {
+    /// Makes `thread` the owner if there is none. Returns true on success.
+    fn claim_ownership(&self, thread: u64) -> bool {
         let none = 0;
-        self.home
-            .compare_exchange(none, me, Ordering::Relaxed, Ordering::Relaxed)
+        self.owner
+            .compare_exchange(none, thread, Ordering::Relaxed, Ordering::Relaxed)
             .is_ok()
     }
 
-    /// Takes in what other threads gave back of one size.
-    fn collect(&self, kept: &mut Kept, index: usize) {
-        let free = &mut kept.free[index];
+    /// Moves one size class's remotely freed memory to its free list.
+    fn collect(&self, lists: &mut FreeLists, index: usize) {
+        let free = &mut lists.free[index];
         let count = self.returned[index].take_all(|pointer| free.push(pointer));
         let bytes = count * SIZES[index];
-        kept.bytes += bytes;
+        lists.bytes += bytes;
         self.returned_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Takes a piece back, whatever the thread.
+    /// Returns an allocation to the pool, from any thread.
     pub(super) fn put(self: &Arc<Self>, raw: Raw) {
-        let Size::Kept(index) = raw.size else {
-            return match &self.stock {
-                Some(stock) => stock.put_spare(self, raw),
+        let Size::Class(index) = raw.size else {
+            return match &self.reserve {
+                Some(reserve) => reserve.put_spare(self, raw),
                 None => raw.free(),
             };
         };
-        if self.home.load(Ordering::Relaxed) == this_thread() {
+        if self.owner.load(Ordering::Relaxed) == this_thread() {
             // SAFETY: as in `take`.
-            let kept = unsafe { &mut *self.kept.get() };
-            if kept.bytes + SIZES[index] > IDLE_BYTES_MAX {
+            let lists = unsafe { &mut *self.lists.get() };
+            if lists.bytes + SIZES[index] > IDLE_BYTES_MAX {
                 return self.free(raw);
             }
-            kept.bytes += SIZES[index];
-            kept.free[index].push(raw.pointer);
+            lists.bytes += SIZES[index];
+            lists.free[index].push(raw.pointer);
         } else {
-            self.put_from_afar(raw, index);
+            self.put_remote(raw, index);
         }
     }
 
-    /// Unmapping a large piece takes a core as long as a whole turn may, so the keeper does it.
+    /// Frees an allocation. Large ones go to the prefault thread, since unmapping would stall a
+    /// core.
     fn free(&self, raw: Raw) {
-        match &self.stock {
-            Some(stock) if raw.size.bytes() >= HUGE => stock.free(raw),
+        match &self.reserve {
+            Some(reserve) if raw.size.bytes() >= HUGE => reserve.free(raw),
             Some(_) | None => raw.free(),
         }
     }
 
-    fn put_from_afar(&self, raw: Raw, index: usize) {
+    fn put_remote(&self, raw: Raw, index: usize) {
         let waiting = self
             .returned_bytes
             .fetch_add(SIZES[index], Ordering::Relaxed);
@@ -220,33 +221,32 @@ impl Pool {
                 .fetch_sub(SIZES[index], Ordering::Relaxed);
             return self.free(raw);
         }
-        // SAFETY: the piece was given back, so that no other thread knows it, and is one of
-        // `SIZES`.
+        // SAFETY: the allocation was released, so it is unaliased, and its size is one of `SIZES`.
         unsafe { self.returned[index].push(raw.pointer) };
     }
 }
 
 impl Default for Pool {
     fn default() -> Self {
-        Self::with_stock(None)
+        Self::with_reserve(None)
     }
 }
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        let mut kept = std::mem::take(self.kept.get_mut());
-        kept.ready.drain(..).for_each(Raw::free);
-        for (index, free) in kept.free.iter_mut().enumerate() {
+        let mut lists = std::mem::take(self.lists.get_mut());
+        lists.ready.drain(..).for_each(Raw::free);
+        for (index, free) in lists.free.iter_mut().enumerate() {
             self.returned[index].take_all(|pointer| free.push(pointer));
             for pointer in free.drain(..) {
-                let size = Size::Kept(index);
-                Raw::again(pointer, size).free();
+                let size = Size::Class(index);
+                Raw::resident(pointer, size).free();
             }
         }
     }
 }
 
-/// A number for the calling thread that no other thread ever has.
+/// Returns a unique, never reused id of the calling thread.
 fn this_thread() -> u64 {
     static NUMBERS: AtomicU64 = AtomicU64::new(1);
     thread_local! {
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_used_again_at_home_and_after_a_trip_to_another_thread() {
+    fn memory_is_reused_after_local_and_remote_frees() {
         let pool = Arc::new(Pool::default());
         for bytes in [4 << 10, 64 << 10, 2 << 20] {
             let first = pool.take(bytes);
@@ -285,19 +285,19 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_the_bound_lies_idle() {
+    fn idle_memory_stays_within_its_limit() {
         let pool = Arc::new(Pool::default());
         let all: Vec<Raw> = (0..80).map(|_| pool.take(2 << 20)).collect();
 
         all.into_iter().for_each(|raw| pool.put(raw));
 
-        // SAFETY: this thread is the home, and no other borrow is alive.
-        let kept = unsafe { (*pool.kept.get()).bytes };
-        assert_eq!(kept, IDLE_BYTES_MAX);
+        // SAFETY: this thread is the owner, and no other borrow is alive.
+        let lists = unsafe { (*pool.lists.get()).bytes };
+        assert_eq!(lists, IDLE_BYTES_MAX);
     }
 
     #[test]
-    fn large_pieces_lie_where_huge_pages_can() {
+    fn large_allocations_are_aligned_for_huge_pages() {
         let pool = Arc::new(Pool::default());
         for bytes in [2 << 20, 3 << 20, 9 << 20] {
             let raw = pool.take(bytes);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn many_threads_giving_back_lose_and_double_nothing() {
+    fn concurrent_frees_neither_lose_nor_duplicate_memory() {
         let pool = Arc::new(Pool::default());
         for _ in 0..20 {
             let all: Vec<Raw> = (0..64).map(|_| pool.take(4096)).collect();

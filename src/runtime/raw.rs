@@ -1,11 +1,11 @@
-//! Pieces of memory as the allocator and the kernel give them, in a few sizes.
+//! Raw allocations from the allocator or `mmap`, in size classes.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
 use crate::base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX};
 
-/// Sizes that are kept for reuse: two per doubling, so that at most a third is left unused.
+/// The size classes: two per doubling, so that at most a third is wasted.
 pub(super) const SIZES: [usize; 20] = {
     let mut sizes = [4 << 10; 20];
     let mut index = 1;
@@ -17,27 +17,27 @@ pub(super) const SIZES: [usize; 20] = {
     sizes
 };
 
-/// From this size on memory comes from the kernel directly, zero without being written.
+/// Minimum size that is allocated with `mmap`, which needs no zeroing.
 const MAPPED_FROM: usize = 64 << 10;
 
-/// From this size on memory is aligned for huge pages.
+/// The huge page size. Allocations of at least this size are aligned to it.
 pub(super) const HUGE: usize = 2 << 20;
 
-/// A page of the kernel, where it gives no huge one.
+/// The regular page size.
 const PAGE: usize = 4 << 10;
 
-/// A slab is touched in pieces of this size; in between other threads may have the processor.
+/// Bytes of a slab to touch before yielding the CPU.
 const TOUCHED_AT_ONCE: usize = 64 << 10;
 
 const _: () = assert!(SIZES[19] as u64 == POOLED_BYTES_MAX.0);
 
-/// One piece of memory, owned: aligned to 4 KiB, initialised.
+/// An owned, initialised allocation, aligned to 4 KiB.
 pub(super) struct Raw {
     pub(super) pointer: NonNull<u8>,
-    /// An index of `SIZES`, or the size itself of memory that no free list keeps.
+    /// The size class, or the exact size of an allocation above all classes.
     pub(super) size: Size,
-    /// Its pages are there: it had another life before, or was made ready.
-    used: bool,
+    /// Whether the pages are already faulted in, by earlier use or by prefaulting.
+    is_resident: bool,
 }
 
 // SAFETY: the memory is plain bytes that no one else points to.
@@ -45,24 +45,24 @@ unsafe impl std::marker::Send for Raw {}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Size {
-    Kept(usize),
-    Odd(usize),
+    Class(usize),
+    Oversize(usize),
 }
 
 impl Size {
     pub(super) fn for_bytes(bytes: usize) -> Self {
         let index = SIZES.partition_point(|size| *size < bytes);
         if index < SIZES.len() {
-            Self::Kept(index)
+            Self::Class(index)
         } else {
-            Self::Odd(bytes.next_multiple_of(ALIGN_BYTES.as_usize()))
+            Self::Oversize(bytes.next_multiple_of(ALIGN_BYTES.as_usize()))
         }
     }
 
     pub(super) fn bytes(self) -> usize {
         match self {
-            Self::Kept(index) => SIZES[index],
-            Self::Odd(bytes) => bytes,
+            Self::Class(index) => SIZES[index],
+            Self::Oversize(bytes) => bytes,
         }
     }
 }
@@ -72,17 +72,17 @@ impl Raw {
         self.pointer
     }
 
-    pub(super) fn was_used(&self) -> bool {
-        self.used
+    pub(super) fn is_resident(&self) -> bool {
+        self.is_resident
     }
 
-    /// A piece whose pages are there: given back before, or made ready.
-    pub(super) fn again(pointer: NonNull<u8>, size: Size) -> Self {
-        let used = true;
+    /// Wraps memory that is already faulted in.
+    pub(super) fn resident(pointer: NonNull<u8>, size: Size) -> Self {
+        let is_resident = true;
         Self {
             pointer,
             size,
-            used,
+            is_resident,
         }
     }
 
@@ -101,7 +101,7 @@ impl Raw {
         Self {
             pointer,
             size,
-            used: false,
+            is_resident: false,
         }
     }
 
@@ -116,9 +116,8 @@ impl Raw {
         }
     }
 
-    /// Frees large memory in slices: all at once would keep every other thread of the process
-    /// from mapping memory meanwhile.
-    pub(super) fn free_gently(self) {
+    /// Frees large memory in slices, since one large unmap would block `mmap` in all other threads.
+    pub(super) fn free_in_slices(self) {
         let bytes = self.size.bytes();
         if bytes >= HUGE {
             for at in (0..bytes).step_by(HUGE) {
@@ -139,9 +138,9 @@ fn layout_of(bytes: usize) -> Layout {
     Layout::from_size_align(bytes, ALIGN_BYTES.as_usize()).expect("a sane size")
 }
 
-/// Fresh pages of the kernel, zero; from 2 MiB on where huge ones can lie, but not asked to be
-/// such: these are touched by a core that has other things to do, and a huge page comes all at once
-/// (on the 2-core reference machine in 7 to 30 ms, 256 KiB of small ones in 0.5 to 2 ms).
+/// Maps zeroed pages, aligned for huge pages from 2 MiB on. It does not request huge pages, because
+/// a core faults these in: on the reference machine a huge page took 7 to 30 ms, and 256 KiB of
+/// small ones 0.5 to 2 ms.
 fn map(bytes: usize) -> Option<NonNull<u8>> {
     let slack = if bytes >= HUGE { HUGE } else { 0 };
     let mapped = reserve(bytes + slack, libc::PROT_READ | libc::PROT_WRITE)?;
@@ -161,7 +160,7 @@ fn map(bytes: usize) -> Option<NonNull<u8>> {
     }
 }
 
-/// A new private mapping.
+/// Creates an anonymous private mapping.
 fn reserve(bytes: usize, protection: i32) -> Option<NonNull<u8>> {
     // SAFETY: a new private mapping touches no memory that is in use.
     let mapped = unsafe {
@@ -174,27 +173,24 @@ fn reserve(bytes: usize, protection: i32) -> Option<NonNull<u8>> {
     }
 }
 
-/// Pieces of `HUGE` bytes side by side, every page of them there: only the calling thread waits for
-/// the kernel.
+/// Maps and prefaults `pieces` adjacent allocations of `HUGE` bytes.
 ///
-/// Each page is written, because `MADV_POPULATE_WRITE` holds the lock of the whole address space
-/// meanwhile, a fault only that of its own area. 2-core reference machine, Linux 6.18, 768 MiB made
-/// ready at nice 19 while another thread mapped 64 KiB at a time: 99.9 % of its calls took up to
-/// 3-213 ms beside `MADV_POPULATE_WRITE` and up to 0.11 ms beside writes, which took no more of the
-/// processor (0.12-0.17 s/GB). Inaccessible addresses around the slab keep its area from becoming
-/// one with a neighbour's.
+/// Each page is written, because `MADV_POPULATE_WRITE` locks the whole address space, and a fault
+/// only its own mapping. While 768 MiB were prefaulted at nice 19 (2 cores, Linux 6.18), another
+/// thread's 64 KiB `mmap` calls had a p99.9 of 3-213 ms with `MADV_POPULATE_WRITE` and 0.11 ms with
+/// writes, at no more CPU (0.12-0.17 s/GB). Guard pages keep the mapping from merging with its
+/// neighbours.
 ///
-/// Huge pages, because the device reads from here: of small ones, which lie anywhere, each is a
-/// piece of its own to it. 2-core virtual machine, 2026-12-20, direct and flushed writes in turn
-/// from both, two runs, p50: 64 KiB 0.26 and 0.31 ms from a huge page, 0.32 and 0.38 ms from small
-/// ones; 256 KiB 0.65 and 0.77, 0.91 and 1.05 ms; 1 MiB 2.0 and 2.1, 3.1 and 3.2 ms. They take less
-/// of the processor, too (0.26 instead of 1.1 s/GB), unless the host has to back them first (1.3 to
-/// 2.0 s/GB). That is 4 ms at once then, so the thread should be modest (`system::be_modest`).
+/// Huge pages give the device fewer scatter-gather segments. The p50 of flushed direct writes from
+/// huge versus small pages, in two runs: 64 KiB 0.26-0.31 versus 0.32-0.38 ms; 256 KiB 0.65-0.77
+/// versus 0.91-1.05 ms; 1 MiB 2.0-2.1 versus 3.1-3.2 ms. They also cost less CPU (0.26 versus 1.1
+/// s/GB), unless the hypervisor must back them first (1.3 to 2.0 s/GB). That takes 4 ms per page,
+/// so the thread should call `system::lower_priority`.
 pub(super) fn slab(pieces: usize) -> Option<Vec<Raw>> {
     let bytes = pieces * HUGE;
     let reserved = reserve(bytes + 2 * HUGE, libc::PROT_NONE)?;
-    // SAFETY: at least a page and less than two huge pages are left out in front, and so is the
-    // rest of the two behind: all that is named here lies in the new mapping, which is ours.
+    // SAFETY: the slab starts at least a page and less than two huge pages into the mapping, which
+    // is two huge pages longer than it. So all accesses are within our new mapping.
     unsafe {
         let inside = reserved.add(PAGE);
         let start = inside.add(inside.as_ptr().align_offset(HUGE));
@@ -203,16 +199,16 @@ pub(super) fn slab(pieces: usize) -> Option<Vec<Raw>> {
             libc::munmap(reserved.as_ptr().cast(), bytes + 2 * HUGE);
             return None;
         }
-        // Where there are none, small ones come, few at a time.
+        // Without huge pages, the kernel falls back to small ones.
         libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE);
-        for few in (0..bytes).step_by(TOUCHED_AT_ONCE) {
-            for at in (few..few + TOUCHED_AT_ONCE).step_by(PAGE) {
+        for chunk in (0..bytes).step_by(TOUCHED_AT_ONCE) {
+            for at in (chunk..chunk + TOUCHED_AT_ONCE).step_by(PAGE) {
                 start.as_ptr().add(at).write_volatile(0);
             }
             std::thread::yield_now();
         }
         let size = Size::for_bytes(HUGE);
-        let piece = |index| Raw::again(start.add(index * HUGE), size);
+        let piece = |index| Raw::resident(start.add(index * HUGE), size);
         Some((0..pieces).map(piece).collect())
     }
 }
@@ -231,7 +227,7 @@ mod tests {
             );
             assert!(size * 2 <= bytes * 3 || size <= 8192, "{bytes}: {size}");
         }
-        assert!(matches!(Size::for_bytes((4 << 20) + 1), Size::Odd(_)));
+        assert!(matches!(Size::for_bytes((4 << 20) + 1), Size::Oversize(_)));
     }
 
     #[test]
@@ -245,7 +241,7 @@ mod tests {
             // SAFETY: the piece is ours and that long.
             let bytes = unsafe { std::slice::from_raw_parts(raw.pointer().as_ptr(), HUGE) };
             assert!(bytes.iter().all(|byte| *byte == 0));
-            raw.free_gently();
+            raw.free_in_slices();
         }
     }
 }

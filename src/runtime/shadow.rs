@@ -1,7 +1,7 @@
-//! A directory that is read as it is and written in memory only.
+//! A copy-on-write overlay of a directory, whose writes stay in memory.
 //!
-//! A journal that opens repairs what a crash left. Opened over a shadow it does all that, and what
-//! it found can be told, while not one byte of the directory changes.
+//! Opening a journal runs crash recovery. Over a shadow, recovery can run and be inspected without
+//! changing the directory.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use crate::base::{ByteCount, Position};
 
 const UNIT: u64 = ALIGN_BYTES.0;
 
-/// What was done to one file.
+/// The in-memory changes to one file.
 #[derive(Debug, Default)]
 struct Changes {
-    /// The file below is not seen: it was removed.
+    /// Whether the underlying contents are hidden, because the file was removed at some point.
     hidden: bool,
-    /// The file is gone.
+    /// Whether the file is currently removed.
     removed: bool,
-    /// The file has at least this length.
+    /// The minimum length of the file.
     length: u64,
-    /// By position; each is one unit of 4 KiB.
+    /// The written 4 KiB pages, by position.
     written: BTreeMap<u64, Bytes>,
 }
 
-/// `Directory` over another one, which is only ever read.
+/// A `Directory` that overlays in-memory changes on another one, which it only reads.
 pub struct Shadow<D> {
     below: D,
     pool: BlockPool,

@@ -1,21 +1,20 @@
-//! A stack of free memory that any thread may push to, linked through the memory itself.
+//! A lock-free intrusive stack of free memory.
 //!
-//! A taker always takes the whole stack. So no piece can be popped while another thread pushes it
-//! again.
+//! The consumer always takes the whole stack, which avoids the ABA problem.
 
 use std::ptr::{NonNull, null_mut};
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-/// The newest piece; the first word of each points to the next.
+/// The head of the stack. The first word of each allocation points to the next.
 #[derive(Default)]
 pub(super) struct Stack(AtomicPtr<u8>);
 
 impl Stack {
-    /// Adds a piece for the next taker.
+    /// Pushes an allocation.
     ///
     /// # Safety
-    /// The piece is the caller's alone, aligned to a word and at least as large, and no thread
-    /// touches it until it is taken.
+    /// The caller owns `piece`, which is word-aligned and at least a word long. No thread may
+    /// access it until it is taken.
     pub(super) unsafe fn push(&self, piece: NonNull<u8>) {
         let mut head = self.0.load(Ordering::Relaxed);
         loop {
@@ -35,7 +34,7 @@ impl Stack {
         }
     }
 
-    /// All pieces, newest first; returns how many there were.
+    /// Passes all allocations to `each`, newest first, and returns their count.
     pub(super) fn take_all(&self, mut each: impl FnMut(NonNull<u8>)) -> usize {
         if self.0.load(Ordering::Relaxed).is_null() {
             return 0;

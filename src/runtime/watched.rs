@@ -1,36 +1,36 @@
-//! A value of the whole process that every core may read and change.
+//! A process-wide value that every core may read and update.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard};
 
-/// A value, and the function that hears of each change of it.
+/// A shared value with a change callback.
 ///
-/// For values that change a few times a day: each look takes a lock and a copy.
+/// For rarely changing values: each read takes a lock and clones.
 pub struct Watched<T> {
     value: Mutex<T>,
-    told: Box<dyn Fn(&T) + Send + Sync>,
+    on_change: Box<dyn Fn(&T) + Send + Sync>,
 }
 
 impl<T: Clone> Watched<T> {
-    /// `told` hears every change, one after the other, before `change` returns; it must not look
-    /// at the value in other ways than by what it is given.
-    pub fn new(value: T, told: impl Fn(&T) + Send + Sync + 'static) -> Self {
+    /// Creates the value. `on_change` runs under the lock after each change, so it must use only
+    /// its argument to read the value.
+    pub fn new(value: T, on_change: impl Fn(&T) + Send + Sync + 'static) -> Self {
         Self {
             value: Mutex::new(value),
-            told: Box::new(told),
+            on_change: Box::new(on_change),
         }
     }
 
-    /// The value as it is now.
+    /// Returns a clone of the current value.
     pub fn get(&self) -> T {
         self.lock().clone()
     }
 
-    /// Changes it. Changes of several cores happen in some order, each after the one before it.
+    /// Updates the value and runs the callback. Concurrent changes are serialized.
     pub fn change(&self, change: impl FnOnce(&mut T)) {
         let mut value = self.lock();
         change(&mut value);
-        (self.told)(&value);
+        (self.on_change)(&value);
     }
 
     fn lock(&self) -> MutexGuard<'_, T> {
@@ -38,7 +38,7 @@ impl<T: Clone> Watched<T> {
     }
 }
 
-/// No function hears of the changes.
+/// The default value, without a callback.
 impl<T: Clone + Default> Default for Watched<T> {
     fn default() -> Self {
         Self::new(T::default(), |_| {})
@@ -59,11 +59,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_of_many_threads_are_told_each_once_and_in_their_order() {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let ears = told.clone();
-        let hear = move |value: &u32| ears.lock().expect("no panic").push(*value);
-        let watched = Watched::new(0, hear);
+    fn concurrent_changes_are_reported_once_and_in_order() {
+        let changes = Arc::new(Mutex::new(Vec::new()));
+        let recorder = changes.clone();
+        let on_change = move |value: &u32| recorder.lock().expect("no panic").push(*value);
+        let watched = Watched::new(0, on_change);
 
         thread::scope(|scope| {
             for _ in 0..4 {
@@ -72,7 +72,7 @@ mod tests {
         });
 
         assert_eq!(watched.get(), 400);
-        let told = told.lock().expect("no panic").clone();
-        assert_eq!(told, (1..=400).collect::<Vec<u32>>());
+        let changes = changes.lock().expect("no panic").clone();
+        assert_eq!(changes, (1..=400).collect::<Vec<u32>>());
     }
 }

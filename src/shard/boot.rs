@@ -4,7 +4,7 @@ use crate::base::plant::is_planted;
 use crate::base::random::Random;
 use crate::base::{NodeId, ShardId};
 use crate::cluster::metadata_log::MetadataError;
-use crate::cluster::{Belonging, Metadata, MetadataLog, QuorumLog, Recovery};
+use crate::cluster::{Metadata, MetadataLog, MetadataOwner, QuorumLog, Recovery};
 use crate::journal::{
     EntryHead, Index, Journal, JournalError, LostRange, Replay, Settings, StreamId,
 };
@@ -13,34 +13,34 @@ use crate::runtime::Boot;
 use crate::shard::api::requests::Requests;
 use crate::shard::clients::Clients;
 use crate::shard::config::ShardConfig;
-use crate::shard::coordinator::groups::Coordinator;
+use crate::shard::coordinator::groups::GroupCoordinator;
 use crate::shard::coordinator::shares::ShareCoordinator;
 use crate::shard::coordinator::transactions::TransactionCoordinator;
-use crate::shard::lending::Lending;
 use crate::shard::metadata::MetadataCopy;
 use crate::shard::metadata::controller::Controller;
 use crate::shard::partitions::Owner;
 use crate::shard::partitions::committed::read_committed;
+use crate::shard::share_partitions::SharePartitionManager;
 
-use super::cluster::Nodes;
+use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
 use super::machine::Shard;
-use super::stop::Life;
+use super::stop::Lifecycle;
 use super::turn::Turn;
 
-/// Why a shard could not be opened.
+/// The reason a shard could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardError {
-    /// Its journal could not be opened.
+    /// The journal could not be opened.
     Journal(JournalError),
-    /// Its journal opened, but the metadata in it could not be read.
+    /// The metadata in the journal could not be read.
     Metadata(MetadataError),
-    /// The manifest does not list it.
+    /// The manifest does not list this shard.
     NotListed { shard: ShardId },
-    /// The node is one of several, and is started as if it were alone. All of them, with the
-    /// addresses at which they find each other.
+    /// A cluster member was started standalone. `nodes` lists all members with their peer
+    /// addresses.
     OfCluster { nodes: Vec<(NodeId, String)> },
-    /// The node was one of several, and was alone since: the others lack what it has decided then.
+    /// The node has run standalone since it was a cluster member, so its metadata has diverged.
     Strayed,
 }
 
@@ -64,11 +64,11 @@ impl Shard {
         }
         journal.enable_write_buffer();
         if config.cluster.is_some() {
-            // Replication takes a replica that does not flush for one that has stopped.
+            // Replication treats a replica that does not flush as stalled.
             journal.flush_every_group();
         }
         partitions.note_damage(&journal);
-        // Without them, the high watermarks are unknown until the replicas have been compared.
+        // Without this checkpoint, the high watermarks are unknown until log reconciliation.
         let saved = read_committed(&mut journal, boot.directory).unwrap_or_default();
         partitions.restore_high_watermarks(saved.into_iter().map(|it| (it.0, it.1.into())));
         let opened = open_controller(&mut boot, &mut journal, &mut partitions, &config)?;
@@ -76,22 +76,22 @@ impl Shard {
         let mut random = Random::with_seed(boot.seed);
         let mut shard = Self {
             id: boot.shard,
-            coordinator: Coordinator::new(config.groups, random.fork(MEMBER_IDS)),
+            coordinator: GroupCoordinator::new(config.groups, random.fork(MEMBER_IDS)),
             transactions: TransactionCoordinator::new(config.transactions),
             shares: ShareCoordinator::new(config.shares),
-            lending: Lending::new(config.shares),
+            share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, random),
-            nodes: Nodes::new(&config, boot.shard, boot.pool.clone()),
+            nodes: ClusterState::new(&config, boot.shard, boot.pool.clone()),
             clients: Clients::new(&config, boot.pool),
             requests: Requests::new(config.defaults.fetch_sessions),
             owner: Owner::new(journal, partitions),
             metadata: MetadataCopy::new(metadata, &config),
             controller,
             listener_updates: ListenerUpdates::new(config.listener_count()),
-            life: Life::default(),
+            lifecycle: Lifecycle::default(),
             config,
         };
-        // One of several learns first what the others have decided meanwhile.
+        // A cluster member must first catch up with the quorum's metadata.
         if shard.metadata.known.is_some() && shard.nodes.is_none() {
             shard.load_broker_configs();
             shard.open_partitions();
@@ -100,7 +100,8 @@ impl Shard {
     }
 }
 
-/// Shard 0: the controller, and a copy of the metadata that it has decided so far.
+/// Opens the controller and returns it with its committed metadata. Returns `None` except on shard
+/// 0.
 fn open_controller(
     boot: &mut Boot<'_>,
     journal: &mut Journal,
@@ -115,42 +116,41 @@ fn open_controller(
         let log = open_quorum(boot, journal, partitions, config);
         let recovery = cluster.recovery.as_ref();
         let log =
-            log.and_then(|log| recovered(log, recovery, (&*boot, &mut *journal), config.node));
+            log.and_then(|log| apply_recovery(log, recovery, (&*boot, &mut *journal), config.node));
         let log = log.map_err(ShardError::Metadata)?;
         let metadata = match &log {
             Ok(quorum) => quorum.metadata().clone(),
             Err(archive) => {
-                check_return(archive)?;
+                check_rejoin(archive)?;
                 archive.metadata().clone()
             }
         };
-        let controller = Controller::of_several(log, boot.shard, shards);
+        let controller = Controller::for_cluster(log, boot.shard, shards);
         return Ok(Some((controller, metadata)));
     }
     let log = MetadataLog::open(journal, boot.directory).map_err(ShardError::Metadata)?;
-    check_alone(
-        Belonging::of(config.node, &log, journal, boot.directory),
+    check_standalone(
+        MetadataOwner::of(config.node, &log, journal, boot.directory),
         &log,
     )?;
     let metadata = log.metadata().clone();
     Ok(Some((Controller::new(log, boot.shard, shards), metadata)))
 }
 
-/// One of several that is started as if it were alone would decide for itself from now on, and have
-/// another past than the others.
-fn check_alone(belongs: Belonging, log: &MetadataLog) -> Result<(), ShardError> {
+/// Rejects a standalone start of a cluster member, whose metadata would diverge from the cluster's.
+fn check_standalone(belongs: MetadataOwner, log: &MetadataLog) -> Result<(), ShardError> {
     match belongs {
-        Belonging::Own => Ok(()),
-        // An earlier version let it. What it has now is nowhere else.
-        Belonging::Strayed => {
+        MetadataOwner::Standalone => Ok(()),
+        // An earlier version allowed this start. The data written since exists nowhere else.
+        MetadataOwner::Diverged => {
             tracing::warn!(
-                "this node was one of a cluster, and has been started without it before: it stays \
-                 alone, and what it takes does not get into that cluster"
+                "this former cluster member has already run standalone: it stays standalone, and \
+                 its new records do not reach the cluster"
             );
             Ok(())
         }
-        Belonging::Shared if is_planted("a node of several starts alone") => Ok(()),
-        Belonging::Shared => {
+        MetadataOwner::Shared if is_planted("a node of several starts alone") => Ok(()),
+        MetadataOwner::Shared => {
             let known = log.metadata();
             let address = |node| {
                 known
@@ -165,28 +165,29 @@ fn check_alone(belongs: Belonging, log: &MetadataLog) -> Result<(), ShardError> 
     }
 }
 
-/// A node without a place in the quorum is taken in again, if it has nothing that the others lack.
-fn check_return(archive: &MetadataLog) -> Result<(), ShardError> {
+/// Checks that a node without quorum state may rejoin: its metadata must not have diverged.
+fn check_rejoin(archive: &MetadataLog) -> Result<(), ShardError> {
     match archive.belongs() {
-        Some(Belonging::Strayed) => return Err(ShardError::Strayed),
-        Some(Belonging::Shared) => {
-            tracing::warn!("this node has lost its place among the others, who take it in again");
+        Some(MetadataOwner::Diverged) => return Err(ShardError::Strayed),
+        Some(MetadataOwner::Shared) => {
+            tracing::warn!("this node has lost its quorum state and will rejoin the cluster");
         }
-        Some(Belonging::Own) | None => {}
+        Some(MetadataOwner::Standalone) | None => {}
     }
     Ok(())
 }
 
-/// What one of several nodes has of the quorum. Err: nothing that counts. If a part of the metadata
-/// or of its votes is lost, the others take it in again, and send it what they have: a log with a
-/// gap would be believed, and a lost vote given twice.
+/// Opens the local quorum log. The inner `Err` means that there is no usable quorum state.
+///
+/// If any metadata or vote is lost, the node rejoins as a new member and receives the metadata
+/// again. Otherwise it could trust a log with a gap, or vote twice in one term.
 fn open_quorum(
     boot: &mut Boot<'_>,
     journal: &mut Journal,
     partitions: &mut Partitions,
     config: &ShardConfig,
 ) -> Result<Result<QuorumLog, MetadataLog>, MetadataError> {
-    // Else nobody else has it, and the error stands.
+    // If the node was never a member, no peer has a copy and the error is fatal.
     let was_member = journal.range(StreamId::QUORUM).is_some();
     let is_cut_short = was_member && partitions.take_metadata_cut_short();
     match MetadataLog::open(journal, boot.directory) {
@@ -208,8 +209,9 @@ fn open_quorum(
     }
 }
 
-/// The same, unless an administrator has ordered that the cluster begins anew with it.
-fn recovered(
+/// Applies a pending `thalweg cluster recover` order to the opened log, if one matches the cluster
+/// id.
+fn apply_recovery(
     log: Result<QuorumLog, MetadataLog>,
     recovery: Option<&Recovery>,
     (boot, journal): (&Boot<'_>, &mut Journal),
@@ -229,7 +231,7 @@ fn recovered(
         );
         return Ok(Err(MetadataLog::lost(journal)));
     }
-    tracing::warn!(?recovery, "this node begins the cluster anew, as ordered");
+    tracing::warn!(?recovery, "this node re-creates the cluster, as ordered");
     let archive = match log {
         Ok(quorum) => quorum.into_archive(journal)?,
         Err(archive) => archive,
@@ -237,13 +239,13 @@ fn recovered(
     QuorumLog::recover(node, archive, recovery, (journal, boot.now.wall), boot.seed).map(Ok)
 }
 
-/// The journal, and its streams in `partitions`.
+/// Opens the journal and replays its streams into `partitions`.
 fn open_journal(
     boot: &mut Boot<'_>,
     settings: Settings,
     partitions: &mut Partitions,
 ) -> Result<Journal, ShardError> {
-    let mut watched = Watched {
+    let mut watched = ProgressReplay {
         partitions,
         progress: boot.progress,
     };
@@ -252,13 +254,13 @@ fn open_journal(
     opened.map_err(ShardError::Journal)
 }
 
-/// Partitions that recover while somebody waits.
-struct Watched<'a> {
+/// Replays the journal into the partitions and reports recovery progress.
+struct ProgressReplay<'a> {
     partitions: &'a mut Partitions,
     progress: &'a dyn Fn(u32, u32),
 }
 
-impl Replay for Watched<'_> {
+impl Replay for ProgressReplay<'_> {
     fn restored(&mut self, stream: StreamId, first: Index, end: Index, snapshot: &[u8]) {
         self.partitions.restored(stream, first, end, snapshot);
     }
@@ -299,7 +301,9 @@ impl Replay for Watched<'_> {
 impl std::fmt::Display for ShardError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Journal(error) => write!(f, "cannot open the journal: {}", Place(error)),
+            Self::Journal(error) => {
+                write!(f, "cannot open the journal: {}", ErrorWithLocation(error))
+            }
             Self::Metadata(error) => write_metadata(f, error),
             Self::NotListed { shard } => write!(
                 f,
@@ -308,12 +312,12 @@ impl std::fmt::Display for ShardError {
             Self::OfCluster { nodes } => write_of_cluster(f, nodes),
             Self::Strayed => write!(
                 f,
-                "this data directory was one of a cluster, and was then started without --peers: \
-                 the other nodes do not have what was created and written then, and it can not go \
-                 back to them with that. Nothing was changed. To bring the node back, start it on \
-                 an empty directory: the others fill it, except for partitions that have no other \
-                 replica. To read what it took alone, start this directory without --peers, on \
-                 another port (--listen)"
+                "this data directory belonged to a cluster, and was then started without \
+                 --peers: the other nodes do not have what was created and written then, and it \
+                 cannot go back to them with that. Nothing was changed. To bring the node back, \
+                 start it on an empty directory: it catches up from the others, except for \
+                 partitions that have no other replica. To read what it accepted while \
+                 standalone, start this directory without --peers, on another port (--listen)"
             ),
         }
     }
@@ -340,16 +344,17 @@ fn write_of_cluster(
 }
 
 /// A journal error for operators: what failed, and in which file and position.
-struct Place<'a>(&'a JournalError);
+struct ErrorWithLocation<'a>(&'a JournalError);
 
-impl std::fmt::Display for Place<'_> {
+impl std::fmt::Display for ErrorWithLocation<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (what, file, at) = match self.0 {
             JournalError::Format { file, .. } => {
                 return write!(
                     f,
-                    "{:08}.journal was written by a newer version of Thalweg, which this one can \
-                     not read: start that version again. Nothing was changed, and nothing is lost",
+                    "{:08}.journal was written by a newer version of Thalweg, which this one \
+                     cannot read: start that version again. Nothing was changed, and nothing is \
+                     lost",
                     file.0
                 );
             }
@@ -369,8 +374,8 @@ impl std::fmt::Display for Place<'_> {
     }
 }
 
-/// Shard 0 does not start with damaged metadata: it would treat the partitions of lost topics as
-/// deleted.
+/// Formats a metadata error. Shard 0 does not start with damaged metadata, because it would treat
+/// the partitions of lost topics as deleted.
 fn write_metadata(f: &mut std::fmt::Formatter<'_>, error: &MetadataError) -> std::fmt::Result {
     if error.is_newer() {
         return write!(
@@ -384,7 +389,7 @@ fn write_metadata(f: &mut std::fmt::Formatter<'_>, error: &MetadataError) -> std
         "the metadata (topics, their ids and partitions) is damaged: "
     )?;
     match error {
-        MetadataError::Journal(error) => write!(f, "{}", Place(error))?,
+        MetadataError::Journal(error) => write!(f, "{}", ErrorWithLocation(error))?,
         MetadataError::Unreadable { at, why } => write!(f, "entry {}: {why}", at.0)?,
     }
     write!(

@@ -1,20 +1,20 @@
-//! One node of several: what links to others, the quorum and replicas mean for the whole shard.
+//! Cluster mode: connects peer links, the metadata quorum and replication to the rest of the shard.
 //!
-//! Every shard has links to those of its number on other nodes, and replicates over them. Shard 0's
-//! links carry the quorum's letters too, and `quorum` is what it does besides.
+//! Each shard replicates over links to the shards with the same number on other nodes. Shard 0's
+//! links also carry Raft messages; its other quorum duties are in `quorum`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::admin::replicas::Several;
-use crate::base::{NodeId, Now, Seldom, ShardId, Span, Ticks};
+use crate::admin::replicas::PlacementContext;
+use crate::base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use crate::cluster::growth::Growth;
-use crate::cluster::quorum::Odd;
+use crate::cluster::quorum::MessageError;
 use crate::cluster::{
-    Command, Findings, LEVEL, ListenerAddress, Metadata, NodeFacts, NodeState, Placement,
-    QuorumLog, Refusal,
+    Command, Findings, ListenerAddress, METADATA_VERSION, Metadata, NodeState, Placement,
+    QuorumLog, Refusal, Registration,
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::Journal;
@@ -26,92 +26,92 @@ use crate::shares::SHARES_TOPIC;
 use crate::txn::TRANSACTIONS_TOPIC;
 
 use super::api::calls::Call;
-use super::api::transactions::links::{TxnLinks, is_question};
-use super::clients::callers::Callers;
+use super::api::transactions::links::{TxnLinks, is_coordinator_frame};
+use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
 use super::config::cluster::ClusterConfig;
-use super::connection::peer_frames::First;
-use super::health::{Journals, REPAIR};
+use super::connection::peer_frames::PeerFrameType;
+use super::health::{REPAIR, StorageStatus};
 use super::machine::Shard;
 use super::message::{Message, Outcome};
-use super::peers::awaited::Waiting;
-use super::peers::claim::Refused;
-use super::peers::events::Comings;
-use super::peers::{News, Peers};
-use super::stop::{EXIT_STORAGE, Leaving};
+use super::peers::awaited::StartupWaitLog;
+use super::peers::claim::DuplicateRejection;
+use super::peers::events::MembershipLog;
+use super::peers::{LinkEvent, Peers};
+use super::stop::{ControlledShutdown, EXIT_STORAGE};
 use super::timers::Timer;
 
-/// How often links, silence and replicas are looked at, on average.
+/// The average interval between checks of links, peer timeouts and replicas.
 const TICK: Span = Span::millis(50);
-/// The first byte of a letter of the quorum.
-const LETTER: u8 = First::Letter as u8;
-/// The sender has the cluster's metadata from now on.
-pub(super) const JOINED: u8 = First::Joined as u8;
-/// A node that was given up while it lives asks to be taken in again this often.
-const RETURN_WAIT: Span = Span::seconds(1);
+/// The frame type of a Raft message.
+const RAFT: u8 = PeerFrameType::Raft as u8;
+/// The frame type that announces that the sender now has the cluster's metadata.
+pub(super) const JOINED: u8 = PeerFrameType::Joined as u8;
+/// The interval at which a fenced but running node retries its registration.
+const REJOIN_INTERVAL: Span = Span::seconds(1);
 
-/// What a shard has besides, as part of a cluster.
-pub struct Nodes {
+/// The additional state of a shard in cluster mode.
+pub struct ClusterState {
     pub peers: Peers,
     pub replicator: Replicator,
     pub(super) repairer: Repairer,
     pub(super) txn_links: TxnLinks,
-    pub(super) journals: Journals,
-    /// The registration was refused for now.
+    pub(super) storage: StorageStatus,
+    /// Whether the registration was rejected and must be retried.
     must_register: bool,
-    /// This node hands over what it leads, to stop then.
-    pub(super) leaving: Option<Leaving>,
-    /// Since when this node leads the quorum.
+    /// The controlled shutdown in progress, during which this node transfers its leaderships.
+    pub(super) leaving: Option<ControlledShutdown>,
+    /// The time at which this node became the quorum leader.
     pub(super) leads_since: Option<Ticks>,
-    /// It did in the last turn, and knew all that earlier leaders had decided.
-    pub(super) decides: bool,
-    /// A node has gone or come: the cluster is to be looked after in this turn.
-    pub(super) is_alarmed: bool,
-    /// When links, silence and replicas are looked at next.
+    /// Whether this node was the active controller (a caught-up quorum leader) in the last turn.
+    pub(super) was_controller: bool,
+    /// Whether a peer connected or died, so that the controller must run in this turn.
+    pub(super) peers_changed: bool,
+    /// The time of the next check of links, peer timeouts and replicas.
     tick_at: Ticks,
-    /// The metadata for which replica sets were prepared.
+    /// The metadata version for which replica sets were last prepared.
     pub(super) prepared: u64,
-    /// When this node last asked to be taken in again.
-    returned: Ticks,
-    /// The processes that follow the quorum from its beginning, as they had nothing.
+    /// The time of the last attempt to rejoin after being fenced.
+    rejoin_sent_at: Ticks,
+    /// The incarnation id of each node that was admitted as a learner with an empty log.
     pub(super) admitted: BTreeMap<NodeId, u64>,
-    /// Clients that came too early.
-    pub(super) callers: Callers,
-    pub(super) waiting: Waiting,
-    /// When the log last said that the list of nodes lacks one.
-    pub(super) unlisted: Seldom,
-    /// When an error of a follower was last logged.
-    follower_errors: Seldom,
-    pub(super) comings: Comings,
-    /// Who is about to get a vote, while this node leads the quorum.
+    /// Clients that connected before this node joined the cluster.
+    pub(super) early_clients: EarlyClients,
+    pub(super) wait_log: StartupWaitLog,
+    /// Throttles the error about a node that is missing from `--peers`.
+    pub(super) unlisted: LogThrottle,
+    /// Throttles the logging of follower errors.
+    follower_errors: LogThrottle,
+    pub(super) membership_log: MembershipLog,
+    /// The promotion of learners to voters, while this node leads the quorum.
     pub(super) growth: Growth,
 }
 
-impl Nodes {
+impl ClusterState {
     pub fn new(config: &ShardConfig, shard: ShardId, pool: BlockPool) -> Option<Box<Self>> {
         let cluster = config.cluster.clone()?;
         let mut replicator = Replicator::new(config.node, shard);
         let rates = [LEADER_RATE, FOLLOWER_RATE].map(|key| config.broker.number(key));
         replicator.set_static_rates(rates);
         Some(Box::new(Self {
-            callers: Callers::new(pool.clone()),
-            waiting: Waiting::default(),
-            unlisted: Seldom::default(),
-            follower_errors: Seldom::default(),
-            comings: Comings::of(shard),
+            early_clients: EarlyClients::new(pool.clone()),
+            wait_log: StartupWaitLog::default(),
+            unlisted: LogThrottle::default(),
+            follower_errors: LogThrottle::default(),
+            membership_log: MembershipLog::of(shard),
             peers: Peers::new(config.node, shard, cluster, pool),
             replicator,
             repairer: Repairer::default(),
             txn_links: TxnLinks::default(),
-            journals: Journals::default(),
+            storage: StorageStatus::default(),
             must_register: false,
             leaving: None,
             leads_since: None,
-            decides: false,
-            is_alarmed: false,
+            was_controller: false,
+            peers_changed: false,
             tick_at: Ticks(0),
             prepared: 0,
-            returned: Ticks(0),
+            rejoin_sent_at: Ticks(0),
             admitted: BTreeMap::new(),
             growth: Growth::default(),
         }))
@@ -119,10 +119,10 @@ impl Nodes {
 
     pub fn end_turn(&mut self, actions: &mut Actions<Message>) {
         self.peers.end_turn(actions);
-        self.callers.end_turn(actions);
+        self.early_clients.end_turn(actions);
     }
 
-    /// `has_left`: the node had handed over what it led, to stop.
+    /// Handles a closed link. `has_left` is true if the peer was in a controlled shutdown.
     fn link_ended(&mut self, node: NodeId, has_left: bool, journal: &Journal, now: Now) {
         self.replicator.link_ended(node, journal, now);
         self.peers.lost(node, has_left, now.ticks);
@@ -130,32 +130,35 @@ impl Nodes {
 }
 
 impl Shard {
-    /// What decides where replicas go. None: there is one node, or the metadata is not known yet.
-    pub(super) fn several(&self) -> Option<Several<'_>> {
+    /// Returns the replica placement context, or `None` on a single node or before metadata is
+    /// loaded.
+    pub(super) fn placement_context(&self) -> Option<PlacementContext<'_>> {
         let nodes = self.nodes.as_ref()?;
         let voters = &self.metadata.quorum.voters[..];
-        Some(Several {
+        Some(PlacementContext {
             known: self.metadata.known()?,
-            broker: self.metadata.in_force(&self.config),
+            broker: self.metadata.broker_config(&self.config),
             decides_alone: voters.first().copied().filter(|_| voters.len() == 1),
             listed: nodes.peers.config().peers.len(),
         })
     }
 
-    /// Where the partitions of a topic go that was not described by anybody.
+    /// Returns the placement of an auto-created or internal topic.
     pub(super) fn default_placement(&self, is_internal: bool) -> Placement {
-        self.several()
-            .map_or(Placement::Spread, |several| several.usual(is_internal))
+        self.placement_context()
+            .map_or(Placement::Spread, |context| {
+                context.default_placement(is_internal)
+            })
     }
 
-    /// The replica sets that a topic needs, if they are not all there.
+    /// Returns the command that creates the replica sets for `command`, if any are missing.
     pub(super) fn missing_sets(&self, command: &Command) -> Option<Command> {
         let command = self.sets_of(command)?;
         let decided = self.metadata.known()?.decide(&command);
         decided.is_ok().then_some(command)
     }
 
-    /// The replica sets that a topic needs.
+    /// Returns the command that creates the replica sets that `command` needs.
     pub(super) fn sets_of(&self, command: &Command) -> Option<Command> {
         let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
             command
@@ -181,27 +184,27 @@ impl Shard {
         self.propose(commands, call);
     }
 
-    /// Shard 0 of one of several nodes: registers, as soon as it is known with whom.
+    /// Proposes this node's registration, which waits until a quorum is found. Runs on shard 0.
     pub(super) fn register_in_cluster(&mut self, config: &ClusterConfig) {
         let (node, shards) = (self.config.node, self.config.shards.clone());
         let commands = vec![
             Command::RegisterNode { node, shards },
-            self.enrollment(config),
+            self.registration(config),
         ];
         self.propose(commands, Call::Registration);
     }
 
-    pub(super) fn enrollment(&self, config: &ClusterConfig) -> Command {
+    pub(super) fn registration(&self, config: &ClusterConfig) -> Command {
         let peer = config.peer(self.config.node);
-        let facts = Arc::new(NodeFacts {
+        let facts = Arc::new(Registration {
             process: config.process,
             state: NodeState::Live,
             listeners: self.registered_listeners(config),
-            peer: peer.map_or_else(String::new, |own| format!("{}:{}", own.host, own.port)),
+            peer: peer.map_or_else(String::new, |peer| format!("{}:{}", peer.host, peer.port)),
             journals: config.journals.clone(),
-            troubled: self.troubled_shards(),
-            room: self.least_room(),
-            level: LEVEL,
+            troubled: self.offline_shards(),
+            room: self.min_free_space(),
+            level: METADATA_VERSION,
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
         });
@@ -212,10 +215,10 @@ impl Shard {
         }
     }
 
-    /// The listeners as they are now. All but the first can be changed at runtime.
+    /// Returns the current listeners to register. All but the first can change at runtime.
     pub(super) fn registered_listeners(&self, config: &ClusterConfig) -> Vec<ListenerAddress> {
-        let own = config.peer(self.config.node);
-        let host = own.map_or("", |own| &own.host);
+        let peer = config.peer(self.config.node);
+        let host = peer.map_or("", |peer| &peer.host);
         let first = config.listeners.first();
         let all = self.clients.listeners.addresses.listeners.iter();
         let others = all.filter(|it| first.is_none_or(|first| first.name != it.name));
@@ -223,48 +226,51 @@ impl Shard {
         first.cloned().into_iter().chain(others).collect()
     }
 
-    /// The others gave this node up, as a link was cut, or as it did nothing for long. It lives.
-    fn return_to_cluster(&mut self) {
+    /// Registers this node again if it was fenced while running, after a lost link or a long pause.
+    fn rejoin_if_fenced(&mut self) {
         let (now, node) = (self.turn.now.ticks, self.config.node);
-        let own = self.metadata.known().and_then(|known| known.member(node));
-        let state = own.map(|own| (own.process, own.state));
+        let member = self.metadata.known().and_then(|known| known.member(node));
+        let state = member.map(|member| (member.process, member.state));
         let Some(nodes) = &mut self.nodes else {
             return;
         };
         let config = nodes.peers.config().clone();
-        let is_given_up = state == Some((config.process, NodeState::Gone));
-        if is_given_up && nodes.leaving.is_none() && now.since(nodes.returned) >= RETURN_WAIT {
-            nodes.returned = now;
-            let command = self.enrollment(&config);
+        let is_fenced = state == Some((config.process, NodeState::Gone));
+        if is_fenced
+            && nodes.leaving.is_none()
+            && now.since(nodes.rejoin_sent_at) >= REJOIN_INTERVAL
+        {
+            nodes.rejoin_sent_at = now;
+            let command = self.registration(&config);
             self.propose(vec![command], Call::Detached);
         }
     }
 
-    /// The others know another process as this node, and it lives.
-    fn end_if_refused(&mut self) {
+    /// Exits if peers keep rejecting this process because another one runs with the same node id.
+    fn exit_if_duplicate(&mut self) {
         let node = self.config.node;
-        let own = self.metadata.known().and_then(|known| known.member(node));
+        let member = self.metadata.known().and_then(|known| known.member(node));
         let Some(nodes) = &self.nodes else {
             return;
         };
         let process = nodes.peers.config().process;
-        let is_registered = own.is_some_and(|own| own.process == process);
-        let refused = nodes.peers.refused.filter(Refused::is_final);
+        let is_registered = member.is_some_and(|member| member.process == process);
+        let refused = nodes.peers.refused.filter(DuplicateRejection::is_final);
         if let Some(refused) = refused.filter(|_| !is_registered) {
             tracing::error!(
                 by = refused.by.0,
-                "another process runs as node {}, and the cluster stays with that one: this one \
-                 ends. Its data directory is a copy of the other's, or both were given one number. \
-                 Nothing is lost by removing a copy",
+                "another process runs as node {}, and the cluster keeps that one: this one \
+                 exits. Its data directory is a copy of the other's, or both have the same node \
+                 id. Nothing is lost by removing a copy",
                 node.0
             );
-            self.life.exit_code = Some(EXIT_STORAGE);
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
         }
     }
 
-    /// True if the registration is to be tried again: another process of this node has ended, and
-    /// the others do not know it yet.
-    pub(super) fn is_to_register_again(&mut self, outcomes: &[Outcome]) -> bool {
+    /// Returns whether to retry the registration because the previous incarnation is not fenced
+    /// yet.
+    pub(super) fn must_retry_registration(&mut self, outcomes: &[Outcome]) -> bool {
         let lives = |outcome: &Outcome| matches!(outcome, Err(Refusal::NodeLives { .. }));
         let again = outcomes.iter().any(lives);
         if let Some(nodes) = &mut self.nodes {
@@ -273,10 +279,11 @@ impl Shard {
         again
     }
 
-    /// Shard 0 of one of several nodes: takes over all that was decided until it registered.
+    /// Loads the quorum's metadata on shard 0 after registration. Returns false if the partitions
+    /// cannot be opened.
     pub(super) fn adopt_metadata(&mut self) -> bool {
         let controller = self.controller.as_mut();
-        let Some(quorum) = controller.and_then(|own| own.quorum()) else {
+        let Some(quorum) = controller.and_then(|it| it.quorum()) else {
             return true;
         };
         self.metadata.known = Some(quorum.metadata().clone());
@@ -285,13 +292,13 @@ impl Shard {
         self.open_partitions()
     }
 
-    /// The metadata is another than before: sets have other leaders or replicas.
+    /// Applies leader and replica changes in the metadata to replication and the coordinators.
     pub(super) fn replicas_changed(&mut self) {
         let (Some(nodes), Some(known)) = (&mut self.nodes, &self.metadata.known) else {
             return;
         };
-        let mut seat = self.owner.seat();
-        let tokens = nodes.replicator.metadata_changed(known, &mut seat);
+        let mut storage = self.owner.storage();
+        let tokens = nodes.replicator.metadata_changed(known, &mut storage);
         self.owner.depose(tokens, &mut self.turn.outbox);
         let is_led = |place| self.metadata.is_led_here(place);
         if let Some(topic) = known.topic(OFFSETS_TOPIC) {
@@ -307,29 +314,29 @@ impl Shard {
         }
     }
 
-    /// Dials, listens to silence, and looks after the cluster.
+    /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.
     pub(super) fn peers_tick(&mut self) {
         let Some(nodes) = &mut self.nodes else {
             return;
         };
         let now = self.turn.now.ticks;
         if now < nodes.tick_at {
-            // A node is to be dialled again before that.
+            // The timer fired early for a redial.
             return nodes.peers.dial(now);
         }
-        // At an even pace two nodes could ask for votes at the same time, again and again.
+        // Jitter prevents two nodes from repeatedly starting elections at the same time.
         nodes.tick_at = now + Span(TICK.0 / 2 + self.turn.random.below(TICK.0));
         self.turn.timers.set(nodes.tick_at, Timer::Peers);
         let known = self.metadata.known();
         let version = known.map_or(0, Metadata::version);
         nodes.peers.note_version(version, now);
         let process_of = |node| Some(known?.member(node)?.process);
-        nodes.peers.know_registered(process_of);
+        nodes.peers.set_registered(process_of);
         nodes.peers.tick(now);
-        nodes.callers.tick(now);
-        self.owner.end_late(now, &mut self.turn.outbox);
+        nodes.early_clients.tick(now);
+        self.owner.expire_requests(now, &mut self.turn.outbox);
         nodes.replicator.tick(self.turn.now);
-        self.judge_journal();
+        self.check_storage();
         let Some(nodes) = &mut self.nodes else {
             return;
         };
@@ -338,45 +345,46 @@ impl Shard {
             self.register_in_cluster(&config);
         }
         if self.controller.is_some() {
-            self.end_if_refused();
+            self.exit_if_duplicate();
             self.find_quorum();
-            self.tend_cluster();
-            self.return_to_cluster();
+            self.run_controller();
+            self.rejoin_if_fenced();
             self.update_registration();
-            self.tell_quorum();
-            self.explain_wait();
-            self.tell_unlisted();
+            self.publish_quorum_status();
+            self.log_startup_wait();
+            self.log_unlisted_nodes();
         }
     }
 
-    /// What happened on the links.
-    pub(super) fn hear_peers(&mut self) {
+    /// Handles the queued link events and peer frames.
+    pub(super) fn on_link_events(&mut self) {
         let now = self.turn.now;
         let Some(nodes) = &mut self.nodes else {
             return;
         };
-        let all = std::mem::take(&mut nodes.peers.news);
-        let is_heard = !all.is_empty();
-        let (mut questions, mut lost) = (Vec::new(), Vec::new());
-        for news in all {
-            if let News::Frame(_, frame) = &news
-                && frame.first() == Some(&LETTER)
+        let events = std::mem::take(&mut nodes.peers.events);
+        let has_events = !events.is_empty();
+        let (mut requests, mut lost) = (Vec::new(), Vec::new());
+        for event in events {
+            if let LinkEvent::Frame(_, frame) = &event
+                && frame.first() == Some(&RAFT)
                 && let Some(controller) = self.controller.as_mut()
                 && controller.is_undecided()
-                && !controller.was_alone()
+                && !controller.was_standalone()
             {
-                // A leader takes this node in.
+                // A quorum leader is admitting this node.
                 let seed = self.turn.random.next_u64();
                 controller.join_quorum(self.config.node, &self.owner.journal, seed);
             }
-            let quorum = self.controller.as_mut().and_then(|own| own.quorum());
-            nodes.is_alarmed |= matches!(news, News::Began(_) | News::Gone);
-            match news {
-                News::Began(node) => {
-                    nodes.comings.link_began(node);
+            let quorum = self.controller.as_mut().and_then(|it| it.quorum());
+            nodes.peers_changed |=
+                matches!(event, LinkEvent::Connected(_) | LinkEvent::ProcessExited);
+            match event {
+                LinkEvent::Connected(node) => {
+                    nodes.membership_log.link_began(node);
                     nodes.replicator.link_began(node, &self.owner.journal, now);
                     if nodes.peers.has_quorum {
-                        // It may have come to know the metadata after it had greeted.
+                        // This node may have received the metadata after it sent its hello.
                         let joined = vec![Bytes::from_static(&[JOINED])];
                         nodes.peers.send_to(node, joined, now.ticks);
                     }
@@ -384,56 +392,58 @@ impl Shard {
                         quorum.link_began(node);
                     }
                 }
-                News::Ended(node) => {
+                LinkEvent::Disconnected(node) => {
                     let has_left = self.metadata.known().is_some_and(|it| it.is_leaving(node));
                     nodes.link_ended(node, has_left, &self.owner.journal, now);
                     lost.push(node);
-                    nodes.comings.link_ended(node, now.ticks);
+                    nodes.membership_log.link_ended(node, now.ticks);
                 }
-                News::Gone => {}
-                News::Frame(node, frame) if is_question(&frame) => questions.push((node, frame)),
-                News::Frame(node, frame) if frame.first() == Some(&JOINED) => {
+                LinkEvent::ProcessExited => {}
+                LinkEvent::Frame(node, frame) if is_coordinator_frame(&frame) => {
+                    requests.push((node, frame))
+                }
+                LinkEvent::Frame(node, frame) if frame.first() == Some(&JOINED) => {
                     nodes.peers.has_joined(node);
                 }
-                News::Frame(node, frame) => {
-                    let seat = self.owner.seat();
-                    if !nodes.hear_frame(node, &frame, quorum, seat, now) {
-                        nodes.peers.break_off(node);
+                LinkEvent::Frame(node, frame) => {
+                    let storage = self.owner.storage();
+                    if !nodes.on_peer_frame(node, &frame, quorum, storage, now) {
+                        nodes.peers.disconnect(node);
                     }
                 }
             }
         }
-        self.hear_txn_links(lost, questions);
-        if is_heard {
+        self.on_coordinator_frames(lost, requests);
+        if has_events {
             self.admit_voters();
         }
     }
 
-    /// Sends what was sealed, confirms what was flushed, commits what enough replicas have.
+    /// Sends sealed write groups, acknowledges flushed ones, and advances the high watermarks.
     pub(super) fn replicate(&mut self) {
         let now = self.turn.now;
         let Some(nodes) = &mut self.nodes else {
             return;
         };
         let reads = std::mem::take(&mut self.owner.follower_reads);
-        let mut seat = self.owner.seat();
+        let mut storage = self.owner.storage();
         for done in reads {
-            nodes.replicator.read_ended(done, &mut seat, now);
+            nodes.replicator.read_ended(done, &mut storage, now);
         }
-        for node in nodes.replicator.end_turn(&mut seat, now) {
-            nodes.peers.break_off(node);
+        for node in nodes.replicator.end_turn(&mut storage, now) {
+            nodes.peers.disconnect(node);
         }
         for (node, frame) in nodes.replicator.frames() {
             nodes.peers.send_to(node, frame.encode(), now.ticks);
         }
-        if let Some(quorum) = self.controller.as_mut().and_then(|own| own.quorum()) {
-            for (node, letter) in quorum.letters() {
-                let pieces = vec![Bytes::from_static(&[LETTER]), letter.into()];
+        if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
+            for (node, message) in quorum.take_messages() {
+                let pieces = vec![Bytes::from_static(&[RAFT]), message.into()];
                 nodes.peers.send_to(node, pieces, now.ticks);
             }
         }
         for (set, error) in nodes.replicator.errors() {
-            if nodes.follower_errors.may(now.ticks, Span::seconds(10)) {
+            if nodes.follower_errors.allow(now.ticks, Span::seconds(10)) {
                 tracing::error!(
                     ?set,
                     ?error,
@@ -441,7 +451,7 @@ impl Shard {
                 );
             }
         }
-        for change in nodes.replicator.wishes() {
+        for change in nodes.replicator.take_isr_changes() {
             self.propose_isr_change(change);
         }
     }
@@ -449,7 +459,8 @@ impl Shard {
     fn propose_isr_change(&mut self, change: IsrChange) {
         let command = match change {
             IsrChange::Enter { set, version, node } => {
-                // The one that has confirmed it. Another may be there by now, with another disk.
+                // Names the incarnation that caught up. The node may since have restarted with
+                // another disk.
                 let linked = self.nodes.as_ref().and_then(|it| it.peers.contact(node));
                 Command::EnterInSync {
                     set,
@@ -496,7 +507,7 @@ impl Shard {
         self.propose(vec![command], Call::Replicas(change));
     }
 
-    /// The quorum has decided about a replica.
+    /// Notifies the replicator if the controller rejected an ISR change.
     pub(super) fn on_isr_change_decided(&mut self, change: IsrChange, outcomes: &[Outcome]) {
         if let Some(nodes) = self
             .nodes
@@ -508,56 +519,57 @@ impl Shard {
     }
 }
 
-impl Nodes {
-    /// False: no sound node says that.
-    fn hear_frame(
+impl ClusterState {
+    /// Dispatches a Raft, repair or replication frame. Returns false if the link must be closed.
+    fn on_peer_frame(
         &mut self,
         node: NodeId,
         frame: &Bytes,
         quorum: Option<&mut QuorumLog>,
-        mut seat: ShardStorage<'_>,
+        mut storage: ShardStorage<'_>,
         now: Now,
     ) -> bool {
         match (frame.first(), quorum) {
-            (Some(&LETTER), Some(quorum)) => {
-                hear_letter(&frame[1..], node, quorum, &mut self.peers, now)
+            (Some(&RAFT), Some(quorum)) => {
+                on_raft_message(&frame[1..], node, quorum, &mut self.peers, now)
             }
-            // It is not known yet with whom this node belongs.
-            (Some(&LETTER), None) => true,
+            // This node has not joined a quorum yet.
+            (Some(&RAFT), None) => true,
             (Some(&REPAIR), _) => self.repairer.on_frame(node, &frame.slice(1..)),
             _ => Frame::decode(frame)
-                .is_some_and(|frame| self.replicator.hear(node, frame, &mut seat, now)),
+                .is_some_and(|frame| self.replicator.on_frame(node, frame, &mut storage, now)),
         }
     }
 }
 
-/// False: it is not from a sound node, or this one has lost something. The link is to be closed.
-fn hear_letter(
-    letter: &[u8],
+/// Passes a Raft message to the quorum. Returns false if the link must be closed, because the
+/// message is malformed, the logs have diverged, or this node has lost metadata.
+fn on_raft_message(
+    message: &[u8],
     from: NodeId,
     quorum: &mut QuorumLog,
     peers: &mut Peers,
     now: Now,
 ) -> bool {
-    let Err(odd) = quorum.hear(from, letter) else {
+    let Err(error) = quorum.on_message(from, message) else {
         return true;
     };
-    match odd {
-        Odd::Malformed => tracing::error!(?from, "a bad letter"),
-        Odd::Parted if peers.may_complain(from, now.ticks) => tracing::error!(
-            "this node and node {} were told different decisions about topics and replicas, so one \
-             of them stays apart and keeps what it has. This happens when most disks of a cluster \
-             are put back to an older state. Put all back to the same state; or give the one that \
+    match error {
+        MessageError::Malformed => tracing::error!(?from, "malformed Raft message"),
+        MessageError::Diverged if peers.may_warn(from, now.ticks) => tracing::error!(
+            "this node and node {} have diverging metadata logs, so one of them stays \
+             disconnected and keeps its data. This happens when most disks of a cluster are put \
+             back to an older state. Put all back to the same state; or give the one that \
              `thalweg cluster status` does not show an empty disk, and its newer records are lost",
             from.0,
         ),
-        Odd::Parted => {}
-        Odd::Lost => {
+        MessageError::Diverged => {}
+        MessageError::Lost => {
             tracing::error!(
                 ?from,
                 "the disk has lost metadata: it comes from the other nodes"
             );
-            quorum.forget_place();
+            quorum.reset_raft_state();
             peers.forget_cluster();
         }
     }

@@ -1,60 +1,60 @@
-//! A shard whose journal takes nothing says so to the cluster, and others lead in its place until
-//! it is well again. Shard 0 speaks for all shards of its node. A shard that has lost records
-//! repairs them from other replicas.
+//! Storage health. A shard whose journal cannot accept writes reports it, and its leaderships move
+//! to other nodes until it recovers. Shard 0 reports for all shards of its node. A shard that has
+//! lost records repairs them from other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::cluster::{LEVEL, NodeState};
-use crate::replication::{Health, Pulse, RepairContext};
+use crate::cluster::{METADATA_VERSION, NodeState};
+use crate::replication::{Health, JournalSample, RepairContext};
 use crate::shard::api::calls::Call;
 
-use super::connection::peer_frames::First;
+use super::connection::peer_frames::PeerFrameType;
 use super::machine::Shard;
 use super::message::Message;
 use super::partitions::damage::report_repairs;
 
-/// The first byte of a message of a repair.
-pub(super) const REPAIR: u8 = First::Repair as u8;
+/// The frame type of a repair message.
+pub(super) const REPAIR: u8 = PeerFrameType::Repair as u8;
 
-/// What the cluster has not taken over is said again after this.
-const SAY_WAIT: Span = Span::seconds(1);
-/// Room on a disk is counted in these, and scarce from so many powers of two on.
-const ROOM_UNIT: ByteCount = ByteCount::mib(16);
-const ROOM_MAX: u8 = 10;
+/// The retry interval for a storage report that has not reached the metadata.
+const REPORT_RETRY: Span = Span::seconds(1);
+/// The unit of reported free space. Space is low up to `SPACE_STEPS_MAX` doublings of it.
+const SPACE_UNIT: ByteCount = ByteCount::mib(16);
+const SPACE_STEPS_MAX: u8 = 10;
 
-/// What a shard knows of its own journal, and shard 0 of all of its node.
+/// The storage health of this shard and, on shard 0, of all shards of the node.
 #[derive(Debug, Default)]
-pub struct Journals {
-    own: Health,
-    /// How much its disk takes, as it last said.
-    room: Option<u8>,
-    troubled: BTreeSet<ShardId>,
-    rooms: BTreeMap<ShardId, u8>,
-    /// What was last said to the cluster, and when.
-    said: Option<(Ticks, Said)>,
+pub struct StorageStatus {
+    health: Health,
+    /// This shard's last reported free space; see `steps_of`.
+    free_space: Option<u8>,
+    offline: BTreeSet<ShardId>,
+    shard_space: BTreeMap<ShardId, u8>,
+    /// The last report proposed to the controller, with its time.
+    last_report: Option<(Ticks, StorageReport)>,
 }
 
-/// Shards in trouble, and the least room.
-type Said = (Vec<ShardId>, Option<u8>);
+/// The shards whose storage is offline, and the minimum free space.
+type StorageReport = (Vec<ShardId>, Option<u8>);
 
-/// Room in powers of two; None: it is not scarce.
+/// Returns free space on a log2 scale of `SPACE_UNIT`, or `None` if space is not low.
 fn steps_of(usable: ByteCount) -> Option<u8> {
-    let steps = 64 - (usable.0 / ROOM_UNIT.0).leading_zeros() as u8;
-    (steps <= ROOM_MAX).then_some(steps)
+    let steps = 64 - (usable.0 / SPACE_UNIT.0).leading_zeros() as u8;
+    (steps <= SPACE_STEPS_MAX).then_some(steps)
 }
 
-/// Whether the cluster is to hear of it. A little more than before is none: retention gives back
-/// what producers take again.
-fn is_news(before: Option<u8>, now: Option<u8>) -> bool {
-    let [before, now] = [before, now].map(|room| room.unwrap_or(ROOM_MAX + 2));
+/// Returns whether a change in free space should be reported. An increase of one step is ignored,
+/// because retention and producers make the value oscillate.
+fn should_report(before: Option<u8>, now: Option<u8>) -> bool {
+    let [before, now] = [before, now].map(|free_space| free_space.unwrap_or(SPACE_STEPS_MAX + 2));
     now < before || now > before + 1
 }
 
 impl Shard {
-    /// Takes repairs further and answers those of other replicas, once per turn.
+    /// Advances local repairs and serves other replicas' repair requests, once per turn.
     pub(super) fn repair(&mut self) {
         let (now, owner) = (self.turn.now, &mut self.owner);
         let Some(nodes) = &mut self.nodes else {
@@ -80,111 +80,116 @@ impl Shard {
         }
     }
 
-    /// Several times a second.
-    pub(super) fn judge_journal(&mut self) {
+    /// Checks the journal's health and free space, and reports changes to shard 0. Runs on each
+    /// peer tick.
+    pub(super) fn check_storage(&mut self) {
         let now = self.turn.now.ticks;
         let Some(nodes) = &mut self.nodes else {
             return;
         };
         let journal = &self.owner.journal;
-        let room = journal.disk_space().map(|space| steps_of(space.usable));
-        if let Some(room) = room.filter(|room| is_news(nodes.journals.room, *room)) {
-            nodes.journals.room = room;
-            self.turn.tell(ShardId::ZERO, Message::Room(room));
+        let free_space = journal.disk_space().map(|space| steps_of(space.usable));
+        if let Some(free_space) =
+            free_space.filter(|free_space| should_report(nodes.storage.free_space, *free_space))
+        {
+            nodes.storage.free_space = free_space;
+            self.turn.send(ShardId::ZERO, Message::Room(free_space));
         }
-        let pulse = Pulse::of(journal, nodes.replicator.is_behind(journal.written()));
-        let before = nodes.journals.own.ailment();
-        nodes.journals.own.tick(pulse, now);
-        let after = nodes.journals.own.ailment();
+        let pulse = JournalSample::of(journal, nodes.replicator.is_behind(journal.written()));
+        let before = nodes.storage.health.fault();
+        nodes.storage.health.tick(pulse, now);
+        let after = nodes.storage.health.fault();
         match after {
             _ if before == after => return,
             Some(ailment) => tracing::error!(
                 shard = %self.id,
                 ?ailment,
-                "the disk of this shard takes no records: other nodes lead its partitions, if \
-                 theirs do"
+                "this shard's storage is offline: its partitions move to leaders with healthy \
+                 disks"
             ),
             None => tracing::info!(
                 shard = %self.id,
-                "the disk of this shard takes records again: its replicas are brought up to date"
+                "this shard's storage is back online: its replicas are catching up"
             ),
         }
-        let is_so = after.is_some();
-        self.turn.tell(ShardId::ZERO, Message::Troubled { is_so });
+        let is_offline = after.is_some();
+        self.turn
+            .send(ShardId::ZERO, Message::Troubled { is_so: is_offline });
     }
 
-    /// Shard 0: a shard of this node has judged its journal.
-    pub(super) fn shard_troubled(&mut self, shard: ShardId, is_so: bool) {
+    /// Records on shard 0 that a shard's storage went offline or recovered.
+    pub(super) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
         if let Some(nodes) = &mut self.nodes {
-            match is_so {
-                true => nodes.journals.troubled.insert(shard),
-                false => nodes.journals.troubled.remove(&shard),
+            match is_offline {
+                true => nodes.storage.offline.insert(shard),
+                false => nodes.storage.offline.remove(&shard),
             };
         }
         self.update_registration();
     }
 
-    /// Shard 0: a shard of this node has looked at its disk.
-    pub(super) fn shard_has_room(&mut self, shard: ShardId, room: Option<u8>) {
+    /// Records a shard's free space on shard 0.
+    pub(super) fn on_free_space(&mut self, shard: ShardId, free_space: Option<u8>) {
         if let Some(nodes) = &mut self.nodes {
-            match room {
-                Some(room) => nodes.journals.rooms.insert(shard, room),
-                None => nodes.journals.rooms.remove(&shard),
+            match free_space {
+                Some(free_space) => nodes.storage.shard_space.insert(shard, free_space),
+                None => nodes.storage.shard_space.remove(&shard),
             };
         }
     }
 
-    /// What its fullest disk still takes, if that is scarce.
-    pub(super) fn least_room(&self) -> Option<u8> {
+    /// Returns the free space of this node's fullest disk, if it is low.
+    pub(super) fn min_free_space(&self) -> Option<u8> {
         let nodes = self.nodes.iter();
         nodes
-            .flat_map(|nodes| nodes.journals.rooms.values())
+            .flat_map(|nodes| nodes.storage.shard_space.values())
             .min()
             .copied()
     }
 
-    /// As this node describes itself.
-    pub(super) fn troubled_shards(&self) -> Vec<ShardId> {
+    /// Returns the shards of this node whose storage is offline.
+    pub(super) fn offline_shards(&self) -> Vec<ShardId> {
         let nodes = self.nodes.iter();
-        let all = nodes.flat_map(|nodes| &nodes.journals.troubled);
+        let all = nodes.flat_map(|nodes| &nodes.storage.offline);
         all.copied().collect()
     }
 
-    /// Shard 0: registers this node again until the metadata has its troubled shards, its free
-    /// space, its listeners and the level of this version.
+    /// Re-registers this node until the metadata has its current offline shards, free space,
+    /// listeners and supported metadata version. Runs on shard 0.
     pub(super) fn update_registration(&mut self) {
         let now = self.turn.now.ticks;
-        let told = (self.troubled_shards(), self.least_room());
+        let report = (self.offline_shards(), self.min_free_space());
         let Some(config) = self.nodes.as_ref().map(|it| it.peers.config().clone()) else {
             return;
         };
         let known = self.metadata.known();
-        let own = known.and_then(|known| known.member(self.config.node));
-        let own = own.map(|own| {
-            // An older node that decided did not take the level over.
-            let is_told = (&own.troubled, own.room) == (&told.0, told.1) && own.level == LEVEL;
-            let has_listeners = own.listeners == self.registered_listeners(&config);
+        let member = known.and_then(|known| known.member(self.config.node));
+        let member = member.map(|member| {
+            // A controller running an older release does not record the metadata version.
+            let is_reported = (&member.troubled, member.room) == (&report.0, report.1)
+                && member.level == METADATA_VERSION;
+            let has_listeners = member.listeners == self.registered_listeners(&config);
             let has_default =
-                own.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
+                member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
             (
-                own.process,
-                own.state,
-                is_told && has_listeners && has_default,
+                member.process,
+                member.state,
+                is_reported && has_listeners && has_default,
             )
         });
         let Some(nodes) = &mut self.nodes else {
             return;
         };
-        // One that is given up says it when it returns, and one that stops leads nothing.
-        if own != Some((config.process, NodeState::Live, false)) {
+        // A fenced node reports when it rejoins, and a stopping node leads nothing.
+        if member != Some((config.process, NodeState::Live, false)) {
             return;
         }
-        let said = nodes.journals.said.as_ref();
-        if said.is_some_and(|(at, what)| *what == told && now.since(*at) < SAY_WAIT) {
+        let last_report = nodes.storage.last_report.as_ref();
+        if last_report.is_some_and(|(at, what)| *what == report && now.since(*at) < REPORT_RETRY) {
             return;
         }
-        nodes.journals.said = Some((now, told));
-        let command = self.enrollment(&config);
+        nodes.storage.last_report = Some((now, report));
+        let command = self.registration(&config);
         self.propose(vec![command], Call::Detached);
     }
 }

@@ -22,7 +22,7 @@ use super::machine::Shard;
 use super::message::{Message, Outcome};
 use super::timers::Token;
 
-/// The updates that shard 0 performs.
+/// The queue of dynamic listener updates on shard 0.
 #[derive(Debug)]
 pub struct ListenerUpdates {
     /// Updates that wait for the current one, in FIFO order. Bounded by the calls that shards may
@@ -32,36 +32,36 @@ pub struct ListenerUpdates {
     next_id: u32,
 }
 
-/// Commands that a shard proposes. The one at `place` alters this broker's configuration.
+/// Commands proposed by a shard. The one at `index` alters this broker's config.
 #[derive(Debug)]
 struct Proposal {
     from: ShardId,
     token: Token,
     commands: Vec<Command>,
-    place: usize,
+    index: usize,
 }
 
 /// An update in progress.
 #[derive(Debug)]
 struct ListenerUpdate {
-    /// None: the listeners are restored at a start.
+    /// The client's proposal, or `None` when listeners are restored at startup.
     proposal: Option<Proposal>,
     /// The listeners after the update; those without an id are new.
     wanted: Vec<(Option<ListenerId>, ListenAt)>,
-    /// Ids of the new ones, in the same order.
+    /// The ids of the new listeners, in the order of `wanted`.
     added: Vec<ListenerId>,
     /// The listeners after the update, once the new ones are bound.
     listeners: Vec<Listener>,
     /// This broker's dynamic configuration after the update.
     configs: Overrides,
-    /// The update was rejected, and only the proposal's other commands are decided.
+    /// The reason the update was rejected, if it was. The proposal's other commands still proceed.
     refused: Option<Refusal>,
-    /// Its metadata change has been applied on shard 0.
+    /// Whether the update's metadata change has been applied on shard 0.
     is_applied: bool,
 }
 
 impl ListenerUpdates {
-    /// `count`: the listeners that the broker started with, which have the first ids.
+    /// Creates an empty queue. The `count` static listeners occupy the first ids.
     pub fn new(count: usize) -> Self {
         Self {
             queue: VecDeque::new(),
@@ -71,25 +71,26 @@ impl ListenerUpdates {
     }
 }
 
-/// This broker's dynamic configuration after `command`. None if that alters something else.
-fn configs_after(command: &Command, own: BrokerScope, known: &Metadata) -> Option<Overrides> {
+/// Returns this broker's dynamic config after `command`, or `None` if the command does not alter
+/// it.
+fn configs_after(command: &Command, local: BrokerScope, known: &Metadata) -> Option<Overrides> {
     match command {
-        Command::AlterBrokerConfig { scope, configs } if *scope == own => Some(configs.clone()),
-        Command::EditBrokerConfig { scope, edits } if *scope == own => {
-            edited(known.broker_overrides(own), edits).ok()
+        Command::AlterBrokerConfig { scope, configs } if *scope == local => Some(configs.clone()),
+        Command::EditBrokerConfig { scope, edits } if *scope == local => {
+            edited(known.broker_overrides(local), edits).ok()
         }
         _ => None,
     }
 }
 
 impl Shard {
-    fn own_scope(&self) -> BrokerScope {
+    fn local_scope(&self) -> BrokerScope {
         BrokerScope::Node(self.config.node)
     }
 
-    /// Shard 0: queues a proposal that changes the listeners, and returns every other one. During
-    /// an update all proposals that alter this broker's configuration are queued, because they are
-    /// checked against the result of the update.
+    /// Queues a proposal that changes the listeners, and returns every other one. During an update
+    /// all proposals that alter this broker's configuration are queued, because they are checked
+    /// against the result of the update. Runs on shard 0.
     pub(super) fn intercept_listener_changes(
         &mut self,
         from: ShardId,
@@ -99,21 +100,24 @@ impl Shard {
         let Some(known) = &self.metadata.known else {
             return Some(commands);
         };
-        let (own, now) = (self.own_scope(), self.metadata.in_force(&self.config));
+        let (local, now) = (
+            self.local_scope(),
+            self.metadata.broker_config(&self.config),
+        );
         let is_busy =
             self.listener_updates.current.is_some() || !self.listener_updates.queue.is_empty();
-        let place = commands.iter().position(|command| {
-            let after = configs_after(command, own, known);
-            after.is_some_and(|after| is_busy || listeners_differ(now, now.with(own, &after)))
+        let index = commands.iter().position(|command| {
+            let after = configs_after(command, local, known);
+            after.is_some_and(|after| is_busy || listeners_differ(now, now.with(local, &after)))
         });
-        let Some(place) = place else {
+        let Some(index) = index else {
             return Some(commands);
         };
         self.listener_updates.queue.push_back(Proposal {
             from,
             token,
             commands,
-            place,
+            index,
         });
         self.start_next_listener_update();
         None
@@ -125,11 +129,15 @@ impl Shard {
             && let Some(proposal) = self.listener_updates.queue.pop_front()
             && let Some(known) = &self.metadata.known
         {
-            let own = self.own_scope();
-            let configs = configs_after(&proposal.commands[proposal.place], own, known);
-            let configs = configs.unwrap_or_else(|| known.broker_overrides(own).clone());
+            let local = self.local_scope();
+            let configs = configs_after(&proposal.commands[proposal.index], local, known);
+            let configs = configs.unwrap_or_else(|| known.broker_overrides(local).clone());
             // Checked again: updates that were queued before it may have changed the listeners.
-            match dynamic_listeners(self.metadata.in_force(&self.config).with(own, &configs)) {
+            match dynamic_listeners(
+                self.metadata
+                    .broker_config(&self.config)
+                    .with(local, &configs),
+            ) {
                 Ok(wanted) => self.start_listener_update(Some(proposal), wanted, configs),
                 Err(error) => self.reject_listener_update(proposal, error.message),
             }
@@ -143,10 +151,10 @@ impl Shard {
         wanted: Vec<ListenAt>,
         configs: Overrides,
     ) {
-        let there = &self.clients.listeners.addresses.listeners;
+        let existing = &self.clients.listeners.addresses.listeners;
         let wanted = wanted.into_iter().map(|one| {
-            let is_it = |own: &&Listener| own.name == one.name && own.at == one.at;
-            (there.iter().find(is_it).map(|own| own.id), one)
+            let matches = |it: &&Listener| it.name == one.name && it.at == one.at;
+            (existing.iter().find(matches).map(|it| it.id), one)
         });
         let update = ListenerUpdate {
             proposal,
@@ -181,7 +189,7 @@ impl Shard {
         }
     }
 
-    /// The driver has bound the new listeners, or none of them.
+    /// Continues the update after the driver has bound all new listeners, or failed and bound none.
     pub(super) fn listeners_bound(&mut self, outcome: Bound) {
         let Some(mut update) = self.listener_updates.current.take() else {
             return;
@@ -199,8 +207,8 @@ impl Shard {
             (Err(refusal), Some(proposal)) => {
                 let name = update.name_of(refusal.listener);
                 self.clients.listeners.close.append(&mut update.added);
-                let words = format!("listeners: {name}: {}", refusal.words);
-                self.reject_listener_update(proposal, words);
+                let message = format!("listeners: {name}: {}", refusal.words);
+                self.reject_listener_update(proposal, message);
                 self.start_next_listener_update();
             }
             (Err(refusal), None) => {
@@ -221,7 +229,7 @@ impl Shard {
         }
     }
 
-    /// The listeners after the update, with the addresses that were bound.
+    /// Returns the listeners after the update, with their bound addresses.
     fn updated_listeners(
         &self,
         update: &ListenerUpdate,
@@ -232,9 +240,9 @@ impl Shard {
         let mut so_far: Vec<SocketAddr> = Vec::new();
         let mut listeners = Vec::new();
         for (number, one) in &update.wanted {
-            let there = number.and_then(|number| addresses.listener(number));
-            let listener = match there {
-                Some(there) => there.clone(),
+            let existing = number.and_then(|number| addresses.listener(number));
+            let listener = match existing {
+                Some(existing) => existing.clone(),
                 None => {
                     let Some((number, at)) = added.next() else {
                         continue;
@@ -246,7 +254,7 @@ impl Shard {
             let at: Vec<_> = at.map(|ip| SocketAddr::new(*ip, listener.port)).collect();
             let ports = usize::from(addresses.ports);
             let share = |one: &&SocketAddr| so_far.iter().any(|at| share_a_port(one, at, ports));
-            if let Some(shared) = at.iter().find(share).filter(|_| there.is_none()) {
+            if let Some(shared) = at.iter().find(share).filter(|_| existing.is_none()) {
                 return Err(BindRefusal {
                     listener: listener.id,
                     words: format!("{shared} is used by another listener; choose another port"),
@@ -272,13 +280,15 @@ impl Shard {
 
     /// Rejects the command that changes the listeners. The proposal's other commands are still
     /// decided.
-    fn reject_listener_update(&mut self, mut proposal: Proposal, words: String) {
-        let refusal = Refusal::NotPossible { why: words.into() };
-        proposal.commands.remove(proposal.place);
+    fn reject_listener_update(&mut self, mut proposal: Proposal, message: String) {
+        let refusal = Refusal::NotPossible {
+            why: message.into(),
+        };
+        proposal.commands.remove(proposal.index);
         if proposal.commands.is_empty() {
             let (from, token) = (proposal.from, proposal.token);
             let outcomes = vec![Err(refusal)];
-            return self.turn.tell(from, Message::Proposed { token, outcomes });
+            return self.turn.send(from, Message::Proposed { token, outcomes });
         }
         let update = ListenerUpdate {
             proposal: None,
@@ -292,14 +302,17 @@ impl Shard {
         self.propose_listeners(update, proposal);
     }
 
-    /// Shard 0 has applied a change of broker configuration. If it is that of the current update,
-    /// all shards get the new listeners before they get the change.
+    /// Handles a broker config change on shard 0. If it belongs to the current update, sends the
+    /// new listeners to all shards ahead of the change.
     pub(super) fn listener_config_applied(&mut self) {
-        let (own, now) = (self.own_scope(), self.metadata.in_force(&self.config));
+        let (local, now) = (
+            self.local_scope(),
+            self.metadata.broker_config(&self.config),
+        );
         let update = self.listener_updates.current.as_ref();
-        let is_it =
-            |update: &ListenerUpdate| !listeners_differ(now, now.with(own, &update.configs));
-        if !update.is_some_and(|update| !update.is_applied && is_it(update)) {
+        let matches =
+            |update: &ListenerUpdate| !listeners_differ(now, now.with(local, &update.configs));
+        if !update.is_some_and(|update| !update.is_applied && matches(update)) {
             return;
         }
         if let Some(update) = &mut self.listener_updates.current {
@@ -309,7 +322,7 @@ impl Shard {
         }
     }
 
-    /// The current update is decided: answers the shard that proposed it.
+    /// Completes the current update and responds to the shard that proposed it.
     pub(super) fn listener_update_decided(&mut self, mut outcomes: Vec<Outcome>) {
         let Some(mut update) = self.listener_updates.current.take() else {
             return;
@@ -319,31 +332,31 @@ impl Shard {
         }
         if let Some(proposal) = update.proposal {
             if let Some(refusal) = update.refused {
-                outcomes.insert(proposal.place, Err(refusal));
+                outcomes.insert(proposal.index, Err(refusal));
             }
             let (from, token) = (proposal.from, proposal.token);
-            self.turn.tell(from, Message::Proposed { token, outcomes });
+            self.turn.send(from, Message::Proposed { token, outcomes });
         }
         self.start_next_listener_update();
     }
 
-    /// Shard 0, once all shards have joined: restores the listeners that were configured
-    /// dynamically before this start, and then lets every shard listen.
+    /// Restores the listeners that were configured dynamically before this start, and then lets
+    /// every shard listen. Runs on shard 0, once all shards have joined.
     pub(super) fn restore_listeners(&mut self) {
         if self.listener_updates.current.is_some() {
             return;
         }
-        let now = self.metadata.in_force(&self.config);
+        let now = self.metadata.broker_config(&self.config);
         if !listeners_differ(InForce::fixed(now.fixed), now) {
             return self.all_shards_listen();
         }
         match dynamic_listeners(now) {
             Ok(wanted) => self.start_listener_update(None, wanted, Overrides::new()),
             Err(error) => {
-                let words = error.message;
+                let message = error.message;
                 tracing::error!(
                     "the dynamically configured listeners are invalid; using those of the \
-                     configuration file: {words}"
+                     configuration file: {message}"
                 );
                 self.all_shards_listen();
             }
@@ -352,11 +365,11 @@ impl Shard {
 }
 
 impl Shard {
-    /// Shard 0: applies new listeners on every shard.
+    /// Applies new listeners on every shard. Runs on shard 0.
     fn broadcast_listeners(&mut self, listeners: Vec<Listener>) {
         self.clients.listeners.log_changes(&listeners);
         let message = || Message::Listeners(listeners.clone());
-        self.turn.tell_others(message);
+        self.turn.broadcast(message);
         self.apply_listeners(listeners);
     }
 
@@ -367,11 +380,11 @@ impl Shard {
 }
 
 impl ListenerUpdate {
-    /// The name of a new listener.
+    /// Returns the name of a newly added listener.
     fn name_of(&self, number: ListenerId) -> String {
         let new = self.wanted.iter().filter(|(number, _)| number.is_none());
         let mut new = self.added.iter().zip(new);
-        let found = new.find(|(own, _)| **own == number);
+        let found = new.find(|(id, _)| **id == number);
         found.map_or_else(String::new, |(_, (_, one))| one.name.clone())
     }
 }

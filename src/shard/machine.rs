@@ -6,19 +6,19 @@ use crate::shard::api::requests::Requests;
 use crate::shard::clients::Clients;
 use crate::shard::clients::listeners::ListenState;
 use crate::shard::config::ShardConfig;
-use crate::shard::coordinator::groups::Coordinator;
+use crate::shard::coordinator::groups::GroupCoordinator;
 use crate::shard::coordinator::shares::ShareCoordinator;
 use crate::shard::coordinator::transactions::TransactionCoordinator;
-use crate::shard::lending::Lending;
 use crate::shard::metadata::MetadataCopy;
 use crate::shard::metadata::controller::Controller;
 use crate::shard::partitions::Owner;
+use crate::shard::share_partitions::SharePartitionManager;
 
-use super::cluster::Nodes;
+use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
 use super::message::{Message, MigratingPeer};
-use super::peers::life::SLEEP_MAX;
-use super::stop::Life;
+use super::peers::heartbeat::SLEEP_MAX;
+use super::stop::Lifecycle;
 use super::timers::Timer;
 use super::turn::Turn;
 
@@ -33,21 +33,21 @@ pub struct Shard {
     /// The partitions of this shard, and its journal.
     pub(super) owner: Owner,
     /// Consumer groups whose partition of `__consumer_offsets` this shard owns.
-    pub(super) coordinator: Coordinator,
+    pub(super) coordinator: GroupCoordinator,
     /// Transactional ids whose partition of `__transaction_state` this shard owns.
     pub(super) transactions: TransactionCoordinator,
     /// Share groups whose partition of `__share_group_state` this shard owns.
     pub(super) shares: ShareCoordinator,
-    /// What members of share groups have of this shard's partitions.
-    pub(super) lending: Lending,
+    /// The share partitions led by this shard, with their acquired records (KIP-932).
+    pub(super) share_partitions: SharePartitionManager,
     pub(super) metadata: MetadataCopy,
-    /// Shard 0 only.
+    /// The metadata controller, present only on shard 0.
     pub(super) controller: Option<Controller>,
     /// Dynamic listeners: the updates that shard 0 performs.
     pub(super) listener_updates: ListenerUpdates,
-    pub(super) life: Life,
-    /// None: this node is alone.
-    pub(super) nodes: Option<Box<Nodes>>,
+    pub(super) lifecycle: Lifecycle,
+    /// The cluster state, or `None` on a standalone node.
+    pub(super) nodes: Option<Box<ClusterState>>,
 }
 
 impl Machine for Shard {
@@ -55,14 +55,14 @@ impl Machine for Shard {
 
     fn handle(&mut self, now: Now, event: Event<Message>, actions: &mut Actions<Message>) {
         if self.nodes.is_some() && now.ticks.since(self.turn.now.ticks) >= SLEEP_MAX {
-            self.owner.slept(now.ticks);
+            self.owner.on_process_paused(now.ticks);
         }
         self.turn.now = now;
         match event {
             Event::Started => self.started(),
-            event if self.is_of_peers(&event) => self.peer_event(event),
-            // It was accepted together with the stop.
-            Event::Accepted { connection, .. } if self.life.stopping.is_some() => {
+            event if self.is_peer_event(&event) => self.peer_event(event),
+            // The connection was accepted just as shutdown began.
+            Event::Accepted { connection, .. } if self.lifecycle.stopping.is_some() => {
                 actions.close.push((connection, true));
             }
             Event::Accepted {
@@ -93,34 +93,36 @@ impl Machine for Shard {
             Event::Bound(outcome) => self.listeners_bound(outcome),
             Event::Dialled { .. } => unreachable!("only a node of a cluster dials"),
             Event::Mesh { from, message } => self.deliver(from, message),
-            Event::Clock { is_synchronised } => self.life.kernel_clock.vouches = is_synchronised,
+            Event::Clock { is_synchronised } => {
+                self.lifecycle.kernel_clock.is_synced = is_synchronised
+            }
             Event::Wake => {
-                self.life.driver_wake_at = None;
+                self.lifecycle.driver_wake_at = None;
                 self.wake();
             }
-            Event::Stop if self.begins_to_leave() => {}
+            Event::Stop if self.start_controlled_shutdown() => {}
             Event::Stop => self.stop(),
         }
-        self.deliver_own();
+        self.deliver_local();
     }
 
     fn end_turn(&mut self, now: Now, actions: &mut Actions<Message>) {
         self.turn.now = now;
         self.settle();
-        self.deliver_own();
-        // Now the groups know of the offsets that became durable with the markers.
+        self.deliver_local();
+        // By now the groups have the offsets that became durable with the markers.
         for decided in std::mem::take(&mut self.owner.decided) {
-            self.coordinator.decided(decided);
+            self.coordinator.on_txn_marker(decided);
         }
         self.continue_stop(actions);
-        self.deliver_own();
+        self.deliver_local();
         let is_busy = self.requests.calls.is_busy();
         self.clients.end_turn(is_busy, &mut self.turn, actions);
         self.owner.end_turn(now, &mut actions.disk);
         if self.nodes.is_some() {
-            // What was sealed just now leaves while the own device writes it.
+            // Sends the write group that was just sealed in parallel with the local write.
             self.replicate();
-            self.deliver_own();
+            self.deliver_local();
             if let Some(nodes) = &mut self.nodes {
                 nodes.end_turn(actions);
             }
@@ -130,13 +132,13 @@ impl Machine for Shard {
         actions.errands.append(&mut self.turn.errands);
         actions.chores.append(&mut self.turn.chores);
         self.clients.listeners.end_turn(actions);
-        actions.ask_clock |= std::mem::take(&mut self.life.kernel_clock.is_asked);
-        if self.life.exit_code.is_some() {
-            actions.stopped = self.life.exit_code;
+        actions.ask_clock |= std::mem::take(&mut self.lifecycle.kernel_clock.must_query);
+        if self.lifecycle.exit_code.is_some() {
+            actions.stopped = self.lifecycle.exit_code;
         }
         let wake = self.next_wake();
-        if wake.is_some() && wake != self.life.driver_wake_at {
-            self.life.driver_wake_at = wake;
+        if wake.is_some() && wake != self.lifecycle.driver_wake_at {
+            self.lifecycle.driver_wake_at = wake;
             actions.wake_at = wake;
         }
         self.clients.budget.end_turn();
@@ -148,27 +150,29 @@ impl Machine for Shard {
 }
 
 impl Shard {
-    /// True for what happens on links to other nodes.
-    fn is_of_peers(&self, event: &Event<Message>) -> bool {
+    /// Returns whether the event belongs to a peer link or an early client.
+    fn is_peer_event(&self, event: &Event<Message>) -> bool {
         let Some(nodes) = &self.nodes else {
             return false;
         };
         match event {
-            Event::Accepted { local, .. } => nodes.peers.takes(local.port()) || self.is_early(),
+            Event::Accepted { local, .. } => {
+                nodes.peers.is_peer_port(local.port()) || self.is_early()
+            }
             Event::Dialled { .. } => true,
             Event::Received { connection, .. }
             | Event::Sent { connection }
             | Event::Detached { connection, .. }
             | Event::Closed { connection, .. } => {
-                nodes.peers.has(*connection) || nodes.callers.has(*connection)
+                nodes.peers.has(*connection) || nodes.early_clients.has(*connection)
             }
             _ => false,
         }
     }
 
-    /// True while this node is not part of its cluster yet: a client comes too early.
+    /// Returns whether this node is still joining its cluster and cannot serve clients.
     fn is_early(&self) -> bool {
-        self.life.stopping.is_none() && self.clients.listeners.state == ListenState::Starting
+        self.lifecycle.stopping.is_none() && self.clients.listeners.state == ListenState::Starting
     }
 
     fn peer_event(&mut self, event: Event<Message>) {
@@ -179,18 +183,22 @@ impl Shard {
         match event {
             Event::Accepted {
                 connection, local, ..
-            } if !nodes.peers.takes(local.port()) => nodes.callers.accepted(connection, now),
+            } if !nodes.peers.is_peer_port(local.port()) => {
+                nodes.early_clients.accepted(connection, now)
+            }
             Event::Received {
                 connection,
                 block,
                 count,
-            } if nodes.callers.has(connection) => {
+            } if nodes.early_clients.has(connection) => {
                 let missing = nodes.peers.awaited(self.turn.now);
                 let received = (block, count);
-                nodes.callers.received(connection, received, || missing);
+                nodes
+                    .early_clients
+                    .received(connection, received, || missing);
             }
-            Event::Closed { connection, .. } if nodes.callers.has(connection) => {
-                nodes.callers.closed(connection);
+            Event::Closed { connection, .. } if nodes.early_clients.has(connection) => {
+                nodes.early_clients.closed(connection);
             }
             Event::Accepted {
                 connection, peer, ..
@@ -222,7 +230,7 @@ impl Shard {
         }
     }
 
-    /// Tells replication how slow each link is, before the tick checks the followers' timeouts.
+    /// Passes the link delays to replication before the tick checks the followers' timeouts.
     fn peers_timer(&mut self) {
         if let Some(nodes) = &mut self.nodes {
             let delay_to = |node| nodes.peers.delay_to(node, self.turn.now.ticks);
@@ -231,7 +239,7 @@ impl Shard {
         self.peers_tick();
     }
 
-    /// A connection has migrated here: another node's, or a client's.
+    /// Handles a peer or client connection that has migrated to this shard.
     fn attached(&mut self, id: ConnectionId) {
         let nodes = self.nodes.as_mut();
         if !nodes.is_some_and(|nodes| nodes.peers.attached(id, &mut self.turn)) {
@@ -245,7 +253,7 @@ impl Shard {
         self.clients.closed(connection, &mut self.turn);
     }
 
-    /// Bytes were received. A count of 0: the peer has shut down its sending side.
+    /// Handles received bytes. A `count` of 0 means that the client has shut down its sending side.
     fn received(&mut self, id: ConnectionId, block: Block, count: usize) {
         let now = self.turn.now.ticks;
         if !self.clients.received(id, block, count, now) {
@@ -258,7 +266,7 @@ impl Shard {
         self.clients.connections.touch(id);
     }
 
-    /// Begins the requests that a connection has sent, as far as its budget for this turn goes.
+    /// Dispatches a connection's requests until its budget for this turn is spent.
     fn read_requests(&mut self, id: ConnectionId) {
         let now = self.turn.now.ticks;
         loop {
@@ -299,7 +307,7 @@ impl Shard {
                 Timer::TransactionLoad => self.transactions.load(&self.owner, &mut self.turn),
                 Timer::ShareGroups => self.shares.wake(&mut self.turn),
                 Timer::ShareLoad => self.shares.load(&self.owner, &mut self.turn),
-                Timer::Lending => self.lending.wake(&self.owner, &mut self.turn),
+                Timer::ShareLocks => self.share_partitions.wake(&self.owner, &mut self.turn),
                 Timer::Tick => self.tick(),
                 Timer::Peers => self.peers_timer(),
                 Timer::StopDeadline => self.stop_deadline(),
@@ -322,35 +330,32 @@ impl Shard {
     /// completes reads.
     fn settle(&mut self) {
         if self.nodes.is_some() {
-            self.hear_peers();
+            self.on_link_events();
             self.replicate();
         }
         self.owner.settle(&mut self.turn);
-        self.go_on_compacting();
+        self.continue_compaction();
         self.settle_metadata();
         if self.nodes.is_some() {
             self.repair();
             self.report_flushed();
-            self.tend_if_alarmed();
+            self.run_controller_if_needed();
             self.listen_if_registered();
             self.send_refusals();
-            self.answer_held_metadata();
+            self.complete_held_metadata();
             self.disconnect_due_clients();
-            self.go_on_leaving();
+            self.continue_controlled_shutdown();
         }
         if self.owner.has_failed() && !self.metadata.failed.contains(&self.id) {
-            self.own_journal_failed();
+            self.local_journal_failed();
         }
     }
 
     fn next_wake(&self) -> Option<Ticks> {
         let in_slices = !self.requests.long.is_empty() || !self.metadata.changes.is_empty();
         let is_reading = self.clients.connections.runnable_count() > 0;
-        let asks = self
-            .controller
-            .as_ref()
-            .is_some_and(Controller::has_unasked);
-        if is_reading || in_slices || asks || self.owner.has_more_to_do() {
+        let has_proposals = self.controller.as_ref().is_some_and(Controller::has_unsent);
+        if is_reading || in_slices || has_proposals || self.owner.has_more_to_do() {
             return Some(self.turn.now.ticks);
         }
         Ticks::earliest([self.turn.timers.next(), self.owner.journal.wake_at()])

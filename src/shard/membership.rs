@@ -1,5 +1,5 @@
-//! What operators hear of nodes that are not there, go, or come back: shard 0 of the node that
-//! leads the metadata logs it, and every node says for whom it waits.
+//! Logs membership events for operators. The controller logs nodes that leave or rejoin, and each
+//! node logs the peers that it is waiting for.
 
 use crate::base::Span;
 use crate::cluster::Membership;
@@ -7,32 +7,29 @@ use crate::cluster::Membership;
 use super::clients::listeners::ListenState;
 use super::config::awaited::Awaited;
 use super::machine::Shard;
-use super::peers::events::{Fate, Moved, why_gone};
+use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 
-/// Between two complaints about `--peers`.
+/// The minimum interval between errors about an incomplete `--peers`.
 const UNLISTED_WAIT: Span = Span::seconds(60);
 
 impl Shard {
-    /// Shard 0, several times a second: a start that takes long is explained.
-    pub(super) fn explain_wait(&mut self) {
+    /// Logs why a slow startup is still waiting. Runs on each peer tick of shard 0.
+    pub(super) fn log_startup_wait(&mut self) {
         if self.clients.listeners.state != ListenState::Starting {
             return;
         }
-        let is_new = self
-            .controller
-            .as_ref()
-            .is_some_and(|own| own.is_undecided());
+        let is_new = self.controller.as_ref().is_some_and(|it| it.is_undecided());
         let Some(nodes) = &mut self.nodes else {
             return;
         };
         let missing = nodes.peers.awaited(self.turn.now);
-        if !nodes.waiting.is_news(&missing, self.turn.now.ticks) {
+        if !nodes.wait_log.should_log(&missing, self.turn.now.ticks) {
             return;
         }
         let what = match (missing.is_empty(), is_new) {
             (true, _) => {
-                "all nodes are there, and take this one in; if most of them have lost their data \
-                 they can not: 'thalweg cluster status' on one that has it says what to do"
+                "all nodes are connected, and this one is waiting to be admitted; if a majority \
+                 has lost its data, run 'thalweg cluster status' on a node that still has it"
             }
             (false, true) => "a first start needs all nodes",
             (false, false) => "most nodes are needed",
@@ -40,24 +37,25 @@ impl Shard {
         match missing.is_empty() {
             true => tracing::warn!("clients are not served yet: {what}"),
             false => tracing::warn!(
-                "clients are not served yet: this node waits for {}; {what}; if they run, 'thalweg \
-                 doctor --peers LIST' says what keeps them apart",
+                "clients are not served yet: this node waits for {}; {what}; if they run, \
+                 'thalweg doctor --peers LIST' shows why they cannot connect",
                 Awaited::list(&missing)
             ),
         }
     }
 
-    /// Shard 0, several times a second: there is no link to a node that `--peers` leaves out.
-    pub(super) fn tell_unlisted(&mut self) {
+    /// Logs an error if `--peers` omits a cluster member. Runs on each peer tick of shard 0.
+    pub(super) fn log_unlisted_nodes(&mut self) {
         let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
             return;
         };
-        let is_listed = |node| node == nodes.peers.own() || nodes.peers.contact(node).is_some();
+        let is_listed =
+            |node| node == nodes.peers.local_node() || nodes.peers.contact(node).is_some();
         let Some((node, _)) = known.nodes().find(|(node, _)| !is_listed(*node)) else {
             return;
         };
         let address = known.member(node).map_or("", |member| &member.peer);
-        if nodes.unlisted.may(self.turn.now.ticks, UNLISTED_WAIT) {
+        if nodes.unlisted.allow(self.turn.now.ticks, UNLISTED_WAIT) {
             tracing::error!(
                 "--peers leaves out node {} at {address}, which is one of the cluster: there is no \
                  link to it, and what it leads is not copied here; name the same nodes on all",
@@ -66,7 +64,7 @@ impl Shard {
         }
     }
 
-    /// Nodes that this one was told of, and that the cluster does not know yet.
+    /// Returns the configured peers that have no link and have never registered.
     pub(super) fn never_seen(&self) -> Vec<Awaited> {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return Vec::new();
@@ -78,63 +76,69 @@ impl Shard {
 }
 
 impl Shard {
-    /// Sees to it that clients hear of a change of nodes that is about to be applied.
-    pub(super) fn tell_clients_of(&mut self, change: &Membership) {
+    /// Prepares client failover for a membership change that is about to be applied.
+    pub(super) fn prepare_client_failover(&mut self, change: &Membership) {
         let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
             return;
         };
-        let Some((node, fate)) = Fate::of(known, change) else {
+        let Some((node, event)) = MembershipEvent::of(known, change) else {
             return;
         };
-        if fate == Fate::Back {
-            nodes.peers.is_back(node, self.turn.now.ticks);
+        if event == MembershipEvent::Rejoined {
+            nodes.peers.on_rejoined(node, self.turn.now.ticks);
         }
-        let is_lost = fate == Fate::Gone && known.is_there(node);
+        let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
         if is_lost && nodes.peers.fell_silent(node) {
             self.schedule_disconnects(node);
         }
     }
 
-    /// Shard 0: tells of a change of nodes that is about to be applied.
-    pub(super) fn tell_fate(&mut self, change: &Membership) {
-        let leads = self.leads_metadata();
+    /// Logs a membership change that is about to be applied. Runs on shard 0.
+    pub(super) fn log_membership_event(&mut self, change: &Membership) {
+        let leads = self.is_quorum_leader();
         let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
             return;
         };
-        let Some((node, fate)) = Fate::of(known, change) else {
+        let Some((node, event)) = MembershipEvent::of(known, change) else {
             return;
         };
-        match fate {
-            Fate::Gone | Fate::Leaves => nodes.comings.behind.remove(&node),
-            Fate::Back | Fate::IsNew => nodes.comings.behind.insert(node),
+        match event {
+            MembershipEvent::Fenced | MembershipEvent::ShuttingDown => {
+                nodes.membership_log.behind.remove(&node)
+            }
+            MembershipEvent::Rejoined | MembershipEvent::Joined => {
+                nodes.membership_log.behind.insert(node)
+            }
         };
         if !leads {
             return;
         }
-        let (number, moved) = (node.0, Moved::of(known, change));
-        match fate {
-            Fate::Gone if known.is_leaving(node) => {
+        let (number, moved) = (node.0, LeaderChanges::of(known, change));
+        match event {
+            MembershipEvent::Fenced if known.is_leaving(node) => {
                 tracing::info!("node {number} has stopped: {moved}");
             }
-            Fate::Gone => {
-                let why = why_gone(nodes.peers.contact(node), change, self.turn.now.ticks);
+            MembershipEvent::Fenced => {
+                let why = fence_reason(nodes.peers.contact(node), change, self.turn.now.ticks);
                 tracing::warn!("node {number} is gone: {why}; {moved}");
             }
-            Fate::Leaves => tracing::info!("node {number} is about to stop: {moved}"),
-            Fate::Back => {
-                tracing::info!("node {number} is back: what its replicas lack is sent to it");
+            MembershipEvent::ShuttingDown => {
+                tracing::info!("node {number} is about to stop: {moved}")
             }
-            Fate::IsNew => tracing::info!("node {number} is new in the cluster"),
+            MembershipEvent::Rejoined => {
+                tracing::info!("node {number} is back: its replicas are catching up");
+            }
+            MembershipEvent::Joined => tracing::info!("node {number} is new in the cluster"),
         }
     }
 
-    /// Shard 0, after a change: tells who has caught up.
-    pub(super) fn tell_caught_up(&mut self) {
-        let leads = self.leads_metadata();
+    /// Logs the nodes that have caught up after a metadata change. Runs on shard 0.
+    pub(super) fn log_caught_up(&mut self) {
+        let leads = self.is_quorum_leader();
         let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
             return;
         };
-        for (node, partitions) in nodes.comings.caught_up(known) {
+        for (node, partitions) in nodes.membership_log.caught_up(known) {
             if leads && partitions > 0 {
                 let number = node.0;
                 tracing::info!(
@@ -144,8 +148,8 @@ impl Shard {
         }
     }
 
-    fn leads_metadata(&self) -> bool {
-        let quorum = self.controller.as_ref().and_then(|own| own.seen_quorum());
+    fn is_quorum_leader(&self) -> bool {
+        let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
         quorum.is_some_and(|quorum| quorum.leads())
     }
 }

@@ -13,18 +13,18 @@ use bytes::Bytes;
 
 use crate::base::{ByteCount, NodeId, ShardId, Ticks};
 use crate::cluster::{Change, Command, Metadata, Refusal, Uuid};
-use crate::groups::{Answer, Ask};
+use crate::groups::{GroupRequest, GroupResponse};
 use crate::journal::{Slice, StreamId};
 use crate::log::{
-    Aborted, Appended, Conversion, Isolation, LeaderEpoch, LogError, Offset, OffsetFound,
-    OffsetSpec, PartitionFacts, ProducerFacts, ReadAsk, ReadPlan, Worked,
+    Aborted, Appended, Conversion, FetchParams, Isolation, LeaderEpoch, LogError, Offset,
+    OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts, ReadPlan, Worked,
 };
 use crate::runtime::{ConnectionId, DetachedSocket, DiskSpace};
 use crate::shard::config::address::Listener;
 use crate::shard::connection::client_library::Library;
 use crate::shard::connection::slots::Slot;
 use crate::shard::connection::{Connection, QuotaError, QuotaKey};
-use crate::shard::metadata::quorum_seen::QuorumSeen;
+use crate::shard::metadata::quorum_status::QuorumStatus;
 use crate::shares::{self, Ack, Acquired, Cause, ShareError};
 use crate::wire::batch::CheckedBatch;
 use crate::wire::{ReplyTo, Request, StrBytes, WireError};
@@ -34,16 +34,16 @@ pub use super::txn_message::{PeerReply, TransactionOf, TxnMessage, Verification}
 
 /// The index of a partition among all partitions of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(pub u32);
+pub struct PartIndex(pub u32);
 
-/// What a producer waits for (`acks`), and until when.
+/// The `acks` mode of a Produce request, with its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckWait {
-    /// acks=0: for no reply.
+    /// acks=0: no response is sent.
     Nothing,
-    /// acks=1: for the leader's disk, whatever the others have.
+    /// acks=1: waits for the leader's disk only.
     Leader(Ticks),
-    /// acks=all: for all replicas in sync, which must be as many as `min.insync.replicas`.
+    /// acks=all: waits for the whole ISR, which must have at least `min.insync.replicas` members.
     Replicas(Ticks),
 }
 
@@ -59,260 +59,267 @@ impl AckWait {
 /// The outcome of one proposed command.
 pub type Outcome = Result<Change, Refusal>;
 
-/// One message.
+/// A message between the shards of one process.
 #[derive(Debug)]
 pub enum Message {
-    /// To shard 0, once, at start: asks for the metadata.
+    /// Requests the metadata from shard 0, once at startup.
     Join,
-    /// Its answer: a copy of the metadata. `Changes` follow without being asked for.
+    /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
     Snapshot { metadata: Box<Metadata> },
-    /// To shard 0: the sender has the metadata and has opened its partitions. `epoch` is the latest
-    /// leader epoch in them.
+    /// Notifies shard 0 that the sender has opened its partitions, whose latest leader epoch is
+    /// `epoch`.
     Joined { epoch: LeaderEpoch },
-    /// To all others, once every shard has joined: accept connections.
+    /// Instructs a shard to accept connections. Broadcast once every shard has joined.
     Listen,
 
-    /// To shard 0: decide these commands, in this order.
+    /// Proposes metadata commands to shard 0, in order.
     Propose {
         token: Token,
         commands: Vec<Command>,
     },
-    /// Its reply, with one outcome per command. Sent when every shard has applied the changes.
+    /// The response to `Propose`, with one outcome per command. Sent once every shard has applied
+    /// the changes.
     Proposed {
         token: Token,
         outcomes: Vec<Outcome>,
     },
-    /// To all others: committed metadata changes.
+    /// Committed metadata changes, broadcast by shard 0.
     Changes { changes: Vec<Change> },
-    /// To shard 0: the sender has applied the metadata up to this version.
+    /// Acknowledges to shard 0 that the sender has applied the metadata up to this version.
     Applied { version: u64 },
-    /// To all others: the sender's journal has failed, and its partitions have no leader.
+    /// Announces that the sender's journal has failed, so that its partitions have no leader.
     Failed,
-    /// To shard 0 of one of several nodes: how much the sender's disk still takes, if
-    /// that is scarce.
+    /// Reports the sender's free disk space to shard 0, or `None` if space is not low.
     Room(Option<u8>),
-    /// The same for whether its journal can take nothing now.
+    /// Reports to shard 0 whether the sender's journal is unable to accept writes.
     Troubled { is_so: bool },
-    /// To all others, from shard 0: who leads the metadata of several nodes.
-    Quorum(Box<QuorumSeen>),
-    /// To all others, during shutdown: the sender has no outstanding replies.
+    /// The status of the metadata quorum, broadcast by shard 0.
+    Quorum(Box<QuorumStatus>),
+    /// Announces during shutdown that the sender has no outstanding replies.
     Drained,
 
-    /// To all others: the new listeners. Sent before the metadata change that configures them.
+    /// The new listeners, broadcast before the metadata change that configures them.
     Listeners(Vec<Listener>),
     /// Admission of connections, which shard 0 counts.
     ConnectionQuota(QuotaMessage),
-    /// To all others: recognise this client on connections without ApiVersions.
-    KnownClient(ClientNews),
+    /// Shares an observation about a client, to identify its connections that skip ApiVersions.
+    KnownClient(ClientUpdate),
 
-    /// To the sender itself: what another thread has done for it.
+    /// The result of request work that this shard offloaded to another thread.
     Offloaded(Box<Offloaded>),
-    /// The same for a partition that is being compacted.
+    /// The result of compaction work that this shard offloaded to another thread.
     Compacted(Box<Worked>),
 
-    /// A connection migrates to the shard that gets this.
+    /// A client connection that migrates to the receiving shard.
     Migrate(Box<MigratingConnection>),
-    /// The same for another node's connection.
+    /// A peer connection that migrates to the receiving shard.
     MigratePeer(Box<MigratingPeer>),
 
-    /// To an owner: append these batches, and reply when they are as durable as their topics'
-    /// configs and `wait` ask.
+    /// Appends batches on the owning shard, which responds once they are as durable as the topic
+    /// configs and `wait` require.
     Produce {
         token: Token,
-        /// Whose batches these are, and keep their order. None: the sender's own.
+        /// The connection whose batch order must be kept, or `None` for internal writes.
         connection: Option<ConnectionId>,
         parts: Vec<ProducePart>,
         wait: AckWait,
     },
     Produced {
         token: Token,
-        parts: Vec<(Place, Result<Appended, LogError>)>,
+        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
     },
 
-    /// To an owner: read these partitions.
-    Fetch { token: Token, ask: FetchAsk },
-    /// Its reply. `waits`: `Woken` follows once there is more to read, unless `Unwatch` comes
-    /// first.
+    /// Reads partitions on the owning shard.
+    Fetch { token: Token, ask: ShardFetch },
+    /// The response to `Fetch`. If `waits` is set, `Woken` follows when more data arrives, unless
+    /// `Unwatch` comes first.
     Fetched {
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         waits: bool,
     },
-    /// To the sender of a `Fetch` that waits: there is more to read; send it again.
+    /// Notifies the sender of a waiting `Fetch` that there is new data and that it should retry.
     Woken { token: Token },
-    /// To an owner: the fetch no longer waits.
+    /// Cancels a waiting `Fetch` on the owning shard.
     Unwatch { token: Token },
-    /// To the shard of a fetch session: these streams have changed since its last `Fetch`. They are
-    /// no longer watched.
+    /// Notifies a fetch session's shard of streams that changed since its last `Fetch`, and ends
+    /// their watch.
     Changed {
         session: i32,
         streams: Vec<StreamId>,
     },
-    /// To an owner: the session no longer watches this stream. None: it watches no stream any more.
+    /// Stops a fetch session's watch on one stream, or on all if `stream` is `None`.
     EndWatch {
         session: i32,
         stream: Option<StreamId>,
     },
 
-    /// To an owner: queries about partitions, and deletions of records.
-    Query { token: Token, ask: QueryAsk },
-    /// Its reply, once every deletion among them is durable, or it is too late.
+    /// Queries partitions or deletes records on the owning shard.
+    Query { token: Token, ask: ShardQuery },
+    /// The response to `Query`, sent once all deletions are durable or the deadline has passed.
     Queried {
         token: Token,
-        parts: Vec<(Place, Result<QueryResult, LogError>)>,
+        parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
     },
 
-    /// To a coordinator: a request to a group in this partition of `__consumer_offsets`.
+    /// A request to the group coordinator of this `__consumer_offsets` partition.
     Group {
         token: Token,
-        place: Place,
+        place: PartIndex,
         partition: u32,
-        ask: Box<Ask>,
-        /// Of a commit: the ids that its topics had where the request was checked.
+        ask: Box<GroupRequest>,
+        /// For an offset commit, the topic ids against which the request was validated.
         topic_ids: Box<[Uuid]>,
     },
-    /// Its reply. JoinGroup and SyncGroup may take minutes.
+    /// The response to `Group`. JoinGroup and SyncGroup may take minutes.
     Grouped {
         token: Token,
-        place: Place,
-        answer: Box<Answer>,
+        place: PartIndex,
+        answer: Box<GroupResponse>,
     },
 
-    /// About transactions.
+    /// A transaction message.
     Txn(TxnMessage),
-    /// About share groups.
+    /// A share group message.
     Share(ShareMessage),
 }
 
 #[derive(Debug)]
 pub enum ShareMessage {
-    /// To an owner: what a member says of records that it has, and how many it wants.
-    Lend { token: Token, ask: Box<LendAsk> },
-    /// Its reply. `waits`: `Woken` follows once there may be more to lend, unless `Unwatch` comes
-    /// first.
+    /// Acknowledges and acquires records for a share group member on the owning shard.
+    Lend {
+        token: Token,
+        ask: Box<AcquireRequest>,
+    },
+    /// The response to `Lend`. If `waits` is set, `Woken` follows when records may be available,
+    /// unless `Unwatch` comes first.
     Lent {
         token: Token,
-        parts: Vec<(Place, LentPart)>,
+        parts: Vec<(PartIndex, AcquiredPart)>,
         waits: bool,
     },
-    /// To the sender of a `Lend` that waits: ask again.
+    /// Notifies the sender of a waiting `Lend` that it should retry.
     Woken { token: Token },
-    /// To an owner: the member no longer waits.
+    /// Cancels a waiting `Lend` on the owning shard.
     Unwatch { token: Token },
-    /// To the sender itself, which knows where coordinators are: ask this one. `Answer` follows.
+    /// Routes a request to its share coordinator. A shard sends this to itself; `Answer` follows.
     Seek {
         token: Token,
-        place: Place,
-        ask: Box<shares::Ask>,
+        place: PartIndex,
+        ask: Box<shares::ShareRequest>,
     },
-    /// To a coordinator: a question about a group in this partition of `__share_group_state`.
+    /// A request to the coordinator of this `__share_group_state` partition.
     Ask {
         token: Token,
-        place: Place,
+        place: PartIndex,
         partition: u32,
-        ask: Box<shares::Ask>,
+        ask: Box<shares::ShareRequest>,
     },
-    /// Its reply.
+    /// The response to a share group request.
     Answer {
         token: Token,
-        place: Place,
-        answer: Box<shares::Answer>,
+        place: PartIndex,
+        answer: Box<shares::ShareResponse>,
     },
-    /// To the owner of partitions: where do they end? None: it has none for that place. `Answer`
-    /// follows.
+    /// Requests partition end offsets from the owning shard. A stream is `None` for a partition
+    /// that the shard does not own. `Answer` follows.
     Ends {
         token: Token,
-        place: Place,
+        place: PartIndex,
         streams: Vec<Option<StreamId>>,
     },
-    /// To the sender itself, which knows where partitions are led: write these. `Answer` follows.
-    Bury { token: Token, letters: Box<Letters> },
-    /// To shard 0: send this request to a node that lacks the sender's shard. `Answer` follows.
+    /// Routes dead letters to their partition leader. A shard sends this to itself; `Answer`
+    /// follows.
+    Bury {
+        token: Token,
+        letters: Box<DeadLetterBatch>,
+    },
+    /// Relays a request through shard 0 to a node that lacks the sender's shard. `Answer` follows.
     Relay {
         token: Token,
-        place: Place,
+        place: PartIndex,
         to: NodeId,
         frame: Bytes,
-        /// The answer if the node cannot be reached.
-        refusal: Box<shares::Answer>,
+        /// The response to use if the node is unreachable.
+        refusal: Box<shares::ShareResponse>,
     },
 }
 
-/// Dead letters about neighbouring records of a partition.
+/// Dead letters for adjacent records of one partition.
 #[derive(Debug)]
-pub struct Letters {
+pub struct DeadLetterBatch {
     pub group: Arc<str>,
-    /// The topic that they are for.
+    /// The dead-letter topic.
     pub topic: Arc<str>,
-    /// Where the records are.
-    pub from: shares::ask::Place,
+    /// The source partition of the records.
+    pub from: shares::request::TopicIdPartition,
     pub deliveries: i16,
     pub cause: Cause,
-    pub all: Vec<Letter>,
+    pub all: Vec<DeadLetterRecord>,
 }
 
-/// One of them; key and value are those of the record if they are to be copied.
+/// One dead letter. The key and value are set only if the group copies the original record.
 #[derive(Debug)]
-pub struct Letter {
+pub struct DeadLetterRecord {
     pub offset: i64,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
 }
 
-/// What a member of a share group wants of partitions that one shard owns.
+/// A share group member's acknowledgements and fetch, for the partitions of one shard.
 #[derive(Debug)]
-pub struct LendAsk {
+pub struct AcquireRequest {
     pub group: Arc<str>,
     pub member: Arc<str>,
-    pub parts: Vec<LendPart>,
-    /// 0: none, there is only something to acknowledge.
+    pub parts: Vec<AcquirePart>,
+    /// The maximum number of records to acquire; 0 to only acknowledge.
     pub records_max: usize,
-    /// See `Taker`.
+    /// Whether `records_max` is a strict limit, even inside a batch.
     pub is_exact: bool,
-    /// The client wants ranges of about this size.
+    /// The client's preferred size of acquired ranges.
     pub batch_size: usize,
     pub bytes_max: ByteCount,
-    /// If there is nothing, `Woken` is to follow.
+    /// Whether to wait and send `Woken` if no records are available.
     pub waits: bool,
-    /// The member is gone: all that it has is taken back.
+    /// Whether the share session ends, which releases all of the member's records.
     pub ends: bool,
 }
 
-/// One partition of it.
+/// One partition of an `AcquireRequest`.
 #[derive(Clone, Debug)]
-pub struct LendPart {
-    pub place: Place,
+pub struct AcquirePart {
+    pub place: PartIndex,
     pub stream: StreamId,
     /// The topic's id and the partition.
-    pub id: shares::ask::Place,
+    pub id: shares::request::TopicIdPartition,
     pub epoch: LeaderEpoch,
     pub acks: Vec<Ack>,
 }
 
-/// What came of it.
+/// The result of an `AcquireRequest` for one partition.
 #[derive(Clone, Debug, Default)]
-pub struct LentPart {
-    /// What was acknowledged is durable, or why nothing of it was taken.
-    pub refused: Option<LendError>,
-    /// Why nothing can be read.
-    pub failed: Option<LendError>,
+pub struct AcquiredPart {
+    /// The error that rejected all acknowledgements, or `None` if they are durable.
+    pub refused: Option<AcquireError>,
+    /// The fetch error, if any.
+    pub failed: Option<AcquireError>,
     pub acquired: Vec<Acquired>,
-    /// The batches that have them.
+    /// The batches that contain the acquired records.
     pub batches: Vec<Bytes>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum LendError {
-    /// The member does not have what it acknowledges.
+pub enum AcquireError {
+    /// The member acknowledged records that it has not acquired.
     NotHeld,
-    /// What was kept of the share partition can not be had, or not be written.
+    /// The share partition's state could not be read or written.
     Coordinator(ShareError),
     Log(LogError),
 }
 
 impl Message {
-    /// Batches that the broker itself writes. Nobody gives up waiting for them.
-    pub fn own_batches(token: Token, parts: Vec<ProducePart>) -> Self {
+    /// Creates a `Produce` message for the broker's internal writes, with acks=all and no deadline.
+    pub fn internal_produce(token: Token, parts: Vec<ProducePart>) -> Self {
         Self::Produce {
             token,
             connection: None,
@@ -325,36 +332,36 @@ impl Message {
 /// A batch to append to one partition.
 #[derive(Debug)]
 pub struct ProducePart {
-    pub place: Place,
+    pub place: PartIndex,
     pub stream: StreamId,
     pub batch: CheckedBatch,
-    /// The transaction that the batch says it belongs to, which its coordinator has to confirm.
+    /// The transaction that the batch claims to belong to, pending coordinator verification.
     pub unverified: Option<Box<TransactionOf>>,
 }
 
-/// The batches for each owner. Mostly there is one.
-pub type Shares = Vec<(ShardId, Vec<ProducePart>)>;
+/// Batches grouped by owning shard. There is usually only one shard.
+pub type PartsByShard = Vec<(ShardId, Vec<ProducePart>)>;
 
-/// Batches of a Produce, some of which their topics store in another codec than they came in.
+/// The batches of a Produce request of which some must be recompressed to their topic's codec.
 #[derive(Debug)]
 pub struct Conversions {
     pub token: Token,
-    /// Nobody has looked at these yet. Those of one partition are in their order.
+    /// The unprocessed batches, in order within each partition.
     pub waiting: VecDeque<(ShardId, ProducePart, Option<Conversion>)>,
-    /// These are as their topics store them.
-    pub ready: Shares,
-    /// The sizes of those that were made anew.
-    pub made: Vec<(Place, usize)>,
-    pub refused: Vec<(Place, LogError)>,
+    /// The batches that are in their topic's codec.
+    pub ready: PartsByShard,
+    /// The sizes of the recompressed batches.
+    pub made: Vec<(PartIndex, usize)>,
+    pub refused: Vec<(PartIndex, LogError)>,
 }
 
 /// The partitions of a fetch that one shard owns.
 #[derive(Clone, Debug)]
-pub struct FetchAsk {
+pub struct ShardFetch {
     pub parts: Vec<FetchPart>,
     /// The limit for all parts together. The first batch is returned whole, even if it is larger.
     pub bytes_max: ByteCount,
-    /// Some: if there is too little to read and no error, wait for more and send `Woken`.
+    /// If set, a fetch with too little data and no error waits for more, and then gets `Woken`.
     pub wait: Option<Wait>,
     /// The fetch session that watches all parts from now on.
     pub watch: Option<i32>,
@@ -365,26 +372,26 @@ pub struct FetchAsk {
 pub struct Wait {
     /// `min_bytes` of the request, for all owners together.
     pub bytes_min: ByteCount,
-    /// No other shard is involved. If others are, any append ends the wait, because together they
-    /// may have enough.
+    /// Whether this is the only shard in the fetch. Otherwise any append ends the wait, because the
+    /// shards together may have enough data.
     pub alone: bool,
 }
 
 /// One partition of a fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPart {
-    pub place: Place,
+    pub place: PartIndex,
     pub stream: StreamId,
-    pub ask: ReadAsk,
+    pub ask: FetchParams,
 }
 
-/// What was read from one partition for a fetch.
+/// The fetch result for one partition.
 #[derive(Clone, Debug)]
 pub struct FetchedPart {
     pub plan: ReadPlan,
     /// Whole batches, oldest first.
     pub batches: Vec<Slice>,
-    /// Transactions whose records in them are to be skipped, if the reader asked for that.
+    /// The aborted transactions in `batches`, for `read_committed` consumers.
     pub aborted: Vec<Aborted>,
 }
 
@@ -393,7 +400,7 @@ impl FetchedPart {
         self.batches.iter().map(|batch| batch.payload.len()).sum()
     }
 
-    /// True if more records can be read now: a limit of the fetch excluded them.
+    /// Returns whether more records can be read now: a limit of the fetch excluded them.
     pub fn has_more(&self) -> bool {
         let end = self.batches.last().map(|batch| batch.head.end());
         let end = end.map_or(self.plan.from, Offset::from);
@@ -403,33 +410,34 @@ impl FetchedPart {
 
 /// Queries about partitions that one shard owns.
 #[derive(Debug)]
-pub struct QueryAsk {
+pub struct ShardQuery {
     pub parts: Vec<QueryPart>,
-    /// When the client waits no longer.
+    /// The request deadline.
     pub until: Ticks,
 }
 
 /// A query about one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryPart {
-    pub place: Place,
+    pub place: PartIndex,
     pub stream: StreamId,
     pub query: PartitionQuery,
 }
 
-/// The query.
+/// The kind of a partition query.
 #[derive(Clone, Copy, Debug)]
 pub enum PartitionQuery {
-    /// Where the leader epoch `epoch` ended; `claimed` is the current epoch as the client knows it.
+    /// OffsetForLeaderEpoch: the end offset of `epoch`. `claimed` is the client's current leader
+    /// epoch.
     EpochEnd {
         claimed: Option<LeaderEpoch>,
         epoch: LeaderEpoch,
     },
     /// ListOffsets: the offset of a timestamp, or the earliest, latest and so on.
-    Offset(OffsetAsk),
+    Offset(ListOffsetsQuery),
     Producers,
     Facts,
-    /// Delete the records before this offset. None: up to the high watermark.
+    /// Deletes the records below `before`, or below the high watermark if it is `None`.
     DeleteRecords {
         before: Option<Offset>,
     },
@@ -438,36 +446,36 @@ pub enum PartitionQuery {
 /// The result of a query, by its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryResult {
-    /// -1 and -1 if no epoch is that old.
+    /// A leader epoch and its end offset; both are -1 if no epoch is that old.
     EpochEnd(LeaderEpoch, Offset),
     Offset(OffsetFound),
     Producers(Vec<ProducerFacts>),
-    /// With the space of the file system that the partition is on, if it is known.
+    /// The partition's state and, if known, the space on its file system.
     Facts(PartitionFacts, Option<DiskSpace>),
     LogStart(Offset),
 }
 
 /// A ListOffsets query about one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct OffsetAsk {
+pub struct ListOffsetsQuery {
     pub spec: OffsetSpec,
     pub isolation: Isolation,
     /// The current leader epoch as the client knows it.
     pub claimed: Option<LeaderEpoch>,
 }
 
-impl OffsetAsk {
-    /// It may take a search of the journal.
+impl ListOffsetsQuery {
+    /// Returns whether the query may need to search the journal.
     pub fn searches(&self) -> bool {
         matches!(self.spec, OffsetSpec::Time(_) | OffsetSpec::MaxTimestamp)
     }
 }
 
-/// Where the reply to a client's request goes, and how it is encoded.
+/// The routing and encoding information for the response to a client request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext {
     pub connection: ConnectionId,
-    /// The reply's place in the order of the connection. None: no reply (acks=0).
+    /// The response's position in the connection's order, or `None` for acks=0.
     pub slot: Option<Slot>,
     pub to: ReplyTo,
     /// The client's API version, if the request was converted from one that is not decoded
@@ -479,41 +487,41 @@ pub struct RequestContext {
     pub since: Ticks,
 }
 
-/// What another thread has decoded, encoded or converted.
+/// The result of decoding, encoding or recompression on another thread.
 #[derive(Debug)]
 pub struct Offloaded {
     pub context: RequestContext,
-    /// The memory that it takes meanwhile.
+    /// The bytes of memory reserved while the work runs.
     pub held: usize,
-    pub product: Product,
+    pub product: OffloadResult,
 }
 
 #[derive(Debug)]
-pub enum Product {
+pub enum OffloadResult {
     Request {
         client_id: Option<StrBytes>,
-        /// None: the decoder panicked.
+        /// The decoded request, or `None` if the decoder panicked.
         decoded: Option<Result<Request, WireError>>,
     },
     Reply(Result<Vec<Bytes>, WireError>),
     Batches(Conversions),
 }
 
-/// Between shard 0, which keeps the counts, and the shard that has the connection.
+/// A connection quota message between shard 0, which keeps the counts, and a connection's shard.
 #[derive(Clone, Copy, Debug)]
 pub enum QuotaMessage {
-    /// To shard 0: admit this connection of mine.
+    /// Requests admission of a connection from shard 0.
     Acquire {
         connection: ConnectionId,
         key: QuotaKey,
     },
-    /// Its answer. `Ok`: the connection is counted until `Release`.
+    /// The response to `Acquire`. On `Ok`, the connection is counted until `Release`.
     Acquired {
         connection: ConnectionId,
         key: QuotaKey,
         result: Result<(), QuotaError>,
     },
-    /// To shard 0: an admitted connection was closed.
+    /// Releases the quota of a closed connection on shard 0.
     Release(QuotaKey),
 }
 
@@ -524,7 +532,7 @@ pub struct MigratingConnection {
     pub socket: DetachedSocket,
 }
 
-/// Another node's connection on its way to the shard that its greeting names.
+/// A peer connection in transit to the shard named in its hello.
 #[derive(Debug)]
 pub struct MigratingPeer {
     pub socket: DetachedSocket,
@@ -532,11 +540,11 @@ pub struct MigratingPeer {
     pub greeting: Bytes,
 }
 
-/// What identifies a client on a connection without ApiVersions.
+/// The key that identifies a client on a connection without ApiVersions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientIdentity {
     pub address: IpAddr,
-    /// Its hash, as a client id may have 32 KB.
+    /// A hash of the client id, which can be 32 KB long.
     pub client_id: u64,
 }
 
@@ -551,19 +559,19 @@ impl ClientIdentity {
     }
 }
 
-/// Something that a client has shown, for all shards.
+/// An observation about a client, shared with all shards.
 #[derive(Clone, Copy, Debug)]
-pub struct ClientNews {
+pub struct ClientUpdate {
     pub client: ClientIdentity,
     pub library: Library,
-    pub what: News,
+    pub what: Observation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News {
-    SaysItsName,
-    IsToldShards,
-    AsksEveryBroker,
+pub enum Observation {
+    Identified,
+    SeesShards,
+    QueriesAllBrokers,
 }
 
 /// Messages to be sent, each with the shard that it goes to.

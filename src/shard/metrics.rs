@@ -1,10 +1,10 @@
-//! A shard's metrics: requests, bytes, connections, where requests were routed, the journal's, and
-//! what a node of several tells of its cluster, with who leads the metadata. Names of the latter
-//! follow Kafka's: `UnderReplicatedPartitions` is `thalweg_under_replicated_partitions`.
+//! A shard's metrics: requests, bytes, connections, routing, the journal and the cluster. Cluster
+//! metrics follow Kafka's names: `UnderReplicatedPartitions` is
+//! `thalweg_under_replicated_partitions`.
 //!
-//! Each partition is told of by one shard only, that of its leader, and what is true of the whole
-//! cluster by the leader of the metadata only: so the sum over all nodes is true of the cluster.
-//! Without a majority there is no such leader, and one of the remaining nodes reports its own view.
+//! Only a partition's leader reports it, and only the controller reports cluster-wide values, so
+//! sums over all nodes are correct. Without a majority there is no controller, and one of the
+//! remaining nodes reports its local view.
 
 use crate::base::{Metric, NodeId, Reading};
 use crate::cluster::{Metadata, ReplicaSet};
@@ -14,7 +14,7 @@ use super::machine::Shard;
 static RECEIVED: Metric = Metric::counter("thalweg_received_bytes_total", "Bytes from clients.");
 static SENT: Metric = Metric::counter("thalweg_sent_bytes_total", "Bytes of replies to clients.");
 static CONNECTIONS: Metric = Metric::gauge("thalweg_connections", "Connections that are open.");
-static ROUTED_OWN: Metric = Metric::counter(
+static ROUTED_LOCAL: Metric = Metric::counter(
     "thalweg_routed_own_total",
     "Requests for a leader or coordinator that came to the shard that it is on.",
 );
@@ -42,15 +42,15 @@ static LED: Metric = Metric::gauge(
 );
 static UNDER_REPLICATED: Metric = Metric::gauge(
     "thalweg_under_replicated_partitions",
-    "Of these, those that lack a replica in sync.",
+    "Partitions led by this shard whose ISR lacks a replica.",
 );
 static UNDER_MINIMUM: Metric = Metric::gauge(
     "thalweg_under_min_isr_partitions",
-    "Of these, those with fewer replicas in sync than their minimum: they take no records.",
+    "Partitions led by this shard whose ISR is below the minimum.",
 );
 static TRUNCATED: Metric = Metric::counter(
     "thalweg_truncated_records_total",
-    "Records that were cut off here, as the next leader did not have them. No producer with \
+    "Records that were truncated here, as the next leader did not have them. No producer with \
      acks=all was promised them; one with acks=1 may have been.",
 );
 static PEER_UP: Metric = Metric::gauge(
@@ -59,7 +59,7 @@ static PEER_UP: Metric = Metric::gauge(
 );
 static CONTROLLER: Metric = Metric::gauge(
     "thalweg_active_controller",
-    "1: this node leads the metadata. One node does, or nothing can be changed.",
+    "1: this node is the active controller. Without one, the metadata cannot change.",
 );
 static QUORUM_LOST: Metric = Metric::gauge(
     "thalweg_quorum_lost",
@@ -75,23 +75,24 @@ static FENCED: Metric = Metric::gauge(
     "Nodes that are missing, reported by the controller or by a node without a majority.",
 );
 
-/// Partitions that a node leads on one shard.
+/// Counts of the partitions that this shard leads.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Led {
+struct LeaderCounts {
     all: u32,
     under_replicated: u32,
     under_minimum: u32,
 }
 
-impl Led {
-    /// `missed`: unreachable nodes that no controller can remove from the ISR at present.
+impl LeaderCounts {
+    /// Counts a replica set's partitions. `missed` lists unreachable nodes that no controller can
+    /// currently remove from the ISR.
     fn add(&mut self, set: &ReplicaSet, partitions: u32, missed: &[NodeId]) {
         let in_sync = set.in_sync.iter().filter(|it| !missed.contains(it)).count();
         self.all += partitions;
         if in_sync < set.nodes.len() {
             self.under_replicated += partitions;
         }
-        if in_sync < usize::from(set.minimum()) {
+        if in_sync < usize::from(set.min_isr()) {
             self.under_minimum += partitions;
         }
     }
@@ -115,7 +116,7 @@ impl Shard {
         whole(&RECEIVED, self.clients.received_bytes());
         whole(&SENT, self.requests.metrics.sent_bytes());
         whole(&CONNECTIONS, self.clients.connections.count() as u64);
-        whole(&ROUTED_OWN, self.clients.routing.local);
+        whole(&ROUTED_LOCAL, self.clients.routing.local);
         whole(&ROUTED_MESH, self.clients.routing.forwarded);
         whole(&MIGRATED, self.clients.routing.migrated);
         whole(&PARTITIONS, self.owner.partitions.count() as u64);
@@ -126,7 +127,7 @@ impl Shard {
         self.cluster_readings(out);
     }
 
-    /// Nothing, on a node that is alone.
+    /// Collects the cluster metrics. Does nothing on a standalone node.
     pub(super) fn cluster_readings(&self, out: &mut Vec<Reading>) {
         let Some(nodes) = &self.nodes else {
             return;
@@ -140,11 +141,11 @@ impl Shard {
         let Some(known) = self.metadata.known() else {
             return;
         };
-        let mut led = Led::default();
-        let is_own = |set: &&std::sync::Arc<ReplicaSet>| {
+        let mut led = LeaderCounts::default();
+        let is_led_here = |set: &&std::sync::Arc<ReplicaSet>| {
             set.shard == self.id && set.leader == Some(self.config.node)
         };
-        for set in known.sets().filter(is_own) {
+        for set in known.sets().filter(is_led_here) {
             led.add(set, known.set_load(set.id), &seen.missed);
         }
         let mut whole = |metric, value: u32| out.push(Reading::whole(metric, value.into()));
@@ -152,10 +153,10 @@ impl Shard {
         whole(&UNDER_REPLICATED, led.under_replicated);
         whole(&UNDER_MINIMUM, led.under_minimum);
         if let Some(controller) = &self.controller {
-            let quorum = controller.seen_quorum();
+            let quorum = controller.quorum_ref();
             let leads = quorum.is_some_and(|quorum| quorum.leads()) && seen.missed.is_empty();
             let reports = leads || seen.reports_for_minority(self.config.node);
-            let is_missing = |node: &NodeId| !known.is_there(*node) || seen.missed.contains(node);
+            let is_missing = |node: &NodeId| !known.is_live(*node) || seen.missed.contains(node);
             let missing = known.nodes().filter(|(node, _)| is_missing(node));
             let offline = reports.then(|| offline(known, &seen.missed));
             whole(&CONTROLLER, leads.into());

@@ -1,29 +1,29 @@
-//! Shard: everything that one core decides, from received bytes to bytes to send.
+//! Shard: all the logic of one core, from received bytes to bytes to send.
 //!
 //! Knows: connections, requests and their versions, which shard owns which partition, when a reply
 //! may be sent.
 //! Must not know: HTTP, how bytes reach the network or the disk.
-//! May use: every room above it. Used by: `cli`, and by the simulator.
+//! May use: every module above it. Used by: `cli`, and by the simulator.
 //!
-//! `Shard` implements `runtime::Machine`; there is one per shard, and no two share memory. Its
-//! *clients* bring frames, *api* answers them; *partitions* append and read, the *coordinator* runs
-//! groups, *lending* lends records to share groups, *metadata* says who has what. Each of these is
-//! a folder with a door of its own, which keeps its own state and gets what else it needs, above
-//! all the `turn`; only `api`, `changes` and `workarounds` know `Shard`.
-//! What moves several of them at once is in the files here, and so is the way of a message.
+//! `Shard` implements `runtime::Machine`; there is one per shard, and they share no memory.
+//! `clients` receives frames, `api` handles requests, `partitions` appends and reads, `coordinator`
+//! runs groups, `share_partitions` tracks acquired records, and `metadata` tracks partition
+//! ownership. Each submodule owns its state and is passed what else it needs, mainly the `turn`;
+//! only `api`, `changes` and `workarounds` know `Shard`. The files in this directory route messages
+//! and hold the logic that spans submodules.
 //!
 //! A request passes through:
 //!
-//! 1. `clients`: frames, order of replies, back-pressure, timeouts.
+//! 1. `clients`: frames, reply order, back-pressure, timeouts.
 //! 2. `api`, one file per API: decodes the request and sends a `message` to each shard that owns
-//!    one of its partitions, this one included.
-//! 3. `partitions`: appends to the partitions of this shard and reads from them.
+//!    one of its partitions, including this one.
+//! 3. `partitions`: appends to and reads from this shard's partitions.
 //! 4. `api` again: encodes the reply. `api::error` maps internal errors to Kafka's.
 //!
 //! Invariant: a reply is sent only after the journal has flushed what it acknowledges (or written
-//! it, for topics with relaxed `flush.messages`); of a replicated partition, after the journals of
-//! all replicas in sync have. Begin at `machine`, then `route`, then `api`. Of several nodes,
-//! `cluster` brings in what the others say.
+//! it, for topics with relaxed `flush.messages`). For a replicated partition and acks=all, this
+//! holds for every replica in the ISR. Start reading at `machine`, then `route`, then `api`. Peer
+//! traffic enters through `cluster`.
 
 pub mod machine;
 
@@ -48,7 +48,7 @@ mod metadata;
 
 mod coordinator;
 
-mod lending;
+mod share_partitions;
 
 mod api;
 
@@ -69,7 +69,7 @@ mod workarounds;
 mod tests;
 
 pub use boot::ShardError;
-pub use clients::callers::OWN_SOFTWARE;
+pub use clients::early_clients::OWN_SOFTWARE;
 pub use config::ShardConfig;
 pub use config::address::{Addresses, Endpoint, Listener};
 pub use config::awaited::{AWAITED_TAG, Awaited};
@@ -79,7 +79,7 @@ pub use config::manifest::{Manifest, ShardPlace};
 pub use machine::Shard;
 pub use message::Message;
 pub use partitions::committed::{Committed, read_committed};
-pub use peers::knock::{Answer, Knock};
+pub use peers::probe::{HandshakeProbe, ProbeResult};
 
-/// Of DescribeTransactions.
+/// The Thalweg tagged field in DescribeTransactions that identifies a transaction's client.
 pub use crate::txn::CLIENT_TAG as TRANSACTION_CLIENT_TAG;

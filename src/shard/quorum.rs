@@ -1,11 +1,11 @@
-//! What shard 0 does for the quorum: it finds one, and acts as the controller while its node leads
-//! it. The controller admits new nodes, fences dead ones, ends overdue elections, and creates and
-//! deletes replica sets.
+//! Shard 0's quorum duties: it founds or joins a quorum, and acts as the controller while its node
+//! leads it. The controller admits new nodes, fences dead ones, ends overdue elections, and creates
+//! and deletes replica sets.
 //!
-//! A node that has lost the quorum may have been replaced: it turns producers away, and members
-//! of groups, who may reach the new leaders; its metadata names none. What is committed stays so,
-//! and is read on, as from an isolated broker of Kafka. What the broker itself writes waits: if
-//! nothing has happened meanwhile, all goes on where it was.
+//! A node that has lost the quorum may have been replaced as leader. It rejects producers and group
+//! members, so that they look for the new leaders, and its Metadata responses name no leader.
+//! Committed records stay readable, as on an isolated Kafka broker. Internal writes wait, and
+//! resume if leadership has not changed.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -13,21 +13,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::admin::InForce;
-use crate::admin::replicas::{Several, count};
+use crate::admin::replicas::{PlacementContext, count};
 use crate::base::{NodeId, Now, Span, Ticks, is_planted};
 use crate::cluster::growth::{Follower, STEADY};
 use crate::cluster::quorum::Change as VoterChange;
 use crate::cluster::timeouts::Timeouts;
 use crate::cluster::{
-    Command, INTERNAL_TOPICS, MINIMUM, NodeState, Placement, QuorumLog, Replicas, SetKind, Topic,
+    Command, INTERNAL_TOPICS, MIN_ISR_KEY, NodeState, Placement, QuorumLog, Replicas, SetKind,
+    Topic,
 };
 use crate::log::Overrides;
 
-use super::cluster::{JOINED, Nodes};
+use super::cluster::{ClusterState, JOINED};
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::controller::Controller;
-use super::metadata::quorum_seen::QuorumSeen;
+use super::metadata::quorum_status::QuorumStatus;
 use super::peers::Peers;
 
 /// A node without a link is fenced after this time.
@@ -36,8 +37,9 @@ const LOST_MAX: Span = Span::millis(300);
 const SILENCE_MAX: Span = Span::millis(1_500);
 
 impl Shard {
-    /// A node that has never been in a quorum founds one if it has metadata that only it knows, or
-    /// if all the others are as empty and it is the first of them. Else it waits to be taken in.
+    /// Founds or joins a quorum if necessary, and ticks it. A node founds one if it has standalone
+    /// metadata, or if all nodes are empty and it has the lowest id. Otherwise it waits to be
+    /// admitted.
     pub(super) fn find_quorum(&mut self) {
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
             return;
@@ -50,18 +52,20 @@ impl Shard {
             } else {
                 let mut contacts = nodes.peers.contacts();
                 let is_first = contacts.all(|(other, it)| it.link.is_some() && node < other);
-                if is_first && !controller.has_lost() || controller.was_alone() {
+                if is_first && !controller.has_lost() || controller.was_standalone() {
                     let (id, journal) = (&self.config.cluster_id, &mut self.owner.journal);
                     match controller.found(node, id, journal, seed) {
-                        Ok(()) => tracing::info!("this node begins a cluster, which others join"),
-                        Err(error) => tracing::error!(?error, "this node can not begin a cluster"),
+                        Ok(()) => {
+                            tracing::info!("this node created a new cluster for the others to join")
+                        }
+                        Err(error) => tracing::error!(?error, "this node cannot create a cluster"),
                     }
                 }
             }
         }
         if let Some(quorum) = controller.quorum() {
             let cluster = quorum.metadata().cluster_id();
-            // Metadata without entries of the quorum was cut off while it came in.
+            // Metadata without quorum entries comes from an interrupted snapshot transfer.
             let is_in = !cluster.is_empty() && quorum.last() > 0;
             if is_in && nodes.peers.cluster != cluster {
                 nodes.peers.cluster = cluster.to_owned();
@@ -73,24 +77,26 @@ impl Shard {
         }
     }
 
-    /// Once a turn: looks after the others at once if one of them has gone or come, or if this node
-    /// has just begun to decide about them.
-    pub(super) fn tend_if_alarmed(&mut self) {
+    /// Runs the controller immediately if a peer connected or died, or if this node just became the
+    /// active controller. Called once per turn.
+    pub(super) fn run_controller_if_needed(&mut self) {
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &self.controller) else {
             return;
         };
-        let decides = controller.seen_quorum().is_some_and(QuorumLog::decides);
-        let begins = decides && !nodes.decides;
-        nodes.decides = decides;
-        if std::mem::take(&mut nodes.is_alarmed) || begins {
-            self.tend_cluster();
+        let is_active = controller
+            .quorum_ref()
+            .is_some_and(QuorumLog::is_active_controller);
+        let became_active = is_active && !nodes.was_controller;
+        nodes.was_controller = is_active;
+        if std::mem::take(&mut nodes.peers_changed) || became_active {
+            self.run_controller();
             self.settle_metadata();
         }
     }
 
-    /// True if this node, which is about to stop, leads the metadata and another could. That one is
-    /// asked to: the voter that has most of it already.
-    pub(super) fn leads_metadata_for_others(&mut self) -> bool {
+    /// Transfers quorum leadership to the most up-to-date voter during shutdown. Returns true while
+    /// this node is still the leader and a successor exists.
+    pub(super) fn transfer_quorum_leadership(&mut self) -> bool {
         let (Some(nodes), Some(controller)) = (&self.nodes, &mut self.controller) else {
             return self.metadata.quorum.leader == Some(self.config.node);
         };
@@ -100,71 +106,74 @@ impl Shard {
         let known = quorum.metadata();
         let can_lead = |node: &NodeId| {
             let contact = nodes.peers.contact(*node);
-            known.is_there(*node) && contact.is_some_and(|it| it.link.is_some())
+            known.is_live(*node) && contact.is_some_and(|it| it.link.is_some())
         };
         let voters = quorum.voters().voters.iter().copied().filter(can_lead);
-        let heir = voters.max_by_key(|node| (quorum.reached(*node), Reverse(*node)));
-        if let Some(heir) = heir {
-            quorum.hand_over(heir);
+        let successor = voters.max_by_key(|node| (quorum.match_index(*node), Reverse(*node)));
+        if let Some(successor) = successor {
+            quorum.hand_over(successor);
         }
-        heir.is_some()
+        successor.is_some()
     }
 
-    /// Shard 0: every shard may be asked who leads the metadata, and must know if nobody can tell.
-    pub(super) fn tell_quorum(&mut self) {
+    /// Recomputes the quorum status on shard 0, and broadcasts it to the other shards if it
+    /// changed.
+    pub(super) fn publish_quorum_status(&mut self) {
         let controller = self.controller.as_ref();
-        let quorum = controller.and_then(Controller::seen_quorum);
-        let mut seen = quorum.map(QuorumSeen::of).unwrap_or_default();
+        let quorum = controller.and_then(Controller::quorum_ref);
+        let mut status = quorum.map(QuorumStatus::of).unwrap_or_default();
         let now = self.turn.now.ticks;
         let peers = self.nodes.as_ref().map(|nodes| &nodes.peers);
-        let missed = peers.and_then(|peers| peers.lost_quorum(&seen.voters, seen.leader, now));
+        let missed = peers.and_then(|peers| peers.lost_quorum(&status.voters, status.leader, now));
         if let Some(missed) = missed {
-            seen = seen.cut_off_from(missed);
+            status = status.cut_off_from(missed);
         }
-        seen.empty = peers.map(Peers::empty).unwrap_or_default();
+        status.empty = peers.map(Peers::empty).unwrap_or_default();
         let nodes = self.nodes.as_mut();
-        let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&seen.voters, now));
-        // This would hide the second bug, if a test plants it.
+        let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&status.voters, now));
+        // This check would mask the second planted bug.
         let bugs = ["an unsure leader judges", "old producer state judges"];
-        seen.is_unsure = !is_current && !bugs.into_iter().any(is_planted);
-        seen.was_current = self.metadata.quorum.was_current || is_current && seen.voters.len() > 1;
-        if seen == self.metadata.quorum {
+        status.is_unsure = !is_current && !bugs.into_iter().any(is_planted);
+        status.was_current =
+            self.metadata.quorum.was_current || is_current && status.voters.len() > 1;
+        if status == self.metadata.quorum {
             return;
         }
-        match (self.metadata.quorum.is_cut_off(), seen.is_cut_off()) {
-            // A journal that is being sealed takes no changes, whatever room its disk has.
-            _ if self.life.stopping.is_some() => {}
-            (false, true) if seen.missed.is_empty() => tracing::warn!(
-                "the disk has no room for changes of the metadata, or is too slow for them: until \
-                 they are written, this node takes records only for partitions that it alone has"
+        match (self.metadata.quorum.is_cut_off(), status.is_cut_off()) {
+            // A journal that is being sealed rejects changes regardless of free space.
+            _ if self.lifecycle.stopping.is_some() => {}
+            (false, true) if status.missed.is_empty() => tracing::warn!(
+                "the disk is too full or too slow for metadata changes: until they are written, \
+                 this node accepts records only for unreplicated partitions"
             ),
             (false, true) => tracing::warn!(
-                "most nodes do not answer, or the one that leads the metadata does not (no answer \
-                 from {}): until they do, this one takes records only for partitions that it \
-                 alone has",
-                NodeId::list(&seen.missed)
+                "cannot reach a majority or the controller (no response from {}): meanwhile this \
+                 node accepts records only for unreplicated partitions",
+                NodeId::list(&status.missed)
             ),
             (true, false) if self.metadata.quorum.missed.is_empty() => {
-                tracing::info!("the metadata is up to date again: this node goes on");
+                tracing::info!("the metadata is up to date again: resuming normal operation");
             }
-            (true, false) => tracing::info!("the other nodes answer again: this one goes on"),
+            (true, false) => {
+                tracing::info!("the quorum is reachable again: resuming normal operation")
+            }
             _ => {}
         }
         self.turn
-            .tell_others(|| Message::Quorum(Box::new(seen.clone())));
-        self.learn_quorum(seen);
+            .broadcast(|| Message::Quorum(Box::new(status.clone())));
+        self.on_quorum_status(status);
     }
 
-    pub(super) fn learn_quorum(&mut self, seen: QuorumSeen) {
-        let is_cut_off = seen.is_cut_off();
-        self.owner.is_unsure = is_cut_off || seen.is_unsure;
-        self.owner.was_current = seen.was_current;
-        self.metadata.quorum = seen;
-        self.owner.cut_off(is_cut_off, &mut self.turn.outbox);
+    pub(super) fn on_quorum_status(&mut self, status: QuorumStatus) {
+        let is_cut_off = status.is_cut_off();
+        self.owner.may_be_stale = is_cut_off || status.is_unsure;
+        self.owner.was_current = status.was_current;
+        self.metadata.quorum = status;
+        self.owner.set_isolated(is_cut_off, &mut self.turn.outbox);
     }
 
     /// Does the controller's periodic work, if this node leads the quorum.
-    pub(super) fn tend_cluster(&mut self) {
+    pub(super) fn run_controller(&mut self) {
         let now = self.turn.now;
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
             return;
@@ -184,7 +193,7 @@ impl Shard {
             self.metadata.timeouts = Timeouts::default();
             return;
         }
-        if !quorum.decides() {
+        if !quorum.is_active_controller() {
             return;
         }
         change_voters(nodes, quorum, now.ticks);
@@ -194,26 +203,26 @@ impl Shard {
         };
         let mut is_busy = false;
         for command in fences {
-            // What this leader sees is worth nothing once another leads: so this is no proposal.
-            is_busy |= quorum.decree(&command);
+            // Not a proposal: this leader's observations must not be forwarded to a later leader.
+            is_busy |= quorum.propose_as_controller(&command);
         }
         if !is_busy {
-            self.tend_sets();
+            self.maintain_sets();
         }
     }
 
-    /// The controller's work on replica sets. What follows from the metadata alone is done once per
-    /// version.
-    fn tend_sets(&mut self) {
+    /// Maintains the replica sets as controller. Work that depends only on the metadata runs once
+    /// per version.
+    fn maintain_sets(&mut self) {
         let now = self.turn.now.ticks;
-        let Some(several) = self.several() else {
+        let Some(context) = self.placement_context() else {
             return;
         };
-        let usual = usual_sets(several);
-        let minimum = InForce::fixed(&self.config.broker).number(MINIMUM);
+        let defaults = default_sets(context);
+        let minimum = InForce::fixed(&self.config.broker).number(MIN_ISR_KEY);
         let minimum = u16::try_from(minimum.unwrap_or(1)).unwrap_or(u16::MAX);
-        let mut commands = preparations(several, &usual);
-        commands.extend(self.lone_topics(several));
+        let mut commands = prepare_default_sets(context, &defaults);
+        commands.extend(self.replicate_internal_topics(context));
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
             return;
         };
@@ -222,65 +231,66 @@ impl Shard {
         };
         let known = quorum.metadata();
         let election = self.metadata.timeouts.overdue_election(known, now);
-        let deletion = self.metadata.timeouts.sweep(known, &usual, now);
+        let deletion = self.metadata.timeouts.sweep(known, &defaults, now);
         let is_new = std::mem::replace(&mut nodes.prepared, known.version()) != known.version();
         if is_new {
-            commands.extend(known.minimum_changes(minimum));
+            commands.extend(known.min_isr_changes(minimum));
             commands.extend(known.durability_changes());
-            // This also elects where a set without a leader waits for nothing any more.
+            // This also elects a leader for any leaderless set whose election is no longer blocked.
             commands.push(Command::PreferLeaders { of: None });
         } else {
             commands.clear();
         }
         for command in election.iter().chain(&deletion).chain(&commands) {
-            quorum.decree(command);
+            quorum.propose_as_controller(command);
         }
     }
 
-    /// Steps towards more votes follow each other at once: until most nodes have one, the cluster
-    /// does not survive this node.
+    /// Advances voter changes without waiting for a tick. Until most nodes are voters, the cluster
+    /// cannot survive the loss of this node.
     pub(super) fn admit_voters(&mut self) {
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
             return;
         };
         let quorum = controller.quorum().filter(|quorum| quorum.leads());
-        if let Some(quorum) = quorum.filter(|quorum| quorum.decides()) {
+        if let Some(quorum) = quorum.filter(|quorum| quorum.is_active_controller()) {
             change_voters(nodes, quorum, self.turn.now.ticks);
         }
     }
 
-    /// A single node had these alone, and the cluster is whole now: without them no group would
-    /// survive that node.
-    fn lone_topics(&self, several: Several<'_>) -> Vec<Command> {
+    /// Returns the commands that replicate the internal topics of a former single node, once all
+    /// nodes have registered. Until then, no group would survive the loss of that node.
+    fn replicate_internal_topics(&self, context: PlacementContext<'_>) -> Vec<Command> {
         let peers = self
             .nodes
             .iter()
             .map(|nodes| nodes.peers.config().peers.len());
-        if peers.sum::<usize>() != several.known.nodes().len() {
+        if peers.sum::<usize>() != context.known.nodes().len() {
             return Vec::new();
         }
-        let replicas = several.by_default(true);
+        let replicas = context.default_replicas(true);
         let factor = count(&replicas);
         let Placement::Replicated { kind, .. } =
-            several.placement(replicas, &Overrides::new(), true)
+            context.placement(replicas, &Overrides::new(), true)
         else {
             return Vec::new();
         };
-        let quorum = self.controller.as_ref().and_then(Controller::seen_quorum);
+        let quorum = self.controller.as_ref().and_then(Controller::quorum_ref);
         let votes = quorum.map_or(0, |quorum| quorum.voters().voters.len());
         if votes < usize::from(kind.min_in_sync) {
-            // The one that decides alone would wait for others here.
+            // With too few voters, replication would make the founder depend on the other nodes.
             return Vec::new();
         }
         let topics = INTERNAL_TOPICS.iter();
-        let topics = topics.filter_map(|name| several.known.topic(name));
-        let is_lone = |topic: &&Arc<Topic>| topic.partitions().any(|place| place.set.is_none());
+        let topics = topics.filter_map(|name| context.known.topic(name));
+        let is_unreplicated =
+            |topic: &&Arc<Topic>| topic.partitions().any(|place| place.set.is_none());
         let command = |topic: &Arc<Topic>| Command::ReplicateTopic {
             id: topic.id,
             factor,
             kind: kind.clone(),
         };
-        let mut commands: Vec<Command> = topics.filter(is_lone).map(command).collect();
+        let mut commands: Vec<Command> = topics.filter(is_unreplicated).map(command).collect();
         if !commands.is_empty() {
             let replicas = Replicas::Factor(factor);
             commands.insert(0, Command::PrepareSets { replicas, kind });
@@ -289,59 +299,62 @@ impl Shard {
     }
 }
 
-/// The replication factor and the kind of set of a topic with default settings, and of an internal
-/// one. These sets exist before a topic needs them, and are never deleted.
-fn usual_sets(several: Several<'_>) -> Vec<(u16, SetKind)> {
-    let usual = |is_internal| {
-        let replicas = several.by_default(is_internal);
-        match several.placement(replicas, &Overrides::new(), is_internal) {
+/// Returns the replication factor and set kind of default and internal topics. These sets are
+/// created in advance and never deleted.
+fn default_sets(context: PlacementContext<'_>) -> Vec<(u16, SetKind)> {
+    let defaults = |is_internal| {
+        let replicas = context.default_replicas(is_internal);
+        match context.placement(replicas, &Overrides::new(), is_internal) {
             Placement::Replicated { replicas, kind } => Some((count(&replicas), kind)),
             Placement::Spread | Placement::Among(_) | Placement::Listed(_) => None,
         }
     };
-    [false, true].into_iter().filter_map(usual).collect()
+    [false, true].into_iter().filter_map(defaults).collect()
 }
 
-/// Commands that create the usual sets. There are none while a node is missing: the sets without
-/// it would soon be useless, so they are made only for a topic that is created meanwhile.
-fn preparations(several: Several<'_>, usual: &[(u16, SetKind)]) -> Vec<Command> {
-    let known = several.known;
-    let is_complete = known.nodes().len() >= several.listed;
-    if !is_complete || !known.nodes().all(|(node, _)| known.is_there(node)) {
+/// Returns the commands that create the default sets, or none while a node is down. Sets without
+/// that node would soon be useless, so they are only created on demand.
+fn prepare_default_sets(
+    context: PlacementContext<'_>,
+    defaults: &[(u16, SetKind)],
+) -> Vec<Command> {
+    let known = context.known;
+    let is_complete = known.nodes().len() >= context.listed;
+    if !is_complete || !known.nodes().all(|(node, _)| known.is_live(node)) {
         return Vec::new();
     }
     let command = |(factor, kind): &(u16, SetKind)| Command::PrepareSets {
         replicas: Replicas::Factor(*factor),
         kind: kind.clone(),
     };
-    usual.iter().map(command).collect()
+    defaults.iter().map(command).collect()
 }
 
-/// Takes nodes in that are there, and gives votes. One that has lost its disk has none before it
-/// has caught up.
-fn change_voters(nodes: &mut Nodes, quorum: &mut QuorumLog, now: Ticks) {
+/// Adds connected nodes as learners and promotes them to voters. A node that has lost its disk
+/// cannot vote until it has caught up.
+fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
     let mut seen = Vec::new();
     for (node, contact) in nodes.peers.contacts() {
-        let is_there = contact.link.is_some();
-        // The change that took its vote away may have been lost with a leadership.
+        let is_linked = contact.link.is_some();
+        // The change that demoted the node may have been lost in a leader change.
         let has_vote = quorum.voters().voters.contains(&node);
         let is_admitted = nodes.admitted.get(&node) == Some(&contact.process) && !has_vote;
         let is_empty = !contact.has_quorum && !is_admitted;
-        if is_there && (!quorum.voters().contains(node) || is_empty) {
+        if is_linked && (!quorum.voters().contains(node) || is_empty) {
             if quorum.change_voters(VoterChange::Learner(node)) {
                 nodes.admitted.insert(node, contact.process);
             }
             continue;
         }
-        let is_heard = is_there && now.since(contact.heard) < SILENCE_MAX;
-        let reached = quorum.reached(node);
+        let is_alive = is_linked && now.since(contact.last_received) < SILENCE_MAX;
+        let reached = quorum.match_index(node);
         seen.push(Follower {
             node,
-            process: Some(contact.process).filter(|_| is_heard && contact.has_quorum),
+            process: Some(contact.process).filter(|_| is_alive && contact.has_quorum),
             has_all: reached.is_some_and(|it| it > 0 && it + 10 >= quorum.last()),
         });
     }
-    let wait = || match quorum.metadata().has_lone_data() {
+    let wait = || match quorum.metadata().has_unreplicated_data() {
         true => STEADY,
         false => Span(0),
     };
@@ -351,37 +364,37 @@ fn change_voters(nodes: &mut Nodes, quorum: &mut QuorumLog, now: Ticks) {
     }
 }
 
-/// Returns the commands that fence processes which have ended or are silent. None: they must wait
-/// until it is known whether other nodes have failed with them.
+/// Returns the commands that fence dead or silent incarnations, or `None` if fencing must wait
+/// until it is known whether other nodes failed too.
 fn fences(
-    nodes: &mut Nodes,
+    nodes: &mut ClusterState,
     timeouts: &mut Timeouts,
     quorum: &QuorumLog,
     now: Now,
 ) -> Option<Vec<Command>> {
     let (now, at) = (now.ticks, now.wall);
     let leads_since = *nodes.leads_since.get_or_insert(now);
-    let own = nodes.peers.own();
+    let local_node = nodes.peers.local_node();
     let mut all = Vec::new();
     let mut is_undecided = false;
-    // A former process of this node.
+    // Fence a previous incarnation of this node.
     let unfenced = |node| {
         let member = quorum.metadata().member(node);
         member.filter(|member| member.state != NodeState::Gone)
     };
-    let member = unfenced(own);
+    let member = unfenced(local_node);
     if let Some(member) = member.filter(|it| it.process != nodes.peers.config().process) {
-        all.push((own, member.process));
+        all.push((local_node, member.process));
     }
     for (node, contact) in nodes.peers.contacts() {
         let Some(member) = unfenced(node) else {
             continue;
         };
-        // A node that this process has never heard may be starting.
+        // A node that has never connected to this process may still be starting.
         let since = if contact.process == 0 {
             leads_since
         } else {
-            contact.heard
+            contact.last_received
         };
         let silence = now.since(since);
         let is_gone = match contact.link {
@@ -399,11 +412,11 @@ fn fences(
     if timeouts.delays_fencing(must_wait, now) {
         return None;
     }
-    let command = |(place, (node, process)): (usize, &(NodeId, u64))| Command::FenceNode {
+    let command = |(index, (node, process)): (usize, &(NodeId, u64))| Command::FenceNode {
         node: *node,
         process: *process,
         at,
-        also: all[place + 1..].iter().map(|(node, _)| *node).collect(),
+        also: all[index + 1..].iter().map(|(node, _)| *node).collect(),
     };
     Some(all.iter().enumerate().map(command).collect())
 }

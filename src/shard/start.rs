@@ -3,7 +3,7 @@
 
 use crate::base::{ShardId, Span};
 use crate::cluster::{
-    Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_LEVEL, Refusal,
+    Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_VERSION, Refusal,
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::log::{LeaderEpoch, LogError, SetNumber};
@@ -26,16 +26,16 @@ use super::timers::Token;
 const REGISTRATION_WAIT: Span = Span::seconds(5);
 
 impl Shard {
-    /// This shard's copy of the metadata, for tests and simulations. None until shard 0 has sent
-    /// it.
+    /// Returns this shard's copy of the metadata once it has one, for tests and simulations.
     pub fn known_metadata(&self) -> Option<&Metadata> {
         self.metadata.known()
     }
 
-    /// The first event. Shard 0 registers the node; the others ask shard 0 for the metadata.
+    /// Handles the first event. Shard 0 registers the node; the others request the metadata from
+    /// it.
     pub(super) fn started(&mut self) {
         if let Some(config) = self.config.cluster.clone() {
-            self.clients.listeners.is_for_nodes = true;
+            self.clients.listeners.accepts_peers = true;
             self.metadata.log_reports.started = StartPosition::open(&mut self.owner.journal);
             self.peers_tick();
             if self.controller.is_some() {
@@ -43,13 +43,13 @@ impl Shard {
             }
         }
         if self.controller.is_none() {
-            return self.turn.tell(ShardId::ZERO, Message::Join);
+            return self.turn.send(ShardId::ZERO, Message::Join);
         }
         if !self.owner.partitions.is_metadata_cut_short() {
             return self.register();
         }
         self.let_shards_join();
-        self.register_behind_loss();
+        self.register_after_loss();
     }
 
     fn register(&mut self) {
@@ -57,7 +57,7 @@ impl Shard {
         if self
             .metadata
             .known()
-            .is_none_or(|own| own.cluster_id().is_empty())
+            .is_none_or(|it| it.cluster_id().is_empty())
         {
             let cluster_id = self.config.cluster_id.clone();
             commands.push(Command::FirstStart { cluster_id });
@@ -67,27 +67,28 @@ impl Shard {
         self.propose(commands, Call::Registration);
     }
 
-    /// The last changes of the metadata may be lost. The next one takes their place, and if a later
-    /// start could read them after all, it would find two of one version. So nothing is written
-    /// before every shard has found its partitions: a start that fails may be repeated.
-    fn register_behind_loss(&mut self) {
+    /// Registers the node when the tail of the metadata log may be lost, once all shards have
+    /// joined.
+    ///
+    /// The next change reuses a lost version, which would be duplicated if a later start could read
+    /// the tail after all. Writing nothing until then keeps a failed start repeatable.
+    fn register_after_loss(&mut self) {
         if self.have_all_joined() {
             self.accept_lost_changes();
             self.register();
         }
     }
 
-    /// Shard 0: every shard has found its partitions in the metadata, so that this start goes on
-    /// without the changes that may be lost. Called before anything else is added to the metadata:
-    /// the next start would not see any more that its end was lost.
+    /// Accepts the possible loss of the last metadata changes, after every shard has found its
+    /// partitions. Must precede any other change, which would hide the loss from the next start.
     fn accept_lost_changes(&mut self) {
         report_lost_changes();
         self.propose(vec![Command::SkipProducerIds], Call::Detached);
     }
 
-    /// The node is registered: the other shards may have the metadata now.
+    /// Handles the registration outcome. On success, lets the other shards fetch the metadata.
     pub(super) fn registered(&mut self, outcomes: &[Outcome]) {
-        if self.is_to_register_again(outcomes) {
+        if self.must_retry_registration(outcomes) {
             return;
         }
         let harmless =
@@ -98,7 +99,7 @@ impl Shard {
                 ?refusal,
                 "cannot register this node in the metadata; the broker stops"
             );
-            self.life.exit_code = Some(EXIT_STORAGE);
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return;
         }
         if self.nodes.is_some() && !self.adopt_metadata() {
@@ -109,11 +110,11 @@ impl Shard {
         }
         self.let_shards_join();
         self.metadata_ready();
-        self.life.has_elected = false;
+        self.lifecycle.has_elected = false;
         self.elect_if_all_joined();
     }
 
-    /// Shard 0: the others may have the metadata from now on.
+    /// Sends the metadata from shard 0 to the shards that are waiting for it.
     fn let_shards_join(&mut self) {
         let controller = self.controller.as_mut();
         let waiting = controller.map(Controller::ready).unwrap_or_default();
@@ -122,9 +123,9 @@ impl Shard {
         }
     }
 
-    /// Shard 0: another shard asks for the metadata.
+    /// Handles another shard's request for the metadata on shard 0.
     pub(super) fn join_requested(&mut self, shard: ShardId) {
-        // Changes that were sent before it joined are not sent to it.
+        // The shard will not receive changes that were broadcast before it joined.
         self.apply_changes(usize::MAX);
         let (Some(controller), Some(metadata)) = (&mut self.controller, &self.metadata.known)
         else {
@@ -132,11 +133,11 @@ impl Shard {
         };
         if controller.join(shard, metadata.version()) {
             let metadata = Box::new(metadata.clone());
-            self.turn.tell(shard, Message::Snapshot { metadata });
+            self.turn.send(shard, Message::Snapshot { metadata });
         }
     }
 
-    /// Shard 0 has sent the metadata: opens this shard's partitions.
+    /// Installs the metadata from shard 0 and opens this shard's partitions.
     pub(super) fn metadata_received(&mut self, metadata: Metadata) {
         let version = metadata.version();
         if self.metadata.known.is_some() {
@@ -144,7 +145,7 @@ impl Shard {
                 return;
             }
             // Supersedes acknowledgements of older changes that may still be on their way.
-            self.turn.tell(ShardId::ZERO, Message::Applied { version });
+            self.turn.send(ShardId::ZERO, Message::Applied { version });
         } else {
             self.metadata.known = Some(metadata);
             self.metadata.is_current = true;
@@ -155,66 +156,67 @@ impl Shard {
             self.metadata_ready();
         }
         let epoch = self.owner.partitions.latest_epoch();
-        self.turn.tell(ShardId::ZERO, Message::Joined { epoch });
+        self.turn.send(ShardId::ZERO, Message::Joined { epoch });
     }
 
-    /// Shard 0: another shard has opened its partitions.
+    /// Records on shard 0 that another shard has opened its partitions.
     pub(super) fn joined(&mut self, shard: ShardId, epoch: LeaderEpoch) {
         if let Some(controller) = &mut self.controller {
             controller.joined(shard, epoch);
         }
         match self.owner.partitions.is_metadata_cut_short() {
-            true => self.register_behind_loss(),
+            true => self.register_after_loss(),
             false => self.elect_if_all_joined(),
         }
     }
 
-    /// True if every shard has found its partitions, and this start goes on.
+    /// Returns whether startup is in progress and every shard has opened its partitions.
     fn have_all_joined(&self) -> bool {
-        let is_starting =
-            self.clients.listeners.state == ListenState::Starting && self.life.exit_code.is_none();
+        let is_starting = self.clients.listeners.state == ListenState::Starting
+            && self.lifecycle.exit_code.is_none();
         let controller = self.controller.as_ref();
         is_starting && controller.is_some_and(Controller::all_joined)
     }
 
-    /// As in Kafka, partitions get a new leader epoch at each start: by it a consumer sees that a
-    /// power cut has taken records from a relaxed topic (KIP-320). Not before every shard has found
-    /// its partitions: a start that fails must leave the metadata as it is.
+    /// Bumps the leader epoch at startup, as Kafka does, so that consumers can detect records that
+    /// a relaxed topic lost in a power cut (KIP-320). Waits for all shards to join, because a
+    /// failed start must leave the metadata unchanged.
     fn elect_if_all_joined(&mut self) {
         let Some(controller) = self.controller.as_ref().filter(|_| self.have_all_joined()) else {
             return;
         };
         // Shards join again after every snapshot. A proposal for each would cause more snapshots.
-        if std::mem::replace(&mut self.life.has_elected, true) {
+        if std::mem::replace(&mut self.lifecycle.has_elected, true) {
             return;
         }
-        let own = self.owner.partitions.latest_epoch();
-        let after = own.max(controller.latest_epoch());
+        let local = self.owner.partitions.latest_epoch();
+        let after = local.max(controller.latest_epoch());
         // The other shards follow in `start_listening`.
         self.owner.journal.accept_damage();
         let founder = self.metadata.known().and_then(Metadata::founder);
         if self.nodes.is_some() && founder != Some(self.config.node) {
-            // What only the founding node has is none of this one's.
+            // Only the founder has unreplicated partitions.
             return self.leaders_elected(&[]);
         }
         self.propose(vec![Command::ElectLeaders { after }], Call::Election);
     }
 
-    /// Every shard has begun the new epoch: clients may see it.
+    /// Continues startup after every shard has applied the new leader epoch.
     pub(super) fn leaders_elected(&mut self, outcomes: &[Outcome]) {
-        // Consumers are served from a disk that is too full even for this.
+        // Keep serving consumers even if the disk is too full for the epoch bump.
         if let Some(Err(Refusal::Journal(error))) = outcomes.first() {
             tracing::warn!(
                 ?error,
-                "the leader epochs stay as they were: if a power cut has taken records from topics \
-                 with flush.messages or flush.ms, their consumers are not told"
+                "cannot bump the leader epochs: consumers will not detect records that topics \
+                 with flush.messages or flush.ms lost in a power cut"
             );
         }
         self.clients.listeners.held_since = Some(self.turn.now.ticks);
         self.listen_if_registered();
     }
 
-    /// Shard 0, once a turn: opens the listeners when this node is ready and awaits no other.
+    /// Opens the listeners when this node is ready and awaits no other. Runs on shard 0, once a
+    /// turn.
     pub(super) fn listen_if_registered(&mut self) {
         let Some(since) = self.clients.listeners.held_since else {
             return;
@@ -223,19 +225,19 @@ impl Shard {
             return;
         }
         self.clients.listeners.held_since = None;
-        if self.life.stopping.is_none() {
+        if self.lifecycle.stopping.is_none() {
             self.restore_listeners();
         }
     }
 
-    /// True if the cluster is new and a node is about to register. Until then, a topic with a
-    /// replica on every node would be refused with an error that clients do not retry.
+    /// Returns whether the cluster is new and a node is about to register. Until then, a topic with
+    /// a replica on every node would be refused with an error that clients do not retry.
     fn awaits_registration(&self) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
-        // Empty nodes found a cluster only when the founder has links to all. A founder without
-        // such a link was a single node before, and must not wait for newcomers.
+        // Empty nodes found a cluster only when the founder has links to all of them. A founder
+        // without such a link used to be standalone, and must not wait for new nodes.
         let is_founder = known.founder() == Some(self.config.node);
         let mut contacts = nodes.peers.contacts();
         known.topics().next().is_none()
@@ -244,9 +246,9 @@ impl Shard {
             })
     }
 
-    /// Shard 0: every shard and every listener is ready.
+    /// Instructs all shards to accept connections. Runs on shard 0.
     pub(super) fn all_shards_listen(&mut self) {
-        self.turn.tell_others(|| Message::Listen);
+        self.turn.broadcast(|| Message::Listen);
         self.start_listening();
     }
 
@@ -258,8 +260,8 @@ impl Shard {
         }
     }
 
-    /// Opens this shard's partitions as the metadata lists them. False: that failed, and the
-    /// process exits.
+    /// Opens this shard's partitions as listed in the metadata. On failure, sets the exit code and
+    /// returns false.
     pub(super) fn open_partitions(&mut self) -> bool {
         let Some(metadata) = &self.metadata.known else {
             return false;
@@ -284,7 +286,7 @@ impl Shard {
             ),
         }
         if opened.is_err() {
-            self.life.exit_code = Some(EXIT_STORAGE);
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return false;
         }
         let all = metadata.topics().flat_map(|topic| topic.partitions());
@@ -308,14 +310,14 @@ impl Shard {
         if let Some(topic) = topic(SHARES_TOPIC) {
             self.shares.open(topic, 0, &mut self.turn);
         }
-        // Groups of partitions that others lead are closed again.
+        // Unloads the groups of partitions that other nodes lead.
         self.replicas_changed();
         self.log_rollback();
         self.report_logs();
         self.set_tick();
     }
 
-    /// How far this shard's journal is flushed. None on a single node.
+    /// Returns the flushed position of this shard's journal, or `None` on a standalone node.
     fn flush_mark(&self) -> Option<FlushMark> {
         let cluster = self.config.cluster.as_ref()?;
         let started = &self.metadata.log_reports.started;
@@ -340,7 +342,7 @@ impl Shard {
         }
     }
 
-    /// Once per turn: reports how far the journal is flushed, if that cannot wait.
+    /// Reports how far the journal is flushed, if that cannot wait. Runs once per turn.
     pub(super) fn report_flushed(&mut self) {
         let (state, owner) = (&mut self.metadata.log_reports, &mut self.owner);
         if state.advance(&owner.partitions, &mut owner.journal) {
@@ -348,13 +350,13 @@ impl Shard {
         }
     }
 
-    /// The metadata has changed: proposes the reports about this shard's logs that are due.
+    /// Proposes any log reports that are due after a metadata change.
     pub(super) fn report_logs(&mut self) {
         let (Some(mark), Some(known)) = (self.flush_mark(), &self.metadata.known) else {
             return;
         };
-        let is_settled = self.metadata.is_current && self.metadata.changes.begun.is_none();
-        if !is_settled || known.level() < REPAIR_LEVEL {
+        let is_settled = self.metadata.is_current && self.metadata.changes.resume_at.is_none();
+        if !is_settled || known.metadata_version() < REPAIR_VERSION {
             return;
         }
         let state = &mut self.metadata.log_reports;
@@ -378,10 +380,10 @@ impl Shard {
         let token = self.turn.next_token();
         self.requests.calls.open(token, call);
         self.turn
-            .tell(ShardId::ZERO, Message::Propose { token, commands });
+            .send(ShardId::ZERO, Message::Propose { token, commands });
     }
 
-    /// Shard 0: a shard proposes commands.
+    /// Handles another shard's proposal on shard 0.
     pub(super) fn proposal_received(
         &mut self,
         from: ShardId,
@@ -392,15 +394,15 @@ impl Shard {
             return;
         };
         if !self.metadata.failed.is_empty() {
-            self.pass_over_failed(&mut commands);
+            self.skip_failed_shards(&mut commands);
         }
         if let Some(controller) = &mut self.controller {
             controller.propose(&mut self.owner.journal, from, token, commands);
         }
     }
 
-    /// New partitions go to shards whose journals work: elsewhere they would have no leader.
-    fn pass_over_failed(&self, commands: &mut [Command]) {
+    /// Keeps new partitions off shards with failed journals, where they would have no leader.
+    fn skip_failed_shards(&self, commands: &mut [Command]) {
         let shards = self.config.shards.iter().copied();
         let working: Vec<ShardId> = shards
             .filter(|it| !self.metadata.failed.contains(it))
@@ -415,18 +417,19 @@ impl Shard {
         }
     }
 
-    /// Shard 0, once per turn: sends the changes that became durable to every shard, its own too.
+    /// Sends the changes that became durable to every shard, its own too. Runs on shard 0, once per
+    /// turn.
     pub(super) fn settle_metadata(&mut self) {
         let Some(controller) = &mut self.controller else {
             return;
         };
         let changes = controller.settle(&mut self.owner.journal);
-        if controller.seen_quorum().is_some_and(QuorumLog::is_outdated) {
-            self.life.exit_code = Some(EXIT_STORAGE);
+        if controller.quorum_ref().is_some_and(QuorumLog::is_outdated) {
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return;
         }
         if self.nodes.is_some() && !controller.is_ready() {
-            // Until it is registered this node takes over all that is decided at once.
+            // Changes before registration are not applied one by one; see `adopt_metadata`.
             let version = changes.last().map_or(0, |change| change.version);
             controller.applied(self.id, u64::MAX, &mut self.turn.outbox);
             return controller.publish(version, &[], &mut self.turn.outbox);
@@ -451,8 +454,8 @@ impl Shard {
         }
     }
 
-    /// Shard 0 of one of several nodes, which was away for so long that the others have sent all of
-    /// the metadata, and not what has changed.
+    /// Installs a quorum snapshot on all shards, after this node fell too far behind for
+    /// incremental changes.
     fn metadata_replaced(&mut self) {
         tracing::info!("the metadata was replaced by a snapshot, as this node was far behind");
         let quorum = self.controller.as_mut().and_then(Controller::quorum);
@@ -472,15 +475,15 @@ impl Shard {
         }
     }
 
-    /// Shard 0: a shard has applied the metadata up to `version`.
+    /// Records on shard 0 that a shard has applied the metadata up to `version`.
     pub(super) fn applied(&mut self, shard: ShardId, version: u64) {
         if let Some(controller) = &mut self.controller {
             controller.applied(shard, version, &mut self.turn.outbox);
         }
     }
 
-    /// This shard's journal has failed: its partitions have no leader from now on.
-    pub(super) fn own_journal_failed(&mut self) {
+    /// Handles the failure of this shard's journal, which leaves its partitions without a leader.
+    pub(super) fn local_journal_failed(&mut self) {
         let error = self.owner.journal.failure();
         tracing::error!(
             ?error,
@@ -489,7 +492,7 @@ impl Shard {
             self.id
         );
         self.metadata.failed.insert(self.id);
-        self.turn.tell_others(|| Message::Failed);
+        self.turn.broadcast(|| Message::Failed);
         let version = self.metadata.latest_version();
         if let Some(controller) = &mut self.controller {
             controller.abandon(version, &mut self.turn.outbox);
@@ -497,8 +500,7 @@ impl Shard {
         self.stop_if_unusable();
     }
 
-    /// Without shard 0's journal no metadata change can be decided, and without any journal nothing
-    /// can be appended.
+    /// Shuts down if shard 0's journal, which holds the metadata, or all journals have failed.
     fn stop_if_unusable(&mut self) {
         let all = self.metadata.failed.len() == self.config.shards.len();
         if all || self.metadata.failed.contains(&ShardId::ZERO) {
@@ -506,7 +508,7 @@ impl Shard {
         }
     }
 
-    /// Another shard's journal has failed.
+    /// Handles the failure of another shard's journal.
     pub(super) fn other_journal_failed(&mut self, shard: ShardId) {
         self.metadata.failed.insert(shard);
         self.stop_if_unusable();

@@ -1,8 +1,9 @@
 //! Graceful shutdown: stops accepting and reading, sends outstanding replies, then flushes and
 //! seals the journal.
 //!
-//! One node of several first gives away what it leads, and serves on until that is done and clients
-//! have heard of it: from a closed connection most would not learn who leads now.
+//! A cluster member first does a controlled shutdown: it transfers its leaderships and keeps
+//! serving until clients have been redirected. Most would not find the new leaders from a closed
+//! connection alone.
 
 use std::collections::BTreeSet;
 
@@ -22,28 +23,28 @@ use super::timers::Timer;
 /// The exit code after a storage failure (EX_IOERR of sysexits.h).
 pub const EXIT_STORAGE: u8 = 74;
 
-/// A node that stops waits no longer than this for others to lead.
+/// The maximum time that a controlled shutdown waits for leadership transfers.
 const LEAVE_MAX: Span = Span::seconds(1);
-/// When they do, it still tells clients so for this long. Those that write or read hear it at once,
-/// and those that were about to wait after an error do so for 100 ms.
-const FAREWELL_WAIT: Span = Span::millis(200);
+/// How long the node keeps redirecting clients after the transfers. Active clients notice
+/// immediately, and the others after their 100 ms retry backoff.
+const REDIRECT_WAIT: Span = Span::millis(200);
 
-/// A node of several that is about to stop.
+/// The progress of a controlled shutdown.
 #[derive(Debug)]
-pub struct Leaving {
+pub struct ControlledShutdown {
     since: Ticks,
-    /// Since when it leads nothing that another could.
+    /// The time at which the last transferable leadership moved away.
     done_at: Option<Ticks>,
 }
 
-impl Leaving {
-    /// `leads`: it leads what another could.
+impl ControlledShutdown {
+    /// Returns whether the node may stop. `leads` is true while it has transferable leaderships.
     fn may_stop(&mut self, leads: bool, now: Ticks) -> bool {
         match leads {
             true => self.done_at = None,
             false => drop(self.done_at.get_or_insert(now)),
         }
-        let is_known = |at: Ticks| now.since(at) >= FAREWELL_WAIT;
+        let is_known = |at: Ticks| now.since(at) >= REDIRECT_WAIT;
         self.done_at.is_some_and(is_known) || now.since(self.since) >= LEAVE_MAX
     }
 }
@@ -57,10 +58,10 @@ pub enum Stopping {
     Sealing,
 }
 
-/// Where a shard is between its start and its end.
+/// The startup and shutdown state of a shard.
 #[derive(Debug, Default)]
-pub struct Life {
-    /// Shard 0: the new leader epoch of this start has been proposed.
+pub struct Lifecycle {
+    /// Whether shard 0 has proposed the leader epoch bump for this start.
     pub has_elected: bool,
     pub stopping: Option<Stopping>,
     /// During shutdown: the shards without outstanding replies.
@@ -75,22 +76,22 @@ pub struct Life {
 }
 
 impl Shard {
-    /// The process is to stop, and is one of several: others are to lead first. False: there is
-    /// nobody else, or it was told so before.
-    pub(super) fn begins_to_leave(&mut self) -> bool {
+    /// Starts a controlled shutdown. Returns false if one is already in progress, no peer is
+    /// connected, or this node is not registered as live.
+    pub(super) fn start_controlled_shutdown(&mut self) -> bool {
         let (now, node) = (self.turn.now.ticks, self.config.node);
-        let own = self.metadata.known().and_then(|known| known.member(node));
-        let own = own.map(|own| (own.process, own.state));
+        let member = self.metadata.known().and_then(|known| known.member(node));
+        let member = member.map(|member| (member.process, member.state));
         let Some(nodes) = self.nodes.as_mut().filter(|it| it.leaving.is_none()) else {
             return false;
         };
         let process = nodes.peers.config().process;
         let is_linked = nodes.peers.contacts().any(|(_, it)| it.link.is_some());
-        if !is_linked || own != Some((process, NodeState::Live)) {
+        if !is_linked || member != Some((process, NodeState::Live)) {
             return false;
         }
         let done_at = None;
-        nodes.leaving = Some(Leaving {
+        nodes.leaving = Some(ControlledShutdown {
             since: now,
             done_at,
         });
@@ -100,40 +101,41 @@ impl Shard {
         true
     }
 
-    /// Once a turn: a node that leaves stops when others lead, and clients know.
-    pub(super) fn go_on_leaving(&mut self) {
+    /// Stops the shard once leaderships have moved and clients are redirected. Called once per
+    /// turn.
+    pub(super) fn continue_controlled_shutdown(&mut self) {
         let is_leaving = self.nodes.as_ref().is_some_and(|it| it.leaving.is_some());
-        if !is_leaving || self.life.stopping.is_some() {
+        if !is_leaving || self.lifecycle.stopping.is_some() {
             return;
         }
-        let leads = self.leads_for_others();
+        let leads = self.has_leadership_to_transfer();
         let leaving = self.nodes.as_mut().and_then(|nodes| nodes.leaving.as_mut());
         if leaving.is_some_and(|leaving| leaving.may_stop(leads, self.turn.now.ticks)) {
             self.stop();
         }
     }
 
-    /// True if something is led here that another node could lead. The metadata is given away last:
-    /// it decides who leads the rest.
-    fn leads_for_others(&mut self) -> bool {
+    /// Returns whether this node still has a leadership that another could take. Quorum leadership
+    /// moves last, because the controller performs the other transfers.
+    fn has_leadership_to_transfer(&mut self) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
-        if known.is_there(self.config.node) {
+        if known.is_live(self.config.node) {
             return true;
         }
-        if !known.nodes().any(|(node, _)| known.is_there(node)) {
+        if !known.nodes().any(|(node, _)| known.is_live(node)) {
             return false;
         }
-        nodes.replicator.leads() || self.leads_metadata_for_others()
+        nodes.replicator.leads() || self.transfer_quorum_leadership()
     }
 
-    /// The process was told to stop, or this shard cannot go on.
+    /// Starts the shutdown, after a stop signal or a fatal error.
     pub(super) fn stop(&mut self) {
-        if self.life.stopping.is_some() {
+        if self.lifecycle.stopping.is_some() {
             return;
         }
-        self.life.stopping = Some(Stopping::Draining);
+        self.lifecycle.stopping = Some(Stopping::Draining);
         let RoutingCounts {
             local,
             forwarded,
@@ -154,20 +156,20 @@ impl Shard {
         self.clients.connections.touch_all();
     }
 
-    /// `STOP_WAIT` is over: outstanding replies are dropped.
+    /// Drops the outstanding replies and seals the journal when `STOP_WAIT` expires.
     pub(super) fn stop_deadline(&mut self) {
-        if self.life.stopping == Some(Stopping::Draining) {
+        if self.lifecycle.stopping == Some(Stopping::Draining) {
             tracing::warn!(
                 "shutting down with outstanding replies; clients will retry their requests"
             );
-            self.life.stopping = Some(Stopping::Sealing);
+            self.lifecycle.stopping = Some(Stopping::Sealing);
             self.seal();
         }
     }
 
-    /// Once per turn: enters the next phase when the current one is complete.
+    /// Enters the next phase when the current one is complete. Runs once per turn.
     pub(super) fn continue_stop(&mut self, actions: &mut Actions<Message>) {
-        let Some(stopping) = self.life.stopping else {
+        let Some(stopping) = self.lifecycle.stopping else {
             return;
         };
         if self.clients.listeners.state != ListenState::Stopped {
@@ -179,12 +181,12 @@ impl Shard {
                 if !self.is_drained() {
                     return;
                 }
-                if !self.life.drained.contains(&self.id) {
+                if !self.lifecycle.drained.contains(&self.id) {
                     self.broadcast_drained();
                 }
                 // Until then other shards may need this one's partitions for their replies.
-                if self.life.drained.len() == self.config.shards.len() {
-                    self.life.stopping = Some(Stopping::Sealing);
+                if self.lifecycle.drained.len() == self.config.shards.len() {
+                    self.lifecycle.stopping = Some(Stopping::Sealing);
                     self.seal();
                 }
             }
@@ -192,32 +194,33 @@ impl Shard {
         }
     }
 
-    /// Once per turn, after the journal's: sets the exit code when the journal is sealed.
+    /// Sets the exit code once the journal is sealed. Called after the journal's `end_turn`.
     pub(super) fn finish_stop(&mut self) {
-        if self.life.stopping != Some(Stopping::Sealing) || self.life.exit_code.is_some() {
+        if self.lifecycle.stopping != Some(Stopping::Sealing) || self.lifecycle.exit_code.is_some()
+        {
             return;
         }
         if self.owner.has_failed() {
-            self.life.exit_code = Some(EXIT_STORAGE);
-        } else if self.owner.journal.at_rest() {
-            self.life.exit_code = Some(0);
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
+        } else if self.owner.journal.is_idle() {
+            self.lifecycle.exit_code = Some(0);
         }
     }
 
     fn broadcast_drained(&mut self) {
-        self.life.drained.insert(self.id);
+        self.lifecycle.drained.insert(self.id);
         for shard in &self.turn.others {
             self.turn.mesh_outbox.push((*shard, Message::Drained));
         }
     }
 
-    /// Another shard has no outstanding replies.
+    /// Records that another shard has no outstanding replies.
     pub(super) fn shard_drained(&mut self, shard: ShardId) {
-        self.life.drained.insert(shard);
+        self.lifecycle.drained.insert(shard);
     }
 
     fn is_drained(&self) -> bool {
-        let decided = self.controller.as_ref().is_none_or(|own| own.is_idle());
+        let decided = self.controller.as_ref().is_none_or(|it| it.is_idle());
         self.clients.connections.all_idle() && self.owner.is_idle() && decided
     }
 
@@ -233,9 +236,10 @@ impl Shard {
         {
             let node = self.config.node;
             let all = known.topics().flat_map(|topic| topic.partitions());
-            let own = all.filter(|place| place.shard == self.id && place.set.is_some());
-            let own = own.filter(|place| known.holds(node, *place));
-            self.owner.keep_committed(own.map(|place| place.stream));
+            let local = all.filter(|place| place.shard == self.id && place.set.is_some());
+            let local = local.filter(|place| known.holds(node, *place));
+            self.owner
+                .checkpoint_high_watermarks(local.map(|place| place.stream));
         }
         self.owner.close();
     }
@@ -246,9 +250,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_stops_once_others_have_led_for_a_while_or_can_not() {
+    fn a_node_stops_after_the_redirect_wait_or_the_transfer_timeout() {
         let at = |ms| Ticks(0) + Span::millis(ms);
-        let begun = || Leaving {
+        let begun = || ControlledShutdown {
             since: at(0),
             done_at: None,
         };
@@ -259,8 +263,8 @@ mod tests {
         assert!(!leaving.may_stop(false, at(299)));
         assert!(leaving.may_stop(false, at(300)));
 
-        let mut in_vain = begun();
-        assert!(!in_vain.may_stop(true, at(999)));
-        assert!(in_vain.may_stop(true, at(1_000)));
+        let mut stuck = begun();
+        assert!(!stuck.may_stop(true, at(999)));
+        assert!(stuck.may_stop(true, at(1_000)));
     }
 }

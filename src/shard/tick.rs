@@ -5,36 +5,36 @@ use crate::base::limits::TICK_WAIT;
 use crate::base::{ByteCount, Span, WallMs};
 use crate::cluster::{Command, Metadata, SetId};
 use crate::journal::ScrubSettings;
-use crate::log::{ClockNews, RetentionClock, RetentionTime, SetNumber, Witnesses};
+use crate::log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime, SetNumber};
 use crate::shard::api::calls::Call;
 
 use super::machine::Shard;
 use super::partitions::damage::report_scrub;
 use super::timers::Timer;
 
-/// The fewest partitions that one tick checks: with few partitions each is checked more often.
-const LEAST_PER_TICK: usize = 64;
-/// No tick checks more than this, or than one in sixty of very many, however short a round is to
-/// be: clients wait meanwhile.
-const MOST_PER_TICK: usize = 4_096;
-/// The retention clock is persisted once in this many ticks: every minute. As often the kernel is
-/// asked about a wall clock in doubt.
-const NOTE_TICKS: u64 = 12;
+/// The minimum number of partitions that one tick checks for retention.
+const PER_TICK_MIN: usize = 64;
+/// The maximum number of partitions that one tick checks, or a sixtieth of all if that is more. It
+/// applies however short the check interval is, because the check blocks clients.
+const PER_TICK_MAX: usize = 4_096;
+/// The number of ticks (one minute) between saves of the retention clock, and between kernel
+/// queries about a suspect wall clock.
+const CLOCK_SAVE_TICKS: u64 = 12;
 
-/// What the kernel says of a wall clock in doubt. Shard 0 asks for all.
+/// The state of shard 0's kernel query on whether a suspect wall clock is synchronized.
 #[derive(Debug, Default)]
 pub struct KernelClock {
-    /// The driver is to be asked at the end of this turn.
-    pub is_asked: bool,
-    /// It was called synchronised since the last tick.
-    pub vouches: bool,
+    /// Whether to send the query to the driver at the end of this turn.
+    pub must_query: bool,
+    /// Whether the kernel has reported the clock as synchronized since the last tick.
+    pub is_synced: bool,
 }
 
-/// How many partitions a tick checks, so that a round over all takes no longer than `round`.
+/// Returns how many partitions a tick must check to cover all within `round`.
 fn checked_per_tick(partitions: usize, round: Span) -> usize {
     let ticks = (round.0 / TICK_WAIT.0).max(1) as usize;
-    let most = MOST_PER_TICK.max(partitions / 60);
-    partitions.div_ceil(ticks).clamp(LEAST_PER_TICK, most)
+    let max = PER_TICK_MAX.max(partitions / 60);
+    partitions.div_ceil(ticks).clamp(PER_TICK_MIN, max)
 }
 
 impl Shard {
@@ -45,13 +45,13 @@ impl Shard {
     }
 
     pub(super) fn tick(&mut self) {
-        if self.life.stopping.is_some() || self.owner.has_failed() {
+        if self.lifecycle.stopping.is_some() || self.owner.has_failed() {
             return;
         }
         self.set_tick();
-        self.life.ticks += 1;
+        self.lifecycle.ticks += 1;
         self.scrub();
-        let Some(time) = self.judge_clock() else {
+        let Some(time) = self.check_clock() else {
             return;
         };
         let owner = &mut self.owner;
@@ -63,7 +63,7 @@ impl Shard {
                 "retention was interrupted and is retried in a few seconds"
             );
         }
-        self.owner.look_for_compaction(time);
+        self.owner.check_compaction(time);
         self.owner.journal.survey();
         self.coordinator.tick(time.at, &mut self.turn);
         self.transactions.tick(time.at, &mut self.turn);
@@ -71,7 +71,7 @@ impl Shard {
 
     /// Gives the scrub its budget, and logs the damage that it has found and no repair deals with.
     fn scrub(&mut self) {
-        let broker = self.metadata.in_force(&self.config);
+        let broker = self.metadata.broker_config(&self.config);
         let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
         let settings = ScrubSettings {
             interval: Span::millis(number("log.scrub.interval.ms")),
@@ -85,9 +85,9 @@ impl Shard {
         }
     }
 
-    /// One partition follows the other.
-    pub(super) fn go_on_compacting(&mut self) {
-        if !self.owner.has_compaction_news(self.turn.now.ticks) {
+    /// Starts compacting the next partition. Partitions are compacted one at a time.
+    pub(super) fn continue_compaction(&mut self) {
+        if !self.owner.has_compaction_work(self.turn.now.ticks) {
             return;
         }
         let known = self.metadata.known();
@@ -95,23 +95,23 @@ impl Shard {
         if let Some(clock) = self.owner.retention {
             let has_all = |set: SetNumber| {
                 let set = known.and_then(|known| known.set(SetId(set.0)));
-                set.is_some_and(|set| set.is_whole())
+                set.is_some_and(|set| set.has_full_isr())
             };
             let time = clock.read(self.turn.now);
-            let broker = self.metadata.in_force(&self.config);
+            let broker = self.metadata.broker_config(&self.config);
             let memory = broker.number("log.cleaner.dedupe.buffer.size");
             let memory = memory.map_or(0, |bytes| u64::try_from(bytes).unwrap_or(0));
             let memory = ByteCount(memory / self.config.shards.len().max(1) as u64);
-            (self.owner).begin_compaction(time, &has_all, memory);
+            (self.owner).start_compaction(time, &has_all, memory);
         }
     }
 
-    /// The metadata is known.
+    /// Starts the retention clock from its persisted value, once the metadata is loaded.
     pub(super) fn start_retention_clock(&mut self) {
         let persisted = self.metadata.known().and_then(Metadata::retention_clock);
         let clock = RetentionClock::started(persisted, self.config.clock_accepted, self.turn.now);
         // The first clients may come before the first tick.
-        self.owner.clock_inquiry = clock.inquiry();
+        self.owner.clock_check = clock.sampler();
         let round = self.config.partitions.retention_check;
         let round_ms = i64::try_from(round.0 / 1_000_000).unwrap_or(i64::MAX);
         let now = clock.read(self.turn.now).at;
@@ -120,14 +120,14 @@ impl Shard {
             self.owner.partitions.found_old(epoch);
         }
         self.owner.retention = Some(clock);
-        // Before anything can be produced: if the wall clock jumps before the first periodic note,
-        // the next start must not trust it. And a process that never lives for a minute must not
-        // fall behind.
-        self.note_retention_clock();
+        // Persist before any produce: if the wall clock jumps before the first periodic save, the
+        // next start must not trust it. This also advances the clock of a process that never runs
+        // for a minute.
+        self.save_retention_clock();
     }
 
-    /// Shard 0 persists it for all.
-    fn note_retention_clock(&mut self) {
+    /// Persists the retention clock. Only shard 0 does so, on behalf of all shards.
+    fn save_retention_clock(&mut self) {
         if let Some(clock) = self.owner.retention.filter(|_| self.controller.is_some()) {
             self.propose_clock(clock.reached(self.turn.now.ticks));
         }
@@ -137,57 +137,57 @@ impl Shard {
         self.propose(vec![Command::NoteRetentionClock { at }], Call::Detached);
     }
 
-    /// Weighs what was heard of the wall clock since the last tick, and reads the retention clock.
-    fn judge_clock(&mut self) -> Option<RetentionTime> {
+    /// Validates the wall clock against the evidence since the last tick, and reads the retention
+    /// clock.
+    fn check_clock(&mut self) -> Option<RetentionTime> {
         let clock = self.owner.retention.as_mut()?;
-        let heard = self.owner.clock_inquiry.map(|inquiry| inquiry.heard);
-        let witnesses = Witnesses {
-            kernel: std::mem::take(&mut self.life.kernel_clock.vouches),
-            producers: heard.unwrap_or_default(),
+        let observed = self.owner.clock_check.map(|it| it.heard);
+        let witnesses = ClockEvidence {
+            kernel: std::mem::take(&mut self.lifecycle.kernel_clock.is_synced),
+            producers: observed.unwrap_or_default(),
             peers: false,
         };
-        let news = clock.judge(self.turn.now, &witnesses);
+        let event = clock.check(self.turn.now, &witnesses);
         let time = clock.read(self.turn.now);
-        self.owner.clock_inquiry = clock.inquiry();
-        if let Some(ClockNews::Believed { .. }) = news {
-            // The other shards hear it from the metadata.
+        self.owner.clock_check = clock.sampler();
+        if let Some(ClockEvent::Believed { .. }) = event {
+            // The other shards get the new time through the metadata.
             self.propose_clock(self.turn.now.wall);
         }
-        self.tell_clock_news(news);
-        if self.life.ticks.is_multiple_of(NOTE_TICKS) {
-            self.note_retention_clock();
-            let in_doubt = self.owner.clock_inquiry.is_some();
-            self.life.kernel_clock.is_asked = in_doubt && self.controller.is_some();
+        self.log_clock_event(event);
+        if self.lifecycle.ticks.is_multiple_of(CLOCK_SAVE_TICKS) {
+            self.save_retention_clock();
+            let in_doubt = self.owner.clock_check.is_some();
+            self.lifecycle.kernel_clock.must_query = in_doubt && self.controller.is_some();
         }
         Some(time)
     }
 
-    /// The metadata has a new reading of the retention clock.
+    /// Applies a retention clock value from the metadata.
     pub(super) fn retention_clock_noted(&mut self, at: WallMs) {
         if let Some(clock) = &mut self.owner.retention {
-            let news = clock.noted(at, self.turn.now);
-            if news.is_some() {
-                self.owner.clock_inquiry = None;
+            let event = clock.noted(at, self.turn.now);
+            if event.is_some() {
+                self.owner.clock_check = None;
             }
-            self.tell_clock_news(news);
+            self.log_clock_event(event);
         }
     }
 
-    /// Shard 0 speaks for all, which go by the same clock.
-    fn tell_clock_news(&self, news: Option<ClockNews>) {
-        match news.filter(|_| self.controller.is_some()) {
-            Some(ClockNews::Believed { ahead_ms, because }) => tracing::info!(
+    /// Logs a wall clock jump. Only shard 0 logs, since all shards share the clock.
+    fn log_clock_event(&self, event: Option<ClockEvent>) {
+        match event.filter(|_| self.controller.is_some()) {
+            Some(ClockEvent::Believed { ahead_ms, because }) => tracing::info!(
                 ahead_ms,
                 because,
-                "the system clock is elsewhere than the time that has passed explains, and is \
-                 believed: retention goes by it"
+                "the system clock jumped, and the new time is accepted for retention"
             ),
-            Some(ClockNews::Jumped { ahead_ms }) => tracing::warn!(
+            Some(ClockEvent::Jumped { ahead_ms }) => tracing::warn!(
                 ahead_ms,
-                "the system clock jumped forward, and nothing vouches for it: retention ignores \
-                 the jump until the kernel calls the clock synchronised (see `timedatectl`) or \
-                 producers write with times near it; if the time is right, stop the broker and \
-                 run `thalweg doctor --accept-clock`"
+                "the system clock jumped forward, and the new time is unconfirmed: retention \
+                 ignores the jump until the kernel calls the clock synchronised (see \
+                 `timedatectl`) or producers write with times near it; if the time is right, stop \
+                 the broker and run `thalweg doctor --accept-clock`"
             ),
             None => {}
         }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_takes_as_long_as_is_set_and_no_tick_checks_all_of_very_many() {
+    fn a_retention_pass_meets_its_interval_within_the_per_tick_limit() {
         for (partitions, round_ms, expected) in [
             (10, 300_000, 64),
             (140_000, 300_000, 2_334),

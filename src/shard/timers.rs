@@ -11,8 +11,7 @@ use crate::runtime::ConnectionId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// What a timer is for. Timers are not cancelled: the handler checks whether there is still
-/// something to do.
+/// The kind of a timer. Timers are never cancelled; the handler checks whether work remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
     /// The `max_wait_ms` of a fetch is over.
@@ -27,19 +26,19 @@ pub enum Timer {
     Groups,
     /// Reads the next slice of `__consumer_offsets`.
     GroupLoad,
-    /// Markers may have to be sent again, or a transaction may be over its time.
+    /// Markers may need a retry, or a transaction may have timed out.
     Transactions,
     /// Reads the next slice of `__transaction_state`.
     TransactionLoad,
-    /// A member of a share group may have been silent for too long.
+    /// A share group member's session may have timed out.
     ShareGroups,
     /// Reads the next slice of `__share_group_state`.
     ShareLoad,
-    /// Locks of share groups may have ended.
-    Lending,
+    /// Acquisition locks of share groups may have expired.
+    ShareLocks,
     /// Periodic work: retention, cleaning, expiry of producers.
     Tick,
-    /// Links to other nodes: dials, silence, who is in sync.
+    /// Periodic cluster work: dials, peer timeouts and ISR checks.
     Peers,
     /// Shutdown no longer waits for outstanding replies.
     StopDeadline,
@@ -66,7 +65,7 @@ impl Timers {
         self.heap.pop().map(|Reverse((_, timer))| timer)
     }
 
-    /// When the next timer is due.
+    /// Returns when the next timer is due.
     pub fn next(&self) -> Option<Ticks> {
         self.heap.peek().map(|Reverse((at, _))| *at)
     }

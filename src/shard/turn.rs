@@ -1,4 +1,4 @@
-//! What every sub-room may use while the shard handles an event: the time, and what it wants done.
+//! The context shared by a shard's components while it handles an event: the time and the outputs.
 
 use crate::base::random::Random;
 use crate::base::{Now, ShardId};
@@ -7,12 +7,12 @@ use crate::runtime::Errand;
 use super::message::{Message, Outbox};
 use super::timers::{Timers, Token};
 
-/// Handed to each sub-room that decides something. There is one for all turns of a shard: timers
-/// and tokens go on.
+/// The event loop context passed to a shard's components. One instance lasts for all turns, so
+/// timers and tokens persist.
 pub struct Turn {
-    /// This shard.
-    pub own: ShardId,
-    /// All others, in order.
+    /// The id of this shard.
+    pub shard_id: ShardId,
+    /// The ids of all other shards, in order.
     pub others: Vec<ShardId>,
     /// The time of the current event.
     pub now: Now,
@@ -20,28 +20,32 @@ pub struct Turn {
     pub random: Random,
     /// Messages that were not dispatched yet, to any shard.
     pub outbox: Outbox,
-    /// Messages to other shards, which leave when the turn ends.
+    /// Messages to other shards, sent at the end of the turn.
     pub mesh_outbox: Vec<(ShardId, Message)>,
-    /// Work for another thread, which leaves when the turn ends.
+    /// Work for another thread, submitted at the end of the turn.
     pub errands: Vec<Errand<Message>>,
-    /// The same that nobody waits for.
+    /// Background work for another thread, which no request waits for.
     pub chores: Vec<Errand<Message>>,
     last_token: u64,
 }
 
-/// Tokens also identify requests to other nodes, which may answer those of an earlier process of
-/// this node over the new link. So each process begins at another token: a millisecond has 2^20 of
-/// them, and the result is below 2^47, as tokens must stay below 2^48.
+/// Derives the first token from the wall clock. Tokens also identify peer requests, and a peer may
+/// respond to a previous incarnation over the new link. Each millisecond has 2^20 tokens, and the
+/// result is below 2^47 because tokens must stay below 2^48.
 fn first_token(now: Now) -> u64 {
     (now.wall.0.unsigned_abs() % (1 << 27)) << 20
 }
 
 impl Turn {
-    /// `shards`: all of them.
-    pub fn new(own: ShardId, shards: &[ShardId], now: Now, random: Random) -> Self {
+    /// Creates the context of `shard_id`. `shards` lists all shards, including this one.
+    pub fn new(shard_id: ShardId, shards: &[ShardId], now: Now, random: Random) -> Self {
         Self {
-            own,
-            others: shards.iter().copied().filter(|id| *id != own).collect(),
+            shard_id,
+            others: shards
+                .iter()
+                .copied()
+                .filter(|id| *id != shard_id)
+                .collect(),
             now,
             timers: Timers::default(),
             random,
@@ -54,18 +58,18 @@ impl Turn {
     }
 
     /// Sends a message. One to this shard itself is handled before the current event ends.
-    pub fn tell(&mut self, shard: ShardId, message: Message) {
+    pub fn send(&mut self, shard: ShardId, message: Message) {
         self.outbox.push_back((shard, message));
     }
 
     /// Sends a message to every other shard.
-    pub fn tell_others(&mut self, message: impl Fn() -> Message) {
+    pub fn broadcast(&mut self, message: impl Fn() -> Message) {
         for shard in &self.others {
             self.outbox.push_back((*shard, message()));
         }
     }
 
-    /// A token for the next message.
+    /// Returns a new unique token.
     pub fn next_token(&mut self) -> Token {
         self.last_token += 1;
         Token(self.last_token)

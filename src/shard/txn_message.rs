@@ -9,43 +9,45 @@ use crate::journal::StreamId;
 use crate::log::LeaderEpoch;
 use crate::txn;
 
-use super::message::Place;
+use super::message::PartIndex;
 use super::timers::Token;
 
 #[derive(Debug)]
 pub enum TxnMessage {
-    /// To a coordinator: a request about a transactional id in this partition of
-    /// `__transaction_state`.
+    /// A request to the transaction coordinator of this `__transaction_state` partition.
     Ask {
         token: Token,
-        place: Place,
+        place: PartIndex,
         partition: u32,
-        ask: Box<txn::Ask>,
-        /// From a partition's leader: the newest partition that the request is about.
+        ask: Box<txn::TxnRequest>,
+        /// The most recently created partition in the request, if a partition leader sent it.
         newest: Option<StreamId>,
     },
-    /// Its reply.
+    /// The coordinator's response.
     Answer {
         token: Token,
-        place: Place,
-        answer: Box<txn::Answer>,
+        place: PartIndex,
+        answer: Box<txn::TxnResponse>,
     },
-    /// To the sender itself, which knows where coordinators are: send this request of a partition's
-    /// leader. `Answer` follows.
+    /// Routes a partition leader's verification request to the coordinator. A shard sends this to
+    /// itself; `Answer` follows.
     Verify {
         token: Token,
-        ask: Box<txn::Ask>,
+        ask: Box<txn::TxnRequest>,
         newest: StreamId,
     },
-    /// To the sender itself, which knows where partitions are led: write this marker.
-    Mark { token: Token, mark: Box<txn::Mark> },
-    /// To shard 0: send this request to a node that lacks the sender's shard.
+    /// Routes a transaction marker to its partition leader. A shard sends this to itself.
+    Mark {
+        token: Token,
+        mark: Box<txn::TxnMarker>,
+    },
+    /// Relays a request through shard 0 to a node that lacks the sender's shard.
     Relay {
         token: Token,
         to: NodeId,
         frame: Bytes,
     },
-    /// Its reply.
+    /// The response to `Relay`.
     Relayed { token: Token, reply: PeerReply },
 }
 
@@ -55,26 +57,26 @@ pub enum PeerReply {
     Marked {
         is_done: bool,
     },
-    /// With the code of `Doubt::encode`.
+    /// The verification result, encoded by `Doubt::encode`.
     Verified(u8),
     /// There was no link, or it was lost before the response.
     Unreachable,
 }
 
-/// What a coordinator has to know to verify a batch.
+/// The information that a transaction coordinator needs to verify a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionOf {
     pub id: Arc<str>,
     /// The topic's name and the partition.
     pub place: (Arc<str>, i32),
-    /// The partition becomes part of the transaction if it is not yet: newer clients leave that to
-    /// the broker (KIP-890).
+    /// Whether to add the partition to the transaction implicitly, as newer clients expect
+    /// (KIP-890).
     pub joins: bool,
     pub verification: Verification,
 }
 
-/// How far the verification of a batch has come. It holds only within the partition's leader epoch
-/// at the time of the request, and until the producer's next marker there.
+/// The verification state of a batch. It is valid only for the leader epoch of the request, and
+/// until the producer's next marker in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verification {
     Needed,

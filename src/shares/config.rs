@@ -1,8 +1,8 @@
-//! What an operator may set, under Kafka's names.
+//! Share group configuration.
 
 use crate::base::Span;
 
-/// The topic that holds how far each share group has come.
+/// The topic that stores share partition state.
 pub const SHARES_TOPIC: &str = "__share_group_state";
 
 /// Settings of share groups.
@@ -22,9 +22,9 @@ pub struct ShareConfig {
     pub deliveries_max: i16,
     /// `group.share.partition.max.record.locks`
     pub in_flight_max: i64,
-    /// Records that are given up become dead letters (KIP-1191).
+    /// Whether rejected and exhausted records go to a dead-letter topic (KIP-1191).
     pub has_dead_letters: bool,
-    /// Members may keep records for longer.
+    /// Whether members may renew acquisition locks.
     pub may_renew: bool,
 }
 

@@ -5,30 +5,31 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
-use super::ask::ShareError;
-use super::ask::{
-    Answer, Ask, Beat, Beaten, Caller, Described, GroupId, GroupState, Listed, Place, Reached,
-};
 use super::config::ShareConfig;
 use super::members::{Members, Topics};
 use super::partition::{MemberId, Saved};
-use super::records::{Kept, Record, decode, decode_key};
+use super::records::{Record, ShareSnapshot, decode, decode_key};
+use super::request::ShareError;
+use super::request::{
+    Caller, Described, GroupId, GroupState, HeartbeatResult, Listed, ShareHeartbeat, ShareProgress,
+    ShareRequest, ShareResponse, TopicIdPartition,
+};
 use crate::base::limits::{GROUP_BATCH_BYTES, SHARERS_BYTES};
 use crate::base::{ByName, Now, Ticks};
 
-/// About the memory that a group takes without members.
+/// Estimated memory of a group, excluding members.
 const GROUP_BYTES: usize = 256;
 
 /// An upper bound of the size of a record without runs, not counting the group's id.
 const INITIAL_RECORD_BYTES: usize = 128;
 
 /// The start offset of a share partition whose leader is to apply `share.auto.offset.reset`.
-const UNDECIDED: i64 = -1;
+const UNINITIALIZED: i64 = -1;
 
-/// Where the record stands that says no more than that a group is there.
-const ITSELF: Place = (uuid::Uuid::nil(), -1);
+/// The pseudo-partition whose record only marks that the group exists.
+const GROUP_KEY: TopicIdPartition = (uuid::Uuid::nil(), -1);
 
-/// Names a write until it has ended.
+/// The identifier of an in-flight write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub u64);
 
@@ -40,22 +41,22 @@ pub struct Write {
     pub records: Vec<Record>,
 }
 
-/// What is to be done now.
+/// The output of an operation: records to append and responses to send.
 #[derive(Debug, Default)]
 pub struct Effects {
     pub writes: Vec<Write>,
-    pub answers: Vec<(Caller, Answer)>,
+    pub answers: Vec<(Caller, ShareResponse)>,
 }
 
-/// The coordinator of one shard.
+/// The share coordinator of one shard.
 #[derive(Debug)]
 pub struct ShareGroups {
     config: ByName<ShareConfig>,
     groups: BTreeMap<GroupId, Group>,
-    /// Partitions of `__share_group_state`, and whether each has been read.
-    shelves: BTreeMap<u32, bool>,
-    /// Answers that wait for their records to be durable.
-    writes: BTreeMap<WriteId, (Caller, Answer)>,
+    /// The partitions of `__share_group_state` led here, and whether each is loaded.
+    hosted: BTreeMap<u32, bool>,
+    /// Responses that are waiting for their records to be durable.
+    writes: BTreeMap<WriteId, (Caller, ShareResponse)>,
     last_write: u64,
 }
 
@@ -63,9 +64,9 @@ pub struct ShareGroups {
 struct Group {
     partition: u32,
     members: Members,
-    places: BTreeMap<Place, Kept>,
-    /// It had a member, and was not deleted since: it is there without members, too.
-    is_kept: bool,
+    states: BTreeMap<TopicIdPartition, ShareSnapshot>,
+    /// Whether the group was created and not deleted, so that it exists even when empty.
+    exists: bool,
 }
 
 impl ShareGroups {
@@ -73,67 +74,71 @@ impl ShareGroups {
         Self {
             config: ByName::new(config),
             groups: BTreeMap::new(),
-            shelves: BTreeMap::new(),
+            hosted: BTreeMap::new(),
             writes: BTreeMap::new(),
             last_write: 0,
         }
     }
 
-    /// What is set for one group from now on; None: nothing. Members learn of it with their next
-    /// heartbeats.
-    pub fn configure(&mut self, group: &GroupId, own: Option<ShareConfig>) {
-        self.config.set(group, own);
+    /// Sets or clears a group's config overrides. They apply from each member's next heartbeat.
+    pub fn configure(&mut self, group: &GroupId, overrides: Option<ShareConfig>) {
+        self.config.set(group, overrides);
     }
 
-    /// Answers a question about a group of this partition, now or once its records are durable.
-    pub fn ask(
+    /// Handles a request for a group of `partition`. Responds once any records are durable.
+    pub fn handle(
         &mut self,
         caller: Caller,
         partition: u32,
-        ask: Ask,
+        request: ShareRequest,
         topics: Topics<'_>,
         now: Now,
         out: &mut Effects,
     ) {
-        if let Err(error) = self.check(partition, &ask) {
-            return out.answers.push((caller, ask.refused(error)));
+        if let Err(error) = self.check(partition, &request) {
+            return out.answers.push((caller, request.refused(error)));
         }
-        let answer = match ask {
-            Ask::Beat(beat) => return self.beat((caller, partition), beat, topics, now, out),
-            Ask::Describe { group } => {
+        let response = match request {
+            ShareRequest::Beat(heartbeat) => {
+                return self.heartbeat((caller, partition), heartbeat, topics, now, out);
+            }
+            ShareRequest::Describe { group } => {
                 let found = self.groups.get(&group).ok_or(ShareError::GroupNotFound);
-                Answer::Described(found.map(Group::described))
+                ShareResponse::Described(found.map(Group::described))
             }
-            Ask::Offsets { group, counts } => {
+            ShareRequest::Offsets { group, counts } => {
                 let found = self.groups.get(&group);
-                let places = found.into_iter().flat_map(|group| &group.places);
-                let reached = |(place, kept): (&Place, &Kept)| {
-                    let done = counts.then(|| kept.saved.done());
-                    Reached(*place, kept.saved.start, kept.leader_epoch, done)
+                let states = found.into_iter().flat_map(|group| &group.states);
+                let reached = |(key, snapshot): (&TopicIdPartition, &ShareSnapshot)| {
+                    let done = counts.then(|| snapshot.saved.done());
+                    ShareProgress(*key, snapshot.saved.start, snapshot.leader_epoch, done)
                 };
-                Answer::Offsets(Ok(places.map(reached).collect()))
+                ShareResponse::Offsets(Ok(states.map(reached).collect()))
             }
-            Ask::List => {
+            ShareRequest::List => {
                 let listed = |(id, group): (&GroupId, &Group)| Listed {
                     group: id.clone(),
                     state: group.state(),
                 };
-                Answer::Listed(Ok(self.groups.iter().map(listed).collect()))
+                ShareResponse::Listed(Ok(self.groups.iter().map(listed).collect()))
             }
-            Ask::Read { .. } | Ask::Write { .. } | Ask::Reset { .. } | Ask::Delete { .. } => {
-                return self.change(caller, partition, ask, now, out);
+            ShareRequest::Read { .. }
+            | ShareRequest::Write { .. }
+            | ShareRequest::Reset { .. }
+            | ShareRequest::Delete { .. } => {
+                return self.change(caller, partition, request, now, out);
             }
         };
-        out.answers.push((caller, answer));
+        out.answers.push((caller, response));
     }
 
-    /// Whether the question may be asked here and now.
-    fn check(&self, partition: u32, ask: &Ask) -> Result<(), ShareError> {
-        let Some(group) = ask.group() else {
-            let is_loaded = self.shelves.values().all(|is_loaded| *is_loaded);
+    /// Checks the group id, and that the request's partition is led here and loaded.
+    fn check(&self, partition: u32, request: &ShareRequest) -> Result<(), ShareError> {
+        let Some(group) = request.group() else {
+            let is_loaded = self.hosted.values().all(|is_loaded| *is_loaded);
             return is_loaded.then_some(()).ok_or(ShareError::Loading);
         };
-        match self.shelves.get(&partition) {
+        match self.hosted.get(&partition) {
             _ if group.is_empty() => Err(ShareError::InvalidGroupId),
             None => Err(ShareError::NotCoordinator),
             Some(false) => Err(ShareError::Loading),
@@ -141,21 +146,22 @@ impl ShareGroups {
         }
     }
 
-    fn beat(
+    fn heartbeat(
         &mut self,
         (caller, partition): (Caller, u32),
-        beat: Beat,
+        heartbeat: ShareHeartbeat,
         topics: Topics<'_>,
         now: Now,
         out: &mut Effects,
     ) {
-        let (id, member) = (beat.group.clone(), beat.member.clone());
-        let was_kept = self.groups.get(&id).is_some_and(|group| group.is_kept);
-        let answer = Answer::Beaten(self.beaten(beat, partition, topics, now.ticks));
+        let (id, member) = (heartbeat.group.clone(), heartbeat.member.clone());
+        let existed = self.groups.get(&id).is_some_and(|group| group.exists);
+        let response =
+            ShareResponse::Beaten(self.apply_heartbeat(heartbeat, partition, topics, now.ticks));
         let Some(group) = self.groups.get_mut(&id) else {
-            return out.answers.push((caller, answer));
+            return out.answers.push((caller, response));
         };
-        let mut records = Vec::from_iter(group.creation_record(&id, was_kept, now));
+        let mut records = Vec::from_iter(group.creation_record(&id, existed, now));
         let initialized = group.initialize(&member, topics, now);
         records.extend(group.records(&id, initialized, now));
         // A topic may have more partitions than a batch can hold. The log keeps the order of the
@@ -167,22 +173,22 @@ impl ShareGroups {
         for batch in batches {
             self.start_write(partition, batch.to_vec(), out);
         }
-        self.write(partition, last.to_vec(), (caller, answer), out);
+        self.write(partition, last.to_vec(), (caller, response), out);
     }
 
-    /// The answer waits for the records, if there are any, to be durable.
+    /// Writes the records and responds once they are durable, or immediately if there are none.
     fn write(
         &mut self,
         partition: u32,
         records: Vec<Record>,
-        answer: (Caller, Answer),
+        response: (Caller, ShareResponse),
         out: &mut Effects,
     ) {
         if records.is_empty() {
-            return out.answers.push(answer);
+            return out.answers.push(response);
         }
         let id = self.start_write(partition, records, out);
-        self.writes.insert(id, answer);
+        self.writes.insert(id, response);
     }
 
     fn start_write(&mut self, partition: u32, records: Vec<Record>, out: &mut Effects) -> WriteId {
@@ -196,103 +202,115 @@ impl ShareGroups {
         id
     }
 
-    fn beaten(
+    fn apply_heartbeat(
         &mut self,
-        beat: Beat,
+        heartbeat: ShareHeartbeat,
         partition: u32,
         topics: Topics<'_>,
         now: Ticks,
-    ) -> Result<Beaten, ShareError> {
-        let id = beat.group.clone();
-        if beat.topics.is_some() {
+    ) -> Result<HeartbeatResult, ShareError> {
+        let id = heartbeat.group.clone();
+        if heartbeat.topics.is_some() {
             let groups = self.groups.values();
             let groups = groups.map(|group| GROUP_BYTES + group.members.bytes());
-            if groups.sum::<usize>() + beat.bytes() > SHARERS_BYTES.as_usize() {
+            if groups.sum::<usize>() + heartbeat.bytes() > SHARERS_BYTES.as_usize() {
                 return Err(ShareError::GroupIsFull);
             }
         }
         let group = self.groups.entry(id.clone()).or_default();
         group.partition = partition;
-        let result = group.members.beat(beat, topics, self.config.of(&id), now);
-        group.is_kept |= result.is_ok();
-        self.forget_if_vacant(&id);
+        let result = group
+            .members
+            .heartbeat(heartbeat, topics, self.config.of(&id), now);
+        group.exists |= result.is_ok();
+        self.remove_if_unused(&id);
         result
     }
 
-    /// What is kept changes, and the answer waits for that to be durable.
-    fn change(&mut self, caller: Caller, partition: u32, ask: Ask, now: Now, out: &mut Effects) {
-        let refusal = ask.refused(ShareError::Fenced);
-        let Some(id) = ask.group().cloned() else {
+    /// Handles a request that changes persistent state, responding once the change is durable.
+    fn change(
+        &mut self,
+        caller: Caller,
+        partition: u32,
+        request: ShareRequest,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let refusal = request.refused(ShareError::Fenced);
+        let Some(id) = request.group().cloned() else {
             return;
         };
         let group = self.groups.entry(id.clone()).or_default();
         group.partition = partition;
-        let was_kept = group.is_kept;
-        let changed = match ask {
-            Ask::Read {
-                place,
+        let existed = group.exists;
+        let changed = match request {
+            ShareRequest::Read {
+                place: key,
                 leader_epoch,
                 ..
-            } => group.read(place, leader_epoch, now),
-            Ask::Write {
-                place,
+            } => group.read(key, leader_epoch, now),
+            ShareRequest::Write {
+                place: key,
                 leader_epoch,
                 state_epoch,
                 saved,
                 ..
-            } => group.write(place, (leader_epoch, state_epoch), saved),
-            Ask::Reset { offsets, .. } => group.reset(&offsets, now),
-            Ask::Delete { topics, .. } => group.delete(topics.as_deref()),
+            } => group.write(key, (leader_epoch, state_epoch), saved),
+            ShareRequest::Reset { offsets, .. } => group.reset(&offsets, now),
+            ShareRequest::Delete { topics, .. } => group.delete(topics.as_deref()),
             _ => return,
         };
         match changed {
-            Ok((places, answer)) => {
-                let mut records = Vec::from_iter(group.creation_record(&id, was_kept, now));
-                records.extend(group.records(&id, places, now));
-                self.write(partition, records, (caller, answer), out);
+            Ok((keys, response)) => {
+                let mut records = Vec::from_iter(group.creation_record(&id, existed, now));
+                records.extend(group.records(&id, keys, now));
+                self.write(partition, records, (caller, response), out);
             }
             Err(error) => out.answers.push((caller, refusal.failed(error))),
         }
-        self.forget_if_vacant(&id);
+        self.remove_if_unused(&id);
     }
 
-    /// The records are durable, or were not written.
+    /// Completes a write and sends the response that was waiting for it.
     pub fn written(&mut self, write: WriteId, result: Result<(), ShareError>, out: &mut Effects) {
-        if let Some((caller, answer)) = self.writes.remove(&write) {
-            let answer = match result {
-                Ok(()) => answer,
-                // What is in memory is ahead of the log. Whoever asked asks again.
-                Err(error) => answer.failed(error),
+        if let Some((caller, response)) = self.writes.remove(&write) {
+            let response = match result {
+                Ok(()) => response,
+                // The in-memory state is now ahead of the log. The caller retries.
+                Err(error) => response.failed(error),
             };
-            out.answers.push((caller, answer));
+            out.answers.push((caller, response));
         }
     }
 
-    /// A topic was deleted: what was kept of its partitions goes, too.
+    /// Deletes the share partition state of a deleted topic.
     pub fn topic_deleted(&mut self, topic: uuid::Uuid, out: &mut Effects) {
-        let mut gone: BTreeMap<u32, Vec<Record>> = BTreeMap::new();
+        let mut tombstones: BTreeMap<u32, Vec<Record>> = BTreeMap::new();
         for (id, group) in &mut self.groups {
-            let places = group.places.extract_if(.., |place, _| place.0 == topic);
-            let records = places.map(|(place, _)| Record::of(id, place, None));
-            gone.entry(group.partition).or_default().extend(records);
+            let states = group.states.extract_if(.., |key, _| key.0 == topic);
+            let records = states.map(|(key, _)| Record::of(id, key, None));
+            tombstones
+                .entry(group.partition)
+                .or_default()
+                .extend(records);
         }
-        self.groups.retain(|_, group| !group.is_vacant());
-        for (partition, records) in gone.into_iter().filter(|(_, it)| !it.is_empty()) {
+        self.groups.retain(|_, group| !group.is_unused());
+        for (partition, records) in tombstones.into_iter().filter(|(_, it)| !it.is_empty()) {
             self.start_write(partition, records, out);
         }
     }
 
-    fn forget_if_vacant(&mut self, id: &GroupId) {
-        if self.groups.get(id).is_some_and(Group::is_vacant) {
+    fn remove_if_unused(&mut self, id: &GroupId) {
+        if self.groups.get(id).is_some_and(Group::is_unused) {
             self.groups.remove(id);
         }
     }
 
-    /// Ends sessions.
+    /// Removes members whose sessions have expired.
     pub fn wake(&mut self, now: Ticks) {
         self.groups.retain(|_, group| {
             group.members.expire(now);
-            !group.is_vacant()
+            !group.is_unused()
         });
     }
 
@@ -301,66 +319,66 @@ impl ShareGroups {
         groups.filter_map(|group| group.members.next_expiry()).min()
     }
 
-    /// This partition is here from now on. Questions about its groups are refused until `loaded`.
+    /// Starts loading a partition. Requests for its groups are rejected until `loaded` is called.
     pub fn open(&mut self, partition: u32) {
-        self.shelves.insert(partition, false);
+        self.hosted.insert(partition, false);
     }
 
-    /// Another node leads this partition.
+    /// Unloads the groups of a partition that moved to another node.
     pub fn close(&mut self, partition: u32) {
-        self.shelves.remove(&partition);
+        self.hosted.remove(&partition);
         self.groups.retain(|_, group| group.partition != partition);
     }
 
-    /// One record of the partition's log, in order. False: it can not be read, and is passed over.
+    /// Replays the next record of the log. Returns false if it cannot be decoded and was skipped.
     pub fn replay(&mut self, partition: u32, key: &[u8], value: Option<Bytes>) -> bool {
-        let Some((id, place)) = decode_key(key) else {
+        let Some((id, key)) = decode_key(key) else {
             return false;
         };
-        let kept = match value.as_deref().map(decode) {
+        let snapshot = match value.as_deref().map(decode) {
             Some(None) => return false,
-            Some(Some(kept)) => Some(kept),
+            Some(Some(snapshot)) => Some(snapshot),
             None => None,
         };
         let group = self.groups.entry(id.clone()).or_default();
         group.partition = partition;
-        match kept {
-            kept if place == ITSELF => group.is_kept = kept.is_some(),
-            Some(kept) => drop(group.places.insert(place, kept)),
-            None => drop(group.places.remove(&place)),
+        match snapshot {
+            snapshot if key == GROUP_KEY => group.exists = snapshot.is_some(),
+            Some(snapshot) => drop(group.states.insert(key, snapshot)),
+            None => drop(group.states.remove(&key)),
         };
-        self.forget_if_vacant(&id);
+        self.remove_if_unused(&id);
         true
     }
 
-    /// The partition's log has been read to its end.
+    /// Finishes loading a partition, so that its groups can be served.
     pub fn loaded(&mut self, partition: u32) {
-        if let Some(is_loaded) = self.shelves.get_mut(&partition) {
+        if let Some(is_loaded) = self.hosted.get_mut(&partition) {
             *is_loaded = true;
         }
-        // Those that were deleted have left nothing.
+        // A group with state exists, because deletion leaves none behind.
         let all = self.groups.values_mut();
-        let own = all.filter(|group| group.partition == partition);
-        own.for_each(|group| group.is_kept |= !group.places.is_empty());
+        let loaded = all.filter(|group| group.partition == partition);
+        loaded.for_each(|group| group.exists |= !group.states.is_empty());
     }
 }
 
-/// The places whose records are to be written, and the answer after that.
-type Changed = Result<(Vec<Place>, Answer), ShareError>;
+/// The share partitions to persist, and the response to send afterwards.
+type Changed = Result<(Vec<TopicIdPartition>, ShareResponse), ShareError>;
 
 impl Group {
-    fn is_vacant(&self) -> bool {
-        self.members.is_empty() && self.places.is_empty() && !self.is_kept
+    fn is_unused(&self) -> bool {
+        self.members.is_empty() && self.states.is_empty() && !self.exists
     }
 
-    /// The record by which a new group exists after a restart, whether it has offsets or not. None
+    /// Returns the record that lets a new group survive a restart even without offsets, or `None`
     /// if the group is not new.
-    fn creation_record(&self, id: &GroupId, was_kept: bool, now: Now) -> Option<Record> {
-        let kept = Kept {
+    fn creation_record(&self, id: &GroupId, existed: bool, now: Now) -> Option<Record> {
+        let snapshot = ShareSnapshot {
             since: now.wall,
-            ..Kept::default()
+            ..ShareSnapshot::default()
         };
-        (self.is_kept && !was_kept).then(|| Record::of(id, ITSELF, Some((&kept, now.wall))))
+        (self.exists && !existed).then(|| Record::of(id, GROUP_KEY, Some((&snapshot, now.wall))))
     }
 
     fn state(&self) -> GroupState {
@@ -378,117 +396,126 @@ impl Group {
         }
     }
 
-    /// The records that persist the current state of these share partitions.
-    fn records(&self, id: &GroupId, places: Vec<Place>, now: Now) -> Vec<Record> {
-        let record = |place| {
-            let kept = self.places.get(&place).map(|kept| (kept, now.wall));
-            Record::of(id, place, kept)
+    /// Returns the records that persist the current state of these share partitions.
+    fn records(&self, id: &GroupId, keys: Vec<TopicIdPartition>, now: Now) -> Vec<Record> {
+        let record = |key| {
+            let snapshot = self.states.get(&key).map(|snapshot| (snapshot, now.wall));
+            Record::of(id, key, snapshot)
         };
-        places.into_iter().map(record).collect()
+        keys.into_iter().map(record).collect()
     }
 
-    /// Creates the missing share partitions of the topics that a member subscribes to, and returns
-    /// them. All partitions of a topic are created at once, so that those which are added to it
-    /// later can be told from those that no member has fetched yet.
-    fn initialize(&mut self, member: &MemberId, topics: Topics<'_>, now: Now) -> Vec<Place> {
+    /// Creates and returns the missing share partitions of a member's topics. All partitions of a
+    /// topic are created at once, to distinguish partitions added later from those not yet fetched.
+    fn initialize(
+        &mut self,
+        member: &MemberId,
+        topics: Topics<'_>,
+        now: Now,
+    ) -> Vec<TopicIdPartition> {
         let mut created = Vec::new();
         let names = self.members.subscription(member).iter();
         for (topic, partitions) in names.filter_map(|name| topics(name)) {
             let initial = self.initial_state(topic, now);
-            for place in (0..partitions as i32).map(|index| (topic, index)) {
-                if let Entry::Vacant(entry) = self.places.entry(place) {
+            for key in (0..partitions as i32).map(|index| (topic, index)) {
+                if let Entry::Vacant(entry) = self.states.entry(key) {
                     entry.insert(initial.clone());
-                    created.push(place);
+                    created.push(key);
                 }
             }
         }
         created
     }
 
-    /// The state of a new share partition of `topic`. `share.auto.offset.reset` only applies to a
-    /// topic that is new to the group. Any other partition starts at offset 0, or the records
-    /// produced to it before its first fetch would never be delivered (KAFKA-20742).
-    fn initial_state(&self, topic: uuid::Uuid, now: Now) -> Kept {
-        let mut known = self.places.range((topic, 0)..=(topic, i32::MAX));
-        Kept {
+    /// Returns the state of a new share partition of `topic`. `share.auto.offset.reset` applies
+    /// only to a topic that is new to the group. Any other partition starts at offset 0, or records
+    /// produced before its first fetch would never be delivered (KAFKA-20742).
+    fn initial_state(&self, topic: uuid::Uuid, now: Now) -> ShareSnapshot {
+        let mut known = self.states.range((topic, 0)..=(topic, i32::MAX));
+        ShareSnapshot {
             since: now.wall,
             saved: Saved {
-                start: known.next().map_or(UNDECIDED, |_| 0),
+                start: known.next().map_or(UNINITIALIZED, |_| 0),
                 runs: Vec::new(),
             },
-            ..Kept::default()
+            ..ShareSnapshot::default()
         }
     }
 
-    /// A leader begins: none before it may write any more, not after a restart of this coordinator
-    /// either.
-    fn read(&mut self, place: Place, leader_epoch: i32, now: Now) -> Changed {
-        self.is_kept = true;
+    /// Returns a share partition's state to its leader, and durably fences lower leader epochs.
+    fn read(&mut self, key: TopicIdPartition, leader_epoch: i32, now: Now) -> Changed {
+        self.exists = true;
         // The state is missing if the previous coordinator failed before it was durable.
-        let initial = self.initial_state(place.0, now);
-        let kept = self.places.entry(place).or_insert(Kept {
+        let initial = self.initial_state(key.0, now);
+        let snapshot = self.states.entry(key).or_insert(ShareSnapshot {
             number: -1,
             leader_epoch: -1,
             ..initial
         });
-        if leader_epoch < kept.leader_epoch {
+        if leader_epoch < snapshot.leader_epoch {
             return Err(ShareError::Fenced);
         }
-        let answer = Answer::Read(Ok((kept.state_epoch, kept.saved.clone())));
-        if leader_epoch == kept.leader_epoch {
-            return Ok((Vec::new(), answer));
+        let response = ShareResponse::Read(Ok((snapshot.state_epoch, snapshot.saved.clone())));
+        if leader_epoch == snapshot.leader_epoch {
+            return Ok((Vec::new(), response));
         }
-        kept.leader_epoch = leader_epoch;
-        kept.number += 1;
-        Ok((vec![place], answer))
+        snapshot.leader_epoch = leader_epoch;
+        snapshot.number += 1;
+        Ok((vec![key], response))
     }
 
-    fn write(&mut self, place: Place, (leader, state): (i32, i32), saved: Saved) -> Changed {
-        let kept = self.places.get_mut(&place).ok_or(ShareError::Fenced)?;
-        if leader != kept.leader_epoch || state != kept.state_epoch {
+    fn write(
+        &mut self,
+        key: TopicIdPartition,
+        (leader, state): (i32, i32),
+        saved: Saved,
+    ) -> Changed {
+        let snapshot = self.states.get_mut(&key).ok_or(ShareError::Fenced)?;
+        if leader != snapshot.leader_epoch || state != snapshot.state_epoch {
             return Err(ShareError::Fenced);
         }
-        kept.saved = saved;
-        kept.number += 1;
-        Ok((vec![place], Answer::Done(Ok(()))))
+        snapshot.saved = saved;
+        snapshot.number += 1;
+        Ok((vec![key], ShareResponse::Done(Ok(()))))
     }
 
-    fn reset(&mut self, offsets: &[(Place, i64)], now: Now) -> Changed {
+    fn reset(&mut self, offsets: &[(TopicIdPartition, i64)], now: Now) -> Changed {
         if !self.members.is_empty() {
             return Err(ShareError::NotEmpty);
         }
-        self.is_kept |= !offsets.is_empty();
-        for (place, start) in offsets {
-            let kept = self.places.entry(*place).or_insert_with(|| Kept {
+        self.exists |= !offsets.is_empty();
+        for (key, start) in offsets {
+            let snapshot = self.states.entry(*key).or_insert_with(|| ShareSnapshot {
                 number: -1,
                 state_epoch: -1,
                 leader_epoch: -1,
                 since: now.wall,
-                ..Kept::default()
+                ..ShareSnapshot::default()
             });
-            kept.state_epoch += 1;
-            kept.number += 1;
-            kept.saved = Saved {
+            snapshot.state_epoch += 1;
+            snapshot.number += 1;
+            snapshot.saved = Saved {
                 start: *start,
                 runs: Vec::new(),
             };
         }
-        let places = offsets.iter().map(|(place, _)| *place).collect();
-        Ok((places, Answer::Done(Ok(()))))
+        let keys = offsets.iter().map(|(key, _)| *key).collect();
+        Ok((keys, ShareResponse::Done(Ok(()))))
     }
 
     fn delete(&mut self, topics: Option<&[uuid::Uuid]>) -> Changed {
-        if self.is_vacant() {
+        if self.is_unused() {
             return Err(ShareError::GroupNotFound);
         }
         if !self.members.is_empty() {
             return Err(ShareError::NotEmpty);
         }
-        let itself = (self.is_kept && topics.is_none()).then_some(ITSELF);
-        self.is_kept &= topics.is_some();
-        let is_meant = |place: &Place| topics.is_none_or(|topics| topics.contains(&place.0));
-        let places = self.places.extract_if(.., |place, _| is_meant(place));
-        let places = places.map(|(place, _)| place).chain(itself).collect();
-        Ok((places, Answer::Done(Ok(()))))
+        let group_key = (self.exists && topics.is_none()).then_some(GROUP_KEY);
+        self.exists &= topics.is_some();
+        let is_selected =
+            |key: &TopicIdPartition| topics.is_none_or(|topics| topics.contains(&key.0));
+        let states = self.states.extract_if(.., |key, _| is_selected(key));
+        let keys = states.map(|(key, _)| key).chain(group_key).collect();
+        Ok((keys, ShareResponse::Done(Ok(()))))
     }
 }

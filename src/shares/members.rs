@@ -1,25 +1,28 @@
-//! The members of a share group: heartbeats, epochs, sessions. They live in memory: a member that
-//! is forgotten by a restart joins again, and loses nothing by it.
+//! Share group membership: heartbeats, epochs and sessions. It is not persisted: after a restart,
+//! members rejoin without losing anything.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::ask::{Assignment, Beat, Beaten, DescribedMember, JOINS, LEAVES, ShareError};
-use super::assignment::{Reading, assignment};
+use super::assignment::{Subscription, assignment};
 use super::config::ShareConfig;
 use super::partition::MemberId;
+use super::request::{
+    Assignment, DescribedMember, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, ShareError,
+    ShareHeartbeat,
+};
 use crate::base::Ticks;
 
-/// A topic's id and how many partitions it has, if there is such a topic.
+/// A lookup from a topic name to its id and partition count.
 pub type Topics<'a> = &'a dyn Fn(&str) -> Option<(Uuid, u32)>;
 
 #[derive(Debug, Default)]
 pub struct Members {
-    /// Rises with each change of what a member reads.
+    /// The group epoch, bumped whenever a member's assignment changes.
     pub epoch: i32,
-    /// In the order in which they came.
+    /// The members in join order.
     all: Vec<Member>,
 }
 
@@ -27,17 +30,17 @@ pub struct Members {
 struct Member {
     id: MemberId,
     epoch: i32,
-    /// The one before: the reply that told of the newer may have been lost.
-    epoch_before: i32,
+    /// The previous member epoch, kept in case the response with the new one was lost.
+    previous_epoch: i32,
     rack: Option<Arc<str>>,
     topics: Vec<Arc<str>>,
-    /// `Beat::bytes` when it last said what it reads.
+    /// Estimated memory, as of the last heartbeat with a subscription.
     bytes: usize,
     client_id: Arc<str>,
     client_host: Arc<str>,
     assignment: Assignment,
-    /// When it is taken for dead.
-    until: Ticks,
+    /// The time at which the session expires.
+    deadline: Ticks,
 }
 
 impl Members {
@@ -45,106 +48,110 @@ impl Members {
         self.all.is_empty()
     }
 
-    /// About the memory that they take.
+    /// Returns the estimated memory of all members.
     pub fn bytes(&self) -> usize {
         self.all.iter().map(|member| member.bytes).sum()
     }
 
-    /// The names of the topics that a member subscribes to; none if it is not a member.
+    /// Returns a member's subscribed topics, or an empty slice for an unknown member.
     pub fn subscription(&self, id: &MemberId) -> &[Arc<str>] {
         let member = self.all.iter().find(|member| member.id == *id);
         member.map_or(&[], |member| &member.topics)
     }
 
-    pub fn beat(
+    pub fn heartbeat(
         &mut self,
-        beat: Beat,
+        heartbeat: ShareHeartbeat,
         topics: Topics<'_>,
         config: &ShareConfig,
         now: Ticks,
-    ) -> Result<Beaten, ShareError> {
-        let known = self.all.iter().position(|member| member.id == beat.member);
-        if beat.epoch == LEAVES {
+    ) -> Result<HeartbeatResult, ShareError> {
+        let known = self
+            .all
+            .iter()
+            .position(|member| member.id == heartbeat.member);
+        if heartbeat.epoch == LEAVE_EPOCH {
             self.all.remove(known.ok_or(ShareError::UnknownMember)?);
-            return Ok(Beaten {
-                epoch: LEAVES,
+            return Ok(HeartbeatResult {
+                epoch: LEAVE_EPOCH,
                 interval_ms: 0,
                 assignment: None,
             });
         }
-        let place = match known {
-            Some(place) => place,
-            None if beat.epoch != JOINS => return Err(ShareError::UnknownMember),
+        let index = match known {
+            Some(index) => index,
+            None if heartbeat.epoch != JOIN_EPOCH => return Err(ShareError::UnknownMember),
             None if self.all.len() >= config.members_max => return Err(ShareError::GroupIsFull),
             None => {
-                self.all.push(Member::new(&beat));
+                self.all.push(Member::new(&heartbeat));
                 self.all.len() - 1
             }
         };
-        let member = &mut self.all[place];
-        let is_current = beat.epoch == member.epoch;
-        if !is_current && beat.epoch != JOINS && beat.epoch != member.epoch_before {
+        let member = &mut self.all[index];
+        let is_current = heartbeat.epoch == member.epoch;
+        if !is_current && heartbeat.epoch != JOIN_EPOCH && heartbeat.epoch != member.previous_epoch
+        {
             return Err(ShareError::FencedMember);
         }
-        member.until = now + config.session_timeout;
-        if beat.topics.is_some() {
-            member.bytes = beat.bytes();
+        member.deadline = now + config.session_timeout;
+        if heartbeat.topics.is_some() {
+            member.bytes = heartbeat.bytes();
         }
-        (member.client_id, member.client_host) = (beat.client_id, beat.client_host);
-        let says_all = beat.topics.is_some() || !is_current;
-        if let Some(mut topics) = beat.topics {
+        (member.client_id, member.client_host) = (heartbeat.client_id, heartbeat.client_host);
+        let is_full = heartbeat.topics.is_some() || !is_current;
+        if let Some(mut topics) = heartbeat.topics {
             topics.sort_unstable();
             topics.dedup();
             member.topics = topics;
         }
-        let is_changed = self.assign(place, topics);
-        let member = &self.all[place];
-        Ok(Beaten {
+        let is_changed = self.assign(index, topics);
+        let member = &self.all[index];
+        Ok(HeartbeatResult {
             epoch: member.epoch,
             interval_ms: config.heartbeat_interval_ms,
-            assignment: (says_all || is_changed).then(|| member.assignment.clone()),
+            assignment: (is_full || is_changed).then(|| member.assignment.clone()),
         })
     }
 
-    /// Looks what this member is to read now. True: that is something else than before.
-    fn assign(&mut self, place: usize, topics: Topics<'_>) -> bool {
-        let own = &self.all[place];
+    /// Recomputes a member's assignment. Returns true if it changed.
+    fn assign(&mut self, index: usize, topics: Topics<'_>) -> bool {
+        let assignee = &self.all[index];
         let subscribed = self.all.iter().flat_map(|member| &member.topics);
         let subscribed: BTreeSet<&Arc<str>> = subscribed.collect();
-        let readings = (0..).zip(subscribed).filter_map(|(rotation, topic)| {
-            own.topics.binary_search(topic).ok()?;
+        let subscriptions = (0..).zip(subscribed).filter_map(|(rotation, topic)| {
+            assignee.topics.binary_search(topic).ok()?;
             let (id, partitions) = topics(topic)?;
-            let reads = |member: &&Member| member.topics.binary_search(topic).is_ok();
-            Some(Reading {
+            let subscribes = |member: &&Member| member.topics.binary_search(topic).is_ok();
+            Some(Subscription {
                 topic: id,
                 partitions,
-                place: self.all[..place].iter().filter(reads).count(),
-                readers: self.all.iter().filter(reads).count(),
+                rank: self.all[..index].iter().filter(subscribes).count(),
+                subscribers: self.all.iter().filter(subscribes).count(),
                 rotation,
             })
         });
-        let new = assignment(readings);
-        let is_changed = new != own.assignment;
-        if is_changed || own.epoch == JOINS {
+        let new = assignment(subscriptions);
+        let is_changed = new != assignee.assignment;
+        if is_changed || assignee.epoch == JOIN_EPOCH {
             self.epoch += 1;
-            let own = &mut self.all[place];
-            own.assignment = new;
-            own.epoch_before = own.epoch;
-            own.epoch = self.epoch;
+            let assignee = &mut self.all[index];
+            assignee.assignment = new;
+            assignee.previous_epoch = assignee.epoch;
+            assignee.epoch = self.epoch;
         }
         is_changed
     }
 
-    /// Those who were silent for too long are gone. True: there were some.
+    /// Removes members whose sessions have expired. Returns true if there were any.
     pub fn expire(&mut self, now: Ticks) -> bool {
         let before = self.all.len();
-        self.all.retain(|member| member.until > now);
+        self.all.retain(|member| member.deadline > now);
         self.all.len() < before
     }
 
-    /// When the next is taken for dead.
+    /// Returns the earliest session deadline.
     pub fn next_expiry(&self) -> Option<Ticks> {
-        self.all.iter().map(|member| member.until).min()
+        self.all.iter().map(|member| member.deadline).min()
     }
 
     pub fn described(&self) -> Vec<DescribedMember> {
@@ -162,18 +169,18 @@ impl Members {
 }
 
 impl Member {
-    fn new(beat: &Beat) -> Self {
+    fn new(heartbeat: &ShareHeartbeat) -> Self {
         Self {
-            id: beat.member.clone(),
-            epoch: JOINS,
-            epoch_before: JOINS,
-            rack: beat.rack.clone(),
+            id: heartbeat.member.clone(),
+            epoch: JOIN_EPOCH,
+            previous_epoch: JOIN_EPOCH,
+            rack: heartbeat.rack.clone(),
             topics: Vec::new(),
             bytes: 0,
-            client_id: beat.client_id.clone(),
-            client_host: beat.client_host.clone(),
+            client_id: heartbeat.client_id.clone(),
+            client_host: heartbeat.client_host.clone(),
             assignment: Assignment::new(),
-            until: Ticks(0),
+            deadline: Ticks(0),
         }
     }
 }

@@ -1,10 +1,10 @@
-//! What an operator may set, under Kafka's names. Times in milliseconds.
+//! Transaction coordinator configuration. Times in milliseconds.
 
 /// The topic that holds transactional ids and the state of their transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// A tagged field of ours in the topic's records and in DescribeTransactions, far from those that
-/// Kafka may add: who has the transactional id, in words. Others pass over it.
+/// The tag of Thalweg's client description in `__transaction_state` and DescribeTransactions. It is
+/// far above the tags that Kafka may add, and other readers skip it.
 pub const CLIENT_TAG: u32 = 10_000;
 
 /// The coordinator's settings.

@@ -2,62 +2,62 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::ask::{Answer, Ask, Caller, Id, Place, Producer};
 use super::config::TxnConfig;
-use super::dispatch::{accepted, first, judge};
+use super::dispatch::{initial_transition, next_transition, success_response};
 use super::error::TxnError;
-use super::held_up::{HeldUp, LONG_MS};
 use super::invariants::assert_transition;
+use super::long_running::{LongTransaction, WARN_AFTER_MS};
 use super::records::Record;
-use super::transaction::{State, Transaction, Verdict};
+use super::request::{Caller, Id, Producer, TopicPartition, TxnRequest, TxnResponse};
+use super::transaction::{State, Transaction, Transition};
 use crate::base::limits::TRANSACTION_MEMORY_BYTES;
 use crate::base::{Now, Span, Ticks, WallMs, is_planted};
 
-/// How long to wait before markers that were not confirmed are sent again, and clients that wait
-/// for them are told to try again.
+/// The delay before unconfirmed markers are resent and waiting requests fail with
+/// CONCURRENT_TRANSACTIONS.
 const MARKER_WAIT: Span = Span::millis(200);
-/// How long to wait before the end of a late transaction is written again, if it could not be.
+/// The delay before a failed state write, such as an abort on timeout, is retried.
 const RETRY_WAIT: Span = Span::seconds(1);
-/// Questions about one id that wait for the end of its last transaction, or for one another: each
-/// leader of a partition may ask for newer clients.
+/// The maximum number of queued requests per transactional id. With KIP-890 clients, every
+/// partition leader may send one.
 const WAITING_MAX: usize = 64;
-/// What an id takes besides its name, and a partition of its transaction.
+/// Estimated memory of a transactional id (excluding its name) and of each partition in it.
 const ENTRY_BYTES: usize = 256;
-const PLACE_BYTES: usize = 48;
-/// Ids that a tick looks at for age.
+const PARTITION_BYTES: usize = 48;
+/// The maximum number of transactional ids checked for expiration per tick.
 const EXPIRY_PER_TICK: usize = 1_000;
 
-/// The results of a question, of a write, or of time passing.
+/// The output of handling a request, a write completion or a timer.
 #[derive(Debug, Default)]
 pub struct Effects {
-    pub answers: Vec<(Caller, Answer)>,
-    /// To be appended to `__transaction_state` in this order; `written` hears of each.
+    pub answers: Vec<(Caller, TxnResponse)>,
+    /// Batches to append to `__transaction_state` in order. Report each to `written`.
     pub writes: Vec<Write>,
-    /// To be appended to the partitions that they name; `marked` hears of each.
-    pub marks: Vec<Mark>,
-    /// To be said in the log.
-    pub held_up: Vec<HeldUp>,
+    /// Transaction markers to write. Report each to `on_marker_written`.
+    pub marks: Vec<TxnMarker>,
+    /// Long-running transactions to log.
+    pub held_up: Vec<LongTransaction>,
 }
 
 impl Effects {
-    /// Says in the log who holds up consumers.
-    pub fn tell(&self) {
-        for by in &self.held_up {
+    /// Logs a warning for each long-running or timed-out transaction.
+    pub fn log_warnings(&self) {
+        for txn in &self.held_up {
             tracing::warn!(
-                id = &*by.id,
-                client = &*by.client,
-                producer = by.producer,
-                began = %by.began(),
-                seconds = by.seconds,
-                partitions = &*by.partitions,
+                id = &*txn.id,
+                client = &*txn.client,
+                producer = txn.producer,
+                began = %txn.start_time(),
+                seconds = txn.seconds,
+                partitions = &*txn.partitions,
                 "{}",
-                by.words()
+                txn.message()
             );
         }
     }
 }
 
-/// Names one write. Given in order.
+/// A monotonically increasing identifier of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
@@ -69,57 +69,57 @@ pub struct Write {
     pub records: Vec<Record>,
 }
 
-/// The end of a transaction, to be written where the transaction wrote.
+/// A transaction marker (COMMIT or ABORT) to write to one partition of the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct TxnMarker {
     pub id: Id,
-    /// Of `__transaction_state`: its leader epoch is the coordinator's.
+    /// The `__transaction_state` partition, whose leader epoch is the coordinator epoch.
     pub partition: u32,
-    pub place: Place,
+    pub place: TopicPartition,
     pub producer: Producer,
     pub commits: bool,
 }
 
-/// A write under way: the id's next state, and who is answered then. None: the id is forgotten.
-type Open = (Id, Option<Transaction>, Option<(Caller, Answer)>);
+/// An in-flight write: the id, its next state (`None` for a tombstone), and the deferred response.
+type PendingWrite = (Id, Option<Transaction>, Option<(Caller, TxnResponse)>);
 
 /// One transactional id.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub partition: u32,
-    /// As it is on disk; None: its first record is on its way.
+    /// The durable state, or `None` while the first record is in flight.
     pub transaction: Option<Transaction>,
-    /// The write of its next state, until that is durable.
+    /// The in-flight write of the next state.
     writing: Option<WriteId>,
-    /// Partitions that have not confirmed the end of the transaction.
-    unmarked: BTreeSet<Place>,
-    waiting: VecDeque<(Caller, Ask)>,
-    alarm: Option<Ticks>,
-    /// When the transaction began of which operators were last told.
-    told: Option<WallMs>,
+    /// The partitions whose transaction marker is not yet confirmed.
+    pending_markers: BTreeSet<TopicPartition>,
+    waiting: VecDeque<(Caller, TxnRequest)>,
+    timer: Option<Ticks>,
+    /// The start time of the last transaction that was logged as long-running.
+    warned: Option<WallMs>,
 }
 
 /// One partition of `__transaction_state`.
 #[derive(Debug, Default)]
-pub(super) struct Shelf {
+pub(super) struct StatePartition {
     pub is_loaded: bool,
-    /// It has replicas on other nodes, one of which may have become its leader.
-    is_shared: bool,
+    /// Whether the partition has replicas on other nodes, one of which may have become leader.
+    is_replicated: bool,
 }
 
-/// The coordinator of one shard.
+/// The transaction coordinator of one shard.
 #[derive(Debug)]
 pub struct Transactions {
     config: TxnConfig,
     pub(super) entries: BTreeMap<Id, Entry>,
-    pub(super) shelves: BTreeMap<u32, Shelf>,
-    alarms: BTreeSet<(Ticks, Id)>,
-    writes: BTreeMap<WriteId, Open>,
-    /// Memory that the ids take, roughly.
+    pub(super) partitions: BTreeMap<u32, StatePartition>,
+    timers: BTreeSet<(Ticks, Id)>,
+    writes: BTreeMap<WriteId, PendingWrite>,
+    /// Estimated memory used by all transactional ids.
     usage: usize,
     next_write: u64,
-    /// Where the search for old ids goes on.
-    expiry_at: Id,
+    /// The id at which the expiration scan resumes.
+    expiry_cursor: Id,
 }
 
 impl Entry {
@@ -128,10 +128,10 @@ impl Entry {
             partition,
             transaction,
             writing: None,
-            unmarked: BTreeSet::new(),
+            pending_markers: BTreeSet::new(),
             waiting: VecDeque::new(),
-            alarm: None,
-            told: None,
+            timer: None,
+            warned: None,
         }
     }
 
@@ -139,11 +139,13 @@ impl Entry {
         self.writing.is_some()
     }
 
-    /// What it takes under this name.
+    /// Returns the entry's estimated memory, including its id.
     fn bytes(&self, id: &Id) -> usize {
-        let own = self.transaction.as_ref();
-        let own = own.map_or(0, |own| own.places.len() * PLACE_BYTES + own.client.len());
-        ENTRY_BYTES + 2 * id.len() + own
+        let txn = self.transaction.as_ref();
+        let txn = txn.map_or(0, |txn| {
+            txn.partitions.len() * PARTITION_BYTES + txn.client.len()
+        });
+        ENTRY_BYTES + 2 * id.len() + txn
     }
 }
 
@@ -152,99 +154,116 @@ impl Transactions {
         Self {
             config,
             entries: BTreeMap::new(),
-            shelves: BTreeMap::new(),
-            alarms: BTreeSet::new(),
+            partitions: BTreeMap::new(),
+            timers: BTreeSet::new(),
             writes: BTreeMap::new(),
             usage: 0,
             next_write: 0,
-            expiry_at: "".into(),
+            expiry_cursor: "".into(),
         }
     }
 
-    /// Answers a question about an id of this partition, now or later.
-    pub fn ask(&mut self, caller: Caller, partition: u32, ask: Ask, now: Now, out: &mut Effects) {
-        if let Err(error) = self.check(partition, &ask) {
-            return out.answers.push((caller, ask.refused(error)));
+    /// Handles a request for a transactional id of `partition`. The response may be deferred.
+    pub fn handle(
+        &mut self,
+        caller: Caller,
+        partition: u32,
+        request: TxnRequest,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        if let Err(error) = self.check(partition, &request) {
+            return out.answers.push((caller, request.refused(error)));
         }
-        let answer = match &ask {
-            Ask::Describe { id } => Answer::Described(self.described(id)),
-            Ask::List(filter) => Answer::Listed(Ok(self.listed(filter, now.wall))),
-            Ask::Begin(_) | Ask::Add { .. } | Ask::Verify { .. } | Ask::End { .. } => {
-                return self.consider(caller, partition, ask, now, out);
+        let response = match &request {
+            TxnRequest::Describe { id } => TxnResponse::Described(self.described(id)),
+            TxnRequest::List(filter) => TxnResponse::Listed(Ok(self.listed(filter, now.wall))),
+            TxnRequest::Begin(_)
+            | TxnRequest::Add { .. }
+            | TxnRequest::Verify { .. }
+            | TxnRequest::End { .. } => {
+                return self.process(caller, partition, request, now, out);
             }
         };
-        out.answers.push((caller, answer));
+        out.answers.push((caller, response));
     }
 
-    fn check(&self, partition: u32, ask: &Ask) -> Result<(), TxnError> {
-        if ask.id().is_some_and(|id| id.is_empty()) {
+    fn check(&self, partition: u32, request: &TxnRequest) -> Result<(), TxnError> {
+        if request.id().is_some_and(|id| id.is_empty()) {
             return Err(TxnError::NoId);
         }
-        if let Ask::Begin(ask) = ask
-            && !(1..=self.config.timeout_ms_max).contains(&ask.timeout_ms)
+        if let TxnRequest::Begin(request) = request
+            && !(1..=self.config.timeout_ms_max).contains(&request.timeout_ms)
         {
             return Err(TxnError::InvalidTimeout);
         }
-        let mut all = self.shelves.values();
-        let is_loaded = match ask.id() {
-            None => all.all(|shelf| shelf.is_loaded),
-            Some(_) => match self.shelves.get(&partition) {
-                Some(shelf) => shelf.is_loaded,
+        let mut all = self.partitions.values();
+        let is_loaded = match request.id() {
+            None => all.all(|hosted| hosted.is_loaded),
+            Some(_) => match self.partitions.get(&partition) {
+                Some(hosted) => hosted.is_loaded,
                 None => return Err(TxnError::NotCoordinator),
             },
         };
         is_loaded.then_some(()).ok_or(TxnError::Loading)
     }
 
-    /// Decides about an id, unless it has to wait for what was decided before.
-    fn consider(&mut self, caller: Caller, partition: u32, ask: Ask, now: Now, out: &mut Effects) {
-        let Some(id) = ask.id().cloned() else {
+    /// Applies a request to its transactional id, or queues it behind a transition in progress.
+    fn process(
+        &mut self,
+        caller: Caller,
+        partition: u32,
+        request: TxnRequest,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let Some(id) = request.id().cloned() else {
             return;
         };
-        if matches!(ask, Ask::Begin(_)) && !self.entries.contains_key(&id) {
+        if matches!(request, TxnRequest::Begin(_)) && !self.entries.contains_key(&id) {
             if self.usage >= TRANSACTION_MEMORY_BYTES.as_usize() {
-                return out.answers.push((caller, ask.refused(TxnError::Full)));
+                return out.answers.push((caller, request.refused(TxnError::Full)));
             }
-            self.keep(id.clone(), Entry::new(partition, None));
+            self.insert(id.clone(), Entry::new(partition, None));
         }
         let Some(entry) = self.entries.get_mut(&id) else {
             return self.refuse(
                 caller,
                 partition,
-                ask.refused(TxnError::InvalidMapping),
+                request.refused(TxnError::InvalidMapping),
                 out,
             );
         };
-        let verdict = match &entry.transaction {
-            _ if entry.is_writing() => Ok(Verdict::Wait),
-            Some(known) => judge(known, &ask, now.wall),
-            None => first(&ask, now.wall),
+        let transition = match &entry.transaction {
+            _ if entry.is_writing() => Ok(Transition::Wait),
+            Some(txn) => next_transition(txn, &request, now.wall),
+            None => initial_transition(&request, now.wall),
         };
-        match verdict {
-            Err(error) => self.refuse(caller, partition, ask.refused(error), out),
-            Ok(Verdict::Known) => {
-                let known = entry.transaction.as_ref();
-                let answer = known.map_or_else(
-                    || ask.refused(TxnError::InvalidMapping),
-                    |known| accepted(&ask, known),
+        match transition {
+            Err(error) => self.refuse(caller, partition, request.refused(error), out),
+            Ok(Transition::Unchanged) => {
+                let txn = entry.transaction.as_ref();
+                let response = txn.map_or_else(
+                    || request.refused(TxnError::InvalidMapping),
+                    |txn| success_response(&request, txn),
                 );
-                out.answers.push((caller, answer));
+                out.answers.push((caller, response));
             }
-            Ok(Verdict::Wait) if entry.waiting.len() >= WAITING_MAX => {
+            Ok(Transition::Wait) if entry.waiting.len() >= WAITING_MAX => {
                 out.answers
-                    .push((caller, ask.refused(TxnError::Concurrent)));
+                    .push((caller, request.refused(TxnError::Concurrent)));
             }
-            Ok(Verdict::Wait) => entry.waiting.push_back((caller, ask)),
-            Ok(Verdict::First(next)) => {
-                entry.waiting.push_front((caller, ask));
+            Ok(Transition::Wait) => entry.waiting.push_back((caller, request)),
+            Ok(Transition::AbortFirst(next)) => {
+                entry.waiting.push_front((caller, request));
                 self.write(id, Some(next), None, out);
             }
-            Ok(Verdict::Becomes(next)) => {
-                let mut answer = Some((caller, accepted(&ask, &next)));
+            Ok(Transition::To(next)) => {
+                let mut response = Some((caller, success_response(&request, &next)));
                 if is_planted("decision answered before it is flushed") {
-                    out.answers.extend(answer.take());
+                    out.answers.extend(response.take());
                 }
-                self.write(id, Some(next), answer, out);
+                self.write(id, Some(next), response, out);
             }
         }
     }
@@ -253,7 +272,7 @@ impl Transactions {
         &mut self,
         id: Id,
         next: Option<Transaction>,
-        answer: Option<(Caller, Answer)>,
+        response: Option<(Caller, TxnResponse)>,
         out: &mut Effects,
     ) {
         let Some(entry) = self.entries.get_mut(&id) else {
@@ -261,16 +280,16 @@ impl Transactions {
         };
         assert_eq!(entry.writing, None, "{id}: two writes at a time");
         assert!(
-            entry.unmarked.is_empty(),
+            entry.pending_markers.is_empty(),
             "{id}: a write while markers are missing"
         );
         assert_transition(&id, entry.transaction.as_ref(), next.as_ref());
         entry.writing = Some(WriteId(self.next_write + 1));
         let partition = entry.partition;
-        self.append(partition, (id, next, answer), out);
+        self.append(partition, (id, next, response), out);
     }
 
-    fn append(&mut self, partition: u32, open: Open, out: &mut Effects) {
+    fn append(&mut self, partition: u32, open: PendingWrite, out: &mut Effects) {
         self.next_write += 1;
         let id = WriteId(self.next_write);
         let records = vec![Record::of(&open.0, open.1.as_ref())];
@@ -285,22 +304,25 @@ impl Transactions {
     /// Sends an error that is final for a producer. A deposed coordinator would derive it from
     /// outdated state, so it is sent only after a write has been replicated, which proves that this
     /// node still leads. The write is a tombstone of the empty id, which no producer can have.
-    fn refuse(&mut self, caller: Caller, partition: u32, refusal: Answer, out: &mut Effects) {
-        match self.shelves.get(&partition).is_some_and(|it| it.is_shared) {
+    fn refuse(&mut self, caller: Caller, partition: u32, refusal: TxnResponse, out: &mut Effects) {
+        match self
+            .partitions
+            .get(&partition)
+            .is_some_and(|it| it.is_replicated)
+        {
             true => self.append(partition, ("".into(), None, Some((caller, refusal))), out),
             false => out.answers.push((caller, refusal)),
         }
     }
 
-    /// Notes whether the partition has replicas on other nodes.
-    pub fn set_shared(&mut self, partition: u32, is_shared: bool) {
-        if let Some(shelf) = self.shelves.get_mut(&partition) {
-            shelf.is_shared = is_shared;
+    /// Sets whether the partition has replicas on other nodes.
+    pub fn set_replicated(&mut self, partition: u32, is_replicated: bool) {
+        if let Some(hosted) = self.partitions.get_mut(&partition) {
+            hosted.is_replicated = is_replicated;
         }
     }
 
-    /// The write is durable, or can not be made. Called for every write, for those of one partition
-    /// in their order.
+    /// Completes a write. Must be called for every write, in order within each partition.
     pub fn written(
         &mut self,
         write: WriteId,
@@ -308,15 +330,15 @@ impl Transactions {
         now: Now,
         out: &mut Effects,
     ) {
-        let Some((id, next, answer)) = self.writes.remove(&write) else {
+        let Some((id, next, response)) = self.writes.remove(&write) else {
             return;
         };
-        if let Some((caller, answer)) = answer {
-            let answer = match result {
-                Ok(()) => answer,
-                Err(error) => answer.failed(error),
+        if let Some((caller, response)) = response {
+            let response = match result {
+                Ok(()) => response,
+                Err(error) => response.failed(error),
             };
-            out.answers.push((caller, answer));
+            out.answers.push((caller, response));
         }
         // Another node may coordinate the id by now, or the id was loaded again since the write.
         let entry = self.entries.get_mut(&id);
@@ -329,36 +351,37 @@ impl Transactions {
                 self.usage -= entry.bytes(&id);
                 entry.transaction = next;
                 self.usage += entry.bytes(&id);
-                self.carry_out(&id, now, out);
+                self.drive(&id, now, out);
             }
             Err(_) => self.set_alarm(&id, Some(now.ticks + RETRY_WAIT)),
         }
-        self.go_on(&id, now, out);
+        self.process_waiting(&id, now, out);
     }
 
-    /// Does what follows from a state: tells partitions how the transaction ends, or watches its
-    /// time.
-    pub(super) fn carry_out(&mut self, id: &Id, now: Now, out: &mut Effects) {
+    /// Acts on the durable state: sends markers if it is prepared, or schedules the timeout if
+    /// ongoing.
+    pub(super) fn drive(&mut self, id: &Id, now: Now, out: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
         let Some(transaction) = &entry.transaction else {
             return;
         };
-        let alarm = match transaction.state {
+        let timer = match transaction.state {
             State::PrepareCommit | State::PrepareAbort => {
-                entry.unmarked = transaction.places.clone();
-                return self.send_marks(id, now, out);
+                entry.pending_markers = transaction.partitions.clone();
+                return self.send_markers(id, now, out);
             }
             State::Ongoing => {
                 let mut left = transaction.left_ms(now.wall);
-                if entry.told != transaction.since {
-                    let quiet = LONG_MS - transaction.age_ms(now.wall);
-                    if quiet <= 0 && left > 0 {
-                        entry.told = transaction.since;
-                        out.held_up.push(HeldUp::by(id, transaction, now.wall));
+                if entry.warned != transaction.since {
+                    let until_warning = WARN_AFTER_MS - transaction.age_ms(now.wall);
+                    if until_warning <= 0 && left > 0 {
+                        entry.warned = transaction.since;
+                        out.held_up
+                            .push(LongTransaction::new(id, transaction, now.wall));
                     } else {
-                        left = left.min(quiet);
+                        left = left.min(until_warning);
                     }
                 }
                 let left = u64::try_from(left).unwrap_or(0);
@@ -366,11 +389,11 @@ impl Transactions {
             }
             State::Empty | State::CompleteCommit | State::CompleteAbort => None,
         };
-        self.set_alarm(id, alarm);
+        self.set_alarm(id, timer);
     }
 
-    /// Sends the markers that are missing. If none is, the end is complete.
-    fn send_marks(&mut self, id: &Id, now: Now, out: &mut Effects) {
+    /// Sends the unconfirmed transaction markers, or completes the transaction if none is left.
+    fn send_markers(&mut self, id: &Id, now: Now, out: &mut Effects) {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
@@ -380,65 +403,69 @@ impl Transactions {
         let Some(commits) = transaction.state.decision().filter(|_| !entry.is_writing()) else {
             return;
         };
-        if entry.unmarked.is_empty() {
+        if entry.pending_markers.is_empty() {
             let next = transaction.completed(now.wall);
             self.write(id.clone(), Some(next), None, out);
             return self.set_alarm(id, None);
         }
-        out.marks.extend(entry.unmarked.iter().map(|place| Mark {
-            id: id.clone(),
-            partition: entry.partition,
-            place: place.clone(),
-            producer: transaction.producer,
-            commits,
-        }));
+        out.marks
+            .extend(entry.pending_markers.iter().map(|place| TxnMarker {
+                id: id.clone(),
+                partition: entry.partition,
+                place: place.clone(),
+                producer: transaction.producer,
+                commits,
+            }));
         if is_planted("marker counted before it is written") {
-            entry.unmarked.clear();
-            return self.send_marks(id, now, out);
+            entry.pending_markers.clear();
+            return self.send_markers(id, now, out);
         }
         self.set_alarm(id, Some(now.ticks + MARKER_WAIT));
     }
 
-    /// The marker is durable, or its partition is gone.
-    pub fn marked(&mut self, mark: &Mark, now: Now, out: &mut Effects) {
-        let Some(entry) = self.entries.get_mut(&mark.id) else {
+    /// Records that a transaction marker is durable, or that its partition was deleted.
+    pub fn on_marker_written(&mut self, marker: &TxnMarker, now: Now, out: &mut Effects) {
+        let Some(entry) = self.entries.get_mut(&marker.id) else {
             return;
         };
-        let known = entry.transaction.as_ref();
-        let is_current = known.is_some_and(|known| {
-            known.producer == mark.producer && known.state.decision() == Some(mark.commits)
+        let txn = entry.transaction.as_ref();
+        let is_current = txn.is_some_and(|txn| {
+            txn.producer == marker.producer && txn.state.decision() == Some(marker.commits)
         });
-        if is_current && entry.unmarked.remove(&mark.place) && entry.unmarked.is_empty() {
-            self.send_marks(&mark.id, now, out);
+        if is_current
+            && entry.pending_markers.remove(&marker.place)
+            && entry.pending_markers.is_empty()
+        {
+            self.send_markers(&marker.id, now, out);
         }
     }
 
-    /// Asks again for those who have waited.
-    fn go_on(&mut self, id: &Id, now: Now, out: &mut Effects) {
+    /// Processes the queued requests of a transactional id until one blocks.
+    fn process_waiting(&mut self, id: &Id, now: Now, out: &mut Effects) {
         while let Some(entry) = self.entries.get_mut(id) {
-            let known = entry.transaction.as_ref();
-            let is_ending = known.is_some_and(|known| known.state.decision().is_some());
+            let txn = entry.transaction.as_ref();
+            let is_ending = txn.is_some_and(|txn| txn.state.decision().is_some());
             if entry.is_writing() || is_ending {
                 return;
             }
             let partition = entry.partition;
             match entry.waiting.pop_front() {
-                Some((caller, ask)) => self.consider(caller, partition, ask, now, out),
+                Some((caller, request)) => self.process(caller, partition, request, now, out),
                 None if entry.transaction.is_none() => {
-                    self.forget(id);
+                    self.remove(id);
                 }
                 None => return,
             }
         }
     }
 
-    pub(super) fn keep(&mut self, id: Id, entry: Entry) {
-        self.forget(&id);
+    pub(super) fn insert(&mut self, id: Id, entry: Entry) {
+        self.remove(&id);
         self.usage += entry.bytes(&id);
         self.entries.insert(id, entry);
     }
 
-    pub(super) fn forget(&mut self, id: &Id) -> Option<Entry> {
+    pub(super) fn remove(&mut self, id: &Id) -> Option<Entry> {
         self.set_alarm(id, None);
         let entry = self.entries.remove(id)?;
         self.usage -= entry.bytes(id);
@@ -449,111 +476,114 @@ impl Transactions {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
-        if let Some(before) = std::mem::replace(&mut entry.alarm, at) {
-            self.alarms.remove(&(before, id.clone()));
+        if let Some(before) = std::mem::replace(&mut entry.timer, at) {
+            self.timers.remove(&(before, id.clone()));
         }
         if let Some(at) = at {
-            self.alarms.insert((at, id.clone()));
+            self.timers.insert((at, id.clone()));
         }
     }
 
-    /// When the oldest transaction began that is not over. Each of them has an alarm.
+    /// Returns the start time of the oldest incomplete transaction. Each of those has a timer.
     pub fn oldest(&self) -> Option<WallMs> {
-        let watched = self.alarms.iter();
+        let watched = self.timers.iter();
         let watched = watched.filter_map(|(_, id)| self.entries.get(id)?.transaction.as_ref());
         let open = watched.filter(|it| it.state == State::Ongoing || it.state.decision().is_some());
         open.filter_map(|it| it.since).min()
     }
 
-    /// When `wake` has something to do.
+    /// Returns the time of the next timer, when `wake` must be called.
     pub fn wake_at(&self) -> Option<Ticks> {
-        self.alarms.first().map(|(at, _)| *at)
+        self.timers.first().map(|(at, _)| *at)
     }
 
-    /// Lets time pass: markers are sent again, transactions over their time end.
+    /// Fires due timers: resends markers and aborts transactions that timed out.
     pub fn wake(&mut self, now: Now, out: &mut Effects) {
         while self.wake_at().is_some_and(|at| at <= now.ticks) {
-            let Some((_, id)) = self.alarms.pop_first() else {
+            let Some((_, id)) = self.timers.pop_first() else {
                 return;
             };
             let Some(entry) = self.entries.get_mut(&id) else {
                 continue;
             };
-            entry.alarm = None;
+            entry.timer = None;
             let Some(transaction) = &entry.transaction else {
                 continue;
             };
             if transaction.state.decision().is_some() {
-                // They would wait for as long as a partition has no leader.
-                for (caller, ask) in entry.waiting.drain(..) {
+                // Fail queued requests, which would otherwise wait as long as a partition is
+                // leaderless.
+                for (caller, request) in entry.waiting.drain(..) {
                     out.answers
-                        .push((caller, ask.refused(TxnError::Concurrent)));
+                        .push((caller, request.refused(TxnError::Concurrent)));
                 }
-                self.send_marks(&id, now, out);
-            } else if transaction.is_overdue(now.wall) {
-                self.end_overdue(&id, now, out);
+                self.send_markers(&id, now, out);
+            } else if transaction.is_timed_out(now.wall) {
+                self.abort_timed_out(&id, now, out);
             } else {
-                self.carry_out(&id, now, out);
+                self.drive(&id, now, out);
             }
         }
     }
 
-    fn end_overdue(&mut self, id: &Id, now: Now, out: &mut Effects) {
+    fn abort_timed_out(&mut self, id: &Id, now: Now, out: &mut Effects) {
         let Some(entry) = self.entries.get(id) else {
             return;
         };
         let Some(transaction) = entry.transaction.as_ref().filter(|_| !entry.is_writing()) else {
             return self.set_alarm(id, Some(now.ticks + RETRY_WAIT));
         };
-        out.held_up.push(HeldUp::by(id, transaction, now.wall));
+        out.held_up
+            .push(LongTransaction::new(id, transaction, now.wall));
         let next = transaction.aborted_by_coordinator(now.wall);
         self.write(id.clone(), Some(next), None, out);
     }
 
-    /// Forgets ids that nobody has used for long, a part at a time. `wall` is a clock that can not
-    /// be pushed forward.
+    /// Expires unused ids incrementally. `wall` must come from a clock that cannot jump forward.
     pub fn tick(&mut self, wall: WallMs, out: &mut Effects) {
-        let from = std::mem::replace(&mut self.expiry_at, "".into());
+        let from = std::mem::replace(&mut self.expiry_cursor, "".into());
         let mut rest = self.entries.range(from..);
-        let mut over = Vec::new();
+        let mut expired = Vec::new();
         for (id, entry) in rest.by_ref().take(EXPIRY_PER_TICK) {
-            let idle = entry.transaction.as_ref().filter(|known| {
-                !entry.is_writing()
-                    && known.state != State::Ongoing
-                    && known.state.decision().is_none()
+            let idle = entry.transaction.as_ref().filter(|txn| {
+                !entry.is_writing() && txn.state != State::Ongoing && txn.state.decision().is_none()
             });
-            let is_loaded = |partition| self.shelves.get(partition).is_some_and(|it| it.is_loaded);
-            if idle.is_some_and(|known| self.is_over(known, wall)) && is_loaded(&entry.partition) {
-                over.push(id.clone());
+            let is_loaded = |partition| {
+                self.partitions
+                    .get(partition)
+                    .is_some_and(|it| it.is_loaded)
+            };
+            if idle.is_some_and(|txn| self.is_expired(txn, wall)) && is_loaded(&entry.partition) {
+                expired.push(id.clone());
             }
         }
         if let Some((next, _)) = rest.next() {
-            self.expiry_at = next.clone();
+            self.expiry_cursor = next.clone();
         }
-        for id in over {
+        for id in expired {
             self.write(id, None, None, out);
         }
     }
 
-    fn is_over(&self, known: &Transaction, wall: WallMs) -> bool {
-        wall.0.saturating_sub(known.updated.0) >= self.config.expiration_ms
+    fn is_expired(&self, txn: &Transaction, wall: WallMs) -> bool {
+        wall.0.saturating_sub(txn.updated.0) >= self.config.expiration_ms
     }
 
-    /// Another node coordinates the ids of this partition, or the broker stops: who waits is told
-    /// to look for it.
+    /// Unloads a partition on leader change or shutdown. Queued requests fail with NOT_COORDINATOR.
     pub fn close(&mut self, partition: u32, out: &mut Effects) {
-        let own = self
+        let ids = self
             .entries
             .iter()
             .filter(|(_, it)| it.partition == partition);
-        let own: Vec<Id> = own.map(|(id, _)| id.clone()).collect();
-        for id in own {
-            if let Some(entry) = self.forget(&id) {
-                let refused =
-                    |(caller, ask): (Caller, Ask)| (caller, ask.refused(TxnError::NotCoordinator));
+        let ids: Vec<Id> = ids.map(|(id, _)| id.clone()).collect();
+        for id in ids {
+            if let Some(entry) = self.remove(&id) {
+                let refused = |(caller, request): (Caller, TxnRequest)| {
+                    (caller, request.refused(TxnError::NotCoordinator))
+                };
                 out.answers.extend(entry.waiting.into_iter().map(refused));
             }
         }
-        self.shelves.remove(&partition);
+        self.partitions.remove(&partition);
     }
 }

@@ -1,45 +1,52 @@
-//! Applies the rule of `Transaction` that belongs to a request, and builds the response.
+//! Dispatches a request to its `Transaction` state transition, and builds the response.
 
-use super::ask::{Answer, Ask, Then};
 use super::error::TxnError;
-use super::transaction::{Transaction, Verdict};
+use super::request::{EpochPolicy, TxnRequest, TxnResponse};
+use super::transaction::{Transaction, Transition};
 use crate::base::WallMs;
 
-/// What an id without any record becomes.
-pub(super) fn first(ask: &Ask, now: WallMs) -> Result<Verdict, TxnError> {
-    match ask {
-        Ask::Begin(ask) => Ok(Verdict::Becomes(Transaction::new(ask, now))),
+/// Returns the transition for a transactional id that has no record yet.
+pub(super) fn initial_transition(
+    request: &TxnRequest,
+    now: WallMs,
+) -> Result<Transition, TxnError> {
+    match request {
+        TxnRequest::Begin(request) => Ok(Transition::To(Transaction::new(request, now))),
         _ => Err(TxnError::InvalidMapping),
     }
 }
 
-pub(super) fn judge(known: &Transaction, ask: &Ask, now: WallMs) -> Result<Verdict, TxnError> {
-    match ask {
-        Ask::Begin(ask) => known.begin(ask, now),
-        Ask::Add {
+pub(super) fn next_transition(
+    txn: &Transaction,
+    request: &TxnRequest,
+    now: WallMs,
+) -> Result<Transition, TxnError> {
+    match request {
+        TxnRequest::Begin(request) => txn.init_producer_id(request, now),
+        TxnRequest::Add {
             producer, places, ..
-        } => known.add(*producer, places, now),
-        Ask::Verify {
+        } => txn.add(*producer, places, now),
+        TxnRequest::Verify {
             producer, place, ..
-        } => known.verify(*producer, place),
-        Ask::End {
+        } => txn.verify(*producer, place),
+        TxnRequest::End {
             producer,
             commits,
             then,
             ..
         } => match then {
-            Then::SameEpoch => known.end(*producer, *commits, now),
-            Then::NextEpoch { fresh } => known.end_and_renew(*producer, *commits, *fresh, now),
+            EpochPolicy::SameEpoch => txn.end(*producer, *commits, now),
+            EpochPolicy::NextEpoch { fresh } => txn.end_and_bump(*producer, *commits, *fresh, now),
         },
-        Ask::Describe { .. } | Ask::List(_) => Ok(Verdict::Known),
+        TxnRequest::Describe { .. } | TxnRequest::List(_) => Ok(Transition::Unchanged),
     }
 }
 
-/// The answer to who got what it asked for.
-pub(super) fn accepted(ask: &Ask, own: &Transaction) -> Answer {
-    match ask {
-        Ask::Begin(_) => Answer::Begun(Ok(own.producer)),
-        Ask::End { .. } => Answer::Ended(Ok(own.successor())),
-        _ => Answer::Done(Ok(())),
+/// Builds the response to a successful request.
+pub(super) fn success_response(request: &TxnRequest, txn: &Transaction) -> TxnResponse {
+    match request {
+        TxnRequest::Begin(_) => TxnResponse::Begun(Ok(txn.producer)),
+        TxnRequest::End { .. } => TxnResponse::Ended(Ok(txn.next_producer())),
+        _ => TxnResponse::Done(Ok(())),
     }
 }

@@ -1,26 +1,29 @@
 //! Invariants of the coordinator. Each follows from its own decisions, whatever clients send and
 //! whatever state was loaded, so a violation is a bug and aborts the process.
 
-use super::ask::Id;
-use super::coordinator::{Mark, Transactions};
+use super::coordinator::{Transactions, TxnMarker};
+use super::request::Id;
 use super::transaction::{State, Transaction};
 
 impl Transactions {
     /// Asserts that a marker repeats a durable decision. Called just before the marker is sent.
     /// An entry's transaction is always the durable one; a pending state is kept with its write.
-    pub fn assert_decided(&self, mark: &Mark) {
-        let entry = self.entries.get(&mark.id);
+    pub fn assert_decided(&self, marker: &TxnMarker) {
+        let entry = self.entries.get(&marker.id);
         let Some(durable) = entry.and_then(|entry| entry.transaction.as_ref()) else {
-            panic!("a marker without a durable transaction: {mark:?}");
+            panic!("a marker without a durable transaction: {marker:?}");
         };
         let decision = durable.state.decision();
-        assert_eq!(decision, Some(mark.commits), "{mark:?} {durable:?}");
-        assert_eq!(durable.producer, mark.producer, "{mark:?}");
-        assert!(durable.places.contains(&mark.place), "{mark:?} {durable:?}");
+        assert_eq!(decision, Some(marker.commits), "{marker:?} {durable:?}");
+        assert_eq!(durable.producer, marker.producer, "{marker:?}");
+        assert!(
+            durable.partitions.contains(&marker.place),
+            "{marker:?} {durable:?}"
+        );
     }
 }
 
-/// Asserts that a transactional id may go from one state to the next. None: it has no record.
+/// Asserts that a state transition is valid. `None` stands for an id without a record.
 pub(super) fn assert_transition(id: &Id, from: Option<&Transaction>, to: Option<&Transaction>) {
     let states = [from, to].map(|known| known.map(|known| known.state));
     assert!(is_legal(states[0], states[1]), "{id}: {states:?}");
@@ -28,13 +31,16 @@ pub(super) fn assert_transition(id: &Id, from: Option<&Transaction>, to: Option<
         && from.state == State::Ongoing
     {
         // A partition that drops out would never get its marker.
-        assert!(from.places.is_subset(&to.places), "{id}: {from:?} {to:?}");
+        assert!(
+            from.partitions.is_subset(&to.partitions),
+            "{id}: {from:?} {to:?}"
+        );
         assert_eq!(from.producer.id, to.producer.id, "{id}");
     }
 }
 
-/// Kafka's `TransactionState.validPreviousStates`, with `transaction.version` 2: a producer may
-/// abort when no transaction is open.
+/// Checks a transition like Kafka's `TransactionState.validPreviousStates`. With
+/// `transaction.version` 2, a producer may abort when no transaction is open.
 fn is_legal(from: Option<State>, to: Option<State>) -> bool {
     use State::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
     match from {
@@ -53,11 +59,11 @@ mod tests {
     use super::*;
     use crate::base::WallMs;
     use crate::txn::TxnConfig;
-    use crate::txn::ask::BeginAsk;
     use crate::txn::coordinator::Entry;
+    use crate::txn::request::InitProducerId;
 
     fn transaction(state: State) -> Transaction {
-        let ask = BeginAsk {
+        let request = InitProducerId {
             id: "tx".into(),
             timeout_ms: 1_000,
             known: None,
@@ -66,8 +72,8 @@ mod tests {
         };
         Transaction {
             state,
-            places: [("t".into(), 0)].into(),
-            ..Transaction::new(&ask, WallMs(0))
+            partitions: [("t".into(), 0)].into(),
+            ..Transaction::new(&request, WallMs(0))
         }
     }
 
@@ -83,7 +89,7 @@ mod tests {
     #[should_panic(expected = "Ongoing")]
     fn a_marker_cannot_precede_the_durable_decision() {
         let open = transaction(State::Ongoing);
-        let mark = Mark {
+        let marker = TxnMarker {
             id: "tx".into(),
             partition: 0,
             place: ("t".into(), 0),
@@ -91,8 +97,8 @@ mod tests {
             commits: true,
         };
         let mut transactions = Transactions::new(TxnConfig::default());
-        transactions.keep("tx".into(), Entry::new(0, Some(open)));
+        transactions.insert("tx".into(), Entry::new(0, Some(open)));
 
-        transactions.assert_decided(&mark);
+        transactions.assert_decided(&marker);
     }
 }

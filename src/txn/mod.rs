@@ -1,39 +1,41 @@
-//! Txn: transactions of producers (KIP-98, KIP-890), and how each of them ends.
+//! The transaction coordinator (KIP-98, KIP-890).
 //!
-//! Knows: transactional ids, the producer that has each, the partitions that its transaction wrote
-//! to, the records of `__transaction_state`.
-//! Must not know: groups, sockets, requests and their versions, where a partition lives.
+//! Knows: transactional ids, their producers, the partitions in each transaction, the records of
+//! `__transaction_state`.
+//! Must not know: groups, sockets, wire formats and API versions, partition placement.
 //! May use: `base`. Used by: `shard`.
 //!
-//! One `Transactions` per shard has the ids whose partition of `__transaction_state` is there. It
-//! decides and never waits: a question goes in with its caller's name; answers, records to be
-//! written and markers to be sent come out in `Effects`. The order of an end is what everything
-//! rests on: the decision is durable before its first marker is written, so that a crash between
-//! them is followed by the same markers; and all markers are durable before the end is complete and
-//! the next transaction may begin.
+//! One `Transactions` per shard holds the ids whose `__transaction_state` partition that shard
+//! leads. It does no I/O: requests go in with a `Caller`; responses, records and transaction
+//! markers come out in `Effects`. `Transactions::send_markers` emits the markers, and the shard
+//! writes them in `write_txn_marker`.
 //!
-//! Begin at `coordinator`, then `transaction`, which has the rules of a single one.
+//! Atomicity depends on this order: the commit or abort decision is durable before the first marker
+//! is written, so recovery writes the same markers; and all markers are durable before the
+//! transaction completes and the next one may start.
+//!
+//! Start reading at `coordinator`, then `transaction`, which has the state transitions.
 
 pub mod coordinator;
 
-pub mod ask;
 pub mod config;
 pub mod error;
+pub mod request;
 
 mod transaction;
 
 mod dispatch;
-mod held_up;
 mod invariants;
 mod listing;
+mod long_running;
 mod records;
 mod restore;
 
 #[cfg(test)]
 mod tests;
 
-pub use ask::{Answer, Ask, Caller, Producer, Then};
 pub use config::{CLIENT_TAG, TRANSACTIONS_TOPIC, TxnConfig};
-pub use coordinator::{Effects, Mark, Transactions, Write, WriteId};
+pub use coordinator::{Effects, Transactions, TxnMarker, Write, WriteId};
 pub use error::TxnError;
-pub use held_up::HeldUp;
+pub use long_running::LongTransaction;
+pub use request::{Caller, EpochPolicy, Producer, TxnRequest, TxnResponse};

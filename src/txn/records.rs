@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::ask::{Id, Place, Producer};
 use super::config::CLIENT_TAG;
+use super::request::{Id, Producer, TopicPartition};
 use super::transaction::{State, Transaction};
 use crate::base::{WallMs, varint};
 
@@ -23,14 +23,14 @@ const CLIENT_VERSION: u32 = 2;
 /// recognises a retry. Kafka and earlier versions skip it.
 const LAST_EPOCH: u32 = CLIENT_TAG + 1;
 
-/// The `transaction.version` of clients that go on with another epoch.
-const RENEWING: i16 = 2;
+/// The `transaction.version` of clients whose epoch is bumped on every EndTxn.
+const TXN_VERSION_2: i16 = 2;
 
-/// One record as it is written.
+/// An encoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: Bytes,
-    /// None: a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
@@ -46,7 +46,7 @@ impl Record {
     }
 }
 
-/// The id of a record; None: it is of another kind.
+/// Decodes the transactional id. Returns `None` if the key is malformed or of another type.
 pub(super) fn decode_key(mut key: &[u8]) -> Option<Id> {
     let at = &mut key;
     (at.try_get_i16().ok()? == 0).then_some(())?;
@@ -56,7 +56,7 @@ pub(super) fn decode_key(mut key: &[u8]) -> Option<Id> {
 
 fn encode(transaction: &Transaction) -> Bytes {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in &transaction.places {
+    for (topic, partition) in &transaction.partitions {
         topics.entry(topic).or_default().push(*partition);
     }
     let mut out = Vec::new();
@@ -66,7 +66,7 @@ fn encode(transaction: &Transaction) -> Bytes {
     out.put_i32(transaction.timeout_ms);
     out.put_u8(transaction.state as u8);
     match transaction.state {
-        // No list, as Kafka has it.
+        // A null array, as in Kafka.
         State::Empty => varint::put(&mut out, 0),
         _ => put_count(&mut out, topics.len()),
     }
@@ -83,7 +83,7 @@ fn encode(transaction: &Transaction) -> Bytes {
     out.into()
 }
 
-/// In the order of their numbers. What has its usual value is left out.
+/// Writes the tagged fields in tag order, omitting default values.
 fn put_tags(out: &mut Vec<u8>, transaction: &Transaction) {
     let ids = [
         (LAST_ID, transaction.last_id),
@@ -93,8 +93,8 @@ fn put_tags(out: &mut Vec<u8>, transaction: &Transaction) {
     let mut tags: Vec<(u32, Vec<u8>)> = ids
         .map(|(tag, id)| (tag, id.to_be_bytes().to_vec()))
         .collect();
-    if transaction.is_renewed {
-        tags.push((CLIENT_VERSION, RENEWING.to_be_bytes().to_vec()));
+    if transaction.is_bumped {
+        tags.push((CLIENT_VERSION, TXN_VERSION_2.to_be_bytes().to_vec()));
     }
     if !transaction.client.is_empty() {
         tags.push((CLIENT_TAG, transaction.client.as_bytes().to_vec()));
@@ -110,7 +110,7 @@ fn put_tags(out: &mut Vec<u8>, transaction: &Transaction) {
     }
 }
 
-/// None: it is no value that Kafka or this broker writes.
+/// Decodes a `TransactionLogValue`. Returns `None` if it is malformed or of an unknown version.
 pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
     let at = &mut value;
     let is_flexible = match at.try_get_i16().ok()? {
@@ -134,7 +134,7 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
         };
         let topic: Arc<str> = text(at, length)?;
         for _ in 0..count(at, is_flexible)? {
-            let place: Place = (topic.clone(), at.try_get_i32().ok()?);
+            let place: TopicPartition = (topic.clone(), at.try_get_i32().ok()?);
             places.insert(place);
         }
         if is_flexible {
@@ -148,10 +148,10 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
         last_epoch: -1,
         last_id: -1,
         next_id: -1,
-        is_renewed: false,
+        is_bumped: false,
         timeout_ms,
         state,
-        places,
+        partitions: places,
         updated,
         since: (since >= 0).then_some(WallMs(since)),
         client: "".into(),
@@ -159,7 +159,7 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
     if is_flexible {
         each_tag(at, |tag, value| take_tag(&mut transaction, tag, value))?;
     }
-    transaction.recall_last_epoch();
+    transaction.derive_last_epoch();
     Some(transaction)
 }
 
@@ -167,7 +167,7 @@ fn take_tag(transaction: &mut Transaction, tag: u32, mut value: &[u8]) -> Option
     match tag {
         LAST_ID => transaction.last_id = value.try_get_i64().ok()?,
         NEXT_ID => transaction.next_id = value.try_get_i64().ok()?,
-        CLIENT_VERSION => transaction.is_renewed = value.try_get_i16().ok()? >= RENEWING,
+        CLIENT_VERSION => transaction.is_bumped = value.try_get_i16().ok()? >= TXN_VERSION_2,
         CLIENT_TAG => transaction.client = std::str::from_utf8(value).ok()?.into(),
         LAST_EPOCH => transaction.last_epoch = value.try_get_i16().ok()?,
         _ => {}
@@ -175,7 +175,7 @@ fn take_tag(transaction: &mut Transaction, tag: u32, mut value: &[u8]) -> Option
     Some(())
 }
 
-/// Ids and names come from requests, where none is longer than 32,767 bytes.
+/// Writes a string with an i16 length. Strings come from requests, so they fit in 32,767 bytes.
 fn put_text(out: &mut Vec<u8>, text: &str) {
     out.put_i16(text.len() as i16);
     out.put_slice(text.as_bytes());
@@ -187,7 +187,7 @@ fn text(at: &mut &[u8], length: i64) -> Option<Arc<str>> {
     std::str::from_utf8(taken).ok().map(Arc::from)
 }
 
-/// The length of a list; -1: there is none.
+/// Reads an array length, which is -1 for null.
 fn count(at: &mut &[u8], is_flexible: bool) -> Option<i64> {
     match is_flexible {
         true => Some(i64::from(varint::take(at)?) - 1),
@@ -206,7 +206,7 @@ fn each_tag(at: &mut &[u8], mut take: impl FnMut(u32, &[u8]) -> Option<()>) -> O
     Some(())
 }
 
-/// The length of a list or a text, as compact layouts have it.
+/// Writes the compact length of an array or string.
 fn put_count(out: &mut Vec<u8>, count: usize) {
     varint::put(out, count as u32 + 1);
 }
@@ -222,10 +222,10 @@ mod tests {
             last_epoch: -1,
             last_id: -1,
             next_id: -1,
-            is_renewed: false,
+            is_bumped: false,
             timeout_ms: 60_000,
             state: State::Ongoing,
-            places: [place("a", 1), place("a", 2), place("b", 0)].into(),
+            partitions: [place("a", 1), place("a", 2), place("b", 0)].into(),
             updated: WallMs(77),
             since: Some(WallMs(70)),
             client: "".into(),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_back_and_have_kafkas_bytes() {
+    fn records_round_trip_and_match_kafkas_bytes() {
         let id: Id = "tx".into();
         let record = Record::of(&id, Some(&transaction()));
 
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(decode(&value), Some(transaction()));
     }
 
-    /// As `TransactionLogValue` of Kafka 4.1.1 writes it, with its tag 3, which is of no use here.
+    /// Uses a `TransactionLogValue` as Kafka 4.1.1 writes it, including tag 3, which is ignored.
     #[test]
     fn kafkas_tagged_fields_are_read_and_written() {
         let mut value = vec![0, 1];
@@ -266,7 +266,7 @@ mod tests {
         let expected = Transaction {
             last_id: 7,
             next_id: 8,
-            is_renewed: true,
+            is_bumped: true,
             ..transaction()
         };
 
@@ -291,11 +291,11 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_again_after_a_restart_is_known_by_the_epoch_before() {
+    fn the_previous_epoch_is_restored_from_the_record() {
         let mut ended = Transaction {
             state: State::CompleteCommit,
-            places: BTreeSet::new(),
-            is_renewed: true,
+            partitions: BTreeSet::new(),
+            is_bumped: true,
             last_epoch: 3,
             client: "a client".into(),
             ..transaction()
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_end_too_early_are_refused() {
+    fn truncated_values_are_rejected() {
         let value = encode(&Transaction {
             next_id: 3,
             client: "a client".into(),

@@ -1,47 +1,46 @@
-//! How transactions come back after a start, or when this node begins to lead: from the records of
-//! their partition.
+//! Loading of transactions from `__transaction_state` after a restart or leader change.
 
 use bytes::Bytes;
 
-use super::ask::Id;
-use super::coordinator::{Effects, Entry, Shelf, Transactions};
+use super::coordinator::{Effects, Entry, StatePartition, Transactions};
 use super::records::{decode, decode_key};
+use super::request::Id;
 use crate::base::Now;
 
 impl Transactions {
-    /// This partition is here from now on. Questions about its ids are refused until `loaded`.
+    /// Starts loading a partition. Requests for its ids are rejected until `loaded` is called.
     pub fn open(&mut self, partition: u32) {
-        self.shelves.insert(partition, Shelf::default());
+        self.partitions.insert(partition, StatePartition::default());
     }
 
-    /// One record of the partition's log, in order. False: it can not be read, and is passed over.
+    /// Replays the next record of the log. Returns false if it cannot be decoded and was skipped.
     pub fn replay(&mut self, partition: u32, key: &[u8], value: Option<Bytes>) -> bool {
         let Some(id) = decode_key(key) else {
             return false;
         };
         let Some(value) = value else {
-            self.forget(&id);
+            self.remove(&id);
             return true;
         };
         let transaction = decode(&value);
         let is_read = transaction.is_some();
         if is_read {
-            self.keep(id, Entry::new(partition, transaction));
+            self.insert(id, Entry::new(partition, transaction));
         }
         is_read
     }
 
-    /// The partition's log has been read to its end. Transactions that were decided are carried
-    /// out: nobody knows which of their partitions had been told.
+    /// Finishes loading a partition. Resends all markers of prepared transactions, because it is
+    /// unknown which were written.
     pub fn loaded(&mut self, partition: u32, now: Now, out: &mut Effects) {
-        if let Some(shelf) = self.shelves.get_mut(&partition) {
-            shelf.is_loaded = true;
+        if let Some(hosted) = self.partitions.get_mut(&partition) {
+            hosted.is_loaded = true;
         }
         let all = self.entries.iter();
-        let own = all.filter(|(_, entry)| entry.partition == partition);
-        let own: Vec<Id> = own.map(|(id, _)| id.clone()).collect();
-        for id in own {
-            self.carry_out(&id, now, out);
+        let ids = all.filter(|(_, entry)| entry.partition == partition);
+        let ids: Vec<Id> = ids.map(|(id, _)| id.clone()).collect();
+        for id in ids {
+            self.drive(&id, now, out);
         }
     }
 }

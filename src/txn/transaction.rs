@@ -1,11 +1,11 @@
-//! One transactional id: who has it, what its transaction wrote to, and the rules by which that
-//! changes. Source: Kafka's `TransactionCoordinator` and `TransactionMetadata`.
+//! The metadata and state transitions of one transactional id. Source: Kafka's
+//! `TransactionCoordinator` and `TransactionMetadata`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ask::{BeginAsk, Place, Producer};
 use super::error::TxnError;
+use super::request::{InitProducerId, Producer, TopicPartition};
 use crate::base::WallMs;
 
 const EPOCH_MAX: i16 = Producer::EPOCH_MAX;
@@ -16,10 +16,10 @@ pub enum State {
     /// No transaction has begun.
     Empty,
     Ongoing,
-    /// It was decided, and partitions are being told.
+    /// The decision is made, and markers are being written.
     PrepareCommit,
     PrepareAbort,
-    /// All partitions know.
+    /// All markers are written.
     CompleteCommit,
     CompleteAbort,
 }
@@ -45,7 +45,7 @@ impl State {
         }
     }
 
-    /// How it ends, while partitions are being told.
+    /// Returns `Some(true)` in PrepareCommit, `Some(false)` in PrepareAbort, and otherwise `None`.
     pub fn decision(self) -> Option<bool> {
         match self {
             Self::PrepareCommit => Some(true),
@@ -55,230 +55,252 @@ impl State {
     }
 }
 
-/// What is known of a transactional id, as its record has it.
+/// The persistent state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transaction {
     pub producer: Producer,
-    /// The producer's epoch before, if the same client went on with a new one: it may ask again. -1
-    /// otherwise.
+    /// The epoch before the last bump, to recognize a retried request (KIP-360), or -1.
     pub last_epoch: i16,
-    /// The id that the same client had before its epochs were used up; -1: none.
+    /// The producer id before the last epoch exhaustion, or -1.
     pub last_id: i64,
-    /// The id that it goes on with when this transaction is complete, as its epochs are used up;
-    /// -1: the one that it has.
+    /// The producer id to switch to on completion if the epoch is exhausted, or -1.
     pub next_id: i64,
-    /// The last end of a transaction bumped the epoch by one, for the same client to go on with.
-    pub is_renewed: bool,
+    /// Whether the last commit or abort bumped the epoch for the same producer (KIP-890).
+    pub is_bumped: bool,
     pub timeout_ms: i32,
     pub state: State,
-    pub places: BTreeSet<Place>,
+    pub partitions: BTreeSet<TopicPartition>,
     pub updated: WallMs,
-    /// When its last transaction began; None: this producer has begun none.
+    /// The start time of the latest transaction, or `None` if this producer has started none.
     pub since: Option<WallMs>,
-    /// Who has the id, in words for the operator.
+    /// A description of the client that owns the transactional id, for operators.
     pub client: Arc<str>,
 }
 
-/// What a question leads to, if it is not refused.
+/// The effect of a valid request on a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// Nothing changes, and the answer is yes.
-    Known,
-    Becomes(Transaction),
-    /// The transaction under way is aborted; then the question is asked again.
-    First(Transaction),
-    /// The last one still ends; then the question is asked again.
+pub(super) enum Transition {
+    /// The request succeeds without a state change.
+    Unchanged,
+    To(Transaction),
+    /// The ongoing transaction is aborted, and then the request is processed again.
+    AbortFirst(Transaction),
+    /// The request is queued until the previous transaction completes.
     Wait,
 }
 
 impl Transaction {
-    /// An id that is new.
-    pub fn new(ask: &BeginAsk, now: WallMs) -> Self {
+    /// Creates the state of a new transactional id.
+    pub fn new(request: &InitProducerId, now: WallMs) -> Self {
         Self {
             producer: Producer {
-                id: ask.fresh,
+                id: request.fresh,
                 epoch: 0,
             },
             last_epoch: -1,
             last_id: -1,
             next_id: -1,
-            is_renewed: false,
-            timeout_ms: ask.timeout_ms,
+            is_bumped: false,
+            timeout_ms: request.timeout_ms,
             state: State::Empty,
-            places: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             updated: now,
             since: None,
-            client: ask.client.clone(),
+            client: request.client.clone(),
         }
     }
 
-    /// InitProducerId: the caller has the id from now on, and whoever had it is shut out.
-    pub fn begin(&self, ask: &BeginAsk, now: WallMs) -> Result<Verdict, TxnError> {
-        let own = self.producer;
-        // After its last epoch a client got a new id, and may not have heard of it.
-        let is_own = |known: Producer| {
-            known.id == own.id
-                || known == self.successor()
+    /// Handles InitProducerId: gives the id to the caller and fences the previous producer.
+    pub fn init_producer_id(
+        &self,
+        request: &InitProducerId,
+        now: WallMs,
+    ) -> Result<Transition, TxnError> {
+        let current = self.producer;
+        // A client whose epoch was exhausted may have missed the response with its new producer id.
+        let is_same_client = |known: Producer| {
+            known.id == current.id
+                || known == self.next_producer()
                 || known.id == self.last_id && known.epoch >= EPOCH_MAX
         };
-        if ask.known.is_some_and(|known| !is_own(known)) {
+        if request.known.is_some_and(|known| !is_same_client(known)) {
             return Err(TxnError::Fenced);
         }
         match self.state {
-            State::PrepareCommit | State::PrepareAbort => return Ok(Verdict::Wait),
-            State::Ongoing if ask.known.is_none() => return Ok(Verdict::First(self.shut_out(now))),
-            State::Ongoing => return Ok(Verdict::First(self.aborted_by_coordinator(now))),
+            State::PrepareCommit | State::PrepareAbort => return Ok(Transition::Wait),
+            State::Ongoing if request.known.is_none() => {
+                return Ok(Transition::AbortFirst(self.fenced(now)));
+            }
+            State::Ongoing => return Ok(Transition::AbortFirst(self.aborted_by_coordinator(now))),
             State::Empty | State::CompleteCommit | State::CompleteAbort => {}
         }
         let empty = Self {
-            is_renewed: false,
-            timeout_ms: ask.timeout_ms,
+            is_bumped: false,
+            timeout_ms: request.timeout_ms,
             state: State::Empty,
-            places: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             updated: now,
             since: None,
-            client: ask.client.clone(),
+            client: request.client.clone(),
             ..self.clone()
         };
-        let known = ask.known.map(|known| known.epoch);
+        let known = request.known.map(|known| known.epoch);
         // An abort by the coordinator may have used the epoch that no producer is given.
         let is_latest =
-            |known| known == own.epoch || own.epoch > EPOCH_MAX && known == self.last_epoch;
-        if own.epoch >= EPOCH_MAX && known.is_none_or(is_latest) {
-            return Ok(Verdict::Becomes(Self {
+            |known| known == current.epoch || current.epoch > EPOCH_MAX && known == self.last_epoch;
+        if current.epoch >= EPOCH_MAX && known.is_none_or(is_latest) {
+            return Ok(Transition::To(Self {
                 producer: Producer {
-                    id: ask.fresh,
+                    id: request.fresh,
                     epoch: 0,
                 },
                 last_epoch: known.unwrap_or(-1),
-                last_id: own.id,
+                last_id: current.id,
                 ..empty
             }));
         }
         let (epoch, last_epoch) = match known {
-            None => (own.epoch + 1, -1),
-            Some(known) if known == own.epoch => (own.epoch + 1, own.epoch),
-            // It asks again, as it did not hear the answer.
-            Some(known) if known == self.last_epoch => (own.epoch, self.last_epoch),
+            None => (current.epoch + 1, -1),
+            Some(known) if known == current.epoch => (current.epoch + 1, current.epoch),
+            // A retry after a lost response.
+            Some(known) if known == self.last_epoch => (current.epoch, self.last_epoch),
             Some(_) => return Err(TxnError::Fenced),
         };
-        Ok(Verdict::Becomes(Self {
-            producer: Producer { epoch, ..own },
+        Ok(Transition::To(Self {
+            producer: Producer { epoch, ..current },
             last_epoch,
             ..empty
         }))
     }
 
-    /// The transaction writes to these partitions, too. It begins with the first.
+    /// Adds partitions to the transaction, starting one if none is ongoing.
     pub fn add(
         &self,
         producer: Producer,
-        places: &[Place],
+        partitions: &[TopicPartition],
         now: WallMs,
-    ) -> Result<Verdict, TxnError> {
-        if self.state.decision().is_some() && producer == self.successor() {
-            return Ok(Verdict::Wait);
+    ) -> Result<Transition, TxnError> {
+        if self.state.decision().is_some() && producer == self.next_producer() {
+            return Ok(Transition::Wait);
         }
         self.check(producer)?;
         let is_ongoing = match self.state {
-            State::PrepareCommit | State::PrepareAbort => return Ok(Verdict::Wait),
+            State::PrepareCommit | State::PrepareAbort => return Ok(Transition::Wait),
             State::Ongoing => true,
             State::Empty | State::CompleteCommit | State::CompleteAbort => false,
         };
-        if is_ongoing && places.iter().all(|place| self.places.contains(place)) {
-            return Ok(Verdict::Known);
+        if is_ongoing
+            && partitions
+                .iter()
+                .all(|partition| self.partitions.contains(partition))
+        {
+            return Ok(Transition::Unchanged);
         }
         let mut next = self.clone();
         if !is_ongoing {
-            next.places.clear();
+            next.partitions.clear();
             next.since = Some(now);
         }
-        next.places.extend(places.iter().cloned());
+        next.partitions.extend(partitions.iter().cloned());
         next.state = State::Ongoing;
         next.updated = now;
-        Ok(Verdict::Becomes(next))
+        Ok(Transition::To(next))
     }
 
-    /// Whether the transaction has this partition.
-    pub fn verify(&self, producer: Producer, place: &Place) -> Result<Verdict, TxnError> {
+    /// Verifies that the ongoing transaction includes the partition.
+    pub fn verify(
+        &self,
+        producer: Producer,
+        partition: &TopicPartition,
+    ) -> Result<Transition, TxnError> {
         self.check(producer)?;
-        match self.state == State::Ongoing && self.places.contains(place) {
-            true => Ok(Verdict::Known),
+        match self.state == State::Ongoing && self.partitions.contains(partition) {
+            true => Ok(Transition::Unchanged),
             false => Err(TxnError::InvalidState),
         }
     }
 
-    /// EndTxn. Who did not hear the answer may ask again.
-    pub fn end(&self, producer: Producer, commits: bool, now: WallMs) -> Result<Verdict, TxnError> {
+    /// Handles EndTxn without an epoch bump. Retries are idempotent.
+    pub fn end(
+        &self,
+        producer: Producer,
+        commits: bool,
+        now: WallMs,
+    ) -> Result<Transition, TxnError> {
         self.check(producer)?;
         match (self.state, commits) {
-            (State::Ongoing, _) => Ok(Verdict::Becomes(self.decided(commits, now))),
-            (State::CompleteCommit, true) | (State::CompleteAbort, false) => Ok(Verdict::Known),
-            (State::PrepareCommit, true) | (State::PrepareAbort, false) => Ok(Verdict::Wait),
+            (State::Ongoing, _) => Ok(Transition::To(self.prepared(commits, now))),
+            (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
+                Ok(Transition::Unchanged)
+            }
+            (State::PrepareCommit, true) | (State::PrepareAbort, false) => Ok(Transition::Wait),
             _ => Err(TxnError::InvalidState),
         }
     }
 
-    /// EndTxn of a client that goes on with the next epoch. One that asks again for want of an
-    /// answer is known by its epoch: this end, or one that found nothing to end, has raised it.
-    pub fn end_and_renew(
+    /// Handles EndTxn with an epoch bump (KIP-890). A retry is recognized by carrying the epoch
+    /// from before the bump.
+    pub fn end_and_bump(
         &self,
         producer: Producer,
         commits: bool,
-        fresh: i64,
+        new_id: i64,
         now: WallMs,
-    ) -> Result<Verdict, TxnError> {
-        let own = self.producer;
+    ) -> Result<Transition, TxnError> {
+        let current = self.producer;
         let has_new_id = producer.id == self.last_id && producer.epoch == EPOCH_MAX;
-        if producer.id != own.id && !(has_new_id && own.epoch == 0) {
+        if producer.id != current.id && !(has_new_id && current.epoch == 0) {
             return Err(TxnError::InvalidMapping);
         }
-        let is_current = producer == own;
-        let is_repeated = match producer.id == own.id {
-            true => i32::from(producer.epoch) + 1 == i32::from(own.epoch),
+        let is_current = producer == current;
+        let is_retry = match producer.id == current.id {
+            true => i32::from(producer.epoch) + 1 == i32::from(current.epoch),
             false => has_new_id,
         };
         let is_known = match self.state {
             State::Empty | State::Ongoing => is_current,
-            // The producer was told of the end before its markers were written, and may already
-            // abort its next transaction.
+            // EndTxn is acknowledged before the markers are written, so the producer may already be
+            // aborting its next transaction.
             State::PrepareCommit | State::PrepareAbort => {
-                is_repeated || producer == self.successor()
+                is_retry || producer == self.next_producer()
             }
-            State::CompleteCommit | State::CompleteAbort => is_current || is_repeated,
+            State::CompleteCommit | State::CompleteAbort => is_current || is_retry,
         };
         if !is_known {
             return Err(TxnError::Fenced);
         }
         match (self.state, commits) {
-            (State::Ongoing, _) => Ok(Verdict::Becomes(self.renewed(commits, fresh, now))),
-            (State::PrepareCommit | State::PrepareAbort, _) => Ok(Verdict::Wait),
+            (State::Ongoing, _) => Ok(Transition::To(
+                self.prepared_with_bump(commits, new_id, now),
+            )),
+            (State::PrepareCommit | State::PrepareAbort, _) => Ok(Transition::Wait),
             // The coordinator aborted the transaction of the last epoch, and had no new id to give.
-            (State::CompleteAbort, false) if is_repeated && own.epoch > EPOCH_MAX => {
+            (State::CompleteAbort, false) if is_retry && current.epoch > EPOCH_MAX => {
                 let last = Self {
                     producer,
                     ..self.clone()
                 };
-                Ok(Verdict::Becomes(last.renewed(false, fresh, now)))
+                Ok(Transition::To(last.prepared_with_bump(false, new_id, now)))
             }
-            (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_repeated => {
-                Ok(Verdict::Known)
+            (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => {
+                Ok(Transition::Unchanged)
             }
-            // Its batches may have failed before any partition was added: what is under way of them
-            // must not count for the next transaction.
+            // The producer's batches may have failed before any partition was added. Bump the epoch
+            // so that those still in flight cannot join the next transaction.
             (State::Empty | State::CompleteCommit | State::CompleteAbort, false) if is_current => {
                 let begun = Self {
                     since: Some(now),
                     ..self.clone()
                 };
-                Ok(Verdict::Becomes(begun.renewed(false, fresh, now)))
+                Ok(Transition::To(begun.prepared_with_bump(false, new_id, now)))
             }
             _ => Err(TxnError::InvalidState),
         }
     }
 
-    /// Decided, and its markers carry the next epoch, with which its producer goes on.
-    fn renewed(&self, commits: bool, fresh: i64, now: WallMs) -> Self {
+    /// Returns the prepared state with a bumped epoch, used by the markers and the next
+    /// transaction.
+    fn prepared_with_bump(&self, commits: bool, new_id: i64, now: WallMs) -> Self {
         let Producer { id, epoch } = self.producer;
         Self {
             producer: Producer {
@@ -286,12 +308,12 @@ impl Transaction {
                 epoch: epoch.saturating_add(1),
             },
             last_epoch: epoch,
-            next_id: match self.producer.needs_fresh() {
-                true => fresh,
+            next_id: match self.producer.is_epoch_exhausted() {
+                true => new_id,
                 false => -1,
             },
-            is_renewed: true,
-            ..self.decided(commits, now)
+            is_bumped: true,
+            ..self.prepared(commits, now)
         }
     }
 
@@ -299,40 +321,40 @@ impl Transaction {
     /// epoch is bumped as if the producer had aborted, so it can continue with an abort (KIP-890)
     /// or with InitProducerId (KIP-360) under its old epoch. It cannot write or commit with that.
     pub fn aborted_by_coordinator(&self, now: WallMs) -> Self {
-        self.renewed(false, -1, now)
+        self.prepared_with_bump(false, -1, now)
     }
 
     /// Derives `last_epoch` from the other fields of a record that has been read.
-    pub fn recall_last_epoch(&mut self) {
+    pub fn derive_last_epoch(&mut self) {
         let has_ended = !matches!(self.state, State::Empty | State::Ongoing);
         self.last_epoch = match self.producer.epoch {
-            // The record of InitProducerId states it.
+            // The record written by InitProducerId stores it explicitly.
             _ if self.state == State::Empty => self.last_epoch,
-            _ if !(self.is_renewed && has_ended) => -1,
+            _ if !(self.is_bumped && has_ended) => -1,
             0 => EPOCH_MAX,
             epoch => epoch - 1,
         };
     }
 
-    /// The producer as it goes on when all partitions know of the end.
-    pub fn successor(&self) -> Producer {
+    /// Returns the producer id and epoch that apply once the transaction completes.
+    pub fn next_producer(&self) -> Producer {
         match self.next_id {
             -1 => self.producer,
             id => Producer { id, epoch: 0 },
         }
     }
 
-    /// How long it may still take; negative: how long it is overdue.
+    /// Returns the time until the transaction times out, negative if it already has.
     pub fn left_ms(&self, now: WallMs) -> i64 {
         i64::from(self.timeout_ms).saturating_sub(self.age_ms(now))
     }
 
-    /// How long ago it began.
+    /// Returns the time since the transaction started.
     pub fn age_ms(&self, now: WallMs) -> i64 {
         self.since.map_or(0, |since| now.0.saturating_sub(since.0))
     }
 
-    pub fn is_overdue(&self, now: WallMs) -> bool {
+    pub fn is_timed_out(&self, now: WallMs) -> bool {
         self.state == State::Ongoing && self.left_ms(now) <= 0
     }
 
@@ -346,21 +368,21 @@ impl Transaction {
         }
     }
 
-    fn decided(&self, commits: bool, now: WallMs) -> Self {
+    fn prepared(&self, commits: bool, now: WallMs) -> Self {
         Self {
             state: match commits {
                 true => State::PrepareCommit,
                 false => State::PrepareAbort,
             },
             updated: now,
-            is_renewed: false,
+            is_bumped: false,
             ..self.clone()
         }
     }
 
     /// Aborts the transaction for a new producer, and fences the old one. The markers skip an
     /// epoch: the old producer would take the next one for the result of its own abort.
-    fn shut_out(&self, now: WallMs) -> Self {
+    fn fenced(&self, now: WallMs) -> Self {
         let Producer { id, epoch } = self.producer;
         Self {
             producer: Producer {
@@ -368,15 +390,15 @@ impl Transaction {
                 epoch: epoch.saturating_add(2),
             },
             last_epoch: -1,
-            ..self.decided(false, now)
+            ..self.prepared(false, now)
         }
     }
 
-    /// Every partition knows of the decision.
+    /// Returns the state after all markers are written.
     pub fn completed(&self, now: WallMs) -> Self {
         let has_new_id = self.next_id >= 0;
         Self {
-            producer: self.successor(),
+            producer: self.next_producer(),
             last_id: match has_new_id {
                 true => self.producer.id,
                 false => self.last_id,
@@ -386,7 +408,7 @@ impl Transaction {
                 State::PrepareCommit => State::CompleteCommit,
                 _ => State::CompleteAbort,
             },
-            places: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             updated: now,
             ..self.clone()
         }

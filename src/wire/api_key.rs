@@ -1,8 +1,8 @@
-//! The numbers of Kafka's APIs, under Kafka's own names.
+//! Kafka's API keys.
 
 macro_rules! api_keys {
     ($($name:ident = $number:literal,)*) => {
-        /// An API of Kafka 4.4. That it is here does not mean that it is served: see `versions`.
+        /// An API key of Kafka 4.4. Not all are served; see `versions`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ApiKey {
             $($name = $number,)*

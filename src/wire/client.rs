@@ -1,4 +1,5 @@
-//! The client's side: requests to frames, replies back. For `load`, `cli` and the tests.
+//! The client side of the protocol: encodes requests and decodes responses for `load`, `cli` and
+//! tests.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Decodable;
@@ -7,10 +8,9 @@ pub use kafka_protocol::protocol::Request as Message;
 use super::header::{ReplyTo, write_request_header};
 use super::{ApiKey, WireError, reply, versions};
 
-/// Encodes a request: four bytes of length, the header, the body.
+/// Encodes a request frame: length prefix, header and body.
 ///
-/// `Unencodable` when a field is set that this version does not have, or the version is not
-/// one that this room knows.
+/// Returns `Unencodable` if the version is unknown or lacks a field that is set.
 pub fn encode<R: Message>(
     request: &R,
     version: i16,
@@ -35,16 +35,16 @@ pub fn encode<R: Message>(
     reply::finish(out)
 }
 
-/// The correlation id that a reply's frame (without its length prefix) begins with.
+/// Returns the correlation id of a response frame, given without its length prefix.
 pub fn correlation_id(frame: &[u8]) -> Option<i32> {
     frame
         .first_chunk::<4>()
         .map(|bytes| i32::from_be_bytes(*bytes))
 }
 
-/// Decodes the reply to a request of type `R` from its frame (without its length prefix).
+/// Decodes the response to a request of type `R`, given without its length prefix.
 ///
-/// The peer is a broker that the caller chose, so no guard walks it: not for the broker's use.
+/// The input is trusted and bypasses `guard`, so the broker must not use this function.
 pub fn decode<R: Message>(version: i16, mut frame: Bytes) -> Result<(i32, R::Response), WireError> {
     let id = correlation_id(&frame).ok_or(WireError::HeaderTooShort)?;
     frame.advance(4);
@@ -70,7 +70,7 @@ mod tests {
     use crate::wire::{Request, RequestHeader, request};
 
     #[test]
-    fn what_a_client_sends_the_broker_reads_and_the_other_way_round() {
+    fn requests_and_responses_round_trip_between_client_and_broker() {
         for version in 0..=13 {
             let frame = encode(&MetadataRequest::default(), version, 9, "me").unwrap();
             let mut frame = frame.slice(4..);
@@ -78,9 +78,9 @@ mod tests {
             let request = request::decode(&header, frame).unwrap();
             assert!(matches!(request, Request::Metadata(_)));
 
-            let answer = MetadataResponse::default().with_controller_id(3.into());
-            let answer = reply::encode(header.reply_to(), &answer).unwrap();
-            let (id, back) = decode::<MetadataRequest>(version, answer.slice(4..)).unwrap();
+            let response = MetadataResponse::default().with_controller_id(3.into());
+            let response = reply::encode(header.reply_to(), &response).unwrap();
+            let (id, back) = decode::<MetadataRequest>(version, response.slice(4..)).unwrap();
 
             // Version 0 had no controller yet.
             let controller = if version == 0 { -1 } else { 3 };

@@ -1,39 +1,40 @@
-//! Kafka's error codes: numbers, names, and whether a client may simply try again.
+//! Kafka's error codes: numbers, names and retriability.
 //!
-//! Source: `org.apache.kafka.common.protocol.Errors` of Apache Kafka 4.1, the table of the
-//! protocol guide ("Error Codes").
+//! Source: `org.apache.kafka.common.protocol.Errors` of Apache Kafka 4.1, and the protocol guide's
+//! "Error Codes" table.
 
-/// A tagged field of our own in the brokers of DescribeCluster, which other clients pass over: some
-/// of the node's shards have a disk that takes nothing. It has no bytes.
+/// A Thalweg tagged field on a DescribeCluster broker: a shard's storage is offline. It has no
+/// payload, and other clients skip it.
 pub const DISK_IN_TROUBLE: i32 = 10_000;
 
-/// The same for a node that has no vote on the metadata.
+/// A Thalweg tagged field on a DescribeCluster broker: the node is not a quorum voter.
 pub const WITHOUT_VOTE: i32 = 10_002;
 
-/// The same for a node that runs, and has no metadata: its data directory is new.
+/// A Thalweg tagged field on a DescribeCluster broker: the node runs with an empty data directory.
 pub const EMPTY: i32 = 10_003;
 
-/// The same for a node that has too few shards for its replicas: how many it needs, as an i16.
+/// A Thalweg tagged field on a DescribeCluster broker that has too few shards for its replicas: the
+/// number it needs, as an i16.
 pub const SHARDS_NEEDED: i32 = 10_004;
 
 /// `replica_id` of a Fetch or ListOffsets that any replica answers, not only the leader. Kafka has
 /// it for debugging and for its replica verification tool.
 pub const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// A tagged field of our own in a partition of DescribeTopicPartitions that has no leader: the
-/// broker that an unclean election would choose, as an i32.
+/// A Thalweg tagged field on a leaderless DescribeTopicPartitions partition: the broker that an
+/// unclean election would choose, as an i32.
 pub const UNCLEAN_CANDIDATE: i32 = 10_010;
 
-/// The same in DescribeLogDirs: the log end offset of this broker's replica, as an i64.
+/// A Thalweg tagged field in DescribeLogDirs: the replica's log end offset, as an i64.
 pub const LOG_END_OFFSET: i32 = 10_011;
 
-/// The same in ApiVersions, for our own commands only: a broker id is a node's number times 1000,
-/// plus a shard. It has no bytes.
+/// An empty Thalweg tagged field in ApiVersions, sent only to the CLI: broker ids are the node id
+/// times 1000 plus the shard.
 pub const BROKER_IDS_OF_NODES: i32 = 10_012;
 
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
-        /// One of Kafka's error codes, as replies carry them.
+        /// A Kafka protocol error code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -41,10 +42,10 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// Every code, in the order of its number.
+            /// All error codes, in numeric order.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$kind,)*];
 
-            /// The code with this number, if Kafka 4.1 has one.
+            /// Returns the error code with this number, if Kafka 4.1 has one.
             pub const fn from_i16(code: i16) -> Option<ErrorCode> {
                 match code {
                     $($code => Some(ErrorCode::$kind),)*
@@ -52,14 +53,14 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Kafka's name for it, such as `NOT_LEADER_OR_FOLLOWER`.
+            /// Returns Kafka's name for the error, such as `NOT_LEADER_OR_FOLLOWER`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(ErrorCode::$kind => $name,)*
                 }
             }
 
-            /// Whether clients repeat the request by themselves.
+            /// Returns whether clients automatically retry after this error.
             pub const fn is_retriable(self) -> bool {
                 match self {
                     $(ErrorCode::$kind => $retriable,)*
@@ -208,12 +209,12 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// Returns the numeric code used on the wire.
     pub const fn code(self) -> i16 {
         self as i16
     }
 
-    /// True for `NONE`.
+    /// Returns true for `NONE`.
     pub const fn is_none(self) -> bool {
         matches!(self, ErrorCode::None)
     }
@@ -237,7 +238,7 @@ mod tests {
     use kafka_protocol::error::ResponseError;
 
     #[test]
-    fn every_code_agrees_with_the_crate_and_returns_from_its_number() {
+    fn every_code_round_trips_and_matches_kafka_protocol() {
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_i16(code.code()), Some(code));
             let Some(theirs) = ResponseError::try_from_code(code.code()) else {

@@ -1,4 +1,4 @@
-//! Reading bytes that may be wrong: every read says whether there were enough.
+//! A bounds-checked reader for untrusted bytes.
 
 /// Why a read failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,7 +9,7 @@ pub(crate) enum ReadError {
     VarintTooLong,
 }
 
-/// A place in a byte slice. Cheap to copy; a failed read may leave it anywhere.
+/// A read position in a byte slice. Cheap to copy; the position is unspecified after a failed read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a> {
     rest: &'a [u8],
@@ -63,24 +63,24 @@ impl<'a> Cursor<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// An unsigned varint of at most 32 bits, as compact lengths and tags use it.
+    /// Reads an unsigned 32-bit varint, as used for compact lengths and tags.
     pub(crate) fn uvarint(&mut self) -> Result<u32, ReadError> {
         let wide = self.varint_bits(5)?;
         u32::try_from(wide).map_err(|_| ReadError::VarintTooLong)
     }
 
-    /// A zigzag varint of 32 bits, as records use it for lengths and offset deltas.
+    /// Reads a zigzag 32-bit varint, as used for record lengths and offset deltas.
     pub(crate) fn varint(&mut self) -> Result<i32, ReadError> {
         let raw = self.uvarint()?;
         Ok(((raw >> 1) as i32) ^ 0i32.wrapping_sub((raw & 1) as i32))
     }
 
-    /// An unsigned varint of at most 64 bits.
+    /// Reads an unsigned 64-bit varint.
     pub(crate) fn uvarlong(&mut self) -> Result<u64, ReadError> {
         self.varint_bits(10)
     }
 
-    /// A zigzag varint of 64 bits, as records use it for timestamp deltas.
+    /// Reads a zigzag 64-bit varint, as used for timestamp deltas.
     pub(crate) fn varlong(&mut self) -> Result<i64, ReadError> {
         let raw = self.uvarlong()?;
         Ok(((raw >> 1) as i64) ^ 0i64.wrapping_sub((raw & 1) as i64))
@@ -135,8 +135,8 @@ mod tests {
             Cursor::new(&[0xff, 0xff, 0xff, 0xff, 0x0f]).varint(),
             Ok(i32::MIN)
         );
-        let most = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
-        assert_eq!(Cursor::new(&most).varlong(), Ok(i64::MAX));
+        let max = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
+        assert_eq!(Cursor::new(&max).varlong(), Ok(i64::MAX));
         let over = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02];
         assert_eq!(Cursor::new(&over).varlong(), Err(ReadError::VarintTooLong));
     }

@@ -1,21 +1,22 @@
-//! What can be wrong with bytes that claim to be Kafka's.
+//! Errors in decoding and encoding Kafka protocol messages.
 
 use super::guard::GuardError;
 
-/// Why a frame was not understood, or a message could not be written.
+/// An error in decoding a frame or encoding a message.
 ///
-/// Everything but `UnsupportedVersion` leaves the connection at an unknown place: close it.
+/// After any error except `UnsupportedVersion`, the connection's state is unknown and it must be
+/// closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireError {
     /// The frame ends inside its header.
     HeaderTooShort,
-    /// The header's client id or tagged fields are not what Kafka's header allows.
+    /// The header's client id or tagged fields are invalid.
     HeaderMalformed(GuardError),
     /// No API has this key, or none that clients may call.
     UnknownApi { key: i16 },
-    /// The API exists, but not in this version. An ApiVersions request is answered all the same
-    /// (`reply::unsupported_api_versions`), and so is an old Produce (`old_produce`); that is what
-    /// the correlation id is for. For other requests the connection is closed.
+    /// The API does not support this version. The correlation id allows an error response to
+    /// ApiVersions (`reply::unsupported_api_versions`) and old Produce requests (`old_produce`).
+    /// Other requests close the connection.
     UnsupportedVersion {
         key: i16,
         version: i16,
@@ -23,9 +24,9 @@ pub enum WireError {
     },
     /// The body does not follow its API's layout. Nothing was allocated for it.
     Malformed(GuardError),
-    /// The body passed the guard, and the decoder refused it all the same.
+    /// The body passed the guard, but the decoder rejected it.
     Undecodable,
-    /// A message holds a field that its version cannot carry, or is over 2 GiB: our own mistake.
+    /// A message has a field that its version lacks, or exceeds 2 GiB. This indicates a bug.
     Unencodable,
 }
 

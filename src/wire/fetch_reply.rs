@@ -1,7 +1,7 @@
-//! Our own encoder of Fetch replies, versions 4 to 18: records leave as they came.
+//! A zero-copy encoder for Fetch responses, versions 4 to 18.
 //!
-//! The crate's encoder copies record sets. Here the reply becomes small pieces of header
-//! with the caller's record pieces between them, ready for one vectored send.
+//! The `kafka-protocol` encoder copies records. This one interleaves small header buffers with the
+//! caller's record buffers, ready for one vectored send.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
@@ -13,10 +13,11 @@ use super::{ErrorCode, StrBytes, WireError, reply};
 /// From this version on a reply may have the addresses of leaders.
 const ENDPOINTS_SINCE: i16 = 16;
 
-/// A record piece shorter than this is cheaper copied than sent as a slice of its own.
+/// The size below which copying a record buffer is cheaper than sending it as a separate slice.
 const COPY_BELOW_BYTES: usize = 4 << 10;
 
-/// What stands around the records of all, of a topic (its name aside), and of a partition.
+/// Upper limits on the encoding overhead per response, per topic (excluding its name) and per
+/// partition.
 const HEAD_BYTES_MAX: usize = 64;
 const TOPIC_BYTES_MAX: usize = 32;
 const PARTITION_BYTES_MAX: usize = 80;
@@ -25,18 +26,18 @@ const PARTITION_BYTES_MAX: usize = 80;
 #[derive(Clone, Debug)]
 pub struct FetchReply {
     pub throttle_time_ms: i32,
-    /// For the request as a whole; written from version 7 on.
+    /// The top-level error code (version 7 and later).
     pub error: ErrorCode,
-    /// 0 for no session; written from version 7 on.
+    /// The fetch session id, or 0 for none (version 7 and later).
     pub session_id: i32,
     pub topics: Vec<TopicReply>,
 }
 
 #[derive(Clone, Debug)]
 pub struct TopicReply {
-    /// Written up to version 12.
+    /// The topic name (up to version 12).
     pub name: StrBytes,
-    /// Written from version 13 on, 16 bytes as they stand.
+    /// The topic id (version 13 and later).
     pub id: [u8; 16],
     pub partitions: Vec<PartitionReply>,
 }
@@ -45,12 +46,12 @@ pub struct TopicReply {
 pub struct PartitionReply {
     pub index: i32,
     pub error: ErrorCode,
-    /// -1 when unknown, as with errors.
+    /// The high watermark, or -1 if unknown, as on errors.
     pub high_watermark: i64,
     pub last_stable_offset: i64,
-    /// Written from version 5 on.
+    /// The log start offset (version 5 and later).
     pub log_start_offset: i64,
-    /// `None` for read_uncommitted, as Kafka sends null there.
+    /// The aborted transactions, or `None` for `read_uncommitted`, where Kafka sends null.
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// The leader and its epoch, with NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH, so that
     /// the client need not ask for metadata (KIP-951); written from version 12 on.
@@ -72,7 +73,7 @@ pub struct LeaderAndEpoch {
 }
 
 impl PartitionReply {
-    /// A partition's answer that carries an error and nothing else.
+    /// Creates a partition response that contains only an error.
     pub fn failed(index: i32, error: ErrorCode) -> PartitionReply {
         PartitionReply {
             index,
@@ -88,14 +89,14 @@ impl PartitionReply {
 }
 
 impl FetchReply {
-    /// About how many bytes of it are not sent as they came, and no fewer: to grow by doubling and
-    /// copying took a twelfth of a core that served small batches.
-    fn own_bytes(&self) -> usize {
+    /// Returns an upper estimate of the bytes to copy, to presize the buffer. Growing it by
+    /// doubling cost a twelfth of a core with small batches.
+    fn copied_bytes(&self) -> usize {
         let is_copied = |length: &usize| *length < COPY_BELOW_BYTES;
         let mut bytes = HEAD_BYTES_MAX;
         for topic in &self.topics {
-            let around = TOPIC_BYTES_MAX.saturating_add(topic.name.len());
-            bytes = bytes.saturating_add(around);
+            let overhead = TOPIC_BYTES_MAX.saturating_add(topic.name.len());
+            bytes = bytes.saturating_add(overhead);
             for partition in &topic.partitions {
                 let aborted = partition.aborted.as_ref().map_or(0, Vec::len);
                 let aborted = aborted.saturating_mul(size_of::<AbortedTransaction>());
@@ -108,9 +109,9 @@ impl FetchReply {
     }
 }
 
-/// Encodes the reply, length prefix and header included, as slices to be sent in this order.
+/// Encodes the response frame as slices to be sent in order.
 ///
-/// `Unencodable` when the frame would pass 2 GiB.
+/// Returns `Unencodable` if the frame would exceed 2 GiB.
 pub fn encode(to: ReplyTo, reply: FetchReply) -> Result<Vec<Bytes>, WireError> {
     encode_with_endpoints(to, reply, &[])
 }
@@ -122,7 +123,7 @@ pub fn encode_with_endpoints(
     reply: FetchReply,
     endpoints: &[NodeEndpoint],
 ) -> Result<Vec<Bytes>, WireError> {
-    let mut out = Writer::new(to, reply.own_bytes());
+    let mut out = Writer::new(to, reply.copied_bytes());
     out.reply(reply)?;
     match endpoints.is_empty() || to.version < ENDPOINTS_SINCE {
         true => out.no_tags(),
@@ -132,46 +133,46 @@ pub fn encode_with_endpoints(
 }
 
 enum Part {
-    /// Bytes of `Writer::own`, up to this place.
-    Own(usize),
-    Lent(Bytes),
+    /// The bytes of `Writer::buffer` up to this position.
+    Copied(usize),
+    Shared(Bytes),
 }
 
-/// A frame of which records are not copied.
+/// A frame writer that shares large record buffers instead of copying them.
 pub(super) struct Writer {
     version: i16,
     flexible: bool,
-    /// Everything that is not a lent piece, back to back.
-    pub(super) own: BytesMut,
+    /// All bytes of the frame except the shared record buffers.
+    pub(super) buffer: BytesMut,
     parts: Vec<Part>,
-    /// Where in `own` the part begins that no `Part::Own` covers yet.
-    own_start: usize,
-    /// Bytes in lent pieces.
-    lent: usize,
+    /// The position in `buffer` where the last `Part::Copied` ends.
+    part_start: usize,
+    /// The total size of the shared record buffers.
+    shared_bytes: usize,
 }
 
 impl Writer {
-    /// A reply whose length is still open, up to the end of its header. `bytes`: about how many
-    /// will not be lent.
+    /// Starts a frame with a length placeholder and the header. `bytes` estimates the bytes to be
+    /// copied.
     pub(super) fn new(to: ReplyTo, bytes: usize) -> Self {
-        let mut own = BytesMut::with_capacity(bytes);
-        own.put_i32(0);
-        to.write_header(&mut own);
+        let mut buffer = BytesMut::with_capacity(bytes);
+        buffer.put_i32(0);
+        to.write_header(&mut buffer);
         Self {
             version: to.version,
             flexible: to.is_flexible(),
-            own,
+            buffer,
             parts: Vec::new(),
-            own_start: 0,
-            lent: 0,
+            part_start: 0,
+            shared_bytes: 0,
         }
     }
 
     fn reply(&mut self, reply: FetchReply) -> Result<(), WireError> {
-        self.own.put_i32(reply.throttle_time_ms);
+        self.buffer.put_i32(reply.throttle_time_ms);
         if self.version >= 7 {
-            self.own.put_i16(reply.error.code());
-            self.own.put_i32(reply.session_id);
+            self.buffer.put_i16(reply.error.code());
+            self.buffer.put_i32(reply.session_id);
         }
         self.length(reply.topics.len())?;
         for topic in reply.topics {
@@ -189,22 +190,22 @@ impl Writer {
         }
         // One tagged field: tag 0 (NodeEndpoints). Its size is a plain varint, and a compact length
         // is written as one more than its value.
-        self.own.put_slice(&[1, 0]);
+        self.buffer.put_slice(&[1, 0]);
         self.length(field.len().saturating_sub(1))?;
-        self.own.put_slice(&field);
+        self.buffer.put_slice(&field);
         Ok(())
     }
 
     fn topic(&mut self, topic: TopicReply) -> Result<(), WireError> {
         if self.version >= 13 {
-            self.own.put_slice(&topic.id);
+            self.buffer.put_slice(&topic.id);
         } else if self.flexible {
             self.length(topic.name.len())?;
-            self.own.put_slice(topic.name.as_bytes());
+            self.buffer.put_slice(topic.name.as_bytes());
         } else {
             let length = i16::try_from(topic.name.len()).map_err(|_| WireError::Unencodable)?;
-            self.own.put_i16(length);
-            self.own.put_slice(topic.name.as_bytes());
+            self.buffer.put_i16(length);
+            self.buffer.put_slice(topic.name.as_bytes());
         }
         self.length(topic.partitions.len())?;
         for partition in topic.partitions {
@@ -215,17 +216,17 @@ impl Writer {
     }
 
     fn partition(&mut self, partition: PartitionReply) -> Result<(), WireError> {
-        self.own.put_i32(partition.index);
-        self.own.put_i16(partition.error.code());
-        self.own.put_i64(partition.high_watermark);
-        self.own.put_i64(partition.last_stable_offset);
+        self.buffer.put_i32(partition.index);
+        self.buffer.put_i16(partition.error.code());
+        self.buffer.put_i64(partition.high_watermark);
+        self.buffer.put_i64(partition.last_stable_offset);
         if self.version >= 5 {
-            self.own.put_i64(partition.log_start_offset);
+            self.buffer.put_i64(partition.log_start_offset);
         }
         self.aborted(partition.aborted.as_deref())?;
         if self.version >= 11 {
-            // No preferred read replica: we lead what we serve.
-            self.own.put_i32(-1);
+            // No preferred read replica: consumers fetch from the leader.
+            self.buffer.put_i32(-1);
         }
         self.records(partition.records)?;
         self.partition_tags(partition.current_leader);
@@ -235,16 +236,16 @@ impl Writer {
     fn aborted(&mut self, aborted: Option<&[AbortedTransaction]>) -> Result<(), WireError> {
         let Some(aborted) = aborted else {
             if self.flexible {
-                self.own.put_u8(0);
+                self.buffer.put_u8(0);
             } else {
-                self.own.put_i32(-1);
+                self.buffer.put_i32(-1);
             }
             return Ok(());
         };
         self.length(aborted.len())?;
         for transaction in aborted {
-            self.own.put_i64(transaction.producer_id);
-            self.own.put_i64(transaction.first_offset);
+            self.buffer.put_i64(transaction.producer_id);
+            self.buffer.put_i64(transaction.first_offset);
             self.no_tags();
         }
         Ok(())
@@ -257,12 +258,12 @@ impl Writer {
         self.length(total)?;
         for piece in pieces {
             if piece.len() < COPY_BELOW_BYTES {
-                self.own.put_slice(&piece);
+                self.buffer.put_slice(&piece);
                 continue;
             }
-            self.close_own();
-            self.lent = self.lent.saturating_add(piece.len());
-            self.parts.push(Part::Lent(piece));
+            self.close_part();
+            self.shared_bytes = self.shared_bytes.saturating_add(piece.len());
+            self.parts.push(Part::Shared(piece));
         }
         Ok(())
     }
@@ -273,54 +274,54 @@ impl Writer {
         };
         if self.flexible {
             // One tagged field: tag 1 (CurrentLeader), nine bytes, no tags of its own.
-            self.own.put_slice(&[1, 1, 9]);
-            self.own.put_i32(leader.broker_id);
-            self.own.put_i32(leader.epoch);
-            self.own.put_u8(0);
+            self.buffer.put_slice(&[1, 1, 9]);
+            self.buffer.put_i32(leader.broker_id);
+            self.buffer.put_i32(leader.epoch);
+            self.buffer.put_u8(0);
         }
     }
 
     pub(super) fn length(&mut self, length: usize) -> Result<(), WireError> {
-        reply::put_length(&mut self.own, self.flexible, length)
+        reply::put_length(&mut self.buffer, self.flexible, length)
     }
 
     pub(super) fn no_tags(&mut self) {
         if self.flexible {
-            self.own.put_u8(0);
+            self.buffer.put_u8(0);
         }
     }
 
-    fn close_own(&mut self) {
-        if self.own.len() > self.own_start {
-            self.own_start = self.own.len();
-            self.parts.push(Part::Own(self.own_start));
+    fn close_part(&mut self) {
+        if self.buffer.len() > self.part_start {
+            self.part_start = self.buffer.len();
+            self.parts.push(Part::Copied(self.part_start));
         }
     }
 
     pub(super) fn finish(mut self) -> Result<Vec<Bytes>, WireError> {
-        self.close_own();
-        let total = self.own.len().saturating_add(self.lent);
+        self.close_part();
+        let total = self.buffer.len().saturating_add(self.shared_bytes);
         let length = total
             .checked_sub(4)
             .and_then(|length| i32::try_from(length).ok());
         let length = length.ok_or(WireError::Unencodable)?;
         let prefix = self
-            .own
+            .buffer
             .first_chunk_mut::<4>()
             .ok_or(WireError::Unencodable)?;
         *prefix = length.to_be_bytes();
 
-        let mut own = self.own.freeze();
+        let mut buffer = self.buffer.freeze();
         let mut start = 0usize;
         let mut slices = Vec::with_capacity(self.parts.len());
         for part in self.parts {
             slices.push(match part {
-                Part::Own(end) => {
-                    let slice = own.split_to(end.saturating_sub(start));
+                Part::Copied(end) => {
+                    let slice = buffer.split_to(end.saturating_sub(start));
                     start = end;
                     slice
                 }
-                Part::Lent(piece) => piece,
+                Part::Shared(piece) => piece,
             });
         }
         Ok(slices)

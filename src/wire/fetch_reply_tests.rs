@@ -32,7 +32,7 @@ fn sample(records: Vec<Vec<Bytes>>) -> FetchReply {
     }
 }
 
-fn through_the_crate(version: i16, reply: FetchReply) -> FetchResponse {
+fn round_trip(version: i16, reply: FetchReply) -> FetchResponse {
     let to = ReplyTo {
         api: ApiKey::Fetch,
         version,
@@ -48,7 +48,7 @@ fn through_the_crate(version: i16, reply: FetchReply) -> FetchResponse {
 }
 
 #[test]
-fn the_crate_reads_back_every_version_with_pieces_small_and_large() {
+fn every_version_round_trips_with_small_and_large_buffers() {
     for version in 4..=18 {
         let small = Bytes::from(vec![1; 100]);
         let large = Bytes::from(vec![2; 10_000]);
@@ -58,7 +58,7 @@ fn the_crate_reads_back_every_version_with_pieces_small_and_large() {
             vec![large.clone()],
         ];
 
-        let back = through_the_crate(version, sample(pieces.clone()));
+        let back = round_trip(version, sample(pieces.clone()));
 
         let topic = &back.responses[0];
         if version >= 13 {
@@ -93,7 +93,7 @@ fn errors_and_leaders_are_read_back() {
         reply.topics[0].partitions = vec![failed];
         reply.error = ErrorCode::InvalidFetchSessionEpoch;
 
-        let back = through_the_crate(version, reply);
+        let back = round_trip(version, reply);
 
         assert_eq!(back.error_code, if version >= 7 { 71 } else { 0 });
         let partition = &back.responses[0].partitions[0];
@@ -107,7 +107,7 @@ fn errors_and_leaders_are_read_back() {
 }
 
 #[test]
-fn large_pieces_are_lent_and_not_copied() {
+fn large_buffers_are_shared_and_not_copied() {
     let large = Bytes::from(vec![2; COPY_BELOW_BYTES]);
     let to = ReplyTo {
         api: ApiKey::Fetch,
@@ -117,9 +117,9 @@ fn large_pieces_are_lent_and_not_copied() {
 
     let slices = encode(to, sample(vec![vec![large.clone(), large.clone()]])).unwrap();
 
-    let lent = slices
+    let shared = slices
         .iter()
         .filter(|slice| slice.as_ptr() == large.as_ptr())
         .count();
-    assert_eq!((lent, slices.len()), (2, 4));
+    assert_eq!((shared, slices.len()), (2, 4));
 }

@@ -1,4 +1,4 @@
-//! The first bytes of every frame: who asks what, in which version.
+//! Request and response headers.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,19 +7,19 @@ use super::guard::{self, GuardError};
 use super::versions::{self, Api};
 use super::{ApiKey, StrBytes, WireError};
 
-/// A request's header, and the frame behind it.
+/// A decoded request header.
 #[derive(Clone, Debug)]
 pub struct RequestHeader {
     pub api: ApiKey,
     pub version: i16,
-    /// Chosen by the client; its reply carries it back.
+    /// The id chosen by the client, which the response echoes.
     pub correlation_id: i32,
-    /// What the client calls itself, at most 32,767 bytes; a slice of the frame, so copy it
-    /// before keeping it beyond the request: it would hold the receive buffer.
+    /// The client id, at most 32,767 bytes. It pins the receive buffer, so copy it to keep it
+    /// beyond the request.
     pub client_id: Option<StrBytes>,
 }
 
-/// All that a reply needs to know of its request.
+/// The request header fields needed to encode the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTo {
     pub api: ApiKey,
@@ -28,10 +28,10 @@ pub struct ReplyTo {
 }
 
 impl RequestHeader {
-    /// Reads the header of a frame (without its length prefix) and leaves `frame` at the body.
+    /// Parses the header of a frame without its length prefix, and advances `frame` to the body.
     ///
-    /// An API or version that this room does not decode is a typed error; whether an API is
-    /// switched on is for the caller's `ApiSet`.
+    /// Fails for an API or version that cannot be decoded. The caller's `ApiSet` decides whether
+    /// the API is enabled.
     pub fn parse(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
         let mut at = Cursor::new(frame);
         let short = |_| WireError::HeaderTooShort;
@@ -75,13 +75,13 @@ impl RequestHeader {
 }
 
 impl ReplyTo {
-    /// Whether the reply's body uses compact lengths and tagged fields.
+    /// Returns whether the reply's body uses compact lengths and tagged fields.
     pub fn is_flexible(self) -> bool {
         versions::find(self.api as i16).is_some_and(|api| api.is_flexible(self.version))
     }
 
-    /// Writes the reply's header. ApiVersions replies never use the flexible one, since their
-    /// reader does not know yet what the broker speaks (KIP-511).
+    /// Writes the response header. ApiVersions never uses the flexible header, since the client
+    /// does not know the broker's versions yet (KIP-511).
     pub fn write_header(self, out: &mut BytesMut) {
         out.put_i32(self.correlation_id);
         if self.has_tagged_header() {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_still_tells_its_correlation_id() {
+    fn an_unsupported_version_error_carries_the_correlation_id() {
         let mut frame = frame_of(b"\x00\x12\x00\x63\x00\x00\x00\x07\x00\x00");
 
         let error = RequestHeader::parse(&mut frame).unwrap_err();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_other_protocols_are_no_request() {
+    fn other_protocols_are_rejected() {
         for text in [
             &b"GET / HTTP/1.1\r\n"[..],
             b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc",

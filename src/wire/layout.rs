@@ -1,6 +1,6 @@
-//! Messages that are newer than the crate's, in its own manner: a struct per message, whose fields
-//! have Kafka's names. All are of flexible versions (KIP-482): lengths are compact, and every
-//! struct ends with tagged fields, of which none is known here; they are kept as they are.
+//! Codec support for messages that are newer than the `kafka-protocol` crate. As there, each
+//! message is a struct with Kafka's field names. All versions are flexible (KIP-482), and tagged
+//! fields are preserved without being interpreted.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::ByteBuf;
 use uuid::Uuid;
 
-/// A value as it stands in a message.
+/// A type that can be encoded as a message field.
 pub trait Value: Sized + Default {
     fn put<B: BufMut>(&self, out: &mut B, version: i16);
-    /// An error: the bytes end too early, or are none of this type.
+    /// Decodes a value. Fails if the input is truncated or invalid.
     fn take<B: ByteBuf>(at: &mut B, version: i16) -> anyhow::Result<Self>;
 }
 
 /// A value that may be null.
 pub trait Nullable: Value {
-    /// The byte that stands for a null.
+    /// The byte that encodes null.
     const NULL: u8;
-    /// A byte of 1 stands before a value that is there.
+    /// Whether a non-null value is preceded by a marker byte of 1.
     const IS_MARKED: bool;
 }
 
@@ -109,8 +109,8 @@ impl<T: Value> Value for Vec<T> {
 
     fn take<B: ByteBuf>(at: &mut B, version: i16) -> anyhow::Result<Self> {
         let length = take_length(at)?;
-        // The guard has seen that there are as many, and what they take. Of a broker's replies,
-        // which it does not walk, no more is set aside than there are bytes.
+        // The guard has validated the length in requests. Responses are not guarded, so cap the
+        // allocation at the remaining bytes.
         let mut all = Self::with_capacity(length.min(at.remaining()));
         for _ in 0..length {
             all.push(T::take(at, version)?);
@@ -147,12 +147,12 @@ impl<T: Nullable> Value for Option<T> {
     }
 }
 
-/// Compact: one more than the length.
+/// Writes a compact length: the length plus one, as a varint.
 fn put_length<B: BufMut>(out: &mut B, length: usize) {
     put_uvarint(out, length.saturating_add(1));
 }
 
-/// Seven bits a byte, the lowest first.
+/// Writes an unsigned varint: seven bits per byte, least significant first.
 fn put_uvarint<B: BufMut>(out: &mut B, value: usize) {
     let mut rest = value;
     while rest >= 0x80 {
@@ -201,7 +201,7 @@ pub(super) fn take_tags<B: ByteBuf>(at: &mut B) -> anyhow::Result<Tags> {
     Ok(tags)
 }
 
-/// Structs with all that `Value` asks for. `in` names the versions that have a field.
+/// Defines message structs that implement `Value`. `in` gives the versions that have a field.
 macro_rules! layouts {
     ($($(#[$about:meta])* $name:ident {
         $($(#[$what:meta])* $field:ident: $type:ty $(, in $versions:expr)?;)*
@@ -241,7 +241,7 @@ macro_rules! layouts {
     };
 }
 
-/// A request and its reply, of these versions.
+/// Implements the `kafka-protocol` traits for request and response pairs with the given versions.
 macro_rules! exchanges {
     (@message $message:ident, $header:literal, $versions:expr) => {
         impl Message for $message {

@@ -1,6 +1,5 @@
-//! The consumers' own protocol, which travels inside JoinGroup and SyncGroup (KIP-62): what a
-//! member subscribes to, what it is given, and Kafka's range assignor. For `load` and `cli`; a
-//! broker passes these bytes on unread.
+//! The consumer protocol embedded in JoinGroup and SyncGroup: subscriptions, assignments and
+//! Kafka's range assignor. Used by `load` and `cli`; the broker forwards these bytes unchanged.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
@@ -12,33 +11,33 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use super::WireError;
 use crate::base::limits::TOPIC_NAME_BYTES_MAX;
 
-/// Every later version begins like this one.
+/// The consumer protocol version used. Later versions only append fields.
 const VERSION: i16 = 0;
-/// By this name members offer the range assignor.
+/// The protocol name of the range assignor.
 pub const RANGE: &str = "range";
 
 /// A topic's name and one of its partitions.
 pub type PartitionOf = (String, i32);
 
-/// Runs of `partitions`, as even as can be, the longer ones first (Kafka's range assignor).
+/// Splits `partitions` into nearly equal ranges, longest first, like Kafka's range assignor.
 pub fn ranges(partitions: &[i32], readers: usize) -> Vec<Vec<i32>> {
     let mut rest = partitions;
     let shares = (0..readers).map(|reader| {
         let left = readers.saturating_sub(reader);
-        let (own, others) = rest.split_at(rest.len().div_ceil(left));
+        let (range, others) = rest.split_at(rest.len().div_ceil(left));
         rest = others;
-        own.to_vec()
+        range.to_vec()
     });
     shares.collect()
 }
 
-/// The metadata of a member that reads these topics.
+/// Encodes the subscription of a member that consumes these topics.
 pub fn subscription(topics: &[&str]) -> Result<Bytes, WireError> {
     let topics = topics.iter().map(|it| StrBytes::from_string((*it).into()));
-    inner(&ConsumerProtocolSubscription::default().with_topics(topics.collect()))
+    encode_versioned(&ConsumerProtocolSubscription::default().with_topics(topics.collect()))
 }
 
-/// What a member is given, with `note` for whatever its leader has to say to it.
+/// Encodes a member's assignment, with `note` as its user data.
 pub fn assignment(given: &[(String, Vec<i32>)], note: Option<Bytes>) -> Result<Bytes, WireError> {
     let of_topic = |(topic, partitions): &(String, Vec<i32>)| {
         TopicPartition::default()
@@ -46,30 +45,30 @@ pub fn assignment(given: &[(String, Vec<i32>)], note: Option<Bytes>) -> Result<B
             .with_partitions(partitions.clone())
     };
     let assigned = given.iter().map(of_topic).collect();
-    inner(
+    encode_versioned(
         &ConsumerProtocolAssignment::default()
             .with_assigned_partitions(assigned)
             .with_user_data(note),
     )
 }
 
-/// The topics that a member subscribes to; none if the metadata is not a consumer's.
+/// Returns the topics of a subscription, or an empty list if it is malformed.
 pub fn topics_in(metadata: &Bytes) -> Vec<String> {
     read_subscription(metadata).unwrap_or_default()
 }
 
-/// The partitions of an assignment; None if it is not a consumer's.
+/// Returns the partitions of an assignment, or `None` if it is malformed.
 pub fn partitions_in(assignment: &Bytes) -> Option<Vec<PartitionOf>> {
     read_assignment(assignment).map(|(partitions, _)| partitions)
 }
 
-/// What the leader had to say to this member.
+/// Returns the user data of an assignment.
 pub fn note_in(assignment: &Bytes) -> Option<Bytes> {
     read_assignment(assignment)?.1
 }
 
 fn read_subscription(metadata: &Bytes) -> Option<Vec<String>> {
-    let mut at = behind_version(metadata)?;
+    let mut at = skip_version(metadata)?;
     let mut topics = Vec::new();
     for _ in 0..count(&mut at)? {
         topics.push(topic(&mut at)?);
@@ -78,10 +77,10 @@ fn read_subscription(metadata: &Bytes) -> Option<Vec<String>> {
     Some(topics)
 }
 
-// Read here, not by the crate: its decoder sets memory aside for as many elements as a count
-// claims, and these bytes are whatever another member sent. `tests/wire_fuzz.rs` guards this.
+// Decoded by hand, because `kafka-protocol` allocates for any claimed count and these bytes come
+// from another member. `tests/wire_fuzz.rs` covers this.
 fn read_assignment(assignment: &Bytes) -> Option<(Vec<PartitionOf>, Option<Bytes>)> {
-    let mut at = behind_version(assignment)?;
+    let mut at = skip_version(assignment)?;
     let mut partitions = Vec::new();
     for _ in 0..count(&mut at)? {
         let name = topic(&mut at)?;
@@ -93,12 +92,12 @@ fn read_assignment(assignment: &Bytes) -> Option<(Vec<PartitionOf>, Option<Bytes
     Some((partitions, note))
 }
 
-/// Of elements that take bytes each: who reads them runs out of bytes before memory.
+/// Reads an array length. Every element consumes input, so a false length cannot exhaust memory.
 fn count(at: &mut Bytes) -> Option<usize> {
     usize::try_from(at.try_get_i32().ok()?).ok()
 }
 
-/// No longer than a topic's name can be, for it stands before each of its partitions.
+/// Reads a topic name. Its length is limited because it is cloned for each partition.
 fn topic(at: &mut Bytes) -> Option<String> {
     let length = usize::try_from(at.try_get_i16().ok()?).ok()?;
     if length > TOPIC_NAME_BYTES_MAX || length > at.len() {
@@ -107,7 +106,7 @@ fn topic(at: &mut Bytes) -> Option<String> {
     String::from_utf8(at.split_to(length).to_vec()).ok()
 }
 
-/// The outer None is an error, the inner one a null.
+/// Reads nullable user data. The outer `None` is an error, the inner one a null.
 fn user_data(at: &mut Bytes) -> Option<Option<Bytes>> {
     let length = at.try_get_i32().ok()?;
     if length == -1 {
@@ -117,8 +116,8 @@ fn user_data(at: &mut Bytes) -> Option<Option<Bytes>> {
     (length <= at.len()).then(|| Some(at.split_to(length)))
 }
 
-/// A message of the consumer's own protocol, its version before it.
-fn inner<M: Encodable>(message: &M) -> Result<Bytes, WireError> {
+/// Encodes a consumer protocol message with its version prefix.
+fn encode_versioned<M: Encodable>(message: &M) -> Result<Bytes, WireError> {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
     message
@@ -127,7 +126,7 @@ fn inner<M: Encodable>(message: &M) -> Result<Bytes, WireError> {
     Ok(out.freeze())
 }
 
-fn behind_version(bytes: &Bytes) -> Option<Bytes> {
+fn skip_version(bytes: &Bytes) -> Option<Bytes> {
     let mut bytes = bytes.clone();
     if bytes.len() < 2 {
         return None;
@@ -141,14 +140,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_runs_as_even_as_can_be_with_the_longer_ones_first() {
+    fn ranges_are_nearly_equal_with_the_longest_first() {
         assert_eq!(ranges(&[0, 1, 2, 3, 4], 2), [vec![0, 1, 2], vec![3, 4]]);
         assert_eq!(ranges(&[0], 3), [vec![0], vec![], vec![]]);
         assert_eq!(ranges(&[], 0), Vec::<Vec<i32>>::new());
     }
 
     #[test]
-    fn an_assignment_reads_as_it_was_written() {
+    fn an_assignment_round_trips() {
         let given = [("a".to_string(), vec![0, 2]), ("b".to_string(), vec![1])];
 
         let bytes = assignment(&given, Some(Bytes::from_static(b"hm"))).unwrap();
@@ -160,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_assignment_holds_no_partitions() {
+    fn a_malformed_assignment_has_no_partitions() {
         assert_eq!(partitions_in(&Bytes::new()), None);
         assert_eq!(partitions_in(&Bytes::from_static(&[0, 0, 0xff])), None);
         assert_eq!(topics_in(&Bytes::from_static(&[7])), Vec::<String>::new());

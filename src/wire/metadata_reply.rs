@@ -1,9 +1,9 @@
-//! A Metadata reply in the making: entry by entry, so that other requests need not wait for all of
-//! it.
+//! An incremental Metadata response encoder, so that a large response does not block other
+//! requests.
 //!
-//! With 140,000 partitions it is 5 MB and takes tens of milliseconds to encode. Arrays are counted
-//! before their entries, so the caller says how many will come; what stands before and behind an
-//! array is encoded once, with the array empty, and cut apart there.
+//! With 140,000 partitions a response is 5 MB and takes tens of milliseconds to encode. Array
+//! lengths precede their entries, so the caller declares them first. The surrounding fields are
+//! encoded once with an empty array, and split at the array.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
@@ -13,35 +13,36 @@ use super::messages::MetadataResponse;
 use super::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use super::{WireError, reply};
 
-/// Full pieces are handed over: growing one buffer would copy what is there again and again.
+/// The chunk size of the output. A single growing buffer would be copied repeatedly.
 const PIECE_BYTES: usize = 64 << 10;
-/// Tagged fields are there since this version, and arrays are counted in compact form.
+/// The first version with tagged fields and compact arrays.
 const FLEXIBLE_SINCE: i16 = 9;
-/// The cluster's authorized operations, four bytes behind the topics, in these versions.
+/// The versions with the cluster's authorized operations, a four-byte field after the topics.
 const CLUSTER_OPERATIONS: std::ops::RangeInclusive<i16> = 8..=10;
-/// A topic's authorized operations, four bytes behind its partitions.
+/// The first version with a topic's authorized operations, a four-byte field after its partitions.
 const TOPIC_OPERATIONS_SINCE: i16 = 8;
-/// The reply's own error code, two bytes behind the topics.
+/// The first version with a top-level error code, a two-byte field after the topics.
 const ERROR_CODE_SINCE: i16 = 13;
 
-/// The reply so far. First `topic` for each promised one, and for each its promised `partition`s.
+/// A partly encoded Metadata response. Call `topic` for each declared topic, followed by
+/// `partition` for each of its partitions.
 #[derive(Debug)]
 pub struct MetadataReply {
     to: ReplyTo,
     full: Vec<Bytes>,
     out: BytesMut,
-    /// What comes behind the last topic.
+    /// The encoded fields that follow the last topic.
     tail: Bytes,
-    /// What comes behind the last partition of the topic at hand.
+    /// The encoded fields that follow the last partition of the current topic.
     topic_tail: Bytes,
     topics_left: usize,
     partitions_left: usize,
 }
 
 impl MetadataReply {
-    /// Begins a reply of `topics` topics; `response` has everything but them.
+    /// Starts a response with `topics` topics. `response` holds all other fields.
     ///
-    /// `Unencodable` when a field is set that this version does not have.
+    /// Returns `Unencodable` if a field is set that this version lacks.
     pub fn begin(
         to: ReplyTo,
         response: &MetadataResponse,
@@ -51,12 +52,12 @@ impl MetadataReply {
         let mut out = BytesMut::with_capacity(PIECE_BYTES);
         out.extend_from_slice(&[0; 4]);
         to.write_header(&mut out);
-        let behind = match to.version {
+        let trailing = match to.version {
             version if CLUSTER_OPERATIONS.contains(&version) => 4,
             version if version >= ERROR_CODE_SINCE => 2,
             _ => 0,
         };
-        let tail = encode_apart(to, response, behind, &mut out)?;
+        let tail = encode_split(to, response, trailing, &mut out)?;
         put_count(to, topics, &mut out)?;
         Ok(Self {
             to,
@@ -69,9 +70,9 @@ impl MetadataReply {
         })
     }
 
-    /// The next topic, which has `partitions` partitions; `topic` has everything but them.
+    /// Starts the next topic with `partitions` partitions. `topic` holds all other fields.
     ///
-    /// `Unencodable` as for `begin`, and when more was promised before.
+    /// Returns `Unencodable` like `begin`, or if the declared counts are violated.
     pub fn topic(
         &mut self,
         topic: &MetadataResponseTopic,
@@ -88,16 +89,16 @@ impl MetadataReply {
         } else {
             0
         };
-        self.topic_tail = encode_apart(self.to, topic, operations, &mut self.out)?;
+        self.topic_tail = encode_split(self.to, topic, operations, &mut self.out)?;
         put_count(self.to, partitions, &mut self.out)?;
         self.partitions_left = partitions;
         self.end_topic();
         Ok(())
     }
 
-    /// The next partition of the topic at hand.
+    /// Encodes the next partition of the current topic.
     ///
-    /// `Unencodable` as for `begin`, and when no more was promised.
+    /// Returns `Unencodable` like `begin`, or if the declared count is exceeded.
     pub fn partition(&mut self, partition: &MetadataResponsePartition) -> Result<(), WireError> {
         let left = self.partitions_left.checked_sub(1);
         self.partitions_left = left.ok_or(WireError::Unencodable)?;
@@ -118,9 +119,9 @@ impl MetadataReply {
         }
     }
 
-    /// The whole frame, in pieces; the first begins with length and correlation id.
+    /// Returns the frame in chunks, of which the first starts with the length and correlation id.
     ///
-    /// `Unencodable` when something promised is missing, or the frame would pass 2 GiB.
+    /// Returns `Unencodable` if declared entries are missing or the frame would exceed 2 GiB.
     pub fn finish(mut self) -> Result<Vec<Bytes>, WireError> {
         if self.topics_left > 0 || self.partitions_left > 0 {
             return Err(WireError::Unencodable);
@@ -138,9 +139,9 @@ fn encode<M: Encodable>(to: ReplyTo, message: &M, out: &mut BytesMut) -> Result<
     encoded.map_err(|_| WireError::Unencodable)
 }
 
-/// Encodes what stands before the array into `out`; returns what stands behind it: `fixed` bytes,
-/// and the tagged fields, of which there are none.
-fn encode_apart<M: Encodable>(
+/// Encodes the fields before the array into `out`, and returns those after it: `fixed` bytes and
+/// the empty tagged fields.
+fn encode_split<M: Encodable>(
     to: ReplyTo,
     message: &M,
     fixed: usize,
@@ -152,12 +153,13 @@ fn encode_apart<M: Encodable>(
     } else {
         (4, 0)
     };
-    let behind = fixed.saturating_add(tags);
+    let trailing = fixed.saturating_add(tags);
     let tail = out
         .len()
-        .checked_sub(behind)
+        .checked_sub(trailing)
         .ok_or(WireError::Unencodable)?;
-    // Copied, because a buffer that is split has no room left and would be moved for each topic.
+    // Copied, because splitting the buffer would drop its spare capacity and reallocate for each
+    // topic.
     let kept = Bytes::copy_from_slice(out.get(tail..).unwrap_or_default());
     out.truncate(tail);
     let before = out.len().checked_sub(count).ok_or(WireError::Unencodable)?;
@@ -165,7 +167,7 @@ fn encode_apart<M: Encodable>(
     Ok(kept)
 }
 
-/// An array's count, as its version writes it.
+/// Writes an array length in the encoding of this version.
 fn put_count(to: ReplyTo, count: usize, out: &mut BytesMut) -> Result<(), WireError> {
     reply::put_length(out, to.version >= FLEXIBLE_SINCE, count)
 }
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_in_slices_is_the_reply_in_one() {
+    fn incremental_encoding_matches_encoding_at_once() {
         check(vec![]);
         check(vec![topic("empty", 0)]);
         check(vec![topic("a", 1), topic("none", 0), topic("b", 200)]);
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_promise_is_no_reply() {
+    fn violating_a_declared_count_is_an_error() {
         let to = ReplyTo {
             api: ApiKey::Metadata,
             version: 12,

@@ -1,16 +1,16 @@
-//! Wire: Kafka's bytes to typed requests and back, record batch headers, error codes.
+//! The Kafka wire protocol: request and response codecs, record batches and error codes.
 //!
 //! Knows: API keys, versions, headers, message layouts, record batches, compression.
 //! Must not know: sockets, storage, time.
-//! May use: `base`. Used by: everything that speaks Kafka.
+//! May use: `base`. Used by: everything that uses the Kafka protocol.
 //!
-//! Always: input is walked by `guard` before the decoder sees it, so that memory follows
-//! bytes received and never a length that the peer claims. Nothing that input can reach panics.
+//! Invariant: `guard` validates input before it is decoded, so that memory use depends on the bytes
+//! received and never on a claimed length. No input can cause a panic.
 //!
-//! A request's way in: `RequestHeader::parse`, then `request::decode`. The way out:
-//! `reply::encode`, `produce_reply::encode` for the most frequent, `fetch_reply::encode` for
-//! records, `metadata_reply` for the largest of all. A client's two sides: `client`.
-//! Begin at `header`, then `request`.
+//! Requests go through `RequestHeader::parse` and `request::decode`. Responses go through
+//! `reply::encode` or the specialized `produce_reply`, `fetch_reply` and `metadata_reply`. The
+//! client side is in `client`.
+//! Start reading at `header`, then `request`.
 
 #![cfg_attr(
     not(test),
@@ -60,9 +60,9 @@ pub use header::{ReplyTo, RequestHeader};
 pub use request::Request;
 pub use versions::ApiSet;
 
-/// The APIs by their numbers.
+/// Kafka's API keys.
 pub use api_key::ApiKey;
-/// The crate's message structs; their fields are Kafka's own names.
+/// The message structs of the `kafka-protocol` crate, with Kafka's field names.
 pub use kafka_protocol::messages;
-/// A checked UTF-8 string that is a slice of the frame it came in.
+/// A validated UTF-8 string that shares the buffer of its frame.
 pub use kafka_protocol::protocol::StrBytes;

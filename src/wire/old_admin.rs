@@ -1,8 +1,8 @@
-//! CreateTopics 0 and 1, DeleteTopics 0 and DescribeConfigs 0: what old administration tools send.
-//! Kafka 4 closes the connection on them; here they are served, but not advertised, so that other
-//! clients see the same range as Kafka's.
+//! CreateTopics 0 and 1, DeleteTopics 0 and DescribeConfigs 0, as sent by old admin tools. Kafka 4
+//! closes the connection. This broker serves them without advertising them, so that other clients
+//! see Kafka's ranges.
 //!
-//! Such a request is carried over to the oldest version that is decoded, and its reply back.
+//! Requests are up-converted to the oldest decoded version, and responses are down-converted.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,10 +13,10 @@ use super::{ApiKey, WireError, reply, versions};
 const CREATE_TOPICS: i16 = ApiKey::CreateTopics as i16;
 const DELETE_TOPICS: i16 = ApiKey::DeleteTopics as i16;
 const DESCRIBE_CONFIGS: i16 = ApiKey::DescribeConfigs as i16;
-/// `config_source`: not set.
+/// The `config_source` of a default value.
 const DEFAULT_SOURCE: u8 = 5;
 
-/// Is this the header of such a request?
+/// Returns whether this API version is one of the old admin requests.
 pub fn is_served(key: i16, version: i16) -> bool {
     matches!(
         (key, version),
@@ -24,8 +24,8 @@ pub fn is_served(key: i16, version: i16) -> bool {
     )
 }
 
-/// A whole frame (without its length prefix) for which `is_served` holds, as the oldest version
-/// that is decoded says it.
+/// Up-converts a frame (without its length prefix) for which `is_served` holds to the oldest
+/// decoded version.
 pub fn newer(frame: &[u8]) -> Result<Bytes, WireError> {
     let mut at = Cursor::new(frame);
     let short = |_| WireError::HeaderTooShort;
@@ -36,14 +36,14 @@ pub fn newer(frame: &[u8]) -> Result<Bytes, WireError> {
     out.put_i16(key);
     out.put_i16(api.accepted.min);
     out.put_slice(at.take(at.remaining()).map_err(short)?);
-    // Neither validate-only (CreateTopics 1) nor synonyms (DescribeConfigs 1) could be asked for.
+    // Version 0 lacks `validate_only` (CreateTopics) and `include_synonyms` (DescribeConfigs).
     if version == 0 && key != DELETE_TOPICS {
         out.put_u8(0);
     }
     Ok(out.freeze())
 }
 
-/// The reply to what `newer` made, as a client of `version` reads it.
+/// Down-converts a response frame to the client's `version`.
 pub fn older(key: ApiKey, version: i16, frame: &[u8]) -> Result<Bytes, WireError> {
     let rewritten = rewrite(key, version, frame).map_err(|_| WireError::Unencodable)?;
     reply::finish(rewritten)
@@ -52,7 +52,7 @@ pub fn older(key: ApiKey, version: i16, frame: &[u8]) -> Result<Bytes, WireError
 fn rewrite(key: ApiKey, version: i16, frame: &[u8]) -> Result<BytesMut, GuardError> {
     let mut at = Cursor::new(frame);
     let mut out = BytesMut::with_capacity(frame.len());
-    // The length, which is written anew, and the correlation id.
+    // The length, which is rewritten later, and the correlation id.
     out.put_slice(at.take(8)?);
     let throttle_time = at.i32()?;
     match key as i16 {
@@ -69,15 +69,15 @@ fn rewrite(key: ApiKey, version: i16, frame: &[u8]) -> Result<BytesMut, GuardErr
                 guard::nullable_text(&mut at)?;
             }
         }
-        // Only the throttle time came.
+        // The newer version only added the throttle time.
         _ => {}
     }
     out.put_slice(at.take(at.remaining())?);
     Ok(out)
 }
 
-/// One resource of DescribeConfigs 1 as version 0 has it: whether a value is the default instead
-/// of where it comes from, and no synonyms.
+/// Converts one DescribeConfigs resource from version 1 to 0, which has `is_default` instead of the
+/// source, and no synonyms.
 fn described(at: &mut Cursor<'_>, out: &mut BytesMut) -> Result<(), GuardError> {
     out.put_i16(at.i16()?);
     text(at, out)?;
@@ -105,7 +105,7 @@ fn count(at: &mut Cursor<'_>, out: &mut BytesMut) -> Result<i32, GuardError> {
 
 fn text(at: &mut Cursor<'_>, out: &mut BytesMut) -> Result<(), GuardError> {
     match guard::nullable_text(at)? {
-        // It was read with a length of two bytes.
+        // The length fits, since it was read as an i16.
         Some(text) => {
             out.put_i16(i16::try_from(text.len()).unwrap_or(i16::MAX));
             out.put_slice(text);
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_these_are_served_and_none_of_them_is_decoded_as_it_is() {
+    fn only_four_old_versions_are_served_and_none_is_decoded_directly() {
         let all = (0..128).flat_map(|key| (-1..4).map(move |version| (key, version)));
         let served: Vec<_> = all.filter(|(key, at)| is_served(*key, *at)).collect();
 
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_gets_the_oldest_version_that_is_decoded_and_what_it_could_not_ask() {
+    fn a_request_is_up_converted_with_defaults_for_missing_fields() {
         let carried = |key: u8, version: u8| {
             let frame = newer(&[0, key, 0, version, 0, 0, 0, 9, 0xff]).expect("a header");
             frame.to_vec()

@@ -1,7 +1,7 @@
-//! Produce 0 to 2: advertised, and always refused.
+//! Produce 0 to 2, which are advertised but always rejected.
 //!
-//! Old librdkafka wants to see them in the list, and Kafka 4 refuses them all. A client that sends
-//! one gets that refusal in the layout of its version, not a closed connection.
+//! Old librdkafka versions need them in ApiVersions, and Kafka 4 rejects them too. The client gets
+//! an error response in its version's format instead of a closed connection.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,14 +9,14 @@ use super::cursor::Cursor;
 use super::guard::{self, ELEMENTS_MAX, GuardError};
 use super::{ApiKey, ErrorCode, WireError, reply};
 
-/// Is this the header of such a request?
+/// Returns whether this is a Produce request of version 0 to 2.
 pub fn is_refused(key: i16, version: i16) -> bool {
     key == ApiKey::Produce as i16 && (0..=2).contains(&version)
 }
 
-/// The answer to a whole frame (without its length prefix) for which `is_refused` holds: every
-/// partition gets UNSUPPORTED_VERSION. `None` if the request had acks=0, which is never
-/// answered: the caller closes the connection, as Kafka does after an error there.
+/// Builds the UNSUPPORTED_VERSION response to a frame (without its length prefix) for which
+/// `is_refused` holds. Returns `None` for acks=0; the caller then closes the connection, as Kafka
+/// does.
 pub fn refusal(frame: &[u8]) -> Result<Option<Bytes>, WireError> {
     refuse(&mut Cursor::new(frame)).map_err(WireError::Malformed)
 }
@@ -42,7 +42,7 @@ fn refuse(at: &mut Cursor<'_>) -> Result<Option<Bytes>, GuardError> {
         }
     }
     if version >= 1 {
-        // Throttled for no time.
+        // throttle_time_ms
         out.put_i32(0);
     }
     if acks == 0 {
@@ -66,8 +66,8 @@ fn partition(at: &mut Cursor<'_>, out: &mut BytesMut, version: i16) -> Result<()
     Ok(())
 }
 
-/// An array's length, repeated in the reply. Both ways its elements take six bytes or more, so
-/// the reply is never much longer than the request.
+/// Copies an array length to the response. Elements take at least six bytes, so the response is
+/// never much longer than the request.
 fn array(at: &mut Cursor<'_>, out: &mut BytesMut, left: &mut u32) -> Result<i32, GuardError> {
     let count = at.i32()?;
     let length = u32::try_from(count).map_err(|_| GuardError::NegativeLength)?;
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_produce_is_told_that_its_version_is_not_supported() {
+    fn an_old_produce_gets_unsupported_version() {
         let reply = refusal(&request(2, 1)).unwrap().unwrap();
 
         let mut expected = vec![0, 0, 0, 41, 0, 0, 0, 5, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1];
@@ -106,18 +106,18 @@ mod tests {
     }
 
     #[test]
-    fn without_acks_nothing_is_answered() {
+    fn acks_0_gets_no_response() {
         assert_eq!(refusal(&request(0, 0)), Ok(None));
     }
 
     #[test]
-    fn a_cut_or_boasting_old_produce_is_malformed() {
+    fn a_truncated_old_produce_or_an_inflated_count_is_malformed() {
         let whole = request(1, 1);
         for end in 0..whole.len() {
             assert!(refusal(&whole[..end]).is_err(), "{end}");
         }
-        let mut boasting = whole.clone();
-        boasting[17..21].copy_from_slice(&i32::MAX.to_be_bytes());
-        assert!(refusal(&boasting).is_err());
+        let mut inflated = whole.clone();
+        inflated[17..21].copy_from_slice(&i32::MAX.to_be_bytes());
+        assert!(refusal(&inflated).is_err());
     }
 }

@@ -1,6 +1,6 @@
-//! Where a key belongs: the partitioner that Kafka's clients share.
+//! Kafka's default partitioner for keyed records.
 
-/// The partition that Kafka's default partitioner gives a key: murmur2, its sign bit dropped.
+/// Returns a key's partition as Kafka's default partitioner does: murmur2 without the sign bit.
 pub fn partition_of(key: &[u8], partitions: usize) -> usize {
     let hash = (murmur2(key) & 0x7fff_ffff) as usize;
     hash.checked_rem(partitions).unwrap_or(0)

@@ -1,45 +1,46 @@
-//! Our own encoder of Produce replies, versions 3 to 13: in one pass, from what the caller has.
+//! A single-pass encoder for Produce responses, versions 3 to 13.
 //!
-//! Every small batch has one. The crate's encoder wants nested structs, and walks them twice.
+//! This is a hot path with small batches. The `kafka-protocol` encoder needs nested structs and
+//! traverses them twice.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::header::ReplyTo;
 use super::{ErrorCode, WireError, reply};
 
-/// Room for a reply about one partition, unless its topic has a long name.
+/// The initial buffer size: enough for one partition, unless the topic name is long.
 const USUAL_BYTES: usize = 128;
 
 /// One topic, and its partitions in the request's order.
 #[derive(Clone, Debug)]
 pub struct TopicReply<'a, P> {
-    /// Written up to version 12.
+    /// The topic name (up to version 12).
     pub name: &'a str,
-    /// Written from version 13 on, 16 bytes as they stand.
+    /// The topic id (version 13 and later).
     pub id: [u8; 16],
     pub partitions: P,
 }
 
-/// What became of the batch for one partition. Offsets and time are -1 with an error.
+/// The Produce result for one partition. The offsets and the timestamp are -1 on error.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionReply<'a> {
     pub index: i32,
     pub error: ErrorCode,
     pub base_offset: i64,
-    /// In milliseconds; -1 too if records keep the time that their producer gave them.
+    /// The log append time in milliseconds, or -1 for `CreateTime` topics.
     pub log_append_time: i64,
-    /// Written from version 5 on.
+    /// The log start offset (version 5 and later).
     pub log_start_offset: i64,
     /// The record that caused the error (KIP-467), counted from 0. Producers fail it with the
     /// message, and the other records of the batch with a generic one. Written from version 8 on.
     pub blamed_record: Option<u32>,
-    /// Written from version 8 on.
+    /// The error message (version 8 and later).
     pub message: Option<&'a str>,
 }
 
-/// Encodes the reply: four bytes of length, the header, the body.
+/// Encodes the response frame: length prefix, header and body.
 ///
-/// `Unencodable` when a text is too long for its version, or the frame would pass 2 GiB.
+/// Returns `Unencodable` if a string is too long for the version or the frame would exceed 2 GiB.
 pub fn encode<'a, P>(
     to: ReplyTo,
     topics: impl ExactSizeIterator<Item = TopicReply<'a, P>>,
@@ -58,7 +59,7 @@ where
     for topic in topics {
         writer.topic(topic)?;
     }
-    // Throttled for no time.
+    // throttle_time_ms
     writer.out.put_i32(0);
     writer.no_tags();
     reply::finish(writer.out)

@@ -27,7 +27,7 @@ const REFUSED: PartitionReply<'static> = PartitionReply {
 
 type Topics = [(&'static str, Vec<PartitionReply<'static>>)];
 
-/// The reply as the crate has it.
+/// Builds the equivalent `kafka-protocol` response.
 fn response(topics: &Topics) -> ProduceResponse {
     let partition = |of: &PartitionReply<'static>| {
         let message = of.message.map(StrBytes::from_static_str);
@@ -61,13 +61,13 @@ fn check(topics: &Topics) {
             version,
             correlation_id: 42,
         };
-        let own = topics.iter().map(|(name, partitions)| TopicReply {
+        let replies = topics.iter().map(|(name, partitions)| TopicReply {
             name,
             id: [9; 16],
             partitions: partitions.iter().copied(),
         });
 
-        let frame = encode(to, own).unwrap();
+        let frame = encode(to, replies).unwrap();
 
         let expected = reply::encode(to, &response(topics)).unwrap();
         assert_eq!(frame, expected, "version {version}");
@@ -77,7 +77,7 @@ fn check(topics: &Topics) {
 }
 
 #[test]
-fn every_version_is_the_crates_to_the_byte() {
+fn every_version_matches_kafka_protocol_byte_for_byte() {
     check(&[("events", vec![APPENDED])]);
     check(&[]);
     check(&[
@@ -88,7 +88,7 @@ fn every_version_is_the_crates_to_the_byte() {
 }
 
 #[test]
-fn a_name_that_its_version_has_no_length_for_is_no_reply() {
+fn a_name_too_long_for_its_version_is_unencodable() {
     let name = "n".repeat(1 << 15);
     for (version, is_reply) in [(8, false), (9, true)] {
         let to = ReplyTo {

@@ -1,4 +1,4 @@
-//! From a reply's struct to a frame, length prefix included.
+//! Encodes response structs as length-prefixed frames.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
@@ -7,10 +7,10 @@ use super::header::ReplyTo;
 use super::messages::ApiVersionsResponse;
 use super::{ApiKey, ErrorCode, WireError, versions};
 
-/// Encodes a reply: four bytes of length, the header, the body.
+/// Encodes a response frame: length prefix, header and body.
 ///
-/// `Unencodable` when a field is set that this version does not have, or when the frame
-/// would pass 2 GiB. Fetch replies go through `fetch_reply`, which copies no records.
+/// Returns `Unencodable` if a field is set that this version lacks, or if the frame would exceed 2
+/// GiB. Fetch responses use the zero-copy `fetch_reply` instead.
 pub fn encode<M: Encodable>(to: ReplyTo, message: &M) -> Result<Bytes, WireError> {
     let size = message
         .compute_size(to.version)
@@ -24,15 +24,15 @@ pub fn encode<M: Encodable>(to: ReplyTo, message: &M) -> Result<Bytes, WireError
     finish(out)
 }
 
-/// The answer to an ApiVersions request of a version that we do not know: error 35 in the
-/// layout of version 0, with the one range that lets the client ask again (KIP-511).
+/// Builds the response to an unsupported ApiVersions version: error 35 in version 0 format, with
+/// the supported ApiVersions range so that the client can retry (KIP-511).
 pub fn unsupported_api_versions(correlation_id: i32) -> Result<Bytes, WireError> {
-    let own = versions::APIS
+    let apis = versions::APIS
         .iter()
         .filter(|api| api.key == ApiKey::ApiVersions);
     let message = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(own.map(versions::advertisement).collect());
+        .with_api_keys(apis.map(versions::advertisement).collect());
     encode(
         ReplyTo {
             api: ApiKey::ApiVersions,
@@ -64,7 +64,7 @@ pub(super) fn put_length(
     Ok(())
 }
 
-/// Fills in the length that was left open at the front.
+/// Writes the frame length into the placeholder at the start of `out`.
 pub(super) fn finish(mut out: BytesMut) -> Result<Bytes, WireError> {
     let length = out
         .len()
@@ -76,7 +76,7 @@ pub(super) fn finish(mut out: BytesMut) -> Result<Bytes, WireError> {
     Ok(out.freeze())
 }
 
-/// Fills in the length of a frame in pieces, which was left open at the front of the first.
+/// Writes the length of a chunked frame into the placeholder at the start of its first chunk.
 pub(super) fn close_frame(pieces: &mut [Bytes]) -> Result<(), WireError> {
     let all: usize = pieces.iter().map(Bytes::len).sum();
     let length = all.checked_sub(4).and_then(|it| i32::try_from(it).ok());

@@ -1,4 +1,4 @@
-//! From a frame's body to a typed request.
+//! Decodes a frame's body into a typed request.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::Decodable;
@@ -11,17 +11,17 @@ use super::{ApiKey, RequestHeader, WireError, guard, versions};
 
 macro_rules! requests {
     ($($api:ident($message:ty),)*) => {
-        /// A decoded request, in the crate's own structs.
+        /// A decoded request.
         ///
-        /// Strings and record sets are slices of the frame: nothing of them is copied, and they
-        /// keep the receive buffer alive. What outlives the request must be copied out.
+        /// Strings and records are zero-copy slices of the frame and pin the receive buffer. Copy
+        /// anything that outlives the request.
         #[derive(Clone, Debug)]
         pub enum Request {
             $($api($message),)*
         }
 
         impl Request {
-            /// The API it belongs to.
+            /// Returns the request's API key.
             pub fn api(&self) -> ApiKey {
                 match self {
                     $(Request::$api(_) => ApiKey::$api,)*
@@ -103,12 +103,13 @@ requests! {
     DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest),
 }
 
-/// Decodes what stands behind a header. The guard walks it first.
+/// Validates a request body with the guard and decodes it.
 pub fn decode(header: &RequestHeader, body: Bytes) -> Result<Request, WireError> {
     decode_within(header, body, guard::ELEMENTS_MAX)
 }
 
-/// The same for who has no time for a long one. None: it has more elements than `elements_max`.
+/// Like `decode`, but returns `None` for a request with more than `elements_max` elements, to limit
+/// decoding time.
 pub fn decode_short(
     header: &RequestHeader,
     body: Bytes,

@@ -1,5 +1,5 @@
-//! Our own encoder of ShareFetch replies, versions 1 and 2, which are alike: records leave as they
-//! came, as in `fetch_reply`.
+//! A zero-copy encoder for ShareFetch responses, like `fetch_reply`. Versions 1 and 2 have the same
+//! layout.
 
 use bytes::{BufMut, Bytes};
 
@@ -8,11 +8,10 @@ use super::header::ReplyTo;
 use super::shares::{FetchedPartition, ShareFetchResponse};
 use super::{StrBytes, WireError};
 
-/// Encodes the reply, length prefix and header included, as slices to be sent in this order.
-/// `records`: whole batches for each of its partitions, in their order, in place of those that the
-/// reply has. Endpoints of nodes are not written.
+/// Encodes the response frame as slices to be sent in order. `records` has the batches of each
+/// partition in order, and replaces those in `reply`. Node endpoints are not written.
 ///
-/// `Unencodable` when the frame would pass 2 GiB.
+/// Returns `Unencodable` if the frame would exceed 2 GiB.
 pub fn encode(
     to: ReplyTo,
     reply: &ShareFetchResponse,
@@ -20,13 +19,13 @@ pub fn encode(
 ) -> Result<Vec<Bytes>, WireError> {
     let mut out = Writer::new(to, 256);
     let mut records = records.into_iter();
-    out.own.put_i32(reply.throttle_time_ms);
-    out.own.put_i16(reply.error_code);
+    out.buffer.put_i32(reply.throttle_time_ms);
+    out.buffer.put_i16(reply.error_code);
     put_text(&mut out, reply.error_message.as_ref())?;
-    out.own.put_i32(reply.acquisition_lock_timeout_ms);
+    out.buffer.put_i32(reply.acquisition_lock_timeout_ms);
     out.length(reply.responses.len())?;
     for topic in &reply.responses {
-        out.own.put_slice(topic.topic_id.as_bytes());
+        out.buffer.put_slice(topic.topic_id.as_bytes());
         out.length(topic.partitions.len())?;
         for partition in &topic.partitions {
             put_partition(&mut out, partition, records.next().unwrap_or_default())?;
@@ -43,34 +42,34 @@ fn put_partition(
     partition: &FetchedPartition,
     records: Vec<Bytes>,
 ) -> Result<(), WireError> {
-    out.own.put_i32(partition.partition_index);
-    out.own.put_i16(partition.error_code);
+    out.buffer.put_i32(partition.partition_index);
+    out.buffer.put_i16(partition.error_code);
     put_text(out, partition.error_message.as_ref())?;
-    out.own.put_i16(partition.acknowledge_error_code);
+    out.buffer.put_i16(partition.acknowledge_error_code);
     put_text(out, partition.acknowledge_error_message.as_ref())?;
-    out.own.put_i32(partition.current_leader.leader_id);
-    out.own.put_i32(partition.current_leader.leader_epoch);
+    out.buffer.put_i32(partition.current_leader.leader_id);
+    out.buffer.put_i32(partition.current_leader.leader_epoch);
     out.no_tags();
     out.records(records)?;
     out.length(partition.acquired_records.len())?;
     for acquired in &partition.acquired_records {
-        out.own.put_i64(acquired.first_offset);
-        out.own.put_i64(acquired.last_offset);
-        out.own.put_i16(acquired.delivery_count);
+        out.buffer.put_i64(acquired.first_offset);
+        out.buffer.put_i64(acquired.last_offset);
+        out.buffer.put_i16(acquired.delivery_count);
         out.no_tags();
     }
     out.no_tags();
     Ok(())
 }
 
-/// A text that may be missing.
+/// Writes a compact nullable string.
 fn put_text(out: &mut Writer, text: Option<&StrBytes>) -> Result<(), WireError> {
     let Some(text) = text else {
-        out.own.put_u8(0);
+        out.buffer.put_u8(0);
         return Ok(());
     };
     out.length(text.len())?;
-    out.own.put_slice(text.as_bytes());
+    out.buffer.put_slice(text.as_bytes());
     Ok(())
 }
 
@@ -81,7 +80,7 @@ mod tests {
     use crate::wire::{ApiKey, client};
 
     #[test]
-    fn what_was_written_is_read_back_with_pieces_small_and_large() {
+    fn a_response_round_trips_with_small_and_large_buffers() {
         let text = |text| Some(StrBytes::from_static_str(text));
         let acquired = AcquiredRecords {
             first_offset: 3,

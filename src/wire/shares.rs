@@ -1,6 +1,5 @@
-//! What members of share groups ask for: ShareFetch and ShareAcknowledge, as Kafka 4.4's message
-//! definitions have them. Version 2 renews locks (KIP-1222) and counts records strictly (KIP-1206).
-//! And DescribeShareGroupOffsets, which tells from version 1 on how far a group is behind
+//! Share group messages as defined in Kafka 4.4. ShareFetch and ShareAcknowledge 2 add lock renewal
+//! (KIP-1222) and a strict record limit (KIP-1206). DescribeShareGroupOffsets 1 adds the lag
 //! (KIP-1226).
 
 use bytes::{BufMut, Bytes};
@@ -14,14 +13,14 @@ use super::ApiKey;
 use super::layout::{Nullable, Tags, Value, exchanges, layouts, put_tags, take_tags};
 
 impl NamedTopic {
-    /// Its partitions, by the topic's id and their numbers.
+    /// Returns the topic id and index of each partition.
     pub fn places(&self) -> impl Iterator<Item = (Uuid, i32)> {
         let partitions = self.partitions.iter();
         partitions.map(|part| (self.topic_id, part.partition_index))
     }
 }
 
-/// How many records of a partition a group has left; -1: it is not known.
+/// A share partition's lag in records, or -1 if unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lag(pub i64);
 
@@ -41,30 +40,30 @@ impl Value for Lag {
     }
 }
 
-const BOTH: VersionRange = VersionRange { min: 1, max: 2 };
-const OF_OFFSETS: VersionRange = VersionRange { min: 0, max: 1 };
+const FETCH_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
+const OFFSETS_VERSIONS: VersionRange = VersionRange { min: 0, max: 1 };
 
 exchanges! {
-    ShareFetchRequest -> ShareFetchResponse: ShareFetch, BOTH;
-    ShareAcknowledgeRequest -> ShareAcknowledgeResponse: ShareAcknowledge, BOTH;
+    ShareFetchRequest -> ShareFetchResponse: ShareFetch, FETCH_VERSIONS;
+    ShareAcknowledgeRequest -> ShareAcknowledgeResponse: ShareAcknowledge, FETCH_VERSIONS;
     DescribeShareGroupOffsetsRequest -> DescribeShareGroupOffsetsResponse:
-        DescribeShareGroupOffsets, OF_OFFSETS;
+        DescribeShareGroupOffsets, OFFSETS_VERSIONS;
 }
 
 layouts! {
     ShareFetchRequest {
         group_id: Option<StrBytes>;
         member_id: Option<StrBytes>;
-        /// 0: a session begins; -1: it ends.
+        /// The share session epoch: 0 opens a session and -1 closes it.
         share_session_epoch: i32;
         max_wait_ms: i32;
         min_bytes: i32;
         max_bytes: i32;
         max_records: i32;
         batch_size: i32;
-        /// 0: whole batches, beyond `max_records`; 1: never more than that.
+        /// The acquire mode: 0 acquires whole batches, and 1 enforces `max_records` strictly.
         share_acquire_mode: i8, in (2..);
-        /// Locks are renewed, and nothing is fetched.
+        /// Whether the request renews acquisition locks, in which case nothing is fetched.
         is_renew_ack: bool, in (2..);
         topics: Vec<NamedTopic>;
         forgotten_topics_data: Vec<ForgottenTopic>;
@@ -88,7 +87,7 @@ layouts! {
         acknowledgement_batches: Vec<AcknowledgementBatch>;
     }
 
-    /// One type for all of its offsets, or one for each.
+    /// An acknowledged offset range, with one acknowledge type for all offsets or one for each.
     AcknowledgementBatch {
         first_offset: i64;
         last_offset: i64;
@@ -170,7 +169,7 @@ layouts! {
 
     GroupToDescribe {
         group_id: StrBytes;
-        /// None: all that the group reads.
+        /// The topics to describe, or `None` for all of the group's topics.
         topics: Option<Vec<TopicToDescribe>>;
     }
 
@@ -199,7 +198,7 @@ layouts! {
 
     PartitionOffsets {
         partition_index: i32;
-        /// -1: the group has not begun with it.
+        /// The share-partition start offset, or -1 if it is not initialized.
         start_offset: i64;
         leader_epoch: i32;
         lag: Lag, in (1..);

@@ -24,18 +24,18 @@ impl Decodable for Box<StreamsGroupHeartbeatRequest> {
 }
 
 layouts! {
-    /// What is null is as it was in the member's last heartbeat.
+    /// A streams group heartbeat. Null fields are unchanged since the previous one.
     StreamsGroupHeartbeatRequest {
         group_id: StrBytes;
         member_id: StrBytes;
-        /// 0: it joins; -1: it leaves; -2: it leaves and will be back.
+        /// The member epoch: 0 to join, -1 to leave, -2 for a static member that will rejoin.
         member_epoch: i32;
         endpoint_information_epoch: i32;
         instance_id: Option<StrBytes>;
         rack_id: Option<StrBytes>;
-        /// -1: as before.
+        /// The rebalance timeout, or -1 if unchanged.
         rebalance_timeout_ms: i32;
-        /// Of a member that joins.
+        /// The topology, sent only when joining.
         topology: Option<Topology>;
         active_tasks: Option<Vec<TaskIds>>;
         standby_tasks: Option<Vec<TaskIds>>;
@@ -48,7 +48,7 @@ layouts! {
         shutdown_application: bool;
     }
 
-    /// What a streams application reads and writes.
+    /// The topology of a streams application: the topics that it reads and writes.
     Topology {
         epoch: i32;
         subtopologies: Vec<Subtopology>;
@@ -64,7 +64,7 @@ layouts! {
         copartition_groups: Vec<CopartitionGroup>;
     }
 
-    /// Places in the lists of the subtopology.
+    /// Topics that must be copartitioned, as indexes into the subtopology's lists.
     CopartitionGroup {
         source_topics: Vec<i16>;
         source_topic_regex: Vec<i16>;
@@ -73,9 +73,9 @@ layouts! {
 
     TopicInfo {
         name: StrBytes;
-        /// 0: as many as follow from the rest of the topology.
+        /// The partition count, or 0 to derive it from the topology.
         partitions: i32;
-        /// 0: the broker's default.
+        /// The replication factor, or 0 for the broker's default.
         replication_factor: i16;
         topic_configs: Vec<KeyValue>;
     }
@@ -157,7 +157,7 @@ layouts! {
         topology: Option<DescribedTopology>;
         members: Vec<DescribedMember>;
         authorized_operations: i32;
-        /// A plugin of Kafka's keeps such descriptions; here there are none.
+        /// The topology description. Always null, since Kafka stores it through a plugin.
         topology_description: Option<NoDescription>, in (1..);
         topology_description_status: i8, in (1..);
         assignor_name: Option<StrBytes>, in (1..);

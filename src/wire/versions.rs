@@ -1,13 +1,13 @@
-//! Which APIs exist, in which versions, and which of them are switched on.
+//! The supported APIs and their version ranges.
 //!
-//! The ranges are those that Apache Kafka 4.4 advertises; `later` serves the newest of some.
-//! kafka-protocol 0.18 decodes all that is accepted; a test compares it with the crate's ranges.
-//! What is newer than that crate has its messages in `shares` and `streams`.
+//! The ranges match Apache Kafka 4.4; `later` converts the newest version of some. kafka-protocol
+//! 0.18 decodes the accepted versions, which a test verifies. Messages newer than that crate are in
+//! `shares` and `streams`.
 
 use super::ApiKey;
 use super::messages::api_versions_response::ApiVersion;
 
-/// The first and the last version, both included.
+/// An inclusive range of API versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     pub min: i16,
@@ -20,15 +20,15 @@ impl Versions {
     }
 }
 
-/// What is known of one API.
+/// The version information of one API.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
     pub key: ApiKey,
-    /// What ApiVersions says.
+    /// The versions listed in ApiVersions responses.
     pub advertised: Versions,
-    /// What is decoded. Differs where `later` converts the last version, and for Produce:
-    /// librdkafka before 2.11 switches features on by exact versions, Produce 2 among them, which
-    /// Kafka 4 advertises and refuses.
+    /// The versions decoded directly. Excludes those that `later` converts, and Produce 0 to 2,
+    /// which Kafka 4 advertises but rejects because librdkafka before 2.11 uses them for feature
+    /// detection.
     pub accepted: Versions,
     /// The first version with compact lengths and tagged fields; `i16::MAX` for never.
     pub flexible_since: i16,
@@ -52,7 +52,7 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_since: i16) -> Api {
     }
 }
 
-/// Advertised are one version more than the crate decodes: see `later`.
+/// Defines an API that advertises one version more than is decoded directly; see `later`.
 const fn api_and_later(key: ApiKey, min: i16, decoded_max: i16, flexible_since: i16) -> Api {
     let known = api(key, min, decoded_max, flexible_since);
     Api {
@@ -71,8 +71,7 @@ const PRODUCE: Api = Api {
     flexible_since: 9,
 };
 
-/// Every API that this room decodes, in the order of the keys. Existing here does not mean
-/// being served: that is `ApiSet`.
+/// All APIs that can be decoded, sorted by key. `ApiSet` determines which are served.
 pub const APIS: &[Api] = &[
     PRODUCE,
     api(ApiKey::Fetch, 4, 18, 12),
@@ -136,19 +135,19 @@ pub const APIS: &[Api] = &[
     api(ApiKey::DeleteShareGroupOffsets, 0, 0, 0),
 ];
 
-/// The API with this key, if this room decodes it.
+/// Returns the API with this key, if it can be decoded.
 pub fn find(key: i16) -> Option<&'static Api> {
     APIS.iter().find(|api| api.key as i16 == key)
 }
 
-/// The APIs that are switched on, as one bit per key below 128.
+/// A set of enabled APIs, as one bit per key below 128.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiSet(u128);
 
 impl ApiSet {
     pub const EMPTY: ApiSet = ApiSet(0);
 
-    /// What a broker serves. An API that is not here is refused as unsupported.
+    /// The APIs that the broker serves. Others are rejected as unsupported.
     pub const ENGINE: ApiSet = ApiSet::EMPTY
         .with(ApiKey::Produce)
         .with(ApiKey::Fetch)
@@ -227,7 +226,7 @@ impl ApiSet {
         }
     }
 
-    /// The list that an ApiVersions reply carries.
+    /// Returns the API list for an ApiVersions response.
     pub fn advertised(self) -> Vec<ApiVersion> {
         let on = APIS.iter().filter(|api| self.contains(api.key));
         on.map(advertisement).collect()
@@ -246,8 +245,8 @@ mod tests {
     use super::*;
     use crate::wire::messages;
 
-    /// Their messages are in `shares`.
-    const OWN: [ApiKey; 3] = [
+    /// The APIs whose messages are defined in `shares` instead of `kafka-protocol`.
+    const DEFINED_HERE: [ApiKey; 3] = [
         ApiKey::ShareFetch,
         ApiKey::ShareAcknowledge,
         ApiKey::DescribeShareGroupOffsets,
@@ -255,7 +254,7 @@ mod tests {
 
     #[test]
     fn every_range_is_one_that_the_crate_decodes() {
-        for api in APIS.iter().filter(|api| !OWN.contains(&api.key)) {
+        for api in APIS.iter().filter(|api| !DEFINED_HERE.contains(&api.key)) {
             let Ok(theirs) = messages::ApiKey::try_from(api.key as i16) else {
                 continue;
             };

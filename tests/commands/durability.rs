@@ -1,18 +1,18 @@
 //! `topic create --durability`, and what `topic describe` shows of it.
 
 use super::support::Scratch;
-use super::{USAGE, done, json, nobody, run, start, start_with};
+use super::{USAGE, json, run, run_ok, start, start_with, unused_address};
 
 fn check(address: &str, name: &str, flags: &str, expected: &str) {
     let create = format!("topic create {name} --partitions 1 {flags}");
-    done(address, create.trim_end(), "");
+    run_ok(address, create.trim_end(), "");
 
     let text = run(address, &format!("topic describe {name}"), "");
-    let topics = done(address, &format!("topic describe {name} --output json"), "");
+    let topics = run_ok(address, &format!("topic describe {name} --output json"), "");
 
     assert_eq!(json(&topics)[0]["durability"], expected, "{flags}");
-    assert_eq!(text.errors, format!("Durability: {expected}\n"), "{flags}");
-    let fields = text.out.lines().map(|it| it.split_whitespace().count());
+    assert_eq!(text.stderr, format!("Durability: {expected}\n"), "{flags}");
+    let fields = text.stdout.lines().map(|it| it.split_whitespace().count());
     assert_eq!(fields.collect::<Vec<_>>(), [6, 6, 5], "{text:?}");
 }
 
@@ -27,9 +27,9 @@ fn topics_are_flushed_unless_the_flag_or_a_config_relaxes_them() {
     check(&address, "c", "--config flush.ms=20", "relaxed");
     check(&address, "d", bounded, "relaxed");
 
-    let configs = done(&address, "config describe --topic d", "");
+    let configs = run_ok(&address, "config describe --topic d", "");
     assert!(configs.contains(" 50 "), "{configs}");
-    assert_eq!(run(&address, "topic describe", "").errors, "");
+    assert_eq!(run(&address, "topic describe", "").stderr, "");
 }
 
 #[test]
@@ -46,16 +46,20 @@ fn flushed_overrides_both_defaults_of_a_relaxed_broker() {
 }
 
 #[test]
-fn a_config_that_conflicts_with_the_flag_is_refused_before_a_broker_is_asked() {
+fn a_config_that_conflicts_with_the_flag_is_rejected_before_connecting() {
     for (flag, config) in [
         ("--durability flushed", "--config flush.messages=2"),
         ("--durability flushed", "--config flush.ms=10"),
         ("--durability relaxed", "--config flush.messages=1"),
     ] {
-        let said = run(&nobody(), &format!("topic create t {flag} {config}"), "");
+        let output = run(
+            &unused_address(),
+            &format!("topic create t {flag} {config}"),
+            "",
+        );
 
-        assert_eq!(said.code, USAGE, "{said:?}");
+        assert_eq!(output.code, USAGE, "{output:?}");
         let expected = format!("'{flag}' conflicts with '{config}'");
-        assert!(said.errors.contains(&expected), "{said:?}");
+        assert!(output.stderr.contains(&expected), "{output:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! How a member of a group ends: the others need not wait for its session.
+//! Tests that `consume` leaves its group on exit, so other members need not await a session
+//! timeout.
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
@@ -6,54 +7,54 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use super::support::{Broker, Scratch, system, wait_for};
-use super::{command, done, json, start_with};
+use super::{command, json, run_ok, start_with};
 
-/// Less than a session, which is 10 s.
+/// A deadline shorter than the 10 s session timeout.
 const SOON: Duration = Duration::from_secs(8);
 
 fn start(scratch: &Scratch) -> (Broker, String) {
     let (broker, address) = start_with(scratch, &["--dev"]);
-    done(&address, "topic create t --partitions 1", "");
+    run_ok(&address, "topic create t --partitions 1", "");
     (broker, address)
 }
 
-/// A member of group g, once it has joined.
+/// Starts a consumer in group `g` and waits until it has joined.
 fn join(address: &str, flags: &str) -> Child {
     let mut command = command(address, &format!("consume t --group g{flags}"));
     system::lead_group(&mut command);
-    let child = command.spawn().expect("it can be started");
+    let child = command.spawn().expect("spawn failed");
     wait_for("a member", || (members(address) == 1).then_some(()));
     child
 }
 
 fn members(address: &str) -> usize {
-    let listed = json(&done(address, "group list --output json", ""));
+    let listed = json(&run_ok(address, "group list --output json", ""));
     if listed.as_array().is_none_or(Vec::is_empty) {
         return 0;
     }
-    let group = json(&done(address, "group describe g --output json", ""));
+    let group = json(&run_ok(address, "group describe g --output json", ""));
     group["members"].as_array().expect("a list").len()
 }
 
 fn committed(address: &str) -> Option<i64> {
-    let group = json(&done(address, "group describe g --output json", ""));
+    let group = json(&run_ok(address, "group describe g --output json", ""));
     group["offsets"][0]["committed"].as_i64()
 }
 
 #[test]
-fn ctrl_c_ends_a_member_once_what_it_printed_is_committed_and_the_group_knows() {
+fn on_ctrl_c_a_member_commits_what_it_printed_and_leaves_the_group() {
     let scratch = Scratch::new("members-signal");
     let (broker, address) = start(&scratch);
-    for (strike, signal, so_far) in [
+    for (send_signal, signal, so_far) in [
         (system::interrupt_group as fn(u32), libc::SIGINT, 2),
         (system::terminate, libc::SIGTERM, 4),
     ] {
         let mut child = join(&address, " --from-beginning");
         let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        done(&address, "produce t", "one\ntwo\n");
+        run_ok(&address, "produce t", "one\ntwo\n");
         let read: Vec<String> = lines.by_ref().take(2).map_while(Result::ok).collect();
 
-        strike(child.id());
+        send_signal(child.id());
         let status = wait_for("its end", || child.try_wait().expect("ours"));
 
         assert_eq!(read, ["one", "two"]);
@@ -65,11 +66,11 @@ fn ctrl_c_ends_a_member_once_what_it_printed_is_committed_and_the_group_knows() 
 }
 
 #[test]
-fn ctrl_c_ends_a_member_that_is_held_up_by_an_output_that_nobody_reads() {
+fn ctrl_c_stops_a_member_that_is_blocked_on_its_output() {
     let scratch = Scratch::new("members-held");
     let (broker, address) = start(&scratch);
     // More than a pipe holds.
-    done(
+    run_ok(
         &address,
         "produce t",
         &"a line of some length\n".repeat(10_000),
@@ -81,25 +82,25 @@ fn ctrl_c_ends_a_member_that_is_held_up_by_an_output_that_nobody_reads() {
         .read_exact(&mut first)
         .expect("it has begun to write");
 
-    let struck = Instant::now();
+    let signalled = Instant::now();
     system::interrupt_group(child.id());
     let status = wait_for("its end", || child.try_wait().expect("ours"));
 
     assert_eq!(status.signal(), Some(libc::SIGINT), "{status}");
     assert_eq!(members(&address), 0);
-    assert!(struck.elapsed() < SOON, "{:?}", struck.elapsed());
+    assert!(signalled.elapsed() < SOON, "{:?}", signalled.elapsed());
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn a_member_leaves_without_a_word_when_its_reader_has_enough() {
+fn a_member_leaves_silently_on_a_broken_pipe() {
     let scratch = Scratch::new("members-pipe");
     let (broker, address) = start(&scratch);
     let mut child = join(&address, "");
     drop(child.stdout.take());
 
-    let struck = Instant::now();
-    done(&address, "produce t", "one\n");
+    let signalled = Instant::now();
+    run_ok(&address, "produce t", "one\n");
     let status = wait_for("its end", || child.try_wait().expect("ours"));
 
     let mut errors = String::new();
@@ -107,6 +108,6 @@ fn a_member_leaves_without_a_word_when_its_reader_has_enough() {
     stderr.read_to_string(&mut errors).expect("text");
     assert_eq!((status.code(), errors.as_str()), (Some(141), ""));
     assert_eq!(members(&address), 0);
-    assert!(struck.elapsed() < SOON, "{:?}", struck.elapsed());
+    assert!(signalled.elapsed() < SOON, "{:?}", signalled.elapsed());
     assert_eq!(broker.stop().0, Some(0));
 }

@@ -1,4 +1,4 @@
-//! Who holds up consumers of committed records, and how it lets go.
+//! Tests read_committed consumption, and finding and aborting a transaction that blocks it.
 
 use thalweg::wire::StrBytes;
 use thalweg::wire::batch::BatchBuilder;
@@ -10,9 +10,9 @@ use thalweg::wire::messages::{
 
 use super::support::client::produce_request;
 use super::support::{Client, Scratch, wait_for};
-use super::{FAILED, done, json, run, start};
+use super::{FAILED, json, run, run_ok, start};
 
-/// PRODUCER_FENCED
+/// The error code PRODUCER_FENCED.
 const FENCED: i16 = 90;
 
 fn id() -> TransactionalId {
@@ -20,19 +20,19 @@ fn id() -> TransactionalId {
 }
 
 /// Adds both partitions to the producer's transaction.
-fn all_of_t(begun: &InitProducerIdResponse) -> AddPartitionsToTxnRequest {
+fn add_partitions(producer: &InitProducerIdResponse) -> AddPartitionsToTxnRequest {
     let topic = AddPartitionsToTxnTopic::default()
         .with_name(TopicName(StrBytes::from_static_str("t")))
         .with_partitions(vec![0, 1]);
     AddPartitionsToTxnRequest::default()
         .with_v3_and_below_transactional_id(id())
-        .with_v3_and_below_producer_id(begun.producer_id)
-        .with_v3_and_below_producer_epoch(begun.producer_epoch)
+        .with_v3_and_below_producer_id(producer.producer_id)
+        .with_v3_and_below_producer_epoch(producer.producer_epoch)
         .with_v3_and_below_topics(vec![topic])
 }
 
-/// A producer with our id.
-fn begin(client: &mut Client) -> InitProducerIdResponse {
+/// Initializes a producer with the test's transactional id.
+fn init_producer(client: &mut Client) -> InitProducerIdResponse {
     let request = FindCoordinatorRequest::default()
         .with_key(id().0)
         .with_key_type(1);
@@ -43,50 +43,50 @@ fn begin(client: &mut Client) -> InitProducerIdResponse {
         .with_transactional_id(Some(id()))
         .with_transaction_timeout_ms(600_000);
     wait_for("a producer", || {
-        let begun = client.call(&request, 4);
-        (begun.error_code == 0).then_some(begun)
+        let producer = client.call(&request, 4);
+        (producer.error_code == 0).then_some(producer)
     })
 }
 
-fn end(begun: &InitProducerIdResponse, commits: bool) -> EndTxnRequest {
+fn end(producer: &InitProducerIdResponse, commits: bool) -> EndTxnRequest {
     EndTxnRequest::default()
         .with_transactional_id(id())
-        .with_producer_id(begun.producer_id)
-        .with_producer_epoch(begun.producer_epoch)
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch)
         .with_committed(commits)
 }
 
 #[test]
-fn a_reader_of_committed_records_is_shown_no_aborted_ones_and_stops_before_an_open_transaction() {
+fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
     let scratch = Scratch::new("commands-committed");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 2", "");
+    run_ok(&address, "topic create t --partitions 2", "");
     let mut client = broker.connect();
-    let begun = begin(&mut client);
+    let producer = init_producer(&mut client);
     let ends = [Some(true), Some(false), Some(true), None];
     for (number, commits) in (0..).zip(ends) {
         wait_for("the markers of the last transaction", || {
-            let added = client.call(&all_of_t(&begun), 3);
+            let added = client.call(&add_partitions(&producer), 3);
             let mut parts = added.results_by_topic_v3_and_below[0]
                 .results_by_partition
                 .iter();
             parts.all(|it| it.partition_error_code == 0).then_some(())
         });
         let batch = BatchBuilder::new()
-            .producer(begun.producer_id.0, begun.producer_epoch, number)
+            .producer(producer.producer_id.0, producer.producer_epoch, number)
             .transactional()
             .value(0, number.to_string().as_bytes());
         let request = produce_request("t", 0, Some(batch.build()));
         let reply = client.call(&request.with_transactional_id(Some(id())), 9);
         assert_eq!(reply.responses[0].partition_responses[0].error_code, 0);
         if let Some(commits) = commits {
-            assert_eq!(client.call(&end(&begun, commits), 3).error_code, 0);
+            assert_eq!(client.call(&end(&producer, commits), 3).error_code, 0);
         }
     }
 
     let read = |flags: &str| {
         let words = format!("consume t --from-beginning --until-end{flags}");
-        done(&address, &words, "")
+        run_ok(&address, &words, "")
     };
 
     assert_eq!(read(""), "0\n1\n2\n3\n");
@@ -98,7 +98,7 @@ fn a_reader_of_committed_records_is_shown_no_aborted_ones_and_stops_before_an_op
     }
     // Markers and aborted records have offsets, and do not count.
     let last = |flags: &str| {
-        done(
+        run_ok(
             &address,
             &format!("consume t --until-end --last {flags}"),
             "",
@@ -113,21 +113,21 @@ fn a_reader_of_committed_records_is_shown_no_aborted_ones_and_stops_before_an_op
 fn the_client_that_holds_partitions_is_named_and_its_transaction_can_be_aborted() {
     let scratch = Scratch::new("commands-transactions");
     let (broker, address) = start(&scratch);
-    done(&address, "topic create t --partitions 2", "");
+    run_ok(&address, "topic create t --partitions 2", "");
     let mut client = broker.connect();
-    let begun = begin(&mut client);
+    let producer = init_producer(&mut client);
     assert_eq!(
-        json(&done(&address, "transaction list --output json", "")),
+        json(&run_ok(&address, "transaction list --output json", "")),
         json("[]")
     );
     let refused = run(&address, "transaction abort billing", "");
     assert_eq!(refused.code, FAILED, "{refused:?}");
-    client.call(&all_of_t(&begun), 3);
+    client.call(&add_partitions(&producer), 3);
 
-    let listed = json(&done(&address, "transaction list --output json", ""));
-    let shown = done(&address, "transaction describe billing", "");
-    let table = done(&address, "transaction list", "");
-    let aborted = done(&address, "transaction abort billing", "");
+    let listed = json(&run_ok(&address, "transaction list --output json", ""));
+    let shown = run_ok(&address, "transaction describe billing", "");
+    let table = run_ok(&address, "transaction list", "");
+    let aborted = run_ok(&address, "transaction abort billing", "");
 
     let one = &listed[0];
     assert_eq!(one["transactionalId"], "billing");
@@ -141,9 +141,9 @@ fn the_client_that_holds_partitions_is_named_and_its_transaction_can_be_aborted(
     );
     assert!(table.contains("t:0,1") && table.contains(holder), "{table}");
     assert!(aborted.contains(holder), "{aborted}");
-    assert_eq!(client.call(&end(&begun, true), 3).error_code, FENCED);
+    assert_eq!(client.call(&end(&producer, true), 3).error_code, FENCED);
     assert_eq!(
-        json(&done(&address, "transaction list --output json", "")),
+        json(&run_ok(&address, "transaction list --output json", "")),
         json("[]")
     );
     let absent = run(&address, "transaction describe nobody", "");

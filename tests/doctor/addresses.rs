@@ -1,14 +1,14 @@
-//! Addresses that do not lead to the broker.
+//! Tests `doctor` on listen and advertised addresses that do not reach the broker.
 
 use std::net::TcpListener;
 
 use super::support::{Broker, Scratch};
-use super::{ask, doctor, free_port};
+use super::{doctor, free_port, run_doctor};
 
-/// Those of `serve` that the doctor takes, too.
+/// Extracts the flags of a suggested `thalweg serve` command, which `doctor` also accepts.
 fn flags_of(fix: &str) -> Vec<&str> {
     let flags = fix.strip_prefix("thalweg serve ").expect("a way to start");
-    // It may end with a comment.
+    // A fix may end with a comment.
     let (flags, _) = flags.split_once(" #").unwrap_or((flags, ""));
     flags.split_whitespace().collect()
 }
@@ -20,14 +20,14 @@ fn a_closed_port_in_the_advertised_address_is_found_and_the_fix_names_the_open_o
     let listen = format!("127.0.0.1:{}", free_port());
     let closed = format!("127.0.0.1:{}", free_port());
 
-    let said = ask(doctor(
+    let report = run_doctor(doctor(
         &data_dir,
         &["--listen", &listen, "--advertise", &closed],
     ));
 
-    let fix = said.problem("advertised", "is closed");
-    let mended = ask(doctor(&data_dir, &flags_of(&fix)));
-    assert_eq!(mended.state("advertised"), "ok", "after {fix}");
+    let fix = report.problem("advertised", "is closed");
+    let fixed = run_doctor(doctor(&data_dir, &flags_of(&fix)));
+    assert_eq!(fixed.state("advertised"), "ok", "after {fix}");
 }
 
 #[test]
@@ -36,39 +36,39 @@ fn an_advertised_address_where_somebody_else_listens_is_found() {
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");
     let other = other.local_addr().expect("bound").to_string();
 
-    let said = ask(doctor(&scratch.path("data"), &["--advertise", &other]));
+    let report = run_doctor(doctor(&scratch.path("data"), &["--advertise", &other]));
 
-    said.problem("advertised", "something else listens");
+    report.problem("advertised", "something else listens");
 }
 
 #[test]
-fn names_that_nobody_knows_and_wildcards_are_no_addresses_for_clients() {
+fn unresolvable_and_wildcard_advertised_addresses_are_problems() {
     let scratch = Scratch::new("doctor-names");
-    for (told, words) in [
-        ("no-such-host.invalid:9092", "can not resolve"),
+    for (advertised, expected) in [
+        ("no-such-host.invalid:9092", "cannot resolve"),
         ("0.0.0.0:9092", "not an address that clients"),
     ] {
-        let said = ask(doctor(&scratch.path("data"), &["--advertise", told]));
-        let fix = said.problem("advertised", words);
+        let report = run_doctor(doctor(&scratch.path("data"), &["--advertise", advertised]));
+        let fix = report.problem("advertised", expected);
         assert!(fix.contains("--advertise"), "{fix}");
     }
 }
 
 #[test]
-fn a_listener_for_all_that_tells_clients_nothing_or_localhost_is_advised_against() {
+fn a_wildcard_listener_that_advertises_nothing_or_localhost_gets_advice() {
     let scratch = Scratch::new("doctor-wildcard");
     let data_dir = scratch.path("data");
     let listen = format!("0.0.0.0:{}", free_port());
 
-    let silent = ask(doctor(&data_dir, &["--listen", &listen]));
+    let silent = run_doctor(doctor(&data_dir, &["--listen", &listen]));
     assert_eq!(silent.state("advertised"), "advice");
 
     let local = listen.replace("0.0.0.0", "127.0.0.1");
-    let said = ask(doctor(
+    let report = run_doctor(doctor(
         &data_dir,
         &["--listen", &listen, "--advertise", &local],
     ));
-    assert_eq!(said.state("advertised"), "advice");
+    assert_eq!(report.state("advertised"), "advice");
 }
 
 #[test]
@@ -77,34 +77,34 @@ fn a_port_held_by_something_else_is_found_and_so_is_an_address_of_another_machin
     let data_dir = scratch.path("data");
     let held = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = held.local_addr().expect("bound").to_string();
-    // It closes at once what connects, as something that is no broker may.
+    // Imitate another service by closing every connection immediately.
     std::thread::spawn(move || held.incoming().for_each(drop));
 
     let elsewhere = format!("192.0.2.1:{}", free_port());
-    for (listen, words) in [
-        (address, "something else"),
+    for (listen, expected) in [
+        (address, "other than a broker"),
         (elsewhere, "not an address of this machine"),
     ] {
-        let said = ask(doctor(&data_dir, &["--listen", &listen]));
-        let fix = said.problem("listen", words);
-        let mended = ask(doctor(&data_dir, &flags_of(&fix)));
-        assert_eq!(mended.state("listen"), "ok", "after {fix}");
+        let report = run_doctor(doctor(&data_dir, &["--listen", &listen]));
+        let fix = report.problem("listen", expected);
+        let fixed = run_doctor(doctor(&data_dir, &flags_of(&fix)));
+        assert_eq!(fixed.state("listen"), "ok", "after {fix}");
     }
 }
 
 #[test]
-fn a_shards_port_that_somebody_has_is_found_and_the_fix_goes_around_it() {
+fn a_shard_port_in_use_is_found_and_the_fix_avoids_it() {
     let scratch = Scratch::new("doctor-ports");
     let data_dir = scratch.path("data");
     let (first, held) = with_neighbour();
     let listen = format!("127.0.0.1:{first}");
     let ports = ["--listener-layout", "ports", "--shards", "3", "--listen"];
 
-    let said = ask(doctor(&data_dir, &[&ports[..], &[&listen]].concat()));
-    assert_eq!(said.state("listen"), "ok");
-    let fix = said.problem("ports of shards", "something listens");
+    let report = run_doctor(doctor(&data_dir, &[&ports[..], &[&listen]].concat()));
+    assert_eq!(report.state("listen"), "ok");
+    let fix = report.problem("ports of shards", "another process listens");
     assert!(fix.contains("--listener-layout ports"), "{fix}");
-    let beyond = ask(doctor(
+    let beyond = run_doctor(doctor(
         &data_dir,
         &[&ports[..], &["127.0.0.1:65534"]].concat(),
     ));
@@ -113,16 +113,16 @@ fn a_shards_port_that_somebody_has_is_found_and_the_fix_goes_around_it() {
 
     let broker = Broker::start(&data_dir, &[&ports[..4], &["--allow-buffered"]].concat());
     let address = broker.address.to_string();
-    let said = ask(doctor(&data_dir, &[&ports[..], &[&address]].concat()));
-    let findings = said.json["findings"].as_array().expect("an array");
+    let report = run_doctor(doctor(&data_dir, &[&ports[..], &[&address]].concat()));
+    let findings = report.json["findings"].as_array().expect("an array");
     let listed = findings
         .iter()
-        .filter(|own| own["what"] == "listed to clients");
-    assert!(listed.clone().all(|own| own["state"] == "ok"));
+        .filter(|finding| finding["what"] == "listed to clients");
+    assert!(listed.clone().all(|finding| finding["state"] == "ok"));
     assert_eq!(listed.count(), 3);
 }
 
-/// A port that is free, and a holder of the one after it.
+/// Returns a free port, and a listener that occupies the next port.
 fn with_neighbour() -> (u16, TcpListener) {
     super::support::wait_for("two ports in a row", || {
         let first = free_port();
@@ -132,22 +132,22 @@ fn with_neighbour() -> (u16, TcpListener) {
 }
 
 #[test]
-fn a_running_broker_is_asked_and_what_it_tells_clients_is_tried() {
+fn the_addresses_that_a_running_broker_advertises_are_probed() {
     let scratch = Scratch::new("doctor-running");
     let data_dir = scratch.path("data");
     let broker = Broker::start(&data_dir, &["--cores", "1", "--allow-buffered"]);
     let address = broker.address.to_string();
 
-    let said = ask(doctor(&data_dir, &["--listen", &address]));
+    let report = run_doctor(doctor(&data_dir, &["--listen", &address]));
 
-    assert!(said.finding("listen").1.contains("a broker answers"));
-    assert!(said.finding("access").1.contains("in use by a broker"));
-    assert_eq!(said.state("advertised"), "ok");
-    assert_eq!(said.state("listed to clients"), "ok");
+    assert!(report.finding("listen").1.contains("a broker answers"));
+    assert!(report.finding("access").1.contains("in use by a broker"));
+    assert_eq!(report.state("advertised"), "ok");
+    assert_eq!(report.state("listed to clients"), "ok");
 }
 
 #[test]
-fn a_running_broker_that_tells_clients_a_closed_port_is_found_out() {
+fn a_running_broker_that_advertises_a_closed_port_is_a_problem() {
     let scratch = Scratch::new("doctor-tells");
     let data_dir = scratch.path("data");
     let closed = format!("127.0.0.1:{}", free_port());
@@ -167,7 +167,7 @@ fn a_running_broker_that_tells_clients_a_closed_port_is_found_out() {
     super::system::die_with_parent(&mut command);
     let _broker = Broker::start_at(&data_dir, command, listen.parse().ok());
 
-    let said = ask(doctor(&data_dir, &["--listen", &listen]));
+    let report = run_doctor(doctor(&data_dir, &["--listen", &listen]));
 
-    said.problem("listed to clients", &closed);
+    report.problem("listed to clients", &closed);
 }

@@ -1,15 +1,15 @@
-//! Data directories that are no good, and the clock that is kept in one.
+//! Tests `doctor` on unsuitable data directories, and `--accept-clock`.
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::support::{Broker, Scratch, refusal, skip, system};
-use super::{after, ask, doctor, may};
+use super::support::{Broker, Scratch, run_failing, skip, system};
+use super::{doctor, doctor_after, has_root, run_doctor};
 
 #[test]
-fn a_directory_in_memory_is_found_and_one_on_a_disk_mends_it() {
-    if !may("a_directory_in_memory") {
+fn a_directory_on_tmpfs_is_found_and_the_fix_uses_a_disk() {
+    if !has_root("a_directory_in_memory") {
         return;
     }
     let scratch = Scratch::new("doctor-tmpfs");
@@ -23,26 +23,26 @@ fn a_directory_in_memory_is_found_and_one_on_a_disk_mends_it() {
     command.arg(plain.get_program()).args(plain.get_args());
     command.stdin(Stdio::null());
 
-    let said = ask(command);
+    let output = run_doctor(command);
 
-    let fix = said.problem("file system", "lost when the machine stops");
+    let fix = output.problem("file system", "lost when the machine stops");
     let data_dir = home.join("thalweg-data");
     let _broker = Broker::start_command(&data_dir, as_printed(&fix, &home));
-    let mended = ask(doctor(&data_dir, &[]));
-    let access = mended.finding("access").1;
+    let fixed = run_doctor(doctor(&data_dir, &[]));
+    let access = fixed.finding("access").1;
     assert!(access.contains("in use by a broker"), "{access}");
-    if mended.finding("file system").1.starts_with("tmpfs") {
+    if fixed.finding("file system").1.starts_with("tmpfs") {
         skip::skipped(
             "the fix of tmpfs",
             "the scratch directory itself is in memory",
         );
     } else {
-        assert_ne!(mended.state("file system"), "problem");
+        assert_ne!(fixed.state("file system"), "problem");
     }
 }
 
-/// The shell runs this `thalweg serve` for a user who lives in `home`. The flags after it are for a
-/// machine where the port is taken and files may be anywhere.
+/// Builds a shell command that runs the suggested `thalweg serve` with `home` as HOME. Extra flags
+/// select a free port and allow any file system.
 fn as_printed(fix: &str, home: &Path) -> Command {
     let binaries = Path::new(env!("CARGO_BIN_EXE_thalweg")).parent();
     let mut command = Command::new("/bin/sh");
@@ -60,32 +60,32 @@ fn prepared_files_with_holes_are_found_and_the_fix_fills_them() {
     let data_dir = scratch.path("data");
     let broker = Broker::start(&data_dir, &["--cores", "1", "--allow-buffered"]);
     assert_eq!(broker.stop().0, Some(0));
-    let said = ask(doctor(&data_dir, &[]));
+    let output = run_doctor(doctor(&data_dir, &[]));
     assert_eq!(
-        said.state("prepared files"),
+        output.state("prepared files"),
         "ok",
         "{}",
-        said.finding("prepared files").1
+        output.finding("prepared files").1
     );
     let hole = data_dir.join("shard-0/00009999.journal");
     let file = fs::File::create(&hole).expect("a file");
     file.set_len(1 << 20).expect("a hole");
 
-    let said = ask(doctor(&data_dir, &[]));
+    let output = run_doctor(doctor(&data_dir, &[]));
 
-    let (state, found, fixes) = said.finding("prepared files");
+    let (state, found, fixes) = output.finding("prepared files");
     if found.contains("btrfs") || state == "ok" {
         panic!("{found}");
     }
-    let mended = ask(after(fixes[0], &data_dir));
-    assert_eq!(mended.state("prepared files"), "ok", "after {}", fixes[0]);
+    let fixed = run_doctor(doctor_after(fixes[0], &data_dir));
+    assert_eq!(fixed.state("prepared files"), "ok", "after {}", fixes[0]);
 }
 
 #[test]
-fn a_directory_that_can_not_be_written_is_a_problem() {
-    let said = ask(doctor(Path::new("/proc/sys"), &[]));
+fn an_unwritable_directory_is_a_problem() {
+    let output = run_doctor(doctor(Path::new("/proc/sys"), &[]));
 
-    said.problem("access", "can not be written");
+    output.problem("access", "cannot be written");
 }
 
 #[test]
@@ -100,18 +100,18 @@ fn the_clock_is_accepted_for_a_stopped_broker_only_and_the_next_start_takes_it()
         system::die_with_parent(&mut command);
         command
     };
-    let (code, said) = refusal(accept());
-    assert_eq!(code, Some(73), "{said}");
-    assert!(said.contains("not a data directory"), "{said}");
+    let (code, output) = run_failing(accept());
+    assert_eq!(code, Some(73), "{output}");
+    assert!(output.contains("not a data directory"), "{output}");
 
     let broker = Broker::start(&data_dir, &["--cores", "1", "--allow-buffered"]);
-    let (code, said) = refusal(accept());
-    assert_eq!(code, Some(73), "{said}");
-    assert!(said.contains("in use by a broker"), "{said}");
+    let (code, output) = run_failing(accept());
+    assert_eq!(code, Some(73), "{output}");
+    assert!(output.contains("in use by a broker"), "{output}");
     broker.connect().create_topic("t", 1);
     assert_eq!(broker.stop().0, Some(0));
 
-    assert!(accept().status().expect("it can be started").success());
+    assert!(accept().status().expect("spawn failed").success());
     let manifest = fs::read_to_string(data_dir.join("manifest.toml")).expect("a manifest");
     assert!(manifest.contains("clock_accepted"), "{manifest}");
     let broker = Broker::start(&data_dir, &["--cores", "1", "--allow-buffered"]);

@@ -1,27 +1,27 @@
-//! Record batches that lie: refused with Kafka's code, and nothing of them is in the log.
+//! Tests that malformed record batches are rejected with Kafka's error codes and not appended.
 
 use bytes::Bytes;
 use thalweg::wire::batch::{BatchBuilder, BatchHeader, Codec};
 
-use super::support::client::{Heard, now, produce_request};
-use super::support::{Client, PATIENCE, batch_of, wait_for};
-use super::{CACHE_BYTES, MIB, Siege, reply_on};
+use super::support::client::{Received, now, produce_request};
+use super::support::{Client, TIMEOUT, batch_of, wait_for};
+use super::{CACHE_BYTES, Harness, MIB, reply_on};
 
 const CORRUPT: i16 = 2;
 const INVALID_RECORD: i16 = 87;
 
-/// The batch with `change` made to its header, its checksum true again.
+/// Returns the batch with `change` applied to its header and the CRC recomputed.
 pub fn changed(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     let mut header = BatchHeader::parse(batch).expect("a batch");
     change(&mut header);
     let mut bytes = header.encode().to_vec();
     bytes.extend(&batch[bytes.len()..]);
-    mend(&mut bytes);
+    update_crc(&mut bytes);
     Bytes::from(bytes)
 }
 
-/// Writes the checksum that the bytes have.
-pub fn mend(bytes: &mut [u8]) {
+/// Recomputes the CRC of a batch in place.
+pub fn update_crc(bytes: &mut [u8]) {
     if bytes.len() > 21 {
         let sum = crc32c::crc32c(&bytes[21..]);
         bytes[17..21].copy_from_slice(&sum.to_be_bytes());
@@ -30,8 +30,8 @@ pub fn mend(bytes: &mut [u8]) {
 
 type Change = fn(&mut BatchHeader);
 
-/// Headers that lie: what, Kafka's code, the lie.
-const LYING_HEADERS: &[(&str, i16, Change)] = &[
+/// Invalid batch headers, as (label, Kafka's error code, mutation).
+const BAD_HEADERS: &[(&str, i16, Change)] = &[
     ("a length beyond the end", CORRUPT, |h| h.batch_length += 1),
     ("a huge length", CORRUPT, |h| h.batch_length = i32::MAX),
     ("a negative length", CORRUPT, |h| h.batch_length = -1),
@@ -61,9 +61,9 @@ const LYING_HEADERS: &[(&str, i16, Change)] = &[
 
 type ByteChange = fn(&mut [u8]);
 
-/// Records that lie, without compression: what, the lie. They begin behind the header's 61 bytes
-/// and have 10, 10 and 12.
-const LYING_RECORDS: &[(&str, ByteChange)] = &[
+/// Invalid uncompressed records, as (label, mutation). The three records follow the 61-byte header
+/// and are 10, 10 and 12 bytes long.
+const BAD_RECORDS: &[(&str, ByteChange)] = &[
     ("a record beyond the batch", |bytes| bytes[81] = 0x7e),
     ("a record of a negative length", |bytes| bytes[61] |= 1),
     ("a record too short for its value", |bytes| bytes[61] -= 2),
@@ -82,11 +82,11 @@ const LYING_RECORDS: &[(&str, ByteChange)] = &[
     }),
 ];
 
-/// Batches that lie by what they are.
-fn lying_batches() -> Vec<(&'static str, i16, Bytes)> {
+/// Returns other invalid batches, as (label, Kafka's error code, batch).
+fn bad_batches() -> Vec<(&'static str, i16, Bytes)> {
     let good = batch_of(&[b"one", b"two", b"three"]);
-    let mut wrong_sum = good.to_vec();
-    wrong_sum[80] ^= 1;
+    let mut wrong_crc = good.to_vec();
+    wrong_crc[80] ^= 1;
     let twice = Bytes::from([&good[..], &good[..]].concat());
     let more = Bytes::from([&good[..], b"more"].concat());
     let one = || BatchBuilder::new().value(now(), b"x");
@@ -94,7 +94,7 @@ fn lying_batches() -> Vec<(&'static str, i16, Bytes)> {
     let future = BatchBuilder::new().value(later, b"later").build();
     let large = batch_of(&[&vec![7; 2 << 20]]);
     vec![
-        ("a wrong sum", CORRUPT, Bytes::from(wrong_sum)),
+        ("a wrong sum", CORRUPT, Bytes::from(wrong_crc)),
         ("a control batch", INVALID_RECORD, one().control().build()),
         (
             "a transaction of nobody",
@@ -112,22 +112,22 @@ fn lying_batches() -> Vec<(&'static str, i16, Bytes)> {
 }
 
 #[test]
-fn batches_that_lie_get_kafkas_codes_and_leave_the_log_as_it_was() {
-    let siege = Siege::begin("hostile-batches");
-    let mut client = siege.connect();
+fn malformed_batches_get_kafkas_error_codes_and_leave_the_log_unchanged() {
+    let harness = Harness::start("hostile-batches");
+    let mut client = harness.connect();
     client.create_topic("t", 1);
     assert_eq!(client.produce("t", 0, Some(batch_of(&[b"first"]))), (0, 0));
 
     let good = batch_of(&[b"one", b"two", b"three"]);
-    let headers = LYING_HEADERS.iter();
-    let headers = headers.map(|(what, code, lie)| (*what, *code, changed(&good, lie)));
-    let records = LYING_RECORDS.iter().map(|(what, lie)| {
+    let headers = BAD_HEADERS.iter();
+    let headers = headers.map(|(what, code, corrupt)| (*what, *code, changed(&good, corrupt)));
+    let records = BAD_RECORDS.iter().map(|(what, corrupt)| {
         let mut bytes = good.to_vec();
-        lie(&mut bytes);
-        mend(&mut bytes);
+        corrupt(&mut bytes);
+        update_crc(&mut bytes);
         (*what, INVALID_RECORD, Bytes::from(bytes))
     });
-    for (what, code, batch) in headers.chain(records).chain(lying_batches()) {
+    for (what, code, batch) in headers.chain(records).chain(bad_batches()) {
         assert_eq!(client.produce("t", 0, Some(batch)).0, code, "{what}");
         assert_eq!(client.list_offset("t", 0, -1), (0, 1), "after {what}");
     }
@@ -151,13 +151,13 @@ fn batches_that_lie_get_kafkas_codes_and_leave_the_log_as_it_was() {
     assert_eq!(client.read_all("t", 0), expected);
     drop(client);
 
-    siege.end(32 * MIB);
+    harness.finish(32 * MIB);
 }
 
 #[test]
 fn an_error_without_acknowledgement_closes_the_connection_as_kafka_does() {
-    let siege = Siege::begin("hostile-acks");
-    let mut client = siege.connect();
+    let harness = Harness::start("hostile-acks");
+    let mut client = harness.connect();
     client.create_topic("t", 1);
     let silent = |batch| produce_request("t", 0, Some(batch)).with_acks(0);
 
@@ -167,27 +167,27 @@ fn an_error_without_acknowledgement_closes_the_connection_as_kafka_does() {
         0,
         "no reply came before this one"
     );
-    let lie = changed(&batch_of(&[b"bad"]), |header| header.count = 9);
-    client.send(&silent(lie), 9);
+    let corrupt = changed(&batch_of(&[b"bad"]), |header| header.count = 9);
+    client.send(&silent(corrupt), 9);
 
-    assert_eq!(client.hear(), Heard::Closed);
-    let mut client = siege.connect();
-    // It is unknown when it became durable.
+    assert_eq!(client.receive(), Received::Closed);
+    let mut client = harness.connect();
+    // With acks=0 the record may not be durable yet.
     wait_for("the record without acknowledgement", || {
         (client.list_offset("t", 0, -1) == (0, 1)).then_some(())
     });
     assert_eq!(client.read_all("t", 0), [(0, Bytes::from_static(b"good"))]);
     drop(client);
-    siege.end(32 * MIB);
+    harness.finish(32 * MIB);
 }
 
 #[test]
 fn a_decompression_bomb_is_stored_and_its_search_by_time_stays_small() {
     const VALUE_BYTES: usize = 160 << 20;
-    let siege = Siege::begin("hostile-bomb");
-    let mut client = siege.connect();
+    let harness = Harness::start("hostile-bomb");
+    let mut client = harness.connect();
     let value = vec![0; VALUE_BYTES];
-    let before = siege.growth();
+    let before = harness.growth();
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let topic = format!("{codec:?}");
         client.create_topic(&topic, 1);
@@ -207,7 +207,7 @@ fn a_decompression_bomb_is_stored_and_its_search_by_time_stays_small() {
             "as it came"
         );
     }
-    let rise = siege.growth().saturating_sub(before);
+    let rise = harness.growth().saturating_sub(before);
     println!("memory rose by {} KiB", rise >> 10);
     assert!(
         rise < CACHE_BYTES + 32 * MIB,
@@ -215,24 +215,25 @@ fn a_decompression_bomb_is_stored_and_its_search_by_time_stays_small() {
     );
     drop(client);
 
-    siege.end(64 * MIB);
+    harness.finish(64 * MIB);
 }
 
-/// The answer may be rough (the batch's first offset) or an error: but it comes, and soon.
+/// Checks that a timestamp lookup responds promptly. An error or the batch's base offset is
+/// acceptable.
 fn check_search(client: &mut Client, topic: &str, time: i64) {
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let (code, offset) = client.list_offset(topic, 0, time);
-    let took = began.elapsed();
+    let took = started.elapsed();
 
     println!("{topic}: code {code}, offset {offset} after {took:?}");
     assert!(code != 0 || (0..=1).contains(&offset), "offset {offset}");
-    assert!(took < PATIENCE / 3, "{took:?}");
+    assert!(took < TIMEOUT / 3, "{took:?}");
 }
 
 #[test]
-fn garbage_that_claims_a_codec_is_stored_and_searched_without_harm_or_refused_by_a_strict_topic() {
-    let siege = Siege::begin("hostile-codec");
-    let mut client = siege.connect();
+fn invalid_compressed_data_is_stored_safely_or_rejected_by_a_validating_topic() {
+    let harness = Harness::start("hostile-codec");
+    let mut client = harness.connect();
     client.create_topic("t", 1);
     let strict = [("compression.validation.enable", "true")];
     client.create_topic_with("strict", 1, &strict);
@@ -254,5 +255,5 @@ fn garbage_that_claims_a_codec_is_stored_and_searched_without_harm_or_refused_by
     client.send(&produce_request("t", 0, Some(good)), 9);
     reply_on(&mut client, "a produce after the garbage");
     drop(client);
-    siege.end(32 * MIB);
+    harness.finish(32 * MIB);
 }

@@ -1,4 +1,4 @@
-//! Making requests and spoiling them, and foretelling what a broker must do with the result.
+//! Generates and mutates requests, and predicts how the broker must handle them.
 
 use bytes::Bytes;
 use thalweg::base::random::Random;
@@ -10,41 +10,41 @@ use thalweg::wire::{
     ApiKey, ApiSet, Request, RequestHeader, StrBytes, WireError, guard, old_admin, request,
 };
 
-use super::batches::mend;
+use super::batches::update_crc;
 use super::framed;
 use super::support::client::{fetch_request, now, produce_request};
 
 pub const TOPIC: &str = "target";
 pub const PARTITIONS: i32 = 3;
 
-/// A fetch that may wait longer is not waited for.
+/// The longest fetch wait for which the test awaits the response.
 const FETCH_WAIT_MS: i32 = 20;
-/// Numbers at which code tends to break.
+/// Boundary values that tend to expose bugs.
 const EDGES: [i32; 8] = [-1, 0, 1, i32::MAX, i32::MIN, 127, 1 << 20, 0x7FFF];
 
-/// What must follow a frame.
+/// The broker's expected reaction to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A reply with this correlation id, and the connection stays.
+    /// A response with this correlation id. The connection stays open.
     Reply(i32),
-    /// The connection ends, after the replies to what came before.
+    /// The connection is closed after the responses to earlier requests.
     Closed,
-    /// Anything, but in the end the connection is closed.
-    Whatever,
+    /// Any reaction is allowed. The test then closes the connection.
+    Unspecified,
 }
 
-/// Every API that is served, in every version that is decoded.
-pub fn rows() -> Vec<(&'static Api, i16)> {
+/// Returns every accepted version of every served API.
+pub fn api_versions() -> Vec<(&'static Api, i16)> {
     let served = APIS.iter().filter(|api| ApiSet::ENGINE.contains(api.key));
-    let rows = served.flat_map(|api| {
+    let api_versions = served.flat_map(|api| {
         let versions = api.accepted.min..=api.accepted.max;
         versions.map(move |version| (api, version))
     });
-    rows.collect()
+    api_versions.collect()
 }
 
-/// A frame for this row: whole, or spoiled in one way or another.
-pub fn make(api: &Api, version: i16, id: i32, random: &mut Random) -> Vec<u8> {
+/// Generates a valid or mutated frame for the given API version.
+pub fn generate(api: &Api, version: i16, id: i32, random: &mut Random) -> Vec<u8> {
     let real = random
         .one_in(3)
         .then(|| real_request(api.key, version, id, random));
@@ -60,14 +60,14 @@ pub fn make(api: &Api, version: i16, id: i32, random: &mut Random) -> Vec<u8> {
         }
     };
     if !random.one_in(4) {
-        // The header stays whole most of the time, so that the body is what is judged.
+        // Usually keep the header intact, so that the body gets parsed.
         let from = if random.one_in(12) {
             0
         } else {
             body_start(&inner)
         };
         for _ in 0..=random.below(3) {
-            spoil(&mut inner, from, random);
+            mutate(&mut inner, from, random);
         }
     }
     let mut frame = framed(&inner);
@@ -98,23 +98,24 @@ fn body_start(inner: &[u8]) -> usize {
     }
 }
 
-/// A sampled Fetch waits for nothing; `replica_id` stands before the wait until version 15.
+/// Shortens the wait of a random Fetch body to under 4 ms. Before version 15, `replica_id` precedes
+/// that field.
 fn shorten_wait(api: &Api, version: i16, body: &mut [u8], random: &mut Random) {
     if api.key != ApiKey::Fetch {
         return;
     }
     let at = if version < 15 { 4 } else { 0 };
-    if let Some(place) = body.get_mut(at..at + 4) {
-        place.copy_from_slice(&(random.below(4) as i32).to_be_bytes());
+    if let Some(field) = body.get_mut(at..at + 4) {
+        field.copy_from_slice(&(random.below(4) as i32).to_be_bytes());
     }
 }
 
-/// A request that means something to this broker: about a topic that is there.
+/// Builds a realistic request, such as one for the existing topic. Returns `None` for other APIs.
 fn real_request(key: ApiKey, version: i16, id: i32, random: &mut Random) -> Option<Bytes> {
     let partition = random.below(PARTITIONS as u64) as i32;
     let encoded = match key {
         ApiKey::Produce if version < 13 => {
-            let request = produce_request(TOPIC, partition, Some(spoiled_batch(random)));
+            let request = produce_request(TOPIC, partition, Some(mutated_batch(random)));
             encode(&request, version, id, "fuzz")
         }
         ApiKey::Fetch if version < 13 => {
@@ -144,8 +145,8 @@ fn real_request(key: ApiKey, version: i16, id: i32, random: &mut Random) -> Opti
     encoded.ok()
 }
 
-/// A batch that may lie, its checksum true in most cases.
-fn spoiled_batch(random: &mut Random) -> Bytes {
+/// Builds a batch that may be mutated, usually with a valid CRC.
+fn mutated_batch(random: &mut Random) -> Bytes {
     let mut builder = BatchBuilder::new().codec(Codec::ALL[random.below(5) as usize]);
     if random.one_in(3) {
         let (id, sequence) = (random.below(4) as i64, random.below(3) as i32);
@@ -156,23 +157,23 @@ fn spoiled_batch(random: &mut Random) -> Bytes {
     }
     let mut bytes = builder.build().to_vec();
     if random.one_in(2) {
-        // The fields of the header, or the records.
+        // Mutate from one of the header fields, or from the records.
         let from = [0, 12, 21, 61][random.below(4) as usize];
-        spoil(&mut bytes, from, random);
+        mutate(&mut bytes, from, random);
         if !random.one_in(4) {
-            mend(&mut bytes);
+            update_crc(&mut bytes);
         }
     }
     Bytes::from(bytes)
 }
 
-/// One change somewhere from `from` on.
-fn spoil(bytes: &mut Vec<u8>, from: usize, random: &mut Random) {
-    let room = bytes.len().saturating_sub(from) as u64;
-    if room == 0 {
+/// Applies one random mutation at or after `from`.
+fn mutate(bytes: &mut Vec<u8>, from: usize, random: &mut Random) {
+    let length = bytes.len().saturating_sub(from) as u64;
+    if length == 0 {
         return bytes.push(random.next_u64() as u8);
     }
-    let at = from + random.below(room) as usize;
+    let at = from + random.below(length) as usize;
     let rest = bytes.len() - at;
     match random.below(8) {
         0 => bytes[at] ^= 1 << random.below(8),
@@ -203,11 +204,12 @@ fn spoil(bytes: &mut Vec<u8>, from: usize, random: &mut Random) {
     }
 }
 
-/// What must come of it, by the broker's own reading of the frame.
-pub fn foretell(frame: &[u8]) -> (Outcome, Option<(ApiKey, i16)>) {
+/// Predicts a frame's outcome with the broker's decoder. Also returns its API and version, if
+/// valid.
+pub fn predict(frame: &[u8]) -> (Outcome, Option<(ApiKey, i16)>) {
     let claimed = i32::from_be_bytes(frame[..4].try_into().expect("four bytes"));
     if claimed as usize != frame.len() - 4 {
-        return (Outcome::Whatever, None);
+        return (Outcome::Unspecified, None);
     }
     let mut body = Bytes::copy_from_slice(&frame[4..]);
     let header = match RequestHeader::parse(&mut body) {
@@ -217,13 +219,13 @@ pub fn foretell(frame: &[u8]) -> (Outcome, Option<(ApiKey, i16)>) {
             correlation_id,
             ..
         }) => return (Outcome::Reply(correlation_id), None),
-        // Refused in its own layout, if it has one.
-        Err(WireError::UnsupportedVersion { key: 0, .. }) => return (Outcome::Whatever, None),
-        // Carried over to a version that is decoded, with whatever stands behind the header.
+        // An old Produce gets an error response only if its body can be parsed.
+        Err(WireError::UnsupportedVersion { key: 0, .. }) => return (Outcome::Unspecified, None),
+        // An old admin request is upgraded to a supported version, whatever its body contains.
         Err(WireError::UnsupportedVersion { key, version, .. })
             if old_admin::is_served(key, version) =>
         {
-            return (Outcome::Whatever, None);
+            return (Outcome::Unspecified, None);
         }
         Err(_) => return (Outcome::Closed, None),
     };
@@ -233,9 +235,9 @@ pub fn foretell(frame: &[u8]) -> (Outcome, Option<(ApiKey, i16)>) {
     let row = Some((header.api, header.version));
     let outcome = match request::decode(&header, body) {
         Err(_) => Outcome::Closed,
-        // No reply, and a closed connection if something was wrong.
-        Ok(Request::Produce(produce)) if produce.acks == 0 => Outcome::Whatever,
-        Ok(Request::Fetch(fetch)) if fetch.max_wait_ms > FETCH_WAIT_MS => Outcome::Whatever,
+        // acks=0 gets no response, and an error closes the connection.
+        Ok(Request::Produce(produce)) if produce.acks == 0 => Outcome::Unspecified,
+        Ok(Request::Fetch(fetch)) if fetch.max_wait_ms > FETCH_WAIT_MS => Outcome::Unspecified,
         Ok(_) => Outcome::Reply(header.correlation_id),
     };
     (outcome, row)

@@ -1,5 +1,5 @@
-//! Frames by the thousand, valid and spoiled, pipelined and cut into pieces; each must get exactly
-//! what the broker's own reading of it foretells.
+//! Sends thousands of valid and mutated frames, pipelined and fragmented. Each must have exactly
+//! the outcome that the broker's decoder predicts.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,21 +16,21 @@ use thalweg::wire::shares::{
 };
 use thalweg::wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 
-use super::mutate::{Outcome, PARTITIONS, TOPIC, foretell, make, rows};
-use super::support::client::Heard;
+use super::mutate::{Outcome, PARTITIONS, TOPIC, api_versions, generate, predict};
+use super::support::client::Received;
 use super::support::{Client, from_environment};
-use super::{MIB, Siege};
+use super::{Harness, MIB};
 
-/// The most that is sent on one connection.
+/// The maximum number of frames per connection.
 const FRAMES_PER_CONNECTION: usize = 16;
 
-/// What came of the frames, in all and per row.
+/// Counts of frame outcomes, and of frames per API version.
 #[derive(Default)]
 struct Tally {
     frames: u64,
     replies: u64,
     closed: u64,
-    whatever: u64,
+    unspecified: u64,
     connections: u64,
     rows: BTreeMap<(i16, i16), u64>,
 }
@@ -42,14 +42,14 @@ struct Sent {
 }
 
 #[test]
-fn mutated_frames_get_what_they_deserve_and_harm_nobody() {
+fn mutated_frames_have_the_predicted_outcome_and_affect_no_other_client() {
     let count = from_environment("THALWEG_HOSTILE_FRAMES", 20_000);
     let seed = from_environment("THALWEG_HOSTILE_SEED", 20_261_122);
     println!("THALWEG_HOSTILE_SEED={seed} THALWEG_HOSTILE_FRAMES={count}");
-    let siege = Siege::begin("hostile-mutated");
-    siege.connect().create_topic(TOPIC, PARTITIONS);
+    let harness = Harness::start("hostile-mutated");
+    harness.connect().create_topic(TOPIC, PARTITIONS);
     let mut random = Random::with_seed(seed);
-    let all_rows = rows();
+    let all_rows = api_versions();
     let mut next = 0;
     let mut tally = Tally::default();
 
@@ -58,8 +58,8 @@ fn mutated_frames_get_what_they_deserve_and_harm_nobody() {
         while sent.len() < FRAMES_PER_CONNECTION {
             let (api, version) = all_rows[next % all_rows.len()];
             next += 1;
-            let frame = make(api, version, next as i32, &mut random);
-            let (outcome, row) = foretell(&frame);
+            let frame = generate(api, version, next as i32, &mut random);
+            let (outcome, row) = predict(&frame);
             sent.push(Sent {
                 outcome,
                 row,
@@ -69,7 +69,7 @@ fn mutated_frames_get_what_they_deserve_and_harm_nobody() {
                 break;
             }
         }
-        let mut client = siege.connect();
+        let mut client = harness.connect();
         deliver(&mut client, &sent, &mut random);
         check(&mut client, &sent, seed);
         tally.note(&sent);
@@ -81,11 +81,11 @@ fn mutated_frames_get_what_they_deserve_and_harm_nobody() {
         .filter(|(api, version)| !tally.rows.contains_key(&(api.key as i16, *version)))
         .collect();
     assert!(missing.is_empty(), "rows without a frame: {missing:?}");
-    check_target(&mut siege.connect());
-    siege.end(192 * MIB);
+    check_target(&mut harness.connect());
+    harness.finish(192 * MIB);
 }
 
-/// All frames in one stream of bytes, in pieces of any size.
+/// Sends all frames as one byte stream, in chunks of random size.
 fn deliver(client: &mut Client, sent: &[Sent], random: &mut Random) {
     let all: Vec<u8> = sent.iter().flat_map(|sent| sent.frame.clone()).collect();
     let mut rest = &all[..];
@@ -93,7 +93,7 @@ fn deliver(client: &mut Client, sent: &[Sent], random: &mut Random) {
     while !rest.is_empty() {
         let count = (1 + random.below(usual) as usize).min(rest.len());
         if client.stream.write_all(&rest[..count]).is_err() {
-            // Closed in the middle of its last frame; what was owed can still be read.
+            // The broker closed during the last frame. Earlier responses can still be read.
             return;
         }
         rest = &rest[count..];
@@ -101,9 +101,9 @@ fn deliver(client: &mut Client, sent: &[Sent], random: &mut Random) {
 }
 
 fn check(client: &mut Client, sent: &[Sent], seed: u64) {
-    for (place, frame) in sent.iter().enumerate() {
+    for (index, frame) in sent.iter().enumerate() {
         let about = || {
-            let before = sent[..place].iter().map(|sent| sent.row);
+            let before = sent[..index].iter().map(|sent| sent.row);
             format!(
                 "seed {seed}: {:?} {:02x?} after {:?}",
                 frame.row,
@@ -112,24 +112,24 @@ fn check(client: &mut Client, sent: &[Sent], seed: u64) {
             )
         };
         match frame.outcome {
-            Outcome::Reply(id) => match client.hear() {
-                Heard::Frame(reply) => {
+            Outcome::Reply(id) => match client.receive() {
+                Received::Frame(reply) => {
                     assert_eq!(correlation_id(&reply), Some(id), "{}", about());
                     check_reply(frame.row, reply, &about);
                 }
-                Heard::Closed => panic!("closed instead of a reply: {}", about()),
+                Received::Closed => panic!("closed instead of a reply: {}", about()),
             },
-            Outcome::Closed => assert_eq!(client.hear(), Heard::Closed, "{}", about()),
-            Outcome::Whatever => {
-                // Nothing more comes from us. A fetch may still wait, and we do not.
+            Outcome::Closed => assert_eq!(client.receive(), Received::Closed, "{}", about()),
+            Outcome::Unspecified => {
+                // Close the connection without waiting for a fetch that may be pending.
                 let _ = client.stream.shutdown(Shutdown::Both);
             }
         }
     }
 }
 
-/// Whether a reply to each of these can be read.
-macro_rules! sound {
+/// Evaluates to whether a response decodes, for each of the listed APIs.
+macro_rules! decodes {
     ($key:expr, $version:expr, $reply:expr; $($api:ident($request:ident))*) => {
         match $key {
             $(ApiKey::$api => decode::<$request>($version, $reply).is_ok(),)*
@@ -138,12 +138,12 @@ macro_rules! sound {
     };
 }
 
-/// A reply follows the layout of its request's version.
+/// Asserts that a response decodes at the version of its request.
 fn check_reply(row: Option<(ApiKey, i16)>, reply: Bytes, about: &dyn Fn() -> String) {
     let Some((key, version)) = row else {
         return;
     };
-    let sound = sound!(key, version, reply;
+    let decodes = decodes!(key, version, reply;
         Produce(ProduceRequest) Fetch(FetchRequest) ListOffsets(ListOffsetsRequest)
         Metadata(MetadataRequest) FindCoordinator(FindCoordinatorRequest)
         ApiVersions(ApiVersionsRequest) CreateTopics(CreateTopicsRequest)
@@ -185,11 +185,10 @@ fn check_reply(row: Option<(ApiKey, i16)>, reply: Bytes, about: &dyn Fn() -> Str
         AlterShareGroupOffsets(AlterShareGroupOffsetsRequest)
         DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest)
     );
-    assert!(sound, "a reply that can not be read: {}", about());
+    assert!(decodes, "a reply that cannot be read: {}", about());
 }
 
-/// What was accepted into the log can be fetched: whole batches, true sums, no holes, and every
-/// record that is not compressed.
+/// Checks the log: complete batches, valid CRCs, no offset gaps, and readable uncompressed records.
 fn check_target(client: &mut Client) {
     for partition in 0..PARTITIONS {
         let (_, mut next) = client.list_offset(TOPIC, partition, -2);
@@ -232,9 +231,9 @@ impl Tally {
             match sent.outcome {
                 Outcome::Reply(_) => self.replies += 1,
                 Outcome::Closed => self.closed += 1,
-                Outcome::Whatever => self.whatever += 1,
+                Outcome::Unspecified => self.unspecified += 1,
             }
-            // Only what passed its header counts.
+            // Count only frames with a valid header.
             if let Some((key, version)) = sent.row {
                 self.frames += 1;
                 *self.rows.entry((key as i16, version)).or_default() += 1;
@@ -250,7 +249,7 @@ impl Tally {
             self.connections,
             self.replies,
             self.closed,
-            self.whatever,
+            self.unspecified,
             self.rows.len(),
             self.rows.values().min().copied().unwrap_or(0)
         );

@@ -1,4 +1,4 @@
-//! Harm to stored bytes: kept, reported, and everything else served.
+//! Tests that on-disk damage is preserved and reported, and that all other data is still served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,100 +11,101 @@ use thalweg::journal::{
 use thalweg::runtime::sim::{DiskFaults, SimDisk};
 use thalweg::runtime::{BlockPool, Directory, FileId};
 
-use crate::bench::{Bench, START, check_slice, open, settings};
+use crate::harness::{Harness, START, check_slice, open, settings};
 use crate::model::{Model, Staged, payload_of};
-use crate::{Replayable, number_from};
+use crate::{ReplayHint, number_from};
 
-/// What befalls one place.
+/// The kind of damage injected at one disk location.
 #[derive(Clone, Copy, Debug)]
-pub enum Harm {
-    BitTurned,
-    /// The device refuses to read it.
-    SectorSpoilt,
-    /// A write that was meant for elsewhere landed on it.
-    PageOfAnother,
-    /// A segment's index can not be read.
-    FooterSpoilt,
-    /// The end of a stream was cut there, and the stream has gone on since.
-    CutSpoilt,
+pub enum Corruption {
+    BitFlip,
+    /// Reads of one sector fail.
+    BadSector,
+    /// A page is overwritten by a write meant for another location.
+    MisdirectedWrite,
+    /// A segment's index is corrupt.
+    BadFooter,
+    /// The write group that records a truncation is corrupt, and the stream has later entries.
+    LostTruncation,
 }
 
-/// One of them twice, for it does the most.
-const HARMS: [Harm; 6] = [
-    Harm::BitTurned,
-    Harm::SectorSpoilt,
-    Harm::PageOfAnother,
-    Harm::PageOfAnother,
-    Harm::FooterSpoilt,
-    Harm::CutSpoilt,
+/// The corruptions to rotate through. Misdirected writes appear twice, as they do the most damage.
+const CORRUPTIONS: [Corruption; 6] = [
+    Corruption::BitFlip,
+    Corruption::BadSector,
+    Corruption::MisdirectedWrite,
+    Corruption::MisdirectedWrite,
+    Corruption::BadFooter,
+    Corruption::LostTruncation,
 ];
 
-/// An entry's place in the model.
-type Known = (StreamId, Index);
+/// An entry's stream and first index.
+type EntryId = (StreamId, Index);
 
-/// A journal at rest after some work, everything flushed and sealed; then one place is harmed.
-pub fn run(seed: u64, harm: Harm) -> (usize, usize) {
+/// Runs a workload, flushes and seals everything, corrupts one location and checks recovery.
+/// Returns the counts of missing and served entries.
+pub fn run(seed: u64, kind: Corruption) -> (usize, usize) {
     let mut random = Random::with_seed(seed);
     let settings = settings(&mut random);
     let mut disk = SimDisk::new(random.next_u64(), DiskFaults::NONE);
     let opened = open(&mut disk, settings, START, None).expect("an empty disk opens");
     let (journal, _) = opened.expect("nothing crashed");
-    let mut bench = Bench::new(disk, journal, Model::default(), random.next_u64(), START);
+    let mut harness = Harness::new(disk, journal, Model::default(), random.next_u64(), START);
     for _ in 0..200 + random.below(1_000) {
-        bench.step();
+        harness.step();
     }
-    bench.come_to_rest();
-    let mut disk = bench.disk;
+    harness.quiesce();
+    let mut disk = harness.disk;
     disk.kill();
-    let whole = disk.clone();
-    let place = match harm {
-        Harm::BitTurned => disk.rot(),
-        Harm::SectorSpoilt => disk.spoil(),
-        Harm::PageOfAnother => disk.misplace(),
-        Harm::FooterSpoilt => rot_page(&mut disk, b"TWF1"),
-        Harm::CutSpoilt => {
-            let group = bench.model.last_cut_passed();
+    let intact = disk.clone();
+    let damaged = match kind {
+        Corruption::BitFlip => disk.rot(),
+        Corruption::BadSector => disk.spoil(),
+        Corruption::MisdirectedWrite => disk.misplace(),
+        Corruption::BadFooter => rot_page(&mut disk, b"TWF1"),
+        Corruption::LostTruncation => {
+            let group = harness.model.last_implied_truncation();
             group.and_then(|group| rot_page(&mut disk, &header_of(group, settings)))
         }
     };
-    let Some(harm) = place else {
+    let Some(location) = damaged else {
         return (0, 0);
     };
-    let opened = open(&mut disk, settings, bench.now, None)
-        .unwrap_or_else(|error| panic!("harm at {harm:?} keeps it from opening: {error:?}"));
+    let opened = open(&mut disk, settings, harness.now, None)
+        .unwrap_or_else(|error| panic!("damage at {location:?} keeps it from opening: {error:?}"));
     let (journal, _) = opened.expect("nothing crashed");
-    let (group, at_risk) = entries_of_group(whole, settings, &bench.model, harm);
-    let mut model = bench.model;
-    // Without the row of a cut, what it gave up is there again: it can not be told from the rest,
-    // unless the stream has gone on.
+    let (group, at_risk) = entries_of_group(intact, settings, &harness.model, location);
+    let mut model = harness.model;
+    // If a truncation's row is lost, the truncated entries reappear. Recovery can detect that only
+    // if the stream has later entries.
     model.streams.retain(|_, stream| {
-        let mut cuts = stream.cuts.iter();
-        cuts.all(|cut| Some(cut.group) != group || stream.has_passed(cut))
+        let mut cuts = stream.truncations.iter();
+        cuts.all(|cut| Some(cut.group) != group || stream.implies(cut))
     });
-    check(&mut disk, journal, &model, harm, &at_risk)
+    check(&mut disk, journal, &model, location, &at_risk)
 }
 
-/// Turns a bit in the page that begins so; returns where.
+/// Flips a bit in the page that starts with `start`, and returns the location.
 fn rot_page(disk: &mut SimDisk, start: &[u8]) -> Option<(FileId, Position)> {
     let is_done = disk.rot_page_of(start, 50);
-    let harm = disk.harms().last().filter(|_| is_done)?;
-    Some((harm.file, Position(harm.range.start)))
+    let location = disk.corruptions().last().filter(|_| is_done)?;
+    Some((location.file, Position(location.range.start)))
 }
 
-/// How a write group begins in a journal in which streams were cut.
+/// Returns the first bytes of a write group in a journal that contains truncations.
 fn header_of(group: u64, settings: Settings) -> Vec<u8> {
     let numbers = [settings.incarnation, group].map(u64::to_le_bytes);
     [*b"TWG1\x02\0\0\0", numbers[0], numbers[1]].concat()
 }
 
-/// The harmed group's number, and the entries that lie in it, those carried there from older
-/// segments among them.
+/// Returns the number of the damaged write group and its entries, including those relocated from
+/// older segments.
 fn entries_of_group(
     mut disk: SimDisk,
     settings: Settings,
     model: &Model,
     (file, at): (FileId, Position),
-) -> (Option<u64>, BTreeSet<Known>) {
+) -> (Option<u64>, BTreeSet<EntryId>) {
     let opened = open(&mut disk, settings, START, None).expect("a whole disk opens");
     let (journal, _) = opened.expect("nothing crashed");
     let mut directory = disk.directory(BlockPool::default(), None);
@@ -126,10 +127,10 @@ fn entries_of_group(
     (number, entries.collect())
 }
 
-/// The first 16 bytes of a payload tell which entry it belongs to.
+/// The length of the payload prefix that identifies an entry.
 const START_BYTES: usize = 16;
 
-fn starts_of_payloads(model: &Model) -> BTreeMap<Vec<u8>, Known> {
+fn starts_of_payloads(model: &Model) -> BTreeMap<Vec<u8>, EntryId> {
     let entries = model.streams.iter().flat_map(|(id, stream)| {
         let entries = stream.entries.iter();
         entries.map(|entry| (*id, &entry.head))
@@ -147,67 +148,68 @@ fn read(directory: &mut dyn Directory, file: FileId, range: Range<u64>) -> Vec<u
     block.expect("a whole disk").filled_bytes().to_vec()
 }
 
-/// Everything is served but what the harmed group held, and what is missing is reported.
+/// Checks that all entries outside the damaged write group are served, and that losses are
+/// reported.
 fn check(
     disk: &mut SimDisk,
     journal: Journal,
     model: &Model,
-    harm: (FileId, Position),
-    at_risk: &BTreeSet<Known>,
+    location: (FileId, Position),
+    at_risk: &BTreeSet<EntryId>,
 ) -> (usize, usize) {
     let damage = journal.damage().len();
-    let mut bench = Bench::new(disk.clone(), journal, model.clone(), 1, START);
+    let mut harness = Harness::new(disk.clone(), journal, model.clone(), 1, START);
     let (mut missing, mut served) = (0, 0);
     for (id, stream) in &model.streams {
         if stream.dropped.is_some() {
             continue;
         }
         let kept = |entry: &&Staged| entry.head.end().0 > stream.first();
-        let mut behind = false;
+        let mut has_later = false;
         for entry in stream.entries.iter().filter(kept).rev() {
             let head = &entry.head;
-            let outcome = read_one(&mut bench, *id, head.first, head.end());
+            let outcome = read_one(&mut harness, *id, head.first, head.end());
             if let Outcome::Served(slice) = &outcome {
                 assert_eq!(slice.head, *head, "another was served");
                 check_slice(model, &slice.head, &slice.payload);
                 served += 1;
-                behind = true;
+                has_later = true;
                 continue;
             }
             missing += 1;
             assert!(
                 at_risk.contains(&(*id, head.first)),
-                "harm at {harm:?} cost {head:?} of group {}, which lay elsewhere",
+                "damage at {location:?} cost {head:?} of group {}, which lay elsewhere",
                 entry.group
             );
-            // If nothing lies behind the loss in a stream, it is unknown what the stream lost.
-            let skipped = matches!(outcome, Outcome::Skipped) && behind;
+            // The lost range is known only if the stream has later entries.
+            let skipped = matches!(outcome, Outcome::Skipped) && has_later;
             assert!(
-                !skipped || is_named(&bench.journal, head, Index(stream.first())),
-                "harm at {harm:?}: nobody is told that {head:?} is gone: {:?}",
-                bench.journal.damage()
+                !skipped || is_reported(&harness.journal, head, Index(stream.first())),
+                "damage at {location:?}: nobody is told that {head:?} is gone: {:?}",
+                harness.journal.damage()
             );
         }
     }
-    let lost = missing > 0 && journal_lost(&bench, model);
+    let lost = missing > 0 && journal_lost(&harness, model);
     assert!(
         !lost || damage > 0,
-        "entries are gone without a report: {harm:?}"
+        "entries are gone without a report: {location:?}"
     );
     (missing, served)
 }
 
-/// True if some stream ends, or begins, elsewhere than the model says.
-fn journal_lost(bench: &Bench, model: &Model) -> bool {
+/// Returns whether any stream is missing or ends at a different index than in the model.
+fn journal_lost(harness: &Harness, model: &Model) -> bool {
     model.streams.iter().any(|(id, stream)| {
-        let range = bench.journal.range(*id);
+        let range = harness.journal.range(*id);
         stream.dropped.is_none() && range.is_none_or(|(_, end)| end != Index(stream.end()))
     })
 }
 
-/// True if the journal says that the entry is lost. What lies before `kept_from` was given up, and
-/// is not missed.
-fn is_named(journal: &Journal, head: &EntryHead, kept_from: Index) -> bool {
+/// Returns whether the journal reports the entry as lost. Indexes below `kept_from` were trimmed
+/// and need no report.
+fn is_reported(journal: &Journal, head: &EntryHead, kept_from: Index) -> bool {
     let first = head.first.max(kept_from);
     let mut streams = journal.damage().iter().flat_map(|damage| &damage.streams);
     streams.any(|(stream, from, to)| *stream == head.stream && *from <= first && head.end() <= *to)
@@ -216,15 +218,15 @@ fn is_named(journal: &Journal, head: &EntryHead, kept_from: Index) -> bool {
 #[derive(Debug)]
 enum Outcome {
     Served(Slice),
-    /// With an error.
+    /// The read failed with an error.
     Refused,
-    /// A reader is given what follows.
+    /// The read returned no entry, so a reader moves on to the next one.
     Skipped,
 }
 
-/// The entry that begins at `from`.
-fn read_one(bench: &mut Bench, stream: StreamId, from: Index, until: Index) -> Outcome {
-    let Some((first, _)) = bench.journal.range(stream) else {
+/// Reads the entry that starts at `from`.
+fn read_one(harness: &mut Harness, stream: StreamId, from: Index, until: Index) -> Outcome {
+    let Some((first, _)) = harness.journal.range(stream) else {
         return Outcome::Skipped;
     };
     let request = ReadRequest {
@@ -236,7 +238,7 @@ fn read_one(bench: &mut Bench, stream: StreamId, from: Index, until: Index) -> O
         first_whole: true,
         entries_max: usize::MAX,
     };
-    let mut done = bench.journal.read(request);
+    let mut done = harness.journal.read(request);
     for _ in 0..100 {
         if let Some(done) = done {
             return match done.result {
@@ -247,19 +249,19 @@ fn read_one(bench: &mut Bench, stream: StreamId, from: Index, until: Index) -> O
                 Err(_) => Outcome::Refused,
             };
         }
-        bench.turn();
-        for ticket in bench.disk.under_way() {
-            let ended = bench.disk.finish(ticket);
-            bench.journal.completed(bench.now, ended);
+        harness.turn();
+        for ticket in harness.disk.in_flight() {
+            let ended = harness.disk.finish(ticket);
+            harness.journal.completed(harness.now, ended);
         }
-        done = bench.journal.take_finished().pop();
+        done = harness.journal.take_finished().pop();
     }
     panic!("a read does not end");
 }
 
 #[test]
-fn harm_to_one_place_is_reported_and_everything_else_is_served() {
-    let run = |seed: u64| run(seed, HARMS[seed as usize % HARMS.len()]);
+fn damage_at_one_location_is_reported_and_everything_else_is_served() {
+    let run = |seed: u64| run(seed, CORRUPTIONS[seed as usize % CORRUPTIONS.len()]);
     if let Some(seed) = number_from("THALWEG_SIM_SEED") {
         println!("missing, served: {:?}", run(seed));
         return;
@@ -267,11 +269,11 @@ fn harm_to_one_place_is_reported_and_everything_else_is_served() {
     let wanted = number_from("THALWEG_CRASH_STATES").unwrap_or(400) / 20;
     let (mut missing, mut served) = (0, 0);
     for seed in 1..=wanted {
-        let _replayable = Replayable { seed };
+        let _replayable = ReplayHint { seed };
         let counts = run(seed);
         missing += counts.0;
         served += counts.1;
     }
-    println!("{wanted} harmed journals: {missing} entries refused, {served} served");
-    assert!(missing > 0, "no harm was ever done");
+    println!("{wanted} damaged journals: {missing} entries refused, {served} served");
+    assert!(missing > 0, "no entry was ever damaged");
 }

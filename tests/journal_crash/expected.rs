@@ -1,5 +1,4 @@
-//! Runs what should panic, and returns the message. No stack is printed, so that only real failures
-//! fill the log.
+//! Captures expected panics without printing them, so that the log shows only real failures.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
@@ -9,7 +8,7 @@ thread_local! {
     static IS_EXPECTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The first words of what `run` panics with; None: it does not.
+/// Calls `run` and returns the start of its panic message, or `None` if it does not panic.
 pub fn panic_of(run: impl FnOnce()) -> Option<String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -24,12 +23,13 @@ pub fn panic_of(run: impl FnOnce()) -> Option<String> {
     let outcome = catch_unwind(AssertUnwindSafe(run));
     IS_EXPECTED.set(false);
     let panic = outcome.err()?;
-    let said = match panic.downcast_ref::<String>() {
-        Some(said) => said.as_str(),
+    let message = match panic.downcast_ref::<String>() {
+        Some(message) => message.as_str(),
         None => panic.downcast_ref::<&str>().copied().unwrap_or("nothing"),
     };
     Some(
-        said.chars()
+        message
+            .chars()
             .take(200)
             .map(|it| if it == '\n' { ' ' } else { it })
             .collect(),

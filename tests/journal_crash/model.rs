@@ -1,4 +1,5 @@
-//! What was staged, in which group, and what a recovery may therefore bring.
+//! A model of what was staged in each write group, and thus of the states that recovery may
+//! produce.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -7,30 +8,31 @@ use thalweg::base::crc::crc32c;
 use thalweg::base::random::Random;
 use thalweg::journal::{EntryHead, Index, Snapshots, StreamId, Term};
 
-/// An entry, with the group that carries it. Group 0: it was durable before this life began.
+/// An entry and its write group. Group 0 means that it was durable before this incarnation.
 #[derive(Clone, Debug)]
 pub struct Staged {
     pub head: EntryHead,
     pub group: u64,
 }
 
-/// The end of a stream that was given up, with the group that says so.
+/// A truncation, with the write group that records it and the entries it removed.
 #[derive(Clone, Debug)]
-pub struct Cut {
+pub struct Truncation {
     pub group: u64,
     end: i64,
-    taken: Vec<Staged>,
+    removed: Vec<Staged>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Stream {
-    /// The group of its first entry, unless none was taken yet.
-    pub born: u64,
+    /// The write group of the stream's first entry. Not valid while `is_new` is set.
+    pub created_in: u64,
     pub is_new: bool,
-    /// As of now; what cuts took from it in this life is with them.
+    /// The current entries. Those truncated in this incarnation are in `truncations`.
     pub entries: Vec<Staged>,
-    pub cuts: Vec<Cut>,
-    /// Lowest index wanted, with the group that says so; rising. Begins with the stream.
+    pub truncations: Vec<Truncation>,
+    /// The history of the start index since creation, as ascending (write group, first index)
+    /// pairs.
     pub trims: Vec<(u64, i64)>,
     pub dropped: Option<u64>,
     pub term: i32,
@@ -45,34 +47,43 @@ impl Stream {
         self.trims.last().map_or(0, |(_, first)| *first)
     }
 
-    /// Gives up the entries from one of them on.
-    pub fn cut(&mut self, number: usize, group: u64) {
-        let taken = self.entries.split_off(number);
+    /// Removes the entries from position `number` on.
+    pub fn truncate(&mut self, number: usize, group: u64) {
+        let removed = self.entries.split_off(number);
         let end = self.end();
-        self.cuts.push(Cut { group, end, taken });
+        self.truncations.push(Truncation {
+            group,
+            end,
+            removed,
+        });
     }
 
-    /// True if an entry of a later group goes on where the stream was cut: then the cut is known
-    /// without its own row.
-    pub fn has_passed(&self, cut: &Cut) -> bool {
+    /// Returns whether a later write group has an entry at the truncation point. Recovery can then
+    /// infer the truncation without its row.
+    pub fn implies(&self, cut: &Truncation) -> bool {
         let mut entries = self.entries.iter();
         entries.any(|entry| entry.group > cut.group && entry.head.first.0 == cut.end)
     }
 
-    /// The entries that there were when `last` was the last group.
+    /// Returns the stream's entries as of write group `last`.
     fn entries_at(&self, last: u64) -> Vec<Staged> {
         let mut entries = self.entries.clone();
-        for cut in self.cuts.iter().rev().take_while(|cut| cut.group > last) {
+        for cut in self
+            .truncations
+            .iter()
+            .rev()
+            .take_while(|cut| cut.group > last)
+        {
             entries.retain(|entry| entry.head.end().0 <= cut.end);
-            entries.extend(cut.taken.iter().cloned());
+            entries.extend(cut.removed.iter().cloned());
         }
         entries.retain(|entry| entry.group <= last);
         entries
     }
 
-    /// True if a journal whose last group was `last` has this of the stream.
-    fn explains(&self, last: u64, seen: &Option<Seen>) -> bool {
-        let is_there = self.born <= last && self.dropped.is_none_or(|dropped| dropped > last);
+    /// Returns whether `seen` matches the stream's state as of write group `last`.
+    fn explains(&self, last: u64, seen: &Option<RecoveredStream>) -> bool {
+        let is_there = self.created_in <= last && self.dropped.is_none_or(|dropped| dropped > last);
         let Some(seen) = seen.as_ref().filter(|_| is_there) else {
             return is_there == seen.is_some();
         };
@@ -85,8 +96,8 @@ impl Stream {
         (Index(first), Index(end)) == (seen.first, seen.end) && is_newest
     }
 
-    /// A sum over the heads of all entries below `end`.
-    pub fn sum(&self, end: i64) -> u32 {
+    /// Returns a checksum over the headers of all entries below `end`.
+    pub fn checksum(&self, end: i64) -> u32 {
         let below = self
             .entries
             .iter()
@@ -96,28 +107,29 @@ impl Stream {
     }
 }
 
-/// What a recovery has of a stream.
+/// A stream's state after recovery.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct RecoveredStream {
     pub first: Index,
     pub end: Index,
-    /// Its last entry, if one is kept. Two of them may have ended at the same index.
+    /// The last retained entry. Distinguishes entries that ended at the same index before and after
+    /// a truncation.
     pub newest: Option<EntryHead>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub streams: BTreeMap<StreamId, Stream>,
-    /// The last id given to a stream; none is given twice, in no life.
+    /// The last stream id assigned. Ids are never reused, even across incarnations.
     pub last_stream: u64,
 }
 
 impl Model {
-    /// The first of these groups that may have been the last, if this is what survived.
+    /// Returns the first write group in `groups` whose state matches the recovered streams.
     pub fn last_group(
         &self,
         mut groups: RangeInclusive<u64>,
-        seen: &BTreeMap<StreamId, Option<Seen>>,
+        seen: &BTreeMap<StreamId, Option<RecoveredStream>>,
     ) -> Option<u64> {
         groups.find(|last| {
             let mut streams = self.streams.iter();
@@ -125,27 +137,27 @@ impl Model {
         })
     }
 
-    /// The newest write group with a cut that `Stream::has_passed`.
-    pub fn last_cut_passed(&self) -> Option<u64> {
+    /// Returns the newest write group with a truncation that later entries imply.
+    pub fn last_implied_truncation(&self) -> Option<u64> {
         let streams = self.streams.values();
-        let cuts = streams.flat_map(|stream| {
-            let cuts = stream.cuts.iter();
-            cuts.filter(|cut| stream.has_passed(cut))
+        let truncations = streams.flat_map(|stream| {
+            let truncations = stream.truncations.iter();
+            truncations.filter(|cut| stream.implies(cut))
         });
-        cuts.map(|cut| cut.group).max()
+        truncations.map(|cut| cut.group).max()
     }
 
-    /// Forgets what did not survive; what did is durable from now on.
+    /// Discards everything after write group `last`, and marks the rest as durable.
     pub fn keep(&mut self, last: u64) {
         self.streams.retain(|_, stream| {
             let dropped = stream.dropped.is_some_and(|group| group <= last);
-            stream.born <= last && !dropped
+            stream.created_in <= last && !dropped
         });
         for stream in self.streams.values_mut() {
             stream.dropped = None;
-            stream.born = 0;
+            stream.created_in = 0;
             stream.entries = stream.entries_at(last);
-            stream.cuts.clear();
+            stream.truncations.clear();
             stream.trims.retain(|(group, _)| *group <= last);
             stream.entries.iter_mut().for_each(|entry| entry.group = 0);
             stream.trims.iter_mut().for_each(|(group, _)| *group = 0);
@@ -160,12 +172,11 @@ impl Snapshots for Model {
             return;
         };
         out.extend_from_slice(&stream.end().to_le_bytes());
-        out.extend_from_slice(&stream.sum(stream.end()).to_le_bytes());
+        out.extend_from_slice(&stream.checksum(stream.end()).to_le_bytes());
     }
 }
 
-/// The payload of an entry follows from its place, so it need not be kept: a head of some bytes,
-/// and a body.
+/// Derives an entry's payload from its header, so that the model need not store it.
 pub fn payload_of(head: &EntryHead) -> Vec<u8> {
     let seed = u64::from_le_bytes(head.note[..8].try_into().expect("eight bytes"));
     let mut payload = vec![0; head.length as usize];

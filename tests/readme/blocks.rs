@@ -1,8 +1,8 @@
-//! README as text: its fenced blocks, the commands in them, `code` between them, its tables.
+//! Parses README's fenced blocks, their commands, inline code spans and tables.
 
 use std::fs;
 
-/// A fenced block: the line of its fence, counted from 1, its language, and what is in it.
+/// A fenced code block: its 1-based line number, language and contents.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Block {
     pub line: usize,
@@ -10,8 +10,8 @@ pub struct Block {
     pub text: String,
 }
 
-/// The manual: README and the pages that it lists, in the order in which they are read. A broker
-/// that one page starts is there for the next.
+/// The pages of the manual, in reading order. A broker started on one page is still running on the
+/// next.
 const PAGES: [&str; 7] = [
     "README.md",
     "tuning/operating.md",
@@ -30,7 +30,7 @@ pub fn readme() -> String {
     PAGES.iter().map(read).collect::<Vec<_>>().join("\n")
 }
 
-/// The fenced blocks in their order, and the text without them.
+/// Splits Markdown into its fenced blocks and the remaining text.
 pub fn split(readme: &str) -> (Vec<Block>, String) {
     let (mut blocks, mut text, mut open) = (Vec::new(), String::new(), None::<Block>);
     for (number, line) in readme.lines().enumerate() {
@@ -53,7 +53,7 @@ pub fn split(readme: &str) -> (Vec<Block>, String) {
 }
 
 impl Block {
-    /// Its commands: continued lines joined, comments taken off.
+    /// Returns the block's commands, with continuation lines joined and comments removed.
     pub fn commands(&self) -> Vec<String> {
         let joined = self.text.replace("\\\n", " ");
         let plain = joined.lines().map(|line| {
@@ -64,7 +64,7 @@ impl Block {
     }
 }
 
-/// Every piece of `code` in a text; one that goes on in the next line is whole.
+/// Returns every inline code span, joining spans that wrap across lines.
 pub fn spans(text: &str) -> Vec<String> {
     let paragraphs = text.split("\n\n").flat_map(|paragraph| {
         let pieces = paragraph.split('`').skip(1).step_by(2);
@@ -74,7 +74,7 @@ pub fn spans(text: &str) -> Vec<String> {
     paragraphs.collect()
 }
 
-/// The rows of the first table below a heading, each as its cells; without its head.
+/// Returns the cells of the first table under `heading`, without the header row.
 pub fn table(readme: &str, heading: &str) -> Vec<Vec<String>> {
     let (_, rest) = readme
         .split_once(&format!("\n{heading}\n"))
@@ -89,7 +89,7 @@ pub fn table(readme: &str, heading: &str) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn blocks_and_what_is_between_them_are_told_apart() {
+fn split_separates_code_blocks_from_text() {
     let readme = "a `b\nc` d\n```sh\none \\\n  two  # why\n\n```\n`e`\n```zig\nx\n```\n";
 
     let (blocks, text) = split(readme);

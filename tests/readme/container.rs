@@ -1,10 +1,9 @@
-//! README's lines for Docker, run: an image is built, serves through a published port, and stops.
+//! Runs README's Docker commands: builds the image, uses it through a published port, and stops it.
 //!
-//! They run where an engine answers that has the bases of `tuning/Dockerfile`, or can pull them;
-//! elsewhere `Engine::find` says why not. `CONTAINER_ENGINE` names the engine, any program that
-//! takes docker's words (docker itself if it is not set, none if it is empty), and
-//! `CONTAINER_BUILD_OPTIONS` what a build needs on this machine besides, such as a network.
-//! Names are the test's own, the port is a free one, and nothing stays.
+//! Needs a container engine that has or can pull the base images of `tuning/Dockerfile`.
+//! `CONTAINER_ENGINE` names a Docker-compatible program (docker if unset, none if empty).
+//! `CONTAINER_BUILD_OPTIONS` adds build options, such as a network. The test uses unique names and
+//! a free port, and cleans up.
 
 use std::io::Write;
 use std::path::Path;
@@ -17,75 +16,75 @@ use super::image::{self, values};
 use super::support::{Scratch, system, wait_for};
 use super::{ROOT, THALWEG};
 
-/// What the broker says once it serves.
-const SERVES: &str = "started in";
+/// Text that the broker prints once it is ready.
+const READY_TEXT: &str = "started in";
 const RING: [&str; 3] = ["io_uring_enter", "io_uring_register", "io_uring_setup"];
 
-/// A program that takes docker's words and answers.
+/// A working Docker-compatible container engine.
 pub struct Engine {
     program: String,
 }
 
 impl Engine {
-    /// Err: why nothing of README can be run here.
+    /// Finds the engine and pulls missing base images. The error is the reason to skip the test.
     pub fn find(bases: &[String]) -> Result<Self, String> {
         let program = std::env::var("CONTAINER_ENGINE").unwrap_or("docker".to_owned());
         if program.is_empty() {
             return Err("CONTAINER_ENGINE is empty: no containers are wanted".to_owned());
         }
         let engine = Self { program };
-        let answer = engine.try_ask(&["info"]);
-        answer.map_err(|why| format!("no container engine answers: {why}"))?;
+        let response = engine.try_run(&["info"]);
+        response.map_err(|why| format!("no container engine answers: {why}"))?;
         for base in bases {
-            if engine.try_ask(&["image", "inspect", base]).is_err() {
-                let pulled = engine.try_ask(&["pull", base]);
+            if engine.try_run(&["image", "inspect", base]).is_err() {
+                let pulled = engine.try_run(&["pull", base]);
                 pulled.map_err(|why| format!("the image {base} is not to be had: {why}"))?;
             }
         }
         Ok(engine)
     }
 
-    /// At the top of the tree, where README's lines begin.
-    fn command<'a>(&self, words: impl IntoIterator<Item = &'a str>) -> Command {
+    /// Builds an engine command that runs in the repository root, as README assumes.
+    fn command<'a>(&self, args: impl IntoIterator<Item = &'a str>) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(words).current_dir(ROOT).stdin(Stdio::null());
-        // Podman keeps the layers of each step as images if it is not told so; docker has a cache.
+        command.args(args).current_dir(ROOT).stdin(Stdio::null());
+        // By default Podman keeps intermediate layers as images, whereas Docker uses a cache.
         command.env("BUILDAH_LAYERS", "false");
         system::die_with_parent(&mut command);
         command
     }
 
-    /// What it says on standard output; the last words of one that fails.
-    fn try_ask(&self, words: &[&str]) -> Result<String, String> {
-        let asked = format!("{} {}", self.program, words.join(" "));
-        let output = self.command(words.iter().copied()).output();
-        let output = output.map_err(|error| format!("{asked}: {error}"))?;
+    /// Runs the engine and returns its stdout, or its last output line as the error.
+    fn try_run(&self, args: &[&str]) -> Result<String, String> {
+        let line = format!("{} {}", self.program, args.join(" "));
+        let output = self.command(args.iter().copied()).output();
+        let output = output.map_err(|error| format!("{line}: {error}"))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
         }
-        let said = both(&output);
-        let last = said.lines().rfind(|line| !line.trim().is_empty());
-        Err(format!("{asked}: {}", last.unwrap_or("it says nothing")))
+        let printed = combined_output(&output);
+        let last = printed.lines().rfind(|line| !line.trim().is_empty());
+        Err(format!("{line}: {}", last.unwrap_or("it says nothing")))
     }
 
-    fn ask(&self, words: &[&str]) -> String {
-        self.try_ask(words).unwrap_or_else(|why| panic!("{why}"))
+    fn run(&self, args: &[&str]) -> String {
+        self.try_run(args).unwrap_or_else(|why| panic!("{why}"))
     }
 }
 
-fn both(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// How a container began: it serves, or it has ended with this code.
+/// The result of starting a container: the broker serves, or has exited with a code.
 #[derive(Debug, PartialEq, Eq)]
-enum Begun {
-    Serves,
-    Ended(i32),
+enum Startup {
+    Serving,
+    Exited(i32),
 }
 
-/// README's lines under names of our own; image, container and volume have the same.
-struct Trial<'a> {
+/// README's build and run commands, with one unique name for the image, container and volume.
+struct Container<'a> {
     engine: &'a Engine,
     name: String,
     build: Vec<&'a str>,
@@ -93,7 +92,7 @@ struct Trial<'a> {
     port: u16,
 }
 
-impl<'a> Trial<'a> {
+impl<'a> Container<'a> {
     fn new(engine: &'a Engine, build: &'a str, run: &'a str) -> Self {
         Self {
             engine,
@@ -104,196 +103,197 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// As README builds it, but for the name and what this machine needs besides.
+    /// Builds the image as README does, with the test's name and any extra build options.
     fn build(&self) {
         let more = std::env::var("CONTAINER_BUILD_OPTIONS").unwrap_or_default();
         let tag = values(&self.build, "-t")[0];
-        let own = self.build[2..].iter().map(|word| match *word == tag {
+        let options = self.build[2..].iter().map(|word| match *word == tag {
             true => &self.name,
             false => *word,
         });
-        let words = ["build"].into_iter().chain(more.split_whitespace());
+        let args = ["build"].into_iter().chain(more.split_whitespace());
 
-        let output = self.engine.command(words.chain(own)).output();
+        let output = self.engine.command(args.chain(options)).output();
 
         let output = output.expect("it answered before");
-        assert!(output.status.success(), "{}", both(&output));
+        assert!(output.status.success(), "{}", combined_output(&output));
     }
 
-    /// As README runs it, detached, with `profile` where README has its own; None: without that
-    /// option. Clients are told where it is published.
-    fn begin(&self, profile: Option<&str>) -> Begun {
+    /// Starts the container as README does, but detached and advertising the published port.
+    /// `profile` replaces the `--security-opt` value, and `None` omits the option.
+    fn start(&self, profile: Option<&str>) -> Startup {
         let volume = values(&self.run, "-v")[0];
         let port = values(&self.run, "-p")[0];
         let (_, inside) = port.rsplit_once(':').expect("HOST:PORT:PORT");
         let published = format!("127.0.0.1:{}:{inside}", self.port);
-        let (_, folder) = volume.split_once(':').expect("NAME:PATH");
-        let mut words = vec!["run".to_owned(), "-d".to_owned()];
-        words.extend(["--name".to_owned(), self.name.clone()]);
+        let (_, dir) = volume.split_once(':').expect("NAME:PATH");
+        let mut args = vec!["run".to_owned(), "-d".to_owned()];
+        args.extend(["--name".to_owned(), self.name.clone()]);
         let options = &self.run[2..self.run.len() - 1];
         assert_eq!(options.len() % 2, 0, "each option has a value: {options:?}");
         for pair in options.chunks(2) {
             let value = match pair[0] {
                 "--security-opt" => profile.map(str::to_owned),
-                "-v" => Some(format!("{}:{folder}", self.name)),
+                "-v" => Some(format!("{}:{dir}", self.name)),
                 "-p" => Some(published.clone()),
                 _ => Some(pair[1].to_owned()),
             };
-            words.extend(value.into_iter().flat_map(|it| [pair[0].to_owned(), it]));
+            args.extend(value.into_iter().flat_map(|it| [pair[0].to_owned(), it]));
         }
-        let told = format!(
+        let advertised = format!(
             "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:{}",
             self.port
         );
-        words.extend(["-e".to_owned(), told]);
-        words.extend(["-e", "KAFKA_LISTENERS=PLAINTEXT://:9092"].map(str::to_owned));
-        words.push(self.name.clone());
+        args.extend(["-e".to_owned(), advertised]);
+        args.extend(["-e", "KAFKA_LISTENERS=PLAINTEXT://:9092"].map(str::to_owned));
+        args.push(self.name.clone());
 
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        self.engine.ask(&words);
-        self.begun()
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        self.engine.run(&args);
+        self.startup()
     }
 
-    fn begun(&self) -> Begun {
+    fn startup(&self) -> Startup {
         wait_for("a broker in a container", || {
-            // In this order: one that has ended says no more.
-            let code = self.ended();
+            // Check the state first: an exited container logs nothing more.
+            let code = self.exit_code();
             match code {
-                Some(code) => Some(Begun::Ended(code)),
-                None => self.logs().contains(SERVES).then_some(Begun::Serves),
+                Some(code) => Some(Startup::Exited(code)),
+                None => self.logs().contains(READY_TEXT).then_some(Startup::Serving),
             }
         })
     }
 
-    fn ended(&self) -> Option<i32> {
+    fn exit_code(&self) -> Option<i32> {
         let format = "{{.State.Status}} {{.State.ExitCode}}";
         let state = self
             .engine
-            .ask(&["inspect", "--format", format, &self.name]);
+            .run(&["inspect", "--format", format, &self.name]);
         let (status, code) = state.split_once(' ').expect("two words");
-        // Podman says either.
-        let ended = ["exited", "stopped"].contains(&status);
-        ended.then(|| code.parse().expect("a number"))
+        // Podman reports either status.
+        let has_exited = ["exited", "stopped"].contains(&status);
+        has_exited.then(|| code.parse().expect("a number"))
     }
 
-    /// Standard output and standard error, of every run of this container.
+    /// Returns the stdout and stderr of all runs of the container.
     fn logs(&self) -> String {
         let output = self.engine.command(["logs", &self.name]).output();
-        both(&output.expect("it answered before"))
+        combined_output(&output.expect("it answered before"))
     }
 
-    /// Our own command through the published port.
-    fn ours(&self, words: &str, input: &str) -> String {
+    /// Runs a `thalweg` client command against the published port and returns its stdout.
+    fn run_client(&self, args: &str, input: &str) -> String {
         let address = format!("localhost:{}", self.port);
         let mut command = Command::new(THALWEG);
-        command.args(words.split(' '));
+        command.args(args.split(' '));
         command.args(["--bootstrap-server", &address]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         system::die_with_parent(&mut command);
-        let mut child = command.spawn().expect("it can be started");
+        let mut child = command.spawn().expect("spawn failed");
         let mut stdin = child.stdin.take().expect("piped");
         stdin.write_all(input.as_bytes()).expect("it reads");
         drop(stdin);
         let output = child.wait_with_output().expect("ours");
         let logs = || self.logs();
-        assert!(output.status.success(), "{words}: {output:?}\n{}", logs());
+        assert!(output.status.success(), "{args}: {output:?}\n{}", logs());
         String::from_utf8(output.stdout).expect("text")
     }
 
     fn stop(&self) {
-        self.engine.ask(&["stop", &self.name]);
-        assert_eq!(self.ended(), Some(0), "{}", self.logs());
+        self.engine.run(&["stop", &self.name]);
+        assert_eq!(self.exit_code(), Some(0), "{}", self.logs());
     }
 
-    /// The container alone.
+    /// Removes the container, keeping the image and volume.
     fn remove(&self) {
-        self.engine.ask(&["rm", "-f", &self.name]);
+        self.engine.run(&["rm", "-f", &self.name]);
     }
 
-    /// The last of it: what the engine still has under our name.
+    /// Removes the container, image and volume. Returns the ids of any that remain.
     fn clean(&self) -> String {
-        for words in [["rm", "-f"], ["rmi", "-f"]] {
-            let _ = self.engine.try_ask(&[&words[..], &[&self.name]].concat());
+        for args in [["rm", "-f"], ["rmi", "-f"]] {
+            let _ = self.engine.try_run(&[&args[..], &[&self.name]].concat());
         }
         let volume = ["volume", "rm", "-f", &self.name];
-        let _ = self.engine.try_ask(&volume);
+        let _ = self.engine.try_run(&volume);
         let name = format!("name={}", self.name);
         let left = [
             &["ps", "-a", "-q", "--filter", &name][..],
             &["volume", "ls", "-q", "--filter", &name],
             &["images", "-q", &self.name],
         ];
-        left.map(|words| self.engine.ask(words)).concat()
+        left.map(|args| self.engine.run(args)).concat()
     }
 }
 
-impl Drop for Trial<'_> {
+impl Drop for Container<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Whether anything is left matters less than what it panics about.
+            // A cleanup failure must not hide the original panic.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.clean()));
         }
     }
 }
 
-/// Builds README's image, and runs it as README says, and without the option for io_uring.
+/// Builds README's image and runs it with and without the option that allows io_uring.
 pub fn check(engine: &Engine, lines: &[String]) {
     let [build, _, run] = lines else {
         panic!("README builds an image once, and runs it plainly and fast: {lines:?}");
     };
     let scratch = Scratch::new("container");
-    let trial = Trial::new(engine, build, run);
-    let profile = values(&trial.run, "--security-opt")[0];
+    let container = Container::new(engine, build, run);
+    let profile = values(&container.run, "--security-opt")[0];
 
-    trial.build();
-    check_service(&trial, profile);
+    container.build();
+    check_service(&container, profile);
     let refusing = profile_without_ring(&scratch.path("profile.json"));
     for refusing in [Some(format!("seccomp={refusing}")), None] {
-        let begun = trial.begin(refusing.as_deref());
-        assert_eq!(begun, Begun::Serves, "{}", trial.logs());
+        let startup = container.start(refusing.as_deref());
+        assert_eq!(startup, Startup::Serving, "{}", container.logs());
         match refusing {
-            None if trial.logs().contains("driver       io_uring") => {
+            None if container.logs().contains("driver       io_uring") => {
                 println!("the engine's own profile allows io_uring");
             }
-            _ => check_slower(&trial, profile),
+            _ => check_slower(&container, profile),
         }
-        trial.remove();
+        container.remove();
     }
 
-    assert_eq!(trial.clean(), "", "it is left behind");
+    assert_eq!(container.clean(), "", "it is left behind");
 }
 
-/// Records get in and out, and are still there in the volume for the next run.
-fn check_service(trial: &Trial<'_>, profile: &str) {
+/// Checks that records can be produced and consumed, and persist in the volume across runs.
+fn check_service(container: &Container<'_>, profile: &str) {
     let consume = "consume t --from-beginning --max-messages 2 --partition 1";
 
     assert_eq!(
-        trial.begin(Some(profile)),
-        Begun::Serves,
+        container.start(Some(profile)),
+        Startup::Serving,
         "{}",
-        trial.logs()
+        container.logs()
     );
-    trial.ours("topic create t --partitions 2", "");
-    trial.ours("produce t --partition 1", "one\ntwo\n");
-    assert_eq!(trial.ours(consume, ""), "one\ntwo\n");
-    trial.stop();
-    trial.remove();
+    container.run_client("topic create t --partitions 2", "");
+    container.run_client("produce t --partition 1", "one\ntwo\n");
+    assert_eq!(container.run_client(consume, ""), "one\ntwo\n");
+    container.stop();
+    container.remove();
 
-    assert_eq!(trial.begin(Some(profile)), Begun::Serves);
-    assert_eq!(trial.ours(consume, ""), "one\ntwo\n");
-    trial.stop();
-    trial.remove();
+    assert_eq!(container.start(Some(profile)), Startup::Serving);
+    assert_eq!(container.run_client(consume, ""), "one\ntwo\n");
+    container.stop();
+    container.remove();
 }
 
-/// It runs on threads, and names README's option.
-fn check_slower(trial: &Trial<'_>, profile: &str) {
-    let logs = trial.logs();
+/// Checks that the broker falls back to the threads driver and suggests README's option.
+fn check_slower(container: &Container<'_>, profile: &str) {
+    let logs = container.logs();
     assert!(logs.contains("driver       threads"), "{logs}");
     let option = format!("--security-opt {profile}");
     assert!(logs.contains(&option), "no {option}: {logs}");
 }
 
-/// README's profile without the calls of io_uring, as docker's own is; its path.
+/// Writes README's seccomp profile without the io_uring calls, like Docker's default, and returns
+/// its path.
 fn profile_without_ring(path: &Path) -> String {
     let mut profile: Value = serde_json::from_str(&image::profile()).expect("JSON");
     let rules = profile["syscalls"].as_array_mut().expect("rules");
@@ -301,7 +301,7 @@ fn profile_without_ring(path: &Path) -> String {
         let names = rule["names"].as_array_mut().expect("names");
         names.retain(|name| !RING.iter().any(|call| name == call));
     }
-    // A rule of no call is none that an engine takes.
+    // Engines reject a rule with an empty list of calls.
     let rules = profile["syscalls"].as_array_mut().expect("rules");
     rules.retain(|rule| rule["names"].as_array().is_some_and(|it| !it.is_empty()));
     std::fs::write(path, profile.to_string()).expect("a scratch file");

@@ -1,5 +1,5 @@
-//! README's lines for Docker, held against what they build and run, on every machine; where there
-//! are containers, `container.rs` runs them.
+//! Static checks of README's Docker commands, which need no container engine. `container.rs` runs
+//! the commands.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,20 +23,20 @@ fn read(name: &str) -> String {
     fs::read_to_string(file(name)).expect("text")
 }
 
-/// The value behind each `flag` of a line.
+/// Returns the argument after each occurrence of `flag`.
 pub fn values<'a>(words: &[&'a str], flag: &str) -> Vec<&'a str> {
     let pairs = words.windows(2).filter(|pair| pair[0] == flag);
     pairs.map(|pair| pair[1]).collect()
 }
 
-/// The rest of each of the Dockerfile's lines that begin with a word.
+/// Returns the arguments of each Dockerfile instruction named `word`.
 fn instructions<'a>(dockerfile: &'a str, word: &str) -> Vec<&'a str> {
     let lines = dockerfile.lines();
     let rests = lines.filter_map(|line| line.strip_prefix(word)?.strip_prefix(' '));
     rests.collect()
 }
 
-/// The images that the Dockerfile begins with.
+/// Returns the Dockerfile's base images.
 pub fn bases() -> Vec<String> {
     let dockerfile = read(DOCKERFILE);
     let froms = instructions(&dockerfile, "FROM").into_iter();
@@ -44,13 +44,13 @@ pub fn bases() -> Vec<String> {
     names.collect()
 }
 
-/// The seccomp profile that README names.
+/// Reads the seccomp profile that README refers to.
 pub fn profile() -> String {
     read(PROFILE)
 }
 
-/// `docker build` and `docker run` name what is there and agree with each other, with the
-/// Dockerfile and its head, and with what a broker needs.
+/// Checks that `docker build` and `docker run` refer to existing files and agree with each other,
+/// the Dockerfile and the broker's required limits.
 pub fn check(lines: &[String]) {
     let [build, plain, run] = lines else {
         panic!("README builds an image once, and runs it plainly and fast: {lines:?}");
@@ -72,7 +72,7 @@ pub fn check(lines: &[String]) {
     );
     check_head(&dockerfile, &[&build, &plain, &run]);
     check_limits(&run);
-    check_places(&dockerfile, &run);
+    check_volume_and_port(&dockerfile, &run);
     let rust = instructions(&dockerfile, "FROM")[0];
     let version = concat!("rust:", env!("CARGO_PKG_RUST_VERSION"), "-");
     assert!(
@@ -81,7 +81,7 @@ pub fn check(lines: &[String]) {
     );
 }
 
-/// The Dockerfile's own head shows the same commands.
+/// Checks that the Dockerfile's header comment shows the same commands.
 fn check_head(dockerfile: &str, commands: &[&[&str]]) {
     let comments = dockerfile.lines().map_while(|line| line.strip_prefix('#'));
     let head = comments.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
@@ -103,19 +103,19 @@ fn check_limits(run: &[&str]) {
     assert_eq!(profile, Some(PROFILE));
     let profile: Value = serde_json::from_str(&read(PROFILE)).expect("JSON");
     assert!(profile["syscalls"].is_array(), "no profile of Docker's");
-    for (name, least) in [
+    for (name, min) in [
         ("memlock=", LOCKED_MEMORY_BYTES_MIN.0),
         ("nofile=", OPEN_FILES_MIN),
     ] {
         let given = values(run, "--ulimit");
         let given = given.iter().find_map(|it| it.strip_prefix(name));
         let given: u64 = given.and_then(|it| it.parse().ok()).expect(name);
-        assert!(given >= least, "{name}{given}, and a broker needs {least}");
+        assert!(given >= min, "{name}{given}, and a broker needs {min}");
     }
 }
 
-/// Volume and port are those of the image, and of the broker in it.
-fn check_places(dockerfile: &str, run: &[&str]) {
+/// Checks that the volume and port match the image and the broker's defaults.
+fn check_volume_and_port(dockerfile: &str, run: &[&str]) {
     let volume = values(run, "-v");
     let (_, inside) = volume[0].split_once(':').expect("NAME:PATH");
     let ports = values(run, "-p");
@@ -127,6 +127,6 @@ fn check_places(dockerfile: &str, run: &[&str]) {
     assert_eq!(instructions(dockerfile, "EXPOSE"), [port]);
     let data = format!("THALWEG_DEFAULT_DATA_DIR={inside}");
     assert_eq!(instructions(dockerfile, "ENV"), [data]);
-    // Without variables the broker listens at 9092, and tells clients localhost:9092.
+    // By default the broker listens on port 9092 and advertises localhost:9092.
     assert_eq!([outside, port], ["9092", "9092"]);
 }

@@ -1,11 +1,11 @@
-//! The load generator: a package of its own, so that cargo does not build it for these tests.
+//! Locates the load generator, a separate package that cargo does not build for these tests.
 
 use std::path::Path;
 use std::process::Command;
 
 use super::THALWEG;
 
-/// The load generator: the one that THALWEG_LOADGEN names, or one built beside the tested program.
+/// Returns the path in THALWEG_LOADGEN, or builds the load generator and returns its path.
 pub fn program() -> String {
     if let Ok(built) = std::env::var("THALWEG_LOADGEN") {
         return built;
@@ -16,7 +16,7 @@ pub fn program() -> String {
     build.args(["build", "--locked", "--quiet", "--package", "loadgen"]);
     let output = build.arg("--target-dir").arg(target).output();
     let output = output.expect("there is a cargo");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{printed}");
     target.join("debug/loadgen").display().to_string()
 }

@@ -1,4 +1,4 @@
-//! README's commands one after the other, with the broker that they start.
+//! Runs README's commands in order, against the broker that they start.
 
 use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
@@ -6,13 +6,13 @@ use std::process::{Command, Output, Stdio};
 use super::support::{Broker, Scratch, skip, system};
 use super::{BUILT, ROOT, Rule, THALWEG, loadgen, transcript};
 
-/// Where README's broker listens, and its clients look for it.
+/// The broker address used in README.
 const LISTEN: &str = "localhost:9092";
-/// Where its other listener is.
+/// The address of the listener that README adds at runtime.
 const LATE: &str = "localhost:19092";
-/// What stands for both here.
+/// The ephemeral-port address that replaces README's addresses in the test.
 const FREE: &str = "localhost:0";
-/// Apache's scripts, and the class that each starts.
+/// Kafka's command-line scripts and their main classes.
 pub const APACHE: [(&str, &str); 4] = [
     ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),
     (
@@ -27,13 +27,14 @@ pub const APACHE: [(&str, &str); 4] = [
 ];
 
 pub struct Session<'a> {
-    /// Gone before its directory is.
+    /// The running broker. Declared before `scratch`, so that it stops before its directory is
+    /// removed.
     broker: Option<Broker>,
     scratch: Scratch,
     transcript: &'a str,
-    /// How the last `serve` of README reads here.
+    /// README's most recent `serve` command, adapted for the test.
     serve: Option<String>,
-    /// What is done to every command before it starts.
+    /// A hook applied to every command before it is spawned.
     prepare: fn(&mut Command),
     pub ran: usize,
 }
@@ -50,7 +51,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// The same where io_uring is refused, as in a container.
+    /// Creates a session in which io_uring is blocked, as in a container.
     pub fn without_uring(name: &str) -> Self {
         Self {
             prepare: |command| {
@@ -61,10 +62,10 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// What the broker said when it started.
-    pub fn introduction(&self) -> String {
+    /// Returns the broker's startup banner.
+    pub fn banner(&self) -> String {
         let broker = self.broker.as_ref();
-        broker.map(Broker::introduction).unwrap_or_default()
+        broker.map(Broker::banner).unwrap_or_default()
     }
 
     fn shell(&mut self, line: &str) -> Output {
@@ -77,16 +78,21 @@ impl<'a> Session<'a> {
         command.output().expect("there is a bash")
     }
 
-    /// Runs a line that must end well; what it says on standard output.
+    /// Runs a shell line, asserts that it succeeds, and returns its stdout.
     fn check(&mut self, line: &str) -> String {
         let output = self.shell(line);
-        let said =
+        let printed =
             String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-        assert!(output.status.success(), "{line}: {}\n{said}", output.status);
+        assert!(
+            output.status.success(),
+            "{line}: {}\n{printed}",
+            output.status
+        );
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Serves with a file of README's at free ports: clients are told what it advertises.
+    /// Starts a broker on free ports with a README config file, and checks its advertised
+    /// addresses.
     pub fn serve_file(&mut self, text: &str) {
         let value = |key: &str| {
             let mut lines = text.lines().filter_map(|line| line.split_once('='));
@@ -95,8 +101,8 @@ impl<'a> Session<'a> {
         };
         let free = value("listeners").map(|(name, _)| format!("{name}://127.0.0.1:0"));
         let free = free.collect::<Vec<_>>().join(",");
-        let told = value("advertised.listeners").map(|(name, at)| format!("{at} ({name})"));
-        let told: Vec<_> = told.collect();
+        let advertised = value("advertised.listeners").map(|(name, at)| format!("{at} ({name})"));
+        let advertised: Vec<_> = advertised.collect();
         let (file, data_dir) = (
             self.scratch.path("server.properties"),
             self.scratch.path("by-file"),
@@ -109,14 +115,14 @@ impl<'a> Session<'a> {
         command.arg(&file).arg("--data-dir").arg(&data_dir);
         system::die_with_parent(&mut command);
 
-        let broker = Broker::start_told(&data_dir, command, |said| {
-            let (_, listens) = said.split_once("listens on")?;
+        let broker = Broker::start_with_parser(&data_dir, command, |printed| {
+            let (_, listens) = printed.split_once("listens on")?;
             listens.split_once(" and ")?.0.trim().parse().ok()
         });
 
-        let said = broker.introduction();
-        let expected = format!("clients use  {}\n", told.join(" and "));
-        assert!(said.contains(&expected), "{said}");
+        let printed = broker.banner();
+        let expected = format!("clients use  {}\n", advertised.join(" and "));
+        assert!(printed.contains(&expected), "{printed}");
         assert_eq!(broker.stop().0, Some(0));
         self.ran += 1;
     }
@@ -127,11 +133,11 @@ impl<'a> Session<'a> {
             Rule::Build => drop(self.check(&format!("cd {ROOT} && {line} -h"))),
             Rule::Demo => {
                 let (_, demo) = line.split_once("-- ").expect("the rule says so");
-                let said = self.check(&format!("{THALWEG} {demo} --quick"));
-                // Of a cluster README has the figures alone.
+                let printed = self.check(&format!("{THALWEG} {demo} --quick"));
+                // README has no transcript of the cluster demo.
                 let is_of_one = !demo.contains("--nodes");
-                let difference = transcript::difference(self.transcript, &said);
-                assert_eq!(difference.filter(|_| is_of_one), None, "{said}");
+                let difference = transcript::difference(self.transcript, &printed);
+                assert_eq!(difference.filter(|_| is_of_one), None, "{printed}");
             }
             Rule::TestRun => drop(self.check(&format!("{ROOT}/{line} --list"))),
             Rule::Docker => {}
@@ -139,7 +145,8 @@ impl<'a> Session<'a> {
             Rule::Serve => self.serve(&ours),
             Rule::Client => {
                 let address = self.address();
-                // A list of listeners: the first as the broker was started, the others anywhere.
+                // In a listener list, the first must match the broker's startup address. The others
+                // may use any port.
                 let ours = ours.replace(LATE, FREE).replace(LISTEN, FREE);
                 self.check(&format!("{ours} --bootstrap-server {address}"));
             }
@@ -150,13 +157,12 @@ impl<'a> Session<'a> {
                 }
                 self.check(&ours);
             }
-            Rule::Kcat => self.foreign(line, "kcat", "command -v kcat"),
+            Rule::Kcat => self.run_external(line, "kcat", "command -v kcat"),
             Rule::Apache => self.apache(line),
         }
     }
 
-    /// All flags as they stand, but for the port; a file system that refuses direct I/O is no
-    /// reason to fail here.
+    /// Runs a `serve` command as written, but on a free port and with buffered I/O allowed.
     fn serve(&mut self, line: &str) {
         assert!(
             line.contains(LISTEN),
@@ -169,7 +175,7 @@ impl<'a> Session<'a> {
         self.ran += 1;
     }
 
-    /// Where the broker listens; it is started again if it was stopped.
+    /// Returns the broker's address, restarting the broker if it was stopped.
     fn address(&mut self) -> String {
         if self.broker.is_none() {
             let line = self.serve.as_ref().expect("a `serve` stands before");
@@ -178,24 +184,24 @@ impl<'a> Session<'a> {
             command.current_dir(self.scratch.path(""));
             (self.prepare)(&mut command);
             let data_dir = self.scratch.path("thalweg-data");
-            self.broker = Some(Broker::start_told(&data_dir, command, listens_on));
+            self.broker = Some(Broker::start_with_parser(&data_dir, command, listens_on));
             assert!(data_dir.is_dir(), "README's --data-dir was obeyed");
         }
         let port = self.broker.as_ref().map(|broker| broker.address.port());
         format!("localhost:{}", port.expect("it runs"))
     }
 
-    /// As it stands, with the broker's own port.
+    /// Runs a line with README's address replaced by the broker's.
     fn local(&mut self, line: &str) {
         let address = self.address();
         self.check(&line.replace(LISTEN, &address));
     }
 
-    /// Runs a client of README's against the broker.
+    /// Runs one of README's example clients against the broker.
     pub fn program(&mut self, language: &str, text: &str) {
         assert!(text.contains(LISTEN), "it asks the broker: {text}");
         let cache = "${THALWEG_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/thalweg}";
-        let (file, line, there) = match language {
+        let (file, line, probe) = match language {
             "python" => {
                 let python = format!("{cache}/venv/bin/python");
                 (
@@ -216,7 +222,7 @@ impl<'a> Session<'a> {
         };
         let text = text.replace(LISTEN, &self.address());
         std::fs::write(self.scratch.path(file), text).expect("a file");
-        self.foreign(&line, language, &there);
+        self.run_external(&line, language, &probe);
     }
 
     fn apache(&mut self, line: &str) {
@@ -225,36 +231,36 @@ impl<'a> Session<'a> {
         let (script, class) = found.expect("the rule says so");
         let jars = "${THALWEG_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/thalweg}/kafka-tools-4.4.0";
         let java = format!("java -Xmx256m -cp \"{jars}/*\" {class}");
-        let there = format!("command -v java && [ -d \"{jars}\" ]");
-        self.foreign(&line.replace(script, &java), script, &there);
+        let probe = format!("command -v java && [ -d \"{jars}\" ]");
+        self.run_external(&line.replace(script, &java), script, &probe);
     }
 
-    /// A line for a tool that we did not build. `tests/run` installs them all, so that there a
-    /// missing one is a failure.
-    fn foreign(&mut self, line: &str, tool: &str, there: &str) {
-        if !self.shell(there).status.success() {
+    /// Runs a line that needs a third-party tool, or skips it if `probe` fails. `tests/run`
+    /// installs all tools, so there a missing one is a failure.
+    fn run_external(&mut self, line: &str, tool: &str, probe: &str) {
+        if !self.shell(probe).status.success() {
             return skip::lacks(&format!("`{line}`"), &format!("there is no {tool}"));
         }
         self.local(line);
     }
 
-    /// Every broker that the line names, once, at the preset's small size.
+    /// Runs a `loadgen versus` line once, at smoke-test size.
     fn versus(&mut self, line: &str) {
         let program = loadgen::program();
-        let folder = self.scratch.path("versus");
+        let dir = self.scratch.path("versus");
         let line = line.replacen("loadgen", &program, 1);
-        let line = line.replace("DIR", &folder.display().to_string());
-        let said = self.check(&format!(
+        let line = line.replace("DIR", &dir.display().to_string());
+        let printed = self.check(&format!(
             "{line} --smoke --repeats 1 --no-limits --thalweg-bin {THALWEG}"
         ));
-        assert!(said.contains("thalweg-ports"), "{said}");
+        assert!(printed.contains("thalweg-ports"), "{printed}");
     }
 }
 
-/// The first address of the line "listens on".
-fn listens_on(introduction: &str) -> Option<SocketAddr> {
-    // The line is whole once the next has begun.
-    let (before, _) = introduction.split_once("clients use")?;
+/// Parses the first address of the banner's "listens on" line.
+fn listens_on(banner: &str) -> Option<SocketAddr> {
+    // The line is complete once the next one has started.
+    let (before, _) = banner.split_once("clients use")?;
     let (_, addresses) = before.split_once("listens on")?;
     addresses.split_whitespace().next()?.parse().ok()
 }

@@ -1,8 +1,8 @@
-//! README's transcript of the demo has the shape of what the demo says.
+//! Checks that README's transcript matches the demo's actual output.
 //!
-//! Figures, times, addresses, paths and sizes differ from run to run and are not compared; every
-//! other word and the order of the lines are. A transcript of this machine replaces that of README,
-//! date and all, by this command at the top of the tree:
+//! Figures, times, addresses, paths and sizes vary between runs and are ignored. All other words
+//! and the line order must match. To regenerate README's transcript and its date, run this in the
+//! repository root:
 //!
 //! ```sh
 //! perl -0777 -i -pe 'BEGIN { $said = `cargo run --release -q -- demo`; die "no demo" if $?;
@@ -13,42 +13,44 @@
 
 use std::path::Path;
 
-/// What not every machine says: a device that counts its flushes, and what is remarkable about it.
-const BY_MACHINE: [&str; 2] = ["  note", "  flushes/s of the disk"];
-/// Labels of lines whose words are the machine's own; where direct I/O is refused, and README's
-/// machine allows it, the last, too.
-const MACHINES_WORDS: [&str; 3] = ["  device", "  driver", "  durability"];
+/// Prefixes of lines that only some machines print: device notes and the flush rate.
+const OPTIONAL_LINES: [&str; 2] = ["  note", "  flushes/s of the disk"];
+/// Prefixes of lines with machine-specific text. The last applies only without direct I/O.
+const MACHINE_SPECIFIC: [&str; 3] = ["  device", "  driver", "  durability"];
 
-/// The first line that only one of them has; None if they have the same shape.
-pub fn difference(transcript: &str, said: &str) -> Option<String> {
-    let by_machine = match said.contains("page cache and fdatasync") {
-        true => &MACHINES_WORDS[..],
-        false => &MACHINES_WORDS[..2],
+/// Describes the first line that differs after normalization, or returns `None` if all match.
+pub fn difference(transcript: &str, output: &str) -> Option<String> {
+    let by_machine = match output.contains("page cache and fdatasync") {
+        true => &MACHINE_SPECIFIC[..],
+        false => &MACHINE_SPECIFIC[..2],
     };
     let shape = |text: &str| -> Vec<String> {
         let lines = text.trim_end().lines();
         lines.map(|line| shape_of(line, by_machine)).collect()
     };
-    let (told, real) = (shape(transcript), shape(said));
-    let (told, real) = (without(&told, &real), without(&real, &told));
-    let longer = told.len().max(real.len());
-    let unlike = (0..longer).find(|number| told.get(*number) != real.get(*number))?;
-    let [told, real] = [told, real].map(|lines| lines.get(unlike).cloned().unwrap_or_default());
-    Some(format!("README has {told:?} where the demo says {real:?}"))
+    let (expected, real) = (shape(transcript), shape(output));
+    let (expected, real) = (without(&expected, &real), without(&real, &expected));
+    let longer = expected.len().max(real.len());
+    let unlike = (0..longer).find(|number| expected.get(*number) != real.get(*number))?;
+    let [expected, real] =
+        [expected, real].map(|lines| lines.get(unlike).cloned().unwrap_or_default());
+    Some(format!(
+        "README has {expected:?} where the demo says {real:?}"
+    ))
 }
 
-/// The lines, but for those that only this machine says, or only the other.
+/// Returns `lines` without the optional lines that `other` lacks.
 fn without(lines: &[String], other: &[String]) -> Vec<String> {
     let begins = |line: &String, label: &str| line.starts_with(label);
     let is_of_machine = |line: &&String| {
-        let mut labels = BY_MACHINE.iter();
+        let mut labels = OPTIONAL_LINES.iter();
         labels.any(|label| begins(line, label) && !other.iter().any(|it| begins(it, label)))
     };
     let kept = lines.iter().filter(|line| !is_of_machine(line));
     kept.cloned().collect()
 }
 
-/// A line with everything taken out that differs from run to run.
+/// Normalizes a line by masking everything that varies between runs.
 fn shape_of(line: &str, by_machine: &[&str]) -> String {
     let words = line.split_whitespace().map(shape_of_word);
     let line = format!("{}{}", indent_of(line), words.collect::<Vec<_>>().join(" "));
@@ -63,7 +65,7 @@ fn indent_of(line: &str) -> &str {
 fn shape_of_word(word: &str) -> String {
     if word.starts_with('/') || word.starts_with("~/") {
         let name = Path::new(word).file_name().unwrap_or_default();
-        return format!("PATH/{}", numbers_out(&name.to_string_lossy()));
+        return format!("PATH/{}", mask_numbers(&name.to_string_lossy()));
     }
     let is_id = word.len() == 36 && word.matches('-').count() == 4;
     if is_id {
@@ -71,12 +73,12 @@ fn shape_of_word(word: &str) -> String {
     }
     match word {
         "KiB" | "MiB" | "GiB" | "TiB" => "BYTES".to_owned(),
-        _ => numbers_out(word),
+        _ => mask_numbers(word),
     }
 }
 
-/// Each number becomes one N, be it a version or an address of four.
-fn numbers_out(word: &str) -> String {
+/// Replaces each number with `N`, including dotted versions and IPv4 addresses.
+fn mask_numbers(word: &str) -> String {
     let mut out = String::new();
     let mut rest = word.chars().peekable();
     while let Some(char) = rest.next() {

@@ -1,5 +1,5 @@
-//! Three brokers as one cluster: what is acknowledged is on all of them, another leads when one
-//! dies, and one that comes back, even with an empty disk, has it all again.
+//! Tests a three-node cluster: replication of acknowledged records, leader failover, and catch-up
+//! of a restarted node, even with an empty disk.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
 
 pub struct Nodes {
     scratch: Scratch,
-    /// Where clients connect, where the nodes do, and where metrics are.
+    /// The client, peer and metrics ports, each indexed by node.
     pub ports: [[u16; 3]; 3],
     processes: [Option<Child>; 3],
 }
@@ -21,11 +21,11 @@ pub struct Nodes {
 impl Nodes {
     pub fn start(name: &str) -> Self {
         let mut nodes = Self::down(name);
-        (0..3).for_each(|node| nodes.begin(node));
+        (0..3).for_each(|node| nodes.start_node(node));
         nodes
     }
 
-    /// None of them runs yet.
+    /// Allocates a cluster without starting any node.
     pub fn down(name: &str) -> Self {
         Self {
             scratch: Scratch::new(name),
@@ -41,18 +41,18 @@ impl Nodes {
         self.scratch.path(&format!("node-{node}"))
     }
 
-    pub fn begin(&mut self, node: usize) {
-        self.begin_with_peers(node, &[]);
+    pub fn start_node(&mut self, node: usize) {
+        self.start_with_peers(node, &[]);
     }
 
-    pub fn begin_with_peers(&mut self, node: usize, flags: &[&str]) {
+    pub fn start_with_peers(&mut self, node: usize, flags: &[&str]) {
         let peers = self.ports[1].map(|port| format!("127.0.0.1:{port}"));
-        self.begin_with(node, &[&["--peers", &peers.join(",")], flags].concat());
+        self.start_with(node, &[&["--peers", &peers.join(",")], flags].concat());
     }
 
-    fn begin_with(&mut self, node: usize, flags: &[&str]) {
+    fn start_with(&mut self, node: usize, flags: &[&str]) {
         let [clients, _, metrics] = self.ports;
-        // A directory with data says which node it is.
+        // An existing data directory already records its node id.
         let number = (node + 1).to_string();
         let number = ["--node-id", &number];
         let number = if self.data(node).exists() {
@@ -62,12 +62,12 @@ impl Nodes {
         };
         let listen = format!("127.0.0.1:{}", clients[node]);
         let metrics = format!("127.0.0.1:{}", metrics[node]);
-        let own = ["--listen", &listen, "--metrics", &metrics];
-        self.spawn(node, &[flags, number, &own].concat());
+        let addresses = ["--listen", &listen, "--metrics", &metrics];
+        self.spawn(node, &[flags, number, &addresses].concat());
     }
 
-    /// With a file as Kafka has it for a node that is broker and controller.
-    fn begin_as_kafka(&mut self, node: usize) {
+    /// Starts a node with a Kafka config file for combined broker and controller mode.
+    fn start_as_kafka(&mut self, node: usize) {
         let [clients, others, _] = self.ports;
         let voters = [0, 1, 2].map(|it| format!("{}@localhost:{}", it + 1, others[it]));
         let text = format!(
@@ -112,13 +112,13 @@ impl Nodes {
         assert!(process.wait().expect("it ends").success());
     }
 
-    /// What a command says, which asks all nodes; None: it failed.
+    /// Runs a client command against the cluster. Returns its stdout, or `None` on failure.
     pub fn run(&self, command: &str, input: &str) -> Option<String> {
-        self.try_to(command, input).ok()
+        self.try_run(command, input).ok()
     }
 
-    /// What a command says, or why it failed.
-    pub fn try_to(&self, command: &str, input: &str) -> Result<String, String> {
+    /// Runs a client command against the cluster. Returns its stdout, or its stderr as the error.
+    pub fn try_run(&self, command: &str, input: &str) -> Result<String, String> {
         let servers = self.ports[0]
             .map(|port| format!("127.0.0.1:{port}"))
             .join(",");
@@ -134,16 +134,15 @@ impl Nodes {
         stdin.write_all(input.as_bytes()).expect("it reads");
         drop(stdin);
         let output = child.wait_with_output().expect("it ends");
-        let text = |said| String::from_utf8(said).expect("text");
+        let text = |message| String::from_utf8(message).expect("text");
         match output.status.success() {
             true => Ok(text(output.stdout)),
             false => Err(text(output.stderr)),
         }
     }
 
-    /// Until every replica is in sync, and every node has its vote: before, the cluster does not
-    /// survive all of them.
-    pub fn await_whole(&self) {
+    /// Waits until all ISRs are full and all nodes are voters, so that any one node may fail.
+    pub fn await_healthy(&self) {
         wait_for("any node may stop", || {
             let status = self.run("cluster status", "")?;
             let may_stop = status.split_once("may stop now: ")?.1;
@@ -153,14 +152,14 @@ impl Nodes {
 
     pub fn produce(&self, from: u32, until: u32) {
         let lines: String = (from..until).map(|number| format!("{number}\n")).collect();
-        if let Err(said) = self.try_to("produce orders", &lines) {
-            panic!("records from {from} on are not all acknowledged: {said}");
+        if let Err(message) = self.try_run("produce orders", &lines) {
+            panic!("records from {from} on are not all acknowledged: {message}");
         }
     }
 
     fn check(&self, until: u32) {
-        let read = self.try_to("consume orders --from-beginning --until-end", "");
-        let read = read.unwrap_or_else(|said| panic!("not all can be read: {said}"));
+        let read = self.try_run("consume orders --from-beginning --until-end", "");
+        let read = read.unwrap_or_else(|message| panic!("not all can be read: {message}"));
         let mut read: Vec<u32> = read
             .lines()
             .map(|line| line.parse().expect("a number"))
@@ -185,31 +184,31 @@ fn a_cluster_of_three_loses_nothing_while_its_nodes_come_and_go() {
     wait_for("the cluster", || {
         nodes.run("topic create orders --partitions 6", "")
     });
-    nodes.await_whole();
+    nodes.await_healthy();
     nodes.produce(0, 1_000);
 
-    // The first leads the metadata, too.
+    // The first node is also the controller.
     nodes.kill(0);
     nodes.produce(1_000, 2_000);
     nodes.check(2_000);
-    nodes.begin(0);
-    nodes.await_whole();
+    nodes.start_node(0);
+    nodes.await_healthy();
 
     nodes.stop(1);
     nodes.produce(2_000, 3_000);
-    nodes.begin(1);
-    nodes.await_whole();
+    nodes.start_node(1);
+    nodes.await_healthy();
 
     nodes.kill(2);
     std::fs::remove_dir_all(nodes.data(2)).expect("it is there");
-    nodes.begin(2);
-    nodes.await_whole();
+    nodes.start_node(2);
+    nodes.await_healthy();
     nodes.produce(3_000, 3_100);
 
-    // All at once; what any of them has was on the others' disks.
+    // Kill all nodes at once. Acknowledged records must already be on disk.
     (0..3).for_each(|node| nodes.kill(node));
-    (0..3).for_each(|node| nodes.begin(node));
-    nodes.await_whole();
+    (0..3).for_each(|node| nodes.start_node(node));
+    nodes.await_healthy();
     nodes.check(3_100);
     (0..3).for_each(|node| nodes.stop(node));
 }
@@ -217,12 +216,12 @@ fn a_cluster_of_three_loses_nothing_while_its_nodes_come_and_go() {
 #[test]
 fn three_files_for_kafka_in_combined_mode_make_one_cluster() {
     let mut nodes = Nodes::down("as-kafka");
-    (0..3).for_each(|node| nodes.begin_as_kafka(node));
+    (0..3).for_each(|node| nodes.start_as_kafka(node));
 
     wait_for("the cluster", || {
         nodes.run("topic create orders --partitions 6", "")
     });
-    nodes.await_whole();
+    nodes.await_healthy();
     nodes.produce(0, 1_000);
     nodes.kill(1);
     nodes.produce(1_000, 2_000);
@@ -232,13 +231,13 @@ fn three_files_for_kafka_in_combined_mode_make_one_cluster() {
 #[test]
 fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
     let mut nodes = Nodes::down("replicate");
-    nodes.begin_with(0, &[]);
+    nodes.start_with(0, &[]);
     wait_for("the first node", || {
         nodes.run("topic create orders --partitions 6", "")
     });
     nodes.produce(0, 1_000);
     nodes.stop(0);
-    (0..3).for_each(|node| nodes.begin(node));
+    (0..3).for_each(|node| nodes.start_node(node));
     wait_for("a cluster with a topic on one node", || {
         let status = nodes.run("cluster status", "")?;
         status
@@ -246,40 +245,43 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
             .then_some(())
     });
 
-    let told = wait_for("the others", || nodes.run("topic replicate orders", ""));
+    let report = wait_for("the others", || nodes.run("topic replicate orders", ""));
     nodes.produce(1_000, 2_000);
-    nodes.await_whole();
-    let refused = nodes.try_to("topic replicate orders --replicas 4", "");
+    nodes.await_healthy();
+    let refused = nodes.try_run("topic replicate orders --replicas 4", "");
     let again = nodes.run("topic replicate orders", "");
-    let fewer = nodes.try_to("topic replicate orders --replicas 2", "");
+    let fewer = nodes.try_run("topic replicate orders --replicas 2", "");
 
     let refused = refused.expect_err("there are three");
     assert!(
         refused.contains("4 replicas need as many nodes"),
         "{refused}"
     );
-    assert!(told.starts_with("Topic orders gets 3 replicas."), "{told}");
+    assert!(
+        report.starts_with("Topic orders gets 3 replicas."),
+        "{report}"
+    );
     let already = "Topic orders has 3 replicas already.\n";
     assert_eq!(again.as_deref(), Some(already));
     let fewer = fewer.expect_err("none are taken away");
-    assert!(fewer.contains("not taken away"), "{fewer}");
+    assert!(fewer.contains("removing replicas"), "{fewer}");
     nodes.kill(0);
     nodes.produce(2_000, 3_000);
     nodes.check(3_000);
 }
 
 #[test]
-fn the_last_disk_of_a_cluster_begins_it_anew_when_an_administrator_says_so() {
+fn cluster_recover_rebuilds_a_cluster_from_its_last_disk() {
     let mut nodes = Nodes::start("recovery");
     wait_for("the cluster", || {
         nodes.run("topic create orders --partitions 6", "")
     });
-    nodes.await_whole();
+    nodes.await_healthy();
     nodes.produce(0, 1_000);
     (0..3).for_each(|node| nodes.kill(node));
     for node in [1, 2] {
         std::fs::remove_dir_all(nodes.data(node)).expect("it is there");
-        nodes.begin(node);
+        nodes.start_node(node);
     }
     let recover = |nodes: &Nodes, more: &[&str]| {
         let mut command = Command::new(THALWEG);
@@ -290,45 +292,48 @@ fn the_last_disk_of_a_cluster_begins_it_anew_when_an_administrator_says_so() {
         String::from_utf8(output.stdout).expect("text")
     };
 
-    let told = recover(&nodes, &[]);
-    assert!(told.contains("Nothing was changed"), "{told}");
-    assert!(told.contains("6 partitions were in sync here"), "{told}");
+    let report = recover(&nodes, &[]);
+    assert!(report.contains("Nothing was changed"), "{report}");
+    assert!(
+        report.contains("6 partitions were in sync here"),
+        "{report}"
+    );
     recover(&nodes, &["--execute"]);
-    nodes.begin(0);
+    nodes.start_node(0);
 
-    nodes.await_whole();
+    nodes.await_healthy();
     nodes.produce(1_000, 2_000);
     nodes.check(2_000);
 }
 
 #[test]
-fn an_unclean_election_says_first_what_it_would_lose() {
+fn an_unclean_election_previews_the_data_loss() {
     let mut nodes = Nodes::start("unclean");
     let create = "topic create orders --partitions 1 --replication-factor 2 \
                   --config min.insync.replicas=1";
     wait_for("the cluster", || nodes.run("cluster status", ""));
-    nodes.await_whole();
-    nodes.try_to(create, "").expect("it is created");
+    nodes.await_healthy();
+    nodes.try_run(create, "").expect("it is created");
     nodes.produce(0, 10);
     // The first partition of a cluster is on its first two nodes.
     nodes.kill(1);
     nodes.produce(10, 20);
     nodes.kill(0);
-    nodes.begin(1);
+    nodes.start_node(1);
 
     let elect = "cluster elect --topic orders";
-    let lossy = |told: &String| told.contains("loses any records from offset 10 on");
+    let lossy = |report: &String| report.contains("loses any records from offset 10 on");
     // The status recommends an election only when there is a controller to hold it.
     let recommends = |status: &String| status.contains("thalweg cluster elect");
     wait_for("the advice", || {
         nodes.run("cluster status", "").filter(recommends)
     });
     wait_for("a candidate", || nodes.run(elect, "").filter(lossy));
-    let executed = nodes.try_to(&format!("{elect} --execute"), "");
+    let executed = nodes.try_run(&format!("{elect} --execute"), "");
     assert!(executed.as_ref().is_ok_and(lossy), "{executed:?}");
-    nodes.begin(0);
+    nodes.start_node(0);
 
-    nodes.await_whole();
+    nodes.await_healthy();
     nodes.produce(10, 30);
     nodes.check(30);
 }

@@ -1,4 +1,4 @@
-//! A compacted topic in a broker as users have it.
+//! Tests log compaction end to end on a real broker.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 use super::CORES_2;
 use super::support::{Broker, Scratch, wait_for};
 
-/// What `thalweg` says, having done what it was told.
+/// Runs a `thalweg` client command, asserts that it succeeds, and returns its stdout.
 fn run(broker: &Broker, words: &str, input: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command.args(words.split(' ')).arg("--bootstrap-server");
     let command = command.arg(broker.address.to_string());
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = command.spawn().expect("it can be started");
+    let mut child = command.spawn().expect("spawn failed");
     let mut stdin = child.stdin.take().expect("a pipe");
     stdin.write_all(input.as_bytes()).expect("it reads");
     drop(stdin);
@@ -24,7 +24,7 @@ fn run(broker: &Broker, words: &str, input: &str) -> String {
 #[test]
 fn a_compacted_topic_comes_to_hold_the_newest_record_of_each_key() {
     let scratch = Scratch::new("serve-compact");
-    // Smaller files are ready sooner.
+    // `--dev` uses smaller segment files, which are prepared faster.
     let flags = [CORES_2, &["--dev"]].concat();
     let broker = Broker::start(&scratch.path("data"), &flags);
     run(

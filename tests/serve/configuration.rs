@@ -1,4 +1,4 @@
-//! `serve --config`: what a file says is in force, flags override it, and mistakes are explained.
+//! Tests `serve --config`: file settings apply, flags override them, and errors are explained.
 
 use std::fs;
 use std::path::Path;
@@ -7,12 +7,12 @@ use std::process::Command;
 use thalweg::wire::ErrorCode;
 use thalweg::wire::messages::DescribeLogDirsRequest;
 
-use super::support::client::Heard;
-use super::support::{Broker, Client, Scratch, batch_of, refusal, serve, system, wait_for};
+use super::support::client::Received;
+use super::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 
 const CONFIG: Option<i32> = Some(78);
 
-/// It ends with the code of a wrong configuration, and says every one of `words`.
+/// Checks that `serve` rejects a config file with exit code 78 and prints all of `words`.
 fn check(name: &str, text: &str, words: &[&str]) {
     check_with(&[], name, text, words);
 }
@@ -23,17 +23,17 @@ fn check_with(flags: &[&str], name: &str, text: &str, words: &[&str]) {
     fs::write(&file, text).expect("a file");
 
     let flags = [flags, &["--config", file.to_str().expect("a name")]].concat();
-    let (code, said) = refusal(serve(&data_dir, &flags));
+    let (code, output) = run_failing(serve(&data_dir, &flags));
 
-    assert_eq!(code, CONFIG, "{said}");
+    assert_eq!(code, CONFIG, "{output}");
     for word in words {
-        assert!(said.contains(word), "no \"{word}\" in: {said}");
+        assert!(output.contains(word), "no \"{word}\" in: {output}");
     }
     assert!(!data_dir.exists(), "a wrong file touches nothing");
 }
 
 #[test]
-fn a_mistake_in_a_file_is_told_with_its_place_and_what_was_perhaps_meant() {
+fn a_config_error_is_reported_with_its_position_and_a_suggestion() {
     let unknown = [
         "server.properties:2:1:",
         "'num.partition'",
@@ -59,7 +59,7 @@ fn a_mistake_in_a_file_is_told_with_its_place_and_what_was_perhaps_meant() {
         "advertised.listeners=SSL://a:9093\n",
         &["server.properties:1:1:", "only PLAINTEXT"],
     );
-    // Wrong only as what clients are told, as a number of this node, or beside another key.
+    // Values that are invalid only as an advertised address, as a node id, or with another key.
     for (text, words) in [
         (
             "\nadvertised.listeners=PLAINTEXT://:9092\n",
@@ -80,7 +80,7 @@ fn a_mistake_in_a_file_is_told_with_its_place_and_what_was_perhaps_meant() {
     }
 }
 
-/// A topic created without a count has `count` partitions.
+/// Checks that a topic created with the default partition count has `count` partitions.
 fn check_partitions(client: &mut Client, count: i32) {
     assert!(client.create_topic("t", -1));
     let batch = || Some(batch_of(&[b"value"]));
@@ -91,7 +91,7 @@ fn check_partitions(client: &mut Client, count: i32) {
 }
 
 #[test]
-fn kafkas_own_kind_of_file_starts_a_broker_and_says_what_has_no_meaning() {
+fn a_kafka_properties_file_starts_a_broker_and_ignored_keys_are_reported() {
     let scratch = Scratch::new("config-kafka");
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
     // Kafka 3 gives its only broker the id 0.
@@ -111,11 +111,14 @@ fn kafkas_own_kind_of_file_starts_a_broker_and_says_what_has_no_meaning() {
     ];
     let broker = Broker::start(&data_dir, &flags);
 
-    let told = broker.introduction();
-    assert!(told.contains("num.network.threads has no effect"), "{told}");
+    let banner = broker.banner();
     assert!(
-        told.contains("controller.quorum.fetch.timeout.ms has no effect on this broker"),
-        "{told}"
+        banner.contains("num.network.threads has no effect"),
+        "{banner}"
+    );
+    assert!(
+        banner.contains("controller.quorum.fetch.timeout.ms has no effect on this broker"),
+        "{banner}"
     );
     let mut client = broker.connect();
     check_partitions(&mut client, 3);
@@ -123,14 +126,14 @@ fn kafkas_own_kind_of_file_starts_a_broker_and_says_what_has_no_meaning() {
     assert_eq!(known.brokers[0].node_id.0, 0);
     client.send_raw(&5_000_i32.to_be_bytes());
     assert_eq!(
-        client.hear(),
-        Heard::Closed,
+        client.receive(),
+        Received::Closed,
         "socket.request.max.bytes holds"
     );
 }
 
 #[test]
-fn a_file_that_scripts_and_editors_have_had_their_way_with_starts_a_broker() {
+fn a_file_with_a_bom_crlf_and_stray_lines_starts_a_broker() {
     let scratch = Scratch::new("config-scripts");
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
     // A byte-order mark, a comment in Latin-1, keys of Kafka 2, an `echo` that wrote "\n".
@@ -142,19 +145,19 @@ fn a_file_that_scripts_and_editors_have_had_their_way_with_starts_a_broker() {
 
     let broker = Broker::start(&data_dir, &flags);
 
-    let told = broker.introduction();
+    let banner = broker.banner();
     for words in [
         "'port' in line 2 (is it 'listeners'?), '\\n' in line 5",
-        "num.partitions is set in line 3 too; the last counts",
+        "num.partitions is set in line 3 too; the last value is used",
         "this node is alone, so topics have one copy",
     ] {
-        assert!(told.contains(words), "{told}");
+        assert!(banner.contains(words), "{banner}");
     }
     check_partitions(&mut broker.connect(), 3);
 }
 
 #[test]
-fn a_tilde_that_the_shell_left_is_the_home_directory() {
+fn an_unexpanded_tilde_is_the_home_directory() {
     let scratch = Scratch::new("config-home");
     let home = scratch.path("home");
     fs::create_dir_all(&home).expect("a directory");
@@ -173,26 +176,26 @@ fn a_tilde_that_the_shell_left_is_the_home_directory() {
 }
 
 #[test]
-fn clients_are_told_what_is_advertised_port_and_all_and_so_is_the_operator() {
+fn the_advertised_address_appears_in_metadata_and_in_the_banner() {
     let scratch = Scratch::new("config-advertised");
     let flags = ["--cores", "1", "--allow-buffered", "--output", "json"];
     let mut command = serve(&scratch.path("data"), &flags);
     command.args(["--advertise", "broker.example:7777"]);
     let child = command.stdout(std::process::Stdio::piped()).spawn();
-    let mut child = child.expect("it can be started");
+    let mut child = child.expect("spawn failed");
     let mut line = String::new();
     let mut words = std::io::BufReader::new(child.stdout.take().expect("piped"));
     std::io::BufRead::read_line(&mut words, &mut line).expect("what runs");
-    let told: serde_json::Value = serde_json::from_str(&line).expect("one object");
+    let banner: serde_json::Value = serde_json::from_str(&line).expect("one object");
 
-    let address = told["listens_on"][0].as_str().expect("an address");
+    let address = banner["listens_on"][0].as_str().expect("an address");
     let address = address.parse().expect("an address");
     let mut client = wait_for("a listener", || Client::try_connect(address).ok());
     let brokers = client.try_metadata().expect("an answer").brokers;
 
     system::terminate(child.id());
     wait_for("its end", || child.try_wait().expect("ours"));
-    assert_eq!(told["clients_use"].as_str(), Some("broker.example:7777"));
+    assert_eq!(banner["clients_use"].as_str(), Some("broker.example:7777"));
     assert!(!brokers.is_empty());
     for broker in brokers {
         assert_eq!(
@@ -203,7 +206,7 @@ fn clients_are_told_what_is_advertised_port_and_all_and_so_is_the_operator() {
 }
 
 #[test]
-fn a_flag_goes_before_the_file() {
+fn a_flag_overrides_the_file() {
     let scratch = Scratch::new("config-flag");
     let (file, data_dir) = (scratch.path("broker.toml"), scratch.path("data"));
     fs::write(
@@ -226,17 +229,18 @@ fn a_flag_goes_before_the_file() {
 
     let mut client = broker.connect();
     check_partitions(&mut client, 5);
-    assert!(broker.introduction().contains("on 1 cores"));
+    assert!(broker.banner().contains("on 1 cores"));
 }
 
-/// Each directory is told by its whole path, with its half of t's four partitions and its space.
+/// Checks that DescribeLogDirs reports each directory's full path, its space, and two of the four
+/// partitions of `t`.
 fn check_log_dirs(client: &mut Client, paths: &[&Path]) {
     let request = DescribeLogDirsRequest::default().with_topics(None);
 
     let response = client.call(&request, 4);
 
-    let told = response.results.iter().map(|dir| dir.log_dir.as_str());
-    assert!(told.eq(paths.iter().map(|path| path.to_str().expect("a name"))));
+    let reported = response.results.iter().map(|dir| dir.log_dir.as_str());
+    assert!(reported.eq(paths.iter().map(|path| path.to_str().expect("a name"))));
     for dir in &response.results {
         assert_eq!(dir.topics[0].partitions.len(), 2, "{dir:?}");
         assert!(0 < dir.usable_bytes && dir.usable_bytes < dir.total_bytes);
@@ -273,12 +277,12 @@ fn a_disk_that_is_missing_is_not_taken_for_an_empty_one() {
     );
     fs::rename(&two, scratch.path("away")).expect("unmounted");
 
-    let (code, said) = refusal(command());
+    let (code, output) = run_failing(command());
 
-    assert_eq!(code, Some(73), "{said}");
+    assert_eq!(code, Some(73), "{output}");
     assert!(
-        said.contains("is missing") && said.contains("mount"),
-        "{said}"
+        output.contains("is missing") && output.contains("mount"),
+        "{output}"
     );
 }
 
@@ -293,10 +297,10 @@ fn shards_without_their_manifest_are_left_alone() {
     let (manifest, away) = (data.join("manifest.toml"), scratch.path("away"));
     fs::rename(&manifest, &away).expect("it is there");
 
-    let (code, said) = refusal(serve(&data, &flags));
+    let (code, output) = run_failing(serve(&data, &flags));
 
-    assert_eq!(code, Some(73), "{said}");
-    assert!(said.contains("manifest.toml"), "{said}");
+    assert_eq!(code, Some(73), "{output}");
+    assert!(output.contains("manifest.toml"), "{output}");
     assert!(!manifest.exists());
     fs::rename(&away, &manifest).expect("restored");
     let broker = Broker::start_command(&data, serve(&data, &flags));
@@ -304,29 +308,29 @@ fn shards_without_their_manifest_are_left_alone() {
 }
 
 #[test]
-fn with_json_serve_says_in_one_object_what_runs() {
+fn with_json_the_banner_is_one_object() {
     let scratch = Scratch::new("serve-json");
     let flags = ["--output", "json", "--cores", "2", "--allow-buffered"];
     let mut command = serve(&scratch.path("data"), &flags);
     let child = command.stdout(std::process::Stdio::piped()).spawn();
-    let mut child = child.expect("it can be started");
+    let mut child = child.expect("spawn failed");
     let mut line = String::new();
     let mut words = std::io::BufReader::new(child.stdout.take().expect("piped"));
 
     let read = std::io::BufRead::read_line(&mut words, &mut line);
 
-    let told: serde_json::Value = serde_json::from_str(&line).expect("one object");
-    let address = told["listens_on"][0].as_str().expect("an address");
-    // It says so before it listens, and before it takes a signal for a wish to stop.
+    let banner: serde_json::Value = serde_json::from_str(&line).expect("one object");
+    let address = banner["listens_on"][0].as_str().expect("an address");
+    // The banner is printed before the broker listens and before it handles SIGTERM.
     let listens = address.parse().expect("an address");
     wait_for("a listener", || Client::try_connect(listens).ok());
     system::terminate(child.id());
     let status = wait_for("its end", || child.try_wait().expect("ours"));
     assert!(read.is_ok() && status.success(), "{status}: {line}");
-    assert!(address.starts_with("127.0.0.1:"), "{told}");
+    assert!(address.starts_with("127.0.0.1:"), "{banner}");
     assert_eq!(
-        (told["shards"].as_u64(), told["cores"].as_u64()),
+        (banner["shards"].as_u64(), banner["cores"].as_u64()),
         (Some(2), Some(2))
     );
-    assert_eq!(told["is_new"].as_bool(), Some(true));
+    assert_eq!(banner["is_new"].as_bool(), Some(true));
 }

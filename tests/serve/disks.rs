@@ -1,7 +1,7 @@
-//! File systems that do not do what a broker wants: no direct I/O, no space.
+//! Tests file systems that lack direct I/O or free space.
 //!
-//! They are mounted in a mount namespace of the broker's own, which ends with it: nothing can be
-//! left behind. That takes root; without it these tests say so and pass.
+//! They are mounted in the broker's private mount namespace, so nothing is left behind. This needs
+//! root; otherwise the tests are reported as skipped.
 
 use std::ffi::CString;
 use std::fs;
@@ -16,14 +16,15 @@ use thalweg::wire::messages::DeleteTopicsRequest;
 
 use super::number;
 use super::support::client::topic_name;
-use super::support::{Broker, Client, Scratch, batch_of, refusal, skip, system, wait_for};
+use super::support::{Broker, Client, Scratch, batch_of, run_failing, skip, system, wait_for};
 
 const ONE_SHARD: &[&str] = &["--cores", "1", "--shards", "1"];
 
-/// `thalweg serve` on `point/data`, where a namespace of its own mounts as `mount` says.
+/// Builds a command that mounts `point` in a private namespace, with the arguments `mount`, and
+/// runs `thalweg serve` on `point/data`.
 fn serve_on(mount: &[&str], point: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new("unshare");
-    // The broker takes the place, and the process id, of the shell.
+    // With `exec`, the broker keeps the shell's pid.
     let line = format!("mount {} \"$0\" && exec \"$@\"", mount.join(" "));
     command.args(["--mount", "sh", "-c", &line]).arg(point);
     command.arg(env!("CARGO_BIN_EXE_thalweg"));
@@ -46,11 +47,11 @@ fn a_file_system_without_direct_io_is_used_only_when_that_is_allowed() {
     fs::create_dir(&point).expect("a mount point");
     let mount = ["-t", "ramfs", "none"];
 
-    let (code, said) = refusal(serve_on(&mount, &point, ONE_SHARD));
-    assert_eq!(code, Some(73), "{said}");
+    let (code, printed) = run_failing(serve_on(&mount, &point, ONE_SHARD));
+    assert_eq!(code, Some(73), "{printed}");
     assert!(
-        said.contains("ramfs") && said.contains("--allow-buffered"),
-        "{said}"
+        printed.contains("ramfs") && printed.contains("--allow-buffered"),
+        "{printed}"
     );
 
     check_buffered(&point, &mount, "--allow-buffered");
@@ -62,9 +63,9 @@ fn check_buffered(point: &Path, mount: &[&str], flag: &str) {
     flags.push(flag);
     let broker = Broker::start_command(point, serve_on(mount, point, &flags));
     assert!(
-        broker.introduction().contains("page cache"),
+        broker.banner().contains("page cache"),
         "{}",
-        broker.introduction()
+        broker.banner()
     );
     let mut client = broker.connect();
     client.create_topic("t", 1);
@@ -92,21 +93,19 @@ fn the_demo_runs_without_direct_io_and_says_what_it_does_instead() {
         .args(["demo", "--quick"]);
     system::die_with_parent(&mut command);
 
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .expect("it can be started");
+    let output = command.stdin(Stdio::null()).output().expect("spawn failed");
 
-    let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{said}");
-    assert!(said.contains("page cache and fdatasync"), "{said}");
+    let printed =
+        String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{printed}");
+    assert!(printed.contains("page cache and fdatasync"), "{printed}");
     assert!(
-        said.contains("records lost, doubled, out of order  0, 0, 0"),
-        "{said}"
+        printed.contains("records lost, doubled, out of order  0, 0, 0"),
+        "{printed}"
     );
 }
 
-/// A small ext4 in a file.
+/// A small ext4 image and its mount point.
 struct SmallDisk {
     image: PathBuf,
     point: PathBuf,
@@ -115,7 +114,7 @@ struct SmallDisk {
 impl SmallDisk {
     const BYTES: u64 = 1_300 << 20;
 
-    fn make(scratch: &Scratch) -> Self {
+    fn create(scratch: &Scratch) -> Self {
         let (image, point) = (scratch.path("image"), scratch.path("point"));
         let file = fs::File::create(&image).expect("an image");
         file.set_len(Self::BYTES).expect("a sparse file");
@@ -134,7 +133,7 @@ impl SmallDisk {
     }
 
     fn command(&self, flags: &[&str]) -> Command {
-        // The loop device of the last run goes away a little after its process.
+        // The previous run's loop device detaches shortly after its process exits.
         wait_for("a free image", || {
             let used = Command::new("losetup").arg("-j").arg(&self.image).output();
             used.expect("losetup is there")
@@ -146,7 +145,7 @@ impl SmallDisk {
         serve_on(&["-o", "loop", image], &self.point, flags)
     }
 
-    /// The mount as this process can reach it.
+    /// Returns a path by which this process can reach the broker's private mount.
     fn seen_through(&self, broker: &Broker) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", broker.pid()));
         root.join(self.point.strip_prefix("/").expect("an absolute path"))
@@ -164,14 +163,14 @@ impl SmallDisk {
     }
 }
 
-/// Large, and different at each place.
+/// Returns a 900 KB value that is unique to offset `at`.
 fn large(at: i64) -> Bytes {
     let mut bytes = vec![at as u8; 900_000];
     bytes[..8].copy_from_slice(&at.to_be_bytes());
     Bytes::from(bytes)
 }
 
-/// Produces until it is refused: how many were taken, and the code of the refusal.
+/// Produces until a batch is rejected. Returns the number accepted and the error code.
 fn fill(client: &mut Client, topic: &str) -> (i64, i16) {
     for at in 0.. {
         let (code, base) = client.produce(topic, 0, Some(batch_of(&[&large(at)])));
@@ -190,7 +189,7 @@ fn a_full_disk_refuses_producers_before_the_reserve_and_serves_all_others() {
         return;
     }
     let scratch = Scratch::new("serve-full");
-    let disk = SmallDisk::make(&scratch);
+    let disk = SmallDisk::create(&scratch);
     let broker = disk.start();
     let mut client = broker.connect();
     client.create_topic("small", 1);
@@ -226,25 +225,25 @@ fn a_full_disk_refuses_producers_before_the_reserve_and_serves_all_others() {
         .with_topic_names(vec![topic_name("large")])
         .with_timeout_ms(10_000);
     assert_eq!(client.call(&delete, 4).responses[0].error_code, 0);
-    wait_for("room after a deletion", || {
+    wait_for("space after a deletion", || {
         let batch = Some(batch_of(&[&number(1)]));
         (client.produce("small", 0, batch).0 == 0).then_some(())
     });
 }
 
-/// Who restarts on a larger machine must not lose the broker to a disk that has no room for more.
+/// A restart with more cores must leave the data usable if the disk cannot hold more shards.
 #[test]
-fn shards_that_have_no_room_are_refused_and_those_that_are_there_go_on() {
-    if !skip::is_root("shards_that_have_no_room", "mount file systems") {
+fn new_shards_are_rejected_without_disk_space_and_existing_ones_still_work() {
+    if !skip::is_root("shards_without_disk_space", "mount file systems") {
         return;
     }
-    let scratch = Scratch::new("serve-room");
-    let disk = SmallDisk::make(&scratch);
+    let scratch = Scratch::new("serve-space");
+    let disk = SmallDisk::create(&scratch);
     assert_eq!(disk.start().stop().0, Some(0));
 
-    let (code, said) = refusal(disk.command(&["--cores", "12"]));
+    let (code, printed) = run_failing(disk.command(&["--cores", "12"]));
 
-    assert_eq!(code, Some(73), "{said}");
-    assert!(said.contains("--shards 1"), "{said}");
+    assert_eq!(code, Some(73), "{printed}");
+    assert!(printed.contains("--shards 1"), "{printed}");
     assert_eq!(disk.start().stop().0, Some(0));
 }

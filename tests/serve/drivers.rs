@@ -1,4 +1,4 @@
-//! A broker where io_uring is refused: it serves all the same, and says what that costs.
+//! Tests that a broker without io_uring still works, and warns that it is slower.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use super::support::{Broker, Scratch, batch_of, serve, system};
 
 const FLAGS: &[&str] = &["--cores", "2", "--allow-buffered"];
 
-/// It serves, names its driver, and has one line of warning with the remedy.
+/// Checks that the broker works on the threads driver and logs one warning with `remedy`.
 fn check(name: &str, remedy: &str, refuse: impl Fn(&mut Command)) {
     let scratch = Scratch::new(name);
     let data_dir = scratch.path("data");
@@ -25,8 +25,8 @@ fn check(name: &str, remedy: &str, refuse: impl Fn(&mut Command)) {
         assert_eq!(client.produce("t", partition, batch), (0, 0));
         assert_eq!(client.read_all("t", partition), [(0, value.clone())]);
     }
-    let (said, log) = (broker.introduction(), broker.log());
-    assert!(said.contains("driver       threads"), "{said}");
+    let (output, log) = (broker.banner(), broker.log());
+    assert!(output.contains("driver       threads"), "{output}");
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
     let [warning] = &warnings[..] else {
         panic!("not one warning: {log}");

@@ -1,7 +1,9 @@
-//! In a container, clients that come from its gateway used a published port, and are told
-//! `localhost`. All others are told the address that they reached. Over real sockets: a link of two
-//! network namespaces, the "host" a thread of ours, the "container" the broker's own, with a mark
-//! that Docker or Podman leaves. Both end with their processes. That takes root.
+//! Tests advertised addresses in a container. Clients that connect from the gateway used a
+//! published port and get `localhost`; others get the address they connected to.
+//!
+//! A veth pair joins two network namespaces: a test thread as the host, and the broker as the
+//! container, with Docker's or Podman's marker file. Both disappear with their processes. Needs
+//! root.
 
 use std::fs;
 use std::io::Write;
@@ -15,14 +17,14 @@ use thalweg::wire::messages::{DescribeClusterRequest, FindCoordinatorRequest};
 use super::support::{Broker, Client, Scratch, skip, system, wait_for};
 
 const PORT: u16 = 9092;
-/// The gateway, another client on its side, and the container; by family.
-const PLACES: [[&str; 3]; 2] = [
+/// The addresses of the gateway, another client and the container, for IPv4 and IPv6.
+const ADDRESSES: [[&str; 3]; 2] = [
     ["10.77.0.1", "10.77.0.9", "10.77.0.2"],
     ["fd77::1", "fd77::9", "fd77::2"],
 ];
 
-/// What happens in the container before the broker. Its root has the folders of ours and no file
-/// (we may be in a container ourselves, and have its mark) but `$0`, unless that is empty.
+/// The container's setup script. Its root gets our top-level directories but not our files, since
+/// the test may itself run in a container. It creates the marker file `$0`, unless that is empty.
 const CONTAINER: &str = r#"
 set -e
 mount -t tmpfs none /run
@@ -52,30 +54,30 @@ fn ip(line: &str) {
     assert!(output.status.success(), "ip {line}: {output:?}");
 }
 
-/// A broker in a container with this mark, told what to listen on.
-fn start(scratch: &Scratch, mark: &str, flags: &[&str]) -> Broker {
+/// Starts a broker in a simulated container that has the given marker file.
+fn start(scratch: &Scratch, marker: &str, flags: &[&str]) -> Broker {
     let data_dir = scratch.path("data");
     let mut command = Command::new("unshare");
-    // The broker takes the place, and the process id, of the shell.
-    command.args(["--net", "--mount", "sh", "-c", CONTAINER, mark]);
+    // With `exec`, the broker keeps the shell's pid.
+    command.args(["--net", "--mount", "sh", "-c", CONTAINER, marker]);
     command.arg(env!("CARGO_BIN_EXE_thalweg"));
     command.args(["serve", "--cores", "2", "--allow-buffered", "--data-dir"]);
     command.arg(&data_dir).args(flags).stdin(Stdio::piped());
     command.env_remove("KUBERNETES_SERVICE_HOST");
     system::die_with_parent(&mut command);
-    let known = SocketAddr::new(address(PLACES[0][2]), PORT);
+    let known = SocketAddr::new(address(ADDRESSES[0][2]), PORT);
     Broker::start_prepared(&data_dir, command, link, |_| Some(known))
 }
 
-/// Gives the container its end of a new link.
+/// Connects the container to the host with a new veth pair.
 fn link(child: &mut Child) {
     let pid = child.id();
-    let own = fs::read_link("/proc/thread-self/ns/net").expect("this thread has one");
+    let host = fs::read_link("/proc/thread-self/ns/net").expect("this thread has one");
     wait_for("a network namespace of the container's", || {
         let there = fs::read_link(format!("/proc/{pid}/ns/net")).expect("it runs");
-        (there != own).then_some(())
+        (there != host).then_some(())
     });
-    // The last container's end of it went with its namespace, a little after its broker.
+    // The previous veth pair disappears with its namespace, shortly after its broker exits.
     wait_for("the end of the last link", || {
         let shown = Command::new("ip")
             .args(["link", "show", "outside"])
@@ -87,7 +89,7 @@ fn link(child: &mut Child) {
         "link add outside type veth peer name inside netns {pid}"
     ));
     ip("link set outside up");
-    for [gateway, other, _] in PLACES {
+    for [gateway, other, _] in ADDRESSES {
         let bits = if gateway.contains(':') {
             "64 nodad"
         } else {
@@ -104,8 +106,8 @@ fn address(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-/// Host and port that a client from `source` is told, which must be the same in every reply.
-fn told(source: &str, broker: &str) -> (String, u16) {
+/// Returns the host and port advertised to a client at `source`, asserting that all APIs agree.
+fn advertised_to(source: &str, broker: &str) -> (String, u16) {
     let broker = SocketAddr::new(address(broker), PORT);
     let mut client = Client::try_connect_from(address(source), broker).expect("it listens");
     let metadata = client.try_metadata().expect("an answer").brokers;
@@ -125,45 +127,53 @@ fn told(source: &str, broker: &str) -> (String, u16) {
     (host, u16::try_from(port).expect("a port"))
 }
 
-/// What the gateway and another client are told, family by family.
-fn check(mark: &str, flags: &[&str], families: &[usize], gateway: Option<&str>) {
+/// Checks the addresses advertised to the gateway and to another client, for each IP family.
+fn check(marker: &str, flags: &[&str], families: &[usize], gateway: Option<&str>) {
     let scratch = Scratch::new("gateway");
-    let broker = start(&scratch, mark, flags);
+    let broker = start(&scratch, marker, flags);
     for family in families {
-        let [from_gateway, from_other, container] = PLACES[*family];
+        let [from_gateway, from_other, container] = ADDRESSES[*family];
         let reached = (container.to_owned(), PORT);
         let wanted = gateway.map_or(reached.clone(), |host| (host.to_owned(), PORT));
-        assert_eq!(told(from_gateway, container), wanted, "{mark} {flags:?}");
-        assert_eq!(told(from_other, container), reached, "{mark} {flags:?}");
+        assert_eq!(
+            advertised_to(from_gateway, container),
+            wanted,
+            "{marker} {flags:?}"
+        );
+        assert_eq!(
+            advertised_to(from_other, container),
+            reached,
+            "{marker} {flags:?}"
+        );
     }
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn a_containers_gateway_is_told_localhost_and_others_the_address_that_they_reached() {
+fn a_container_advertises_localhost_to_its_gateway_and_its_address_to_others() {
     if !skip::is_root("a container's gateway", "make network namespaces") {
         return;
     }
-    // The namespace is of this thread alone, and of the children that it starts.
+    // The namespace applies only to this thread and its child processes.
     let host = thread::spawn(|| {
-        system::leave_network();
+        system::unshare_network();
         let four = ["--listen", "0.0.0.0:9092"];
         check(".dockerenv", &four, &[0], Some("localhost"));
         let both = ["--listen", "[::]:9092"];
         check("run/.containerenv", &both, &[0, 1], Some("localhost"));
-        // The same routes outside of a container mean nothing.
+        // Without a container marker, the gateway gets no special treatment.
         check("", &four, &[0], None);
     });
     host.join().expect("the host's part");
 }
 
 #[test]
-fn what_is_advertised_goes_before_the_gateway() {
+fn a_configured_advertised_address_overrides_gateway_detection() {
     if !skip::is_root("advertised before the gateway", "make network namespaces") {
         return;
     }
     let host = thread::spawn(|| {
-        system::leave_network();
+        system::unshare_network();
         let scratch = Scratch::new("gateway-advertised");
         let flags = [
             "--listen",
@@ -172,9 +182,9 @@ fn what_is_advertised_goes_before_the_gateway() {
             "queue.example:7000",
         ];
         let broker = start(&scratch, ".dockerenv", &flags);
-        for source in &PLACES[0][..2] {
+        for source in &ADDRESSES[0][..2] {
             let wanted = ("queue.example".to_owned(), 7000);
-            assert_eq!(told(source, PLACES[0][2]), wanted);
+            assert_eq!(advertised_to(source, ADDRESSES[0][2]), wanted);
         }
         assert_eq!(broker.stop().0, Some(0));
     });

@@ -1,4 +1,4 @@
-//! A peer that vanished without a word is noticed by the system.
+//! Tests that TCP keepalive is enabled, so that dead clients are detected.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -6,12 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use super::CORES_2;
 use super::support::{Broker, Scratch, wait_for};
 
-/// In `/proc/net/tcp`: a timer of another kind than for what is unacknowledged, such as keepalive.
+/// The timer code in `/proc/net/tcp` for timers other than retransmission, such as keepalive.
 const KEEP_ALIVE_TIMER: &str = "02";
 
-/// As `/proc/net/tcp` writes an address: both numbers in hexadecimal, the host's bytes as they lie
-/// in memory.
-fn written(address: SocketAddr) -> String {
+/// Formats an address as in `/proc/net/tcp`: hexadecimal, with the host in native byte order.
+fn proc_format(address: SocketAddr) -> String {
     let SocketAddr::V4(address) = address else {
         panic!("an address of the other family: {address}");
     };
@@ -20,21 +19,21 @@ fn written(address: SocketAddr) -> String {
 }
 
 #[test]
-fn the_system_asks_after_peers_that_are_silent() {
+fn client_connections_have_tcp_keepalive() {
     let scratch = Scratch::new("serve-keep-alive");
     let broker = Broker::start(&scratch.path("data"), CORES_2);
     let mut client = broker.connect();
     client.try_metadata().expect("an answer");
     let local = client.stream.local_addr().expect("it is connected");
-    let (ours, theirs) = (written(broker.address), written(local));
+    let (ours, theirs) = (proc_format(broker.address), proc_format(local));
 
     wait_for("a timer of the broker's end", || {
         let table = fs::read_to_string("/proc/net/tcp").expect("it is there");
         let rows = table
             .lines()
             .map(|row| row.split_whitespace().collect::<Vec<_>>());
-        let mut own = rows.filter(|row| row.get(1..3) == Some(&[&ours[..], &theirs[..]][..]));
-        let timer = own.next().expect("the broker's end")[5];
+        let mut matching = rows.filter(|row| row.get(1..3) == Some(&[&ours[..], &theirs[..]][..]));
+        let timer = matching.next().expect("the broker's end")[5];
         timer.starts_with(KEEP_ALIVE_TIMER).then_some(())
     });
 }

@@ -1,6 +1,6 @@
-//! A data directory that an earlier version wrote is opened whole, batch for batch: so no format on
-//! disk changes by accident. `tests/clients/kept_data.py` reads the same with a Kafka client, and
-//! compares all that a record holds.
+//! Checks that a data directory from an earlier version reads back batch for batch, so that no
+//! on-disk format changes by accident. `tests/clients/kept_data.py` reads the same data with a
+//! Kafka client and compares every record field.
 
 use std::fmt::Write;
 use std::fs;
@@ -12,8 +12,8 @@ use thalweg::wire::batch::BatchHeader;
 
 use super::support::{Broker, Client, Scratch, skip, wait_for};
 
-/// First offset, end, and a sum over all batches as they are stored.
-fn seen(client: &mut Client, topic: &str, partition: i32) -> (i64, i64, u32) {
+/// Returns a partition's start offset, end offset, and a checksum over its batches.
+fn summarize(client: &mut Client, topic: &str, partition: i32) -> (i64, i64, u32) {
     let (_, first) = client.list_offset(topic, partition, -2);
     let (_, end) = client.list_offset(topic, partition, -1);
     let (mut next, mut sum) = (first, 0);
@@ -22,7 +22,7 @@ fn seen(client: &mut Client, topic: &str, partition: i32) -> (i64, i64, u32) {
         let before = next;
         while let Ok(header) = BatchHeader::parse(&left) {
             let size = header.size().expect("a size");
-            // A partition's byte limit may cut the last batch.
+            // The partition's byte limit may truncate the last batch.
             if size > left.len() {
                 break;
             }
@@ -34,8 +34,9 @@ fn seen(client: &mut Client, topic: &str, partition: i32) -> (i64, i64, u32) {
     (first, end, sum)
 }
 
-/// Has a topic cleaned. Of each key the newest record is left: in these partitions the last ones.
-fn is_compacted(
+/// Triggers compaction and checks that only the newest record of each key remains. In the fixture,
+/// those are the last records.
+fn check_compaction(
     broker: &Broker,
     client: &mut Client,
     topic: &str,
@@ -50,7 +51,7 @@ fn is_compacted(
         "max.compaction.lag.ms=1",
     ]);
     alter.args(["--bootstrap-server", &broker.address.to_string()]);
-    assert!(alter.output().expect("it can be started").status.success());
+    assert!(alter.output().expect("spawn failed").status.success());
     for (partition, wanted) in partitions {
         let [first, end, count] = [0, 1, 2].map(|at| wanted[at].as_i64().expect("a number"));
         let number = partition.parse().expect("a number");
@@ -68,8 +69,8 @@ fn is_compacted(
 fn the_data_of_format_1_is_read_as_it_was_written() {
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-1");
     let scratch = Scratch::new("kept-data");
-    let folder = scratch.path("kept");
-    fs::create_dir_all(&folder).expect("a folder");
+    let dir = scratch.path("kept");
+    fs::create_dir_all(&dir).expect("a folder");
     let mut unpack = Command::new("tar");
     unpack
         .arg("--zstd")
@@ -77,7 +78,7 @@ fn the_data_of_format_1_is_read_as_it_was_written() {
         .arg(kept.join("data.tar.zst"));
     if !unpack
         .arg("-C")
-        .arg(&folder)
+        .arg(&dir)
         .status()
         .is_ok_and(|it| it.success())
     {
@@ -87,7 +88,7 @@ fn the_data_of_format_1_is_read_as_it_was_written() {
     let expected: Value = serde_json::from_str(&expected).expect("JSON");
     let sums = fs::read_to_string(kept.join("sums.txt")).expect("it is there");
 
-    let broker = Broker::start(&folder.join("data"), &["--cores", "2", "--allow-buffered"]);
+    let broker = Broker::start(&dir.join("data"), &["--cores", "2", "--allow-buffered"]);
     let mut client = broker.connect();
 
     let mut found = String::new();
@@ -95,7 +96,7 @@ fn the_data_of_format_1_is_read_as_it_was_written() {
         let partitions = partitions.as_object().expect("partitions");
         for (partition, wanted) in partitions.iter().filter(|(key, _)| *key != "partitions") {
             let number = partition.parse().expect("a number");
-            let (first, end, sum) = seen(&mut client, topic, number);
+            let (first, end, sum) = summarize(&mut client, topic, number);
             assert_eq!(
                 (&wanted[0], &wanted[1]),
                 (&first.into(), &end.into()),
@@ -110,7 +111,7 @@ fn the_data_of_format_1_is_read_as_it_was_written() {
     assert_eq!(found, sums);
     for (topic, partitions) in expected["left"].as_object().expect("topics") {
         let partitions = partitions.as_object().expect("partitions");
-        is_compacted(&broker, &mut client, topic, partitions);
+        check_compaction(&broker, &mut client, topic, partitions);
     }
     assert_eq!(broker.stop().0, Some(0));
 }

@@ -1,35 +1,35 @@
-//! Listeners that are added to a running broker and taken out again, by our own command.
+//! Tests adding and removing listeners at runtime with `thalweg config`.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output};
 
-use super::listeners::{address, told};
-use super::support::client::Heard;
+use super::listeners::{address, advertised};
+use super::support::client::Received;
 use super::support::{Broker, Client, Scratch, batch_of};
 
 const FIRST: &str = "PLAINTEXT://127.0.0.1:0";
 const MAP: &str = "listener.security.protocol.map=EXTRA:PLAINTEXT";
 
-/// `thalweg config` for this broker.
+/// Runs `thalweg config` against the broker.
 fn config(broker: &Broker, words: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command.arg("config").args(words);
     command.args(["--broker-id", "1000", "--bootstrap-server"]);
     let output = command.arg(broker.address.to_string()).output();
-    output.expect("it can be started")
+    output.expect("spawn failed")
 }
 
 fn set(broker: &Broker, listeners: &str) -> Output {
     config(broker, &["set", &format!("listeners={listeners}"), MAP])
 }
 
-fn said(output: &Output) -> String {
+fn text_of(output: &Output) -> String {
     let both = [&output.stdout[..], &output.stderr[..]].concat();
     String::from_utf8_lossy(&both).into_owned()
 }
 
-/// Where the listener EXTRA was opened last.
+/// Returns the most recent address of the listener EXTRA, from the log.
 fn extra(broker: &Broker) -> SocketAddr {
     let log = broker.log();
     let (_, last) = log
@@ -45,7 +45,7 @@ fn is_refused(at: SocketAddr) -> bool {
 }
 
 #[test]
-fn a_listener_comes_outlives_a_restart_and_goes_while_the_others_serve() {
+fn a_listener_can_be_added_survives_a_restart_and_can_be_removed() {
     let scratch = Scratch::new("late-listeners");
     let data_dir = scratch.path("data");
     let flags = ["--cores", "2", "--shards", "3", "--allow-buffered"];
@@ -55,23 +55,23 @@ fn a_listener_comes_outlives_a_restart_and_goes_while_the_others_serve() {
 
     let added = set(&broker, &format!("{FIRST},EXTRA://127.0.0.1:0"));
 
-    assert!(added.status.success(), "{}", said(&added));
+    assert!(added.status.success(), "{}", text_of(&added));
     let at = extra(&broker);
     assert_ne!(at, broker.address);
-    // Whichever core the kernel gives them to.
+    // Open enough connections for the kernel to spread them over all cores.
     let mut many: Vec<_> = (0..40)
         .map(|_| Client::try_connect(at).expect("it listens"))
         .collect();
     for client in &mut many {
-        assert_eq!(told(client), [address("127.0.0.1", at.port())]);
+        assert_eq!(advertised(client), [address("127.0.0.1", at.port())]);
     }
     for partition in 0..3 {
-        let answer = many[0].produce("t", partition, Some(batch_of(&[b"by the new one"])));
-        assert_eq!(answer, (0, 0));
+        let response = many[0].produce("t", partition, Some(batch_of(&[b"by the new one"])));
+        assert_eq!(response, (0, 0));
         assert_eq!(stays.read_all("t", partition).len(), 1);
     }
     assert_eq!(
-        told(&mut stays),
+        advertised(&mut stays),
         [address("127.0.0.1", broker.address.port())]
     );
     assert_eq!(broker.stop().0, Some(0));
@@ -79,17 +79,17 @@ fn a_listener_comes_outlives_a_restart_and_goes_while_the_others_serve() {
     let broker = Broker::start(&data_dir, &flags);
     let at = extra(&broker);
     let mut client = Client::try_connect(at).expect("it listens after a restart");
-    assert_eq!(told(&mut client), [address("127.0.0.1", at.port())]);
+    assert_eq!(advertised(&mut client), [address("127.0.0.1", at.port())]);
     assert_eq!(client.read_all("t", 0).len(), 1);
     let mut stays = broker.connect();
     assert!(stays.try_metadata().is_ok());
 
     let gone = set(&broker, FIRST);
 
-    assert!(gone.status.success(), "{}", said(&gone));
+    assert!(gone.status.success(), "{}", text_of(&gone));
     assert!(is_refused(at), "it was taken out");
     assert!(
-        matches!(client.hear(), Heard::Closed),
+        matches!(client.receive(), Received::Closed),
         "it came by what is closed"
     );
     assert_eq!(stays.produce("t", 0, Some(batch_of(&[b"on"]))), (0, 1));
@@ -97,7 +97,7 @@ fn a_listener_comes_outlives_a_restart_and_goes_while_the_others_serve() {
 }
 
 #[test]
-fn a_port_that_somebody_has_is_refused_and_nothing_changes() {
+fn a_port_in_use_is_rejected_and_nothing_changes() {
     let scratch = Scratch::new("late-listeners-taken");
     let data_dir = scratch.path("data");
     let broker = Broker::start(&data_dir, &["--cores", "2", "--allow-buffered"]);
@@ -108,7 +108,7 @@ fn a_port_that_somebody_has_is_refused_and_nothing_changes() {
     for (list, words) in [
         (
             format!("{FIRST},EXTRA://{taken}"),
-            format!("can not listen on {taken}"),
+            format!("cannot listen on {taken}"),
         ),
         (
             format!("{FIRST},EXTRA://{}", broker.address),
@@ -122,10 +122,10 @@ fn a_port_that_somebody_has_is_refused_and_nothing_changes() {
         let refused = set(&broker, &list);
 
         assert!(!refused.status.success(), "{list}");
-        assert!(said(&refused).contains(&words), "{}", said(&refused));
+        assert!(text_of(&refused).contains(&words), "{}", text_of(&refused));
     }
 
-    let shown = said(&config(&broker, &["describe"]));
+    let shown = text_of(&config(&broker, &["describe"]));
     assert!(!shown.contains("EXTRA"), "{shown}");
     assert!(stays.try_metadata().is_ok());
     assert!(!broker.log().contains("is open on"));
@@ -148,7 +148,7 @@ fn a_late_listener_has_a_port_for_every_shard_where_shards_have_ports() {
 
     let added = set(&broker, &format!("{FIRST},EXTRA://127.0.0.1:0"));
 
-    assert!(added.status.success(), "{}", said(&added));
+    assert!(added.status.success(), "{}", text_of(&added));
     let first = extra(&broker);
     let row = (0..3).map(|number| SocketAddr::new(first.ip(), first.port() + number));
     let all: Vec<_> = row
@@ -157,10 +157,10 @@ fn a_late_listener_has_a_port_for_every_shard_where_shards_have_ports() {
         .collect();
     for at in row.clone() {
         let mut client = Client::try_connect(at).expect("it listens");
-        assert_eq!(told(&mut client), all, "{at}");
+        assert_eq!(advertised(&mut client), all, "{at}");
     }
     let gone = set(&broker, FIRST);
-    assert!(gone.status.success(), "{}", said(&gone));
+    assert!(gone.status.success(), "{}", text_of(&gone));
     assert!(row.clone().all(is_refused), "it was taken out");
     assert_eq!(broker.stop().0, Some(0));
 }

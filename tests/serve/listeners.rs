@@ -1,5 +1,5 @@
-//! Several listeners: who comes by one is told what that one tells, as the usual set-up of Kafka in
-//! containers needs it (one address inside their network, one outside).
+//! Tests multiple listeners: a client gets the advertised address of the listener it connected to,
+//! as container setups with an internal and an external address require.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use thalweg::wire::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
 };
 
-use super::support::{Broker, Client, Scratch, batch_of, refusal, system};
+use super::support::{Broker, Client, Scratch, batch_of, run_failing, system};
 
 const NAMES: &str = "controller.listener.names=CONTROLLER\n\
                      listener.security.protocol.map=CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,\
@@ -29,42 +29,44 @@ fn command(data_dir: &Path, file: &Path, text: &str) -> Command {
     command
 }
 
-/// What runs; a second object tells how long the start took.
-fn first_line(said: &str) -> &str {
-    said.lines().next().unwrap_or_default()
+/// Returns the JSON banner, without the second line that reports the startup time.
+fn first_line(output: &str) -> &str {
+    output.lines().next().unwrap_or_default()
 }
 
-/// What a broker says that it listens on, in the order of its listeners.
-fn addresses(said: &str) -> Option<Vec<SocketAddr>> {
-    let told: serde_json::Value = serde_json::from_str(first_line(said)).ok()?;
-    let listens = told["listens_on"].as_array()?.iter();
+/// Parses the listen addresses from the JSON banner, in listener order.
+fn addresses(output: &str) -> Option<Vec<SocketAddr>> {
+    let banner: serde_json::Value = serde_json::from_str(first_line(output)).ok()?;
+    let listens = banner["listens_on"].as_array()?.iter();
     listens.map(|one| one.as_str()?.parse().ok()).collect()
 }
 
-/// A broker that says so as JSON, and where it listens.
+/// Starts a broker with JSON output, and returns it with its listen addresses.
 pub(super) fn start(data_dir: &Path, command: Command) -> (Broker, Vec<SocketAddr>) {
-    let broker = Broker::start_told(data_dir, command, |said| addresses(said)?.first().copied());
-    let listens = addresses(&broker.introduction()).expect("addresses");
+    let broker = Broker::start_with_parser(data_dir, command, |output| {
+        addresses(output)?.first().copied()
+    });
+    let listens = addresses(&broker.banner()).expect("addresses");
     (broker, listens)
 }
 
-/// What Metadata, DescribeCluster and FindCoordinator tell, each once.
-pub(super) fn told(client: &mut Client) -> Vec<(String, i32)> {
+/// Returns the distinct addresses in the Metadata, DescribeCluster and FindCoordinator responses.
+pub(super) fn advertised(client: &mut Client) -> Vec<(String, i32)> {
     let metadata = client.try_metadata().expect("an answer");
     let brokers = metadata.brokers.into_iter();
-    let mut told: Vec<_> = brokers
+    let mut advertised: Vec<_> = brokers
         .map(|broker| (broker.host.to_string(), broker.port))
         .collect();
     let cluster = client.call(&DescribeClusterRequest::default(), 0);
     for broker in cluster.brokers {
-        told.push((broker.host.to_string(), broker.port));
+        advertised.push((broker.host.to_string(), broker.port));
     }
     let find = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("group"));
     let found = client.call(&find, 2);
-    told.push((found.host.to_string(), found.port));
-    told.sort();
-    told.dedup();
-    told
+    advertised.push((found.host.to_string(), found.port));
+    advertised.sort();
+    advertised.dedup();
+    advertised
 }
 
 pub(super) fn address(host: &str, port: u16) -> (String, i32) {
@@ -72,7 +74,7 @@ pub(super) fn address(host: &str, port: u16) -> (String, i32) {
 }
 
 #[test]
-fn every_listener_tells_its_own_address_and_serves_the_same_topics() {
+fn every_listener_advertises_its_address_and_serves_the_same_topics() {
     let scratch = Scratch::new("listeners");
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
     let text = "listeners=INSIDE://127.0.0.1:0,OUTSIDE://:0,CONTROLLER://:1\n\
@@ -82,17 +84,17 @@ fn every_listener_tells_its_own_address_and_serves_the_same_topics() {
     let [inside, outside] = listens[..] else {
         panic!("{listens:?}");
     };
-    let introduction: serde_json::Value =
-        serde_json::from_str(first_line(&broker.introduction())).expect("one object");
+    let banner: serde_json::Value =
+        serde_json::from_str(first_line(&broker.banner())).expect("one object");
 
     let outside = SocketAddr::new(inside.ip(), outside.port());
     let mut within = Client::try_connect(inside).expect("it listens");
     let mut without = Client::try_connect(outside).expect("it listens");
 
-    assert_eq!(told(&mut within), [address("broker", 19_092)]);
+    assert_eq!(advertised(&mut within), [address("broker", 19_092)]);
     let reached = [address("127.0.0.1", outside.port())];
-    assert_eq!(told(&mut without), reached);
-    let shown = introduction["clients_use"].as_str();
+    assert_eq!(advertised(&mut without), reached);
+    let shown = banner["clients_use"].as_str();
     let port = outside.port();
     let use_outside = format!("the address that they reached:{port}");
     let both = format!("broker:19092 (INSIDE) and {use_outside} (OUTSIDE)");
@@ -101,21 +103,22 @@ fn every_listener_tells_its_own_address_and_serves_the_same_topics() {
         {"name": "INSIDE", "listens_on": [inside.to_string()], "clients_use": "broker:19092"},
         {"name": "OUTSIDE", "listens_on": [format!("0.0.0.0:{port}")], "clients_use": use_outside},
     ]);
-    assert_eq!(introduction["listeners"], expected);
+    assert_eq!(banner["listeners"], expected);
     within.create_topic("t", 6);
     for partition in 0..6 {
-        let answer = within.produce("t", partition, Some(batch_of(&[b"inside"])));
-        assert_eq!(answer, (0, 0));
+        let response = within.produce("t", partition, Some(batch_of(&[b"inside"])));
+        assert_eq!(response, (0, 0));
         assert_eq!(without.read_all("t", partition).len(), 1);
-        // Each has moved to the partition's shard by now, and is told the same there.
-        assert_eq!(told(&mut within), [address("broker", 19_092)]);
-        assert_eq!(told(&mut without), reached);
+        // The connections have moved to the partition's shard, and must get the same addresses
+        // there.
+        assert_eq!(advertised(&mut within), [address("broker", 19_092)]);
+        assert_eq!(advertised(&mut without), reached);
     }
     assert_eq!(broker.stop().0, Some(0));
 }
 
 #[test]
-fn a_listener_that_is_full_keeps_nobody_from_another() {
+fn a_full_listener_does_not_block_other_listeners() {
     let scratch = Scratch::new("listeners-full");
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
     let text = "listeners=INSIDE://127.0.0.1:0,OUTSIDE://127.0.0.1:0\nshards=3\n\
@@ -130,21 +133,21 @@ fn a_listener_that_is_full_keeps_nobody_from_another() {
         client.try_metadata().map(|_| client)
     };
 
-    let clients: Vec<_> = (0..2).map(|_| enter(outside).expect("room")).collect();
+    let clients: Vec<_> = (0..2).map(|_| enter(outside).expect("capacity")).collect();
     assert!(enter(outside).is_err(), "a third was served");
-    let mut admin = enter(inside).expect("the other listener has room");
-    let bound = AlterableConfig::default()
+    let mut admin = enter(inside).expect("the other listener has capacity");
+    let limit = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(
             "listener.name.outside.max.connections",
         ))
         .with_value(Some(StrBytes::from_static_str("3")));
     let all_brokers = AlterConfigsResource::default()
         .with_resource_type(4)
-        .with_configs(vec![bound]);
+        .with_configs(vec![limit]);
     let edit = IncrementalAlterConfigsRequest::default().with_resources(vec![all_brokers]);
     let edited = admin.call(&edit, 1);
     assert_eq!(edited.responses[0].error_code, 0, "{edited:?}");
-    let third = enter(outside).expect("room for one more");
+    let third = enter(outside).expect("capacity for one more");
     assert!(enter(outside).is_err(), "a fourth was served");
 
     drop((clients, third));
@@ -156,14 +159,14 @@ fn a_listener_that_is_full_keeps_nobody_from_another() {
 }
 
 #[test]
-fn a_bound_for_no_listener_is_refused_with_its_place() {
+fn a_limit_for_an_unknown_listener_is_rejected_with_its_position() {
     let scratch = Scratch::new("listeners-typo");
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
     let text = "listeners=INSIDE://127.0.0.1:0,OUTSIDE://127.0.0.1:0\n\
                 listener.name.controller.max.connections=2\n\
                 listener.name.outsde.max.connections=2\n";
 
-    let (code, words) = refusal(command(&data_dir, &file, text));
+    let (code, words) = run_failing(command(&data_dir, &file, text));
 
     let place = format!("{}:5:1", file.display());
     assert_eq!(code, Some(78), "{words}");
@@ -176,9 +179,9 @@ fn a_bound_for_no_listener_is_refused_with_its_place() {
     let mut replaced = command(&data_dir, &file, text);
     replaced.args(["--listen", "127.0.0.1:0"]);
     let (broker, _) = start(&data_dir, replaced);
-    let said = "listener.name.outsde.max.connections has no effect: there is no such listener";
-    let introduction = broker.introduction();
-    assert!(introduction.contains(said), "{introduction}");
+    let expected = "listener.name.outsde.max.connections has no effect: there is no such listener";
+    let banner = broker.banner();
+    assert!(banner.contains(expected), "{banner}");
     assert_eq!(broker.stop().0, Some(0));
 }
 
@@ -192,17 +195,17 @@ fn each_listener_has_a_port_for_every_shard_where_shards_have_ports() {
     let (broker, listens) = start(&data_dir, command(&data_dir, &file, text));
     assert_eq!(listens.len(), 6, "{listens:?}");
 
-    let own: Vec<_> = listens[..3]
+    let inner: Vec<_> = listens[..3]
         .iter()
         .map(|at| address("127.0.0.1", at.port()))
         .collect();
     let outer: Vec<_> = (7000..7003)
         .map(|port| address("localhost", port))
         .collect();
-    for (at, expected) in [(&listens[..3], &own), (&listens[3..], &outer)] {
+    for (at, expected) in [(&listens[..3], &inner), (&listens[3..], &outer)] {
         for at in at {
             let mut client = Client::try_connect(*at).expect("it listens");
-            assert_eq!(told(&mut client), *expected, "{at}");
+            assert_eq!(advertised(&mut client), *expected, "{at}");
         }
     }
     assert_eq!(broker.stop().0, Some(0));
@@ -233,15 +236,15 @@ fn listeners_that_share_a_port_are_refused_before_anything_is_made() {
             "h:7001 and h:7002 are too close",
         ),
     ] {
-        let (code, said) = refusal(command(&data_dir, &file, text));
+        let (code, output) = run_failing(command(&data_dir, &file, text));
 
-        assert_eq!(code, Some(78), "{said}");
-        assert!(said.contains(words), "{said}");
+        assert_eq!(code, Some(78), "{output}");
+        assert!(output.contains(words), "{output}");
         assert!(!data_dir.exists(), "the listeners come first");
     }
 }
 
-/// The addresses for which a broker with these listeners warns that there is no authentication.
+/// Starts a broker. Returns its listen addresses, and those it warns have no authentication.
 fn warned_of(name: &str, listeners: &str) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
     let scratch = Scratch::new(name);
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
@@ -259,7 +262,7 @@ fn warned_of(name: &str, listeners: &str) -> (Vec<SocketAddr>, Vec<SocketAddr>) 
 }
 
 #[test]
-fn who_listens_where_others_can_reach_it_is_warned_and_nobody_else_is() {
+fn only_externally_reachable_listeners_get_a_warning() {
     let (listens, open) = warned_of("listeners-home", "INSIDE://127.0.0.1:0,OUTSIDE://[::1]:0");
     assert_eq!((listens.len(), open), (2, vec![]));
 

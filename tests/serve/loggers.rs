@@ -1,5 +1,5 @@
-//! What a running broker logs can be changed, module by module (`kafka-configs --entity-type
-//! broker-loggers`), and a restart begins anew with what `RUST_LOG` says.
+//! Tests changing log levels per module at runtime (`kafka-configs --entity-type broker-loggers`).
+//! A restart resets them to `RUST_LOG`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,10 +15,10 @@ use thalweg::wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsReq
 use super::support::{Broker, Client, Scratch, serve, wait_for};
 
 const LOGGER: i8 = 8;
-const OWN: StrBytes = StrBytes::from_static_str("1000");
+const BROKER_ID: StrBytes = StrBytes::from_static_str("1000");
 const CONNECTIONS: &str = "thalweg.shard.clients.connections";
 
-/// Sets a logger's level; None: takes it away.
+/// Sets a logger's level, or resets it if `level` is `None`.
 fn set(client: &mut Client, name: &'static str, level: Option<&'static str>) {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(name))
@@ -26,20 +26,20 @@ fn set(client: &mut Client, name: &'static str, level: Option<&'static str>) {
         .with_value(level.map(StrBytes::from_static_str));
     let loggers = AlterConfigsResource::default()
         .with_resource_type(LOGGER)
-        .with_resource_name(OWN)
+        .with_resource_name(BROKER_ID)
         .with_configs(vec![config]);
     let edit = IncrementalAlterConfigsRequest::default().with_resources(vec![loggers]);
-    let answer = client.call(&edit, 1);
-    assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+    let response = client.call(&edit, 1);
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
 }
 
 fn levels(client: &mut Client) -> BTreeMap<String, String> {
     let loggers = DescribeConfigsResource::default()
         .with_resource_type(LOGGER)
-        .with_resource_name(OWN);
+        .with_resource_name(BROKER_ID);
     let describe = DescribeConfigsRequest::default().with_resources(vec![loggers]);
-    let answer = client.call(&describe, 4);
-    let configs = answer.results[0].configs.iter();
+    let response = client.call(&describe, 4);
+    let configs = response.results[0].configs.iter();
     let level = |value: &Option<StrBytes>| value.clone().unwrap_or_default().to_string();
     let levels = configs.map(|one| (one.name.to_string(), level(&one.value)));
     levels.collect()
@@ -51,15 +51,15 @@ fn visit(broker: &Broker) -> SocketAddr {
     stream.local_addr().expect("an address")
 }
 
-/// Whether the log tells that this client has gone, which it does at DEBUG only.
-fn tells_of(log: &str, client: SocketAddr) -> bool {
+/// Returns whether the log has the DEBUG message for this client's disconnect.
+fn logs_disconnect(log: &str, client: SocketAddr) -> bool {
     let client = client.to_string();
     let mut lines = log.lines();
     lines.any(|line| line.contains("connection closed") && line.contains(&client))
 }
 
 #[test]
-fn a_module_set_to_debug_says_more_until_it_is_set_back() {
+fn a_module_set_to_debug_logs_more_until_it_is_reset() {
     for format in ["text", "json"] {
         let scratch = Scratch::new("loggers");
         let data_dir = scratch.path("data");
@@ -70,7 +70,7 @@ fn a_module_set_to_debug_says_more_until_it_is_set_back() {
         set(&mut admin, CONNECTIONS, Some("DEBUG"));
         let meanwhile = visit(&broker);
         wait_for("the second visitor is told of", || {
-            tells_of(&broker.log(), meanwhile).then_some(())
+            logs_disconnect(&broker.log(), meanwhile).then_some(())
         });
         set(&mut admin, CONNECTIONS, None);
         let after = visit(&broker);
@@ -78,15 +78,15 @@ fn a_module_set_to_debug_says_more_until_it_is_set_back() {
         assert_eq!(broker.stop().0, Some(0));
 
         let log = fs::read_to_string(data_dir.with_extension("log")).expect("a log");
-        assert!(!tells_of(&log, after), "{log}");
-        let told = format!("the log level of {CONNECTIONS} is now DEBUG");
-        assert!(log.contains(&told), "{log}");
+        assert!(!logs_disconnect(&log, after), "{log}");
+        let expected = format!("the log level of {CONNECTIONS} is now DEBUG");
+        assert!(log.contains(&expected), "{log}");
         assert_eq!(levels[CONNECTIONS], "INFO");
     }
 }
 
 #[test]
-fn loggers_begin_as_rust_log_says_and_again_after_a_restart() {
+fn log_levels_follow_rust_log_at_every_start() {
     let scratch = Scratch::new("loggers-begin");
     let data_dir = scratch.path("data");
     for _ in 0..2 {

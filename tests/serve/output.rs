@@ -1,4 +1,4 @@
-//! What people and programs read of it: the introduction, logs as JSON, completions.
+//! Tests the startup banner, JSON logs and shell completions.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -9,24 +9,24 @@ use serde_json::Value;
 
 use super::support::{Broker, Client, Scratch, serve, wait_for};
 
-/// All that a broker says of itself before the first client can connect.
-fn introduction(name: &str, flags: &[&str], last: &str) -> String {
+/// Starts a broker and returns its banner once that contains `last`.
+fn banner(name: &str, flags: &[&str], last: &str) -> String {
     let scratch = Scratch::new(name);
     let data_dir = scratch.path("data");
     let broker = Broker::start_command(&data_dir, serve(&data_dir, flags));
-    let said = wait_for("the introduction", || {
-        let said = fs::read_to_string(data_dir.with_extension("out")).ok()?;
-        said.contains(last).then_some(said)
+    let printed = wait_for("the introduction", || {
+        let printed = fs::read_to_string(data_dir.with_extension("out")).ok()?;
+        printed.contains(last).then_some(printed)
     });
     assert_eq!(broker.stop().0, Some(0));
-    said
+    printed
 }
 
 #[test]
-fn it_says_where_it_listens_what_it_has_and_what_it_promises() {
+fn the_banner_shows_addresses_resources_and_durability() {
     let flags = ["--cores", "1", "--allow-buffered"];
 
-    let said = introduction("serve-says", &flags, "started in");
+    let printed = banner("serve-says", &flags, "started in");
 
     for label in [
         "listens on",
@@ -37,12 +37,12 @@ fn it_says_where_it_listens_what_it_has_and_what_it_promises() {
         "device",
         "cache",
     ] {
-        let found = said
+        let found = printed
             .lines()
             .find(|line| line.trim_start().starts_with(label));
-        assert!(found.is_some(), "no {label:?}: {said}");
+        assert!(found.is_some(), "no {label:?}: {printed}");
     }
-    let device = said.lines().find(|line| line.contains("device  "));
+    let device = printed.lines().find(|line| line.contains("device  "));
     let device = device.expect("it was found");
     for word in ["direct I/O", "free"] {
         assert!(device.contains(word), "no {word:?}: {device}");
@@ -50,18 +50,19 @@ fn it_says_where_it_listens_what_it_has_and_what_it_promises() {
 }
 
 #[test]
-fn a_broker_that_acknowledges_before_the_flush_says_who_asked_for_it() {
+fn the_banner_names_the_setting_that_relaxes_durability() {
     let flags = ["--override", "log.flush.interval.messages=1000"];
 
-    let said = introduction("serve-relaxed", &flags, "started in");
+    let printed = banner("serve-relaxed", &flags, "started in");
 
-    let asked = "acknowledged before the flush, as log.flush.interval.messages=1000 asks";
-    assert!(said.contains(asked), "{said}");
+    let expected = "acknowledged before the flush, as log.flush.interval.messages=1000 asks";
+    assert!(printed.contains(expected), "{printed}");
 }
 
-/// Where it listens, once it has said how long its start took: by then it must.
-fn served_at(said: &str) -> Option<SocketAddr> {
-    let (before, _) = said.split_once("started")?;
+/// Returns the listen address once the startup time is printed, asserting that it accepts
+/// connections.
+fn served_at(printed: &str) -> Option<SocketAddr> {
+    let (before, _) = printed.split_once("started")?;
     let (_, listens) = before.split_once("listens")?;
     let (_, address) = listens.split_once("127.0.0.1:")?;
     let digits = address.split(|c: char| !c.is_ascii_digit()).next()?;
@@ -71,38 +72,38 @@ fn served_at(said: &str) -> Option<SocketAddr> {
 }
 
 #[test]
-fn the_time_that_a_start_took_is_told_when_clients_are_served() {
+fn the_startup_time_is_printed_once_clients_are_served() {
     let scratch = Scratch::new("serve-took");
     let flags = ["--cores", "2", "--allow-buffered", "--output"];
     for form in ["text", "json"] {
         let data_dir = scratch.path(form);
         let command = serve(&data_dir, &[&flags[..], &[form]].concat());
 
-        let broker = Broker::start_told(&data_dir, command, served_at);
+        let broker = Broker::start_with_parser(&data_dir, command, served_at);
 
-        let said = broker.introduction();
-        let told = said.lines().last().expect("a line");
-        assert!(told.contains("started"), "{said}");
+        let printed = broker.banner();
+        let last = printed.lines().last().expect("a line");
+        assert!(last.contains("started"), "{printed}");
         assert_eq!(broker.stop().0, Some(0));
     }
 }
 
 #[test]
-fn a_log_that_nobody_reads_any_more_does_not_end_the_broker() {
+fn a_closed_log_pipe_does_not_stop_the_broker() {
     let scratch = Scratch::new("serve-unread");
     let (data_dir, out) = (scratch.path("data"), scratch.path("out"));
     let mut command = serve(&data_dir, &["--cores", "1", "--allow-buffered"]);
     command.env("RUST_LOG", "debug").stderr(Stdio::piped());
     command.stdout(fs::File::create(&out).expect("a file for its output"));
-    let mut broker = command.spawn().expect("it can be started");
+    let mut broker = command.spawn().expect("spawn failed");
     drop(broker.stderr.take());
     let address = wait_for("its start", || served_at(&fs::read_to_string(&out).ok()?));
 
     for _ in 0..3 {
-        let mut stranger = TcpStream::connect(address).expect("it listens");
-        stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("sent");
-        // Refused, which is logged.
-        let _ = stranger.read_to_end(&mut Vec::new());
+        let mut http = TcpStream::connect(address).expect("it listens");
+        http.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("sent");
+        // The broker closes the connection and logs that.
+        let _ = http.read_to_end(&mut Vec::new());
     }
 
     Client::try_connect(address)
@@ -113,7 +114,7 @@ fn a_log_that_nobody_reads_any_more_does_not_end_the_broker() {
 }
 
 #[test]
-fn logs_are_one_json_object_a_line_if_asked_for() {
+fn the_json_log_format_has_one_object_per_line() {
     let scratch = Scratch::new("serve-log");
     let data_dir = scratch.path("data");
     let flags = ["--log-format", "json", "--cores", "1", "--allow-buffered"];
@@ -127,9 +128,9 @@ fn logs_are_one_json_object_a_line_if_asked_for() {
 
     assert!(!log.is_empty());
     for line in log.lines() {
-        let told: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{line}: {e}"));
+        let entry: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{line}: {e}"));
         for key in ["timestamp", "level", "target", "fields"] {
-            assert!(told.get(key).is_some(), "no {key}: {line}");
+            assert!(entry.get(key).is_some(), "no {key}: {line}");
         }
     }
 }
@@ -141,9 +142,9 @@ fn every_shell_gets_completions_that_name_the_commands() {
         let output = command.args(["completions", shell]).output().expect("ours");
 
         assert!(output.status.success(), "{shell}");
-        let said = String::from_utf8(output.stdout).expect("text");
+        let printed = String::from_utf8(output.stdout).expect("text");
         for name in ["serve", "reset-offsets", "listener-layout"] {
-            assert!(said.contains(name), "{shell}: no {name}");
+            assert!(printed.contains(name), "{shell}: no {name}");
         }
     }
 }

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use thalweg::wire::messages::MetadataRequest;
 
-use super::support::{Broker, Client, Scratch, batch_of, refusal, serve, system};
-use super::{END_SECONDS, number};
+use super::support::{Broker, Client, Scratch, batch_of, run_failing, serve, system};
+use super::{SHUTDOWN_SECONDS_MAX, number};
 
 const PORTS: &[&str] = &[
     "--listener-layout",
@@ -19,8 +19,8 @@ const PORTS: &[&str] = &[
     "--allow-buffered",
 ];
 
-/// Id and port of each broker that clients are told of.
-fn places(client: &mut Client) -> Vec<(i32, u16)> {
+/// Returns the id and port of each broker in Metadata.
+fn endpoints(client: &mut Client) -> Vec<(i32, u16)> {
     let metadata = client.try_metadata().expect("an answer");
     let brokers = metadata.brokers.iter();
     brokers
@@ -32,17 +32,17 @@ fn places(client: &mut Client) -> Vec<(i32, u16)> {
 fn use_every_shard(broker: &Broker, before: usize) {
     let mut first = broker.connect();
     first.create_topic("t", 10);
-    let places = places(&mut first);
+    let endpoints = endpoints(&mut first);
     let wanted = (0..5).map(|shard| (1000 + shard, broker.address.port() + shard as u16));
-    assert_eq!(places, wanted.collect::<Vec<_>>());
+    assert_eq!(endpoints, wanted.collect::<Vec<_>>());
     let metadata = first.call(&MetadataRequest::default().with_topics(None), 12);
     for part in &metadata.topics[0].partitions {
-        let (_, port) = places[(part.leader_id.0 - 1000) as usize];
+        let (_, port) = endpoints[(part.leader_id.0 - 1000) as usize];
         let at = SocketAddr::new(broker.address.ip(), port);
         let mut client = Client::try_connect(at).expect("the shard's port is open");
         let index = part.partition_index;
-        let answer = client.produce("t", index, Some(batch_of(&[&number(before)])));
-        assert_eq!(answer, (0, before as i64));
+        let response = client.produce("t", index, Some(batch_of(&[&number(before)])));
+        assert_eq!(response, (0, before as i64));
         assert_eq!(client.read_all("t", index).len(), before + 1);
     }
 }
@@ -59,18 +59,18 @@ fn every_shard_serves_its_port_on_any_number_of_cores_and_after_a_restart() {
         command.env("RUST_LOG", log);
         let broker = Broker::start_command(&data_dir, command);
         let last = broker.address.port() + 4;
-        let told = broker.introduction();
+        let banner = broker.banner();
         assert!(
-            told.contains(&format!("{}-{last}", broker.address)),
-            "{told}"
+            banner.contains(&format!("{}-{last}", broker.address)),
+            "{banner}"
         );
-        assert!(told.contains("a port for each shard"), "{told}");
+        assert!(banner.contains("a port for each shard"), "{banner}");
 
         use_every_shard(&broker, run);
 
         let (code, seconds) = broker.stop();
         assert_eq!(code, Some(0));
-        assert!(seconds < END_SECONDS, "{seconds} s");
+        assert!(seconds < SHUTDOWN_SECONDS_MAX, "{seconds} s");
     }
     let log = fs::read_to_string(data_dir.with_extension("log")).expect("a log");
     assert!(
@@ -80,7 +80,7 @@ fn every_shard_serves_its_port_on_any_number_of_cores_and_after_a_restart() {
 }
 
 #[test]
-fn localhost_has_the_same_ports_at_both_families_and_an_advertised_one_counts_on() {
+fn shard_ports_are_consecutive_on_both_ip_families_and_when_advertised() {
     let scratch = Scratch::new("ports-localhost");
     let data_dir = scratch.path("data");
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
@@ -92,30 +92,26 @@ fn localhost_has_the_same_ports_at_both_families_and_an_advertised_one_counts_on
     for (at, address) in listens.iter().enumerate() {
         assert_eq!(address.port(), broker.address.port() + (at % 5) as u16);
         let mut client = Client::try_connect(*address).expect("open");
-        assert_eq!(places(&mut client).len(), 5);
+        assert_eq!(endpoints(&mut client).len(), 5);
     }
     assert_eq!(broker.stop().0, Some(0));
 
     let advertised = [PORTS, &["--advertise", "127.0.0.1:7000"]].concat();
     let command = serve(&data_dir, &advertised);
-    let broker = Broker::start_told(&data_dir, command, |said| {
-        let (_, rest) = said.split_once("listens on")?;
+    let broker = Broker::start_with_parser(&data_dir, command, |output| {
+        let (_, rest) = output.split_once("listens on")?;
         rest.split_once('-')?.0.trim().parse().ok()
     });
-    let ports: Vec<u16> = places(&mut broker.connect())
+    let ports: Vec<u16> = endpoints(&mut broker.connect())
         .iter()
         .map(|one| one.1)
         .collect();
     assert_eq!(ports, [7000, 7001, 7002, 7003, 7004]);
-    assert!(
-        broker
-            .introduction()
-            .contains("clients use  127.0.0.1:7000")
-    );
+    assert!(broker.banner().contains("clients use  127.0.0.1:7000"));
 }
 
 #[test]
-fn a_file_of_either_kind_sets_it() {
+fn the_layout_can_be_set_in_toml_and_in_properties() {
     let scratch = Scratch::new("ports-file");
     for (name, text) in [
         ("broker.toml", "listener-layout = \"ports\"\nshards = 3\n"),
@@ -129,11 +125,11 @@ fn a_file_of_either_kind_sets_it() {
             file.to_str().expect("a name"),
         ];
         let broker = Broker::start(&scratch.path(&format!("{name}-data")), &flags);
-        assert_eq!(places(&mut broker.connect()).len(), 3, "{name}");
+        assert_eq!(endpoints(&mut broker.connect()).len(), 3, "{name}");
     }
 }
 
-/// It ends with `code`, says all of `words`, and has made no data directory.
+/// Checks that `serve` exits with `code`, prints all of `words`, and creates no data directory.
 fn check(at: &str, flags: &[&str], code: i32, words: &[&str]) {
     let scratch = Scratch::new("ports-refused");
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
@@ -141,17 +137,17 @@ fn check(at: &str, flags: &[&str], code: i32, words: &[&str]) {
     command.arg(scratch.path("data")).args(PORTS).args(flags);
     system::die_with_parent(&mut command);
 
-    let (found, said) = refusal(command);
+    let (found, output) = run_failing(command);
 
-    assert_eq!(found, Some(code), "{said}");
+    assert_eq!(found, Some(code), "{output}");
     for word in words {
-        assert!(said.contains(word), "no \"{word}\" in: {said}");
+        assert!(output.contains(word), "no \"{word}\" in: {output}");
     }
     assert!(!scratch.path("data").exists(), "the ports come first");
 }
 
 #[test]
-fn a_taken_port_and_one_beyond_the_last_are_refused_with_what_is_needed() {
+fn a_shard_port_in_use_or_out_of_range_is_rejected_with_advice() {
     let scratch = Scratch::new("ports-taken");
     let other = Broker::start(&scratch.path("data"), PORTS);
     let (first, third) = (other.address, other.address.port() + 2);
@@ -171,7 +167,7 @@ fn a_taken_port_and_one_beyond_the_last_are_refused_with_what_is_needed() {
         &before,
         &[],
         69,
-        &["can not listen on 127.0.0.1:", "5 in a row"],
+        &["cannot listen on 127.0.0.1:", "5 in a row"],
     );
 
     let words = ["5 shards", "65535", "choose 65531"];

@@ -1,4 +1,4 @@
-//! Where a broker can not run it says so in one sentence with the remedy, and touches nothing.
+//! Tests that a broker that cannot start prints one actionable error and changes nothing.
 
 use std::fs;
 use std::net::TcpListener;
@@ -6,22 +6,22 @@ use std::process::Command;
 
 use thalweg::runtime::probe::free_ports;
 
-use super::support::{Broker, Scratch, refusal, serve, system};
+use super::support::{Broker, Scratch, run_failing, serve, system};
 
 const UNAVAILABLE: Option<i32> = Some(69);
 const DATA_DIR: Option<i32> = Some(73);
 const CONFIG: Option<i32> = Some(78);
 
-/// It ends with `code`, and its last line holds every one of `words`.
+/// Checks that the command exits with `code` and that its last line contains all of `words`.
 fn check(command: Command, code: Option<i32>, words: &[&str]) {
-    let (found, said) = refusal(command);
+    let (found, output) = run_failing(command);
 
-    let last = said.lines().last().unwrap_or_default();
-    assert_eq!(found, code, "{said}");
+    let last = output.lines().last().unwrap_or_default();
+    assert_eq!(found, code, "{output}");
     for word in words {
-        assert!(last.contains(word), "no \"{word}\" in: {said}");
+        assert!(last.contains(word), "no \"{word}\" in: {output}");
     }
-    assert!(!said.contains("panicked"), "{said}");
+    assert!(!output.contains("panicked"), "{output}");
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn a_directory_that_another_broker_holds_is_refused_and_the_holder_is_not_distur
 }
 
 #[test]
-fn a_directory_of_kafka_is_refused_and_one_with_a_volumes_marks_is_not() {
+fn a_kafka_data_directory_is_rejected_and_a_fresh_volume_is_not() {
     let scratch = Scratch::new("refuse-kafka");
     let data_dir = scratch.path("data");
     fs::create_dir_all(data_dir.join("lost+found")).expect("a directory");
@@ -86,7 +86,7 @@ fn a_manifest_of_a_newer_format_is_refused_with_both_formats() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_refused_with_the_way_out() {
+fn a_port_in_use_is_rejected_with_advice() {
     let scratch = Scratch::new("refuse-port");
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("bound").to_string();
@@ -110,7 +110,7 @@ fn a_port_that_is_taken_is_refused_with_the_way_out() {
 }
 
 #[test]
-fn a_name_that_is_no_address_is_refused_with_the_flag_that_gives_another() {
+fn an_unresolvable_host_is_rejected_with_the_flag_to_change() {
     let scratch = Scratch::new("refuse-name");
     let data_dir = scratch.path("data");
     for flag in ["--listen", "--metrics"] {
@@ -151,7 +151,7 @@ fn the_port_of_another_broker_is_refused_although_brokers_share_ports_among_core
 }
 
 #[test]
-fn a_flag_that_does_not_exist_and_a_value_that_means_nothing_are_wrong_usage() {
+fn an_unknown_flag_or_invalid_value_is_a_usage_error() {
     let scratch = Scratch::new("refuse-flag");
     let data_dir = scratch.path("data");
     for flags in [
@@ -159,15 +159,15 @@ fn a_flag_that_does_not_exist_and_a_value_that_means_nothing_are_wrong_usage() {
         &["--cores", "0"],
         &["--cores", "many"],
     ] {
-        let (code, said) = refusal(serve(&data_dir, flags));
-        assert_eq!(code, Some(2), "{flags:?}: {said}");
-        assert!(said.contains(flags[0]), "{said}");
+        let (code, output) = run_failing(serve(&data_dir, flags));
+        assert_eq!(code, Some(2), "{flags:?}: {output}");
+        assert!(output.contains(flags[0]), "{output}");
     }
     assert!(!data_dir.exists(), "a wrong flag touches nothing");
 }
 
 #[test]
-fn a_directory_that_can_not_be_made_or_written_is_refused_by_name() {
+fn a_directory_that_cannot_be_created_or_written_is_rejected_by_name() {
     let scratch = Scratch::new("refuse-directory");
     let file = scratch.path("file");
     fs::write(&file, "not a directory").expect("a file");
@@ -199,7 +199,7 @@ fn too_little_locked_memory_is_refused_with_the_limit_to_raise() {
 }
 
 #[test]
-fn a_container_that_refuses_the_driver_that_was_asked_for_is_named_with_the_way_out() {
+fn requiring_io_uring_where_it_is_blocked_fails_with_advice() {
     let scratch = Scratch::new("refuse-uring");
     for (errno, words) in [
         (libc::EPERM, &["io_uring is refused", "seccomp"][..]),
@@ -214,14 +214,14 @@ fn a_container_that_refuses_the_driver_that_was_asked_for_is_named_with_the_way_
     }
 }
 
-/// `N` addresses on this machine whose ports are free.
+/// Returns `N` loopback addresses with free ports.
 fn free<const N: usize>() -> [String; N] {
     let free = free_ports(N).expect("they are free");
     std::array::from_fn(|place| format!("127.0.0.1:{}", free[place].port()))
 }
 
 #[test]
-fn a_node_with_data_that_is_given_another_number_is_told_its_place_in_the_list() {
+fn a_node_id_mismatch_is_reported_with_the_nodes_position_in_the_peer_list() {
     let scratch = Scratch::new("refuse-number");
     let data_dir = scratch.path("data");
     let broker = Broker::start(&data_dir, &["--cores", "1", "--allow-buffered"]);
@@ -229,14 +229,14 @@ fn a_node_with_data_that_is_given_another_number_is_told_its_place_in_the_list()
     let secret = scratch.path("secret").display().to_string();
     fs::write(&secret, "a secret").expect("a file");
     let [first, second, third] = free();
-    let place = "put it at place 1 of --peers";
+    let place = "put it at position 1 of --peers";
 
     let list = format!("{first},{second},{third}");
     let command = serve(&data_dir, &["--node-id", "3", "--peers", &list]);
     let words = ["belongs to node 1, and node.id is 3", "--node-id 1", place];
     check(command, DATA_DIR, &words);
 
-    // No machine has this address, and the node ends before it dials.
+    // No machine has this address, and the node exits before it connects to peers.
     let list = format!("203.0.113.1:9192,{second},{third}");
     let command = serve(
         &data_dir,
@@ -255,7 +255,7 @@ fn an_address_that_the_list_of_nodes_has_in_two_spellings_is_refused() {
 
     let command = serve(&data_dir, &["--node-id", "1", "--peers", &list]);
 
-    check(command, Some(2), &["is there twice", &name, &address]);
+    check(command, Some(2), &["is listed twice", &name, &address]);
     assert!(!data_dir.exists(), "nothing was touched");
 }
 

@@ -1,5 +1,5 @@
-//! Retention by time leaves what has just come, however old it says it is: a user copies last
-//! month's records, and their consumers come a little later.
+//! Tests that time-based retention spares newly appended records with old timestamps, as when last
+//! month's data is copied and consumed shortly afterwards.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ fn old_records_that_are_copied_stay_for_the_interval_and_a_reader_gets_them() {
     client.create_topic("copied", 1);
     let old = BatchBuilder::new().value(now() - MONTH_MS, b"of last month");
 
-    let began = Instant::now();
+    let started = Instant::now();
     assert_eq!(client.produce("copied", 0, Some(old.build())), (0, 0));
     let mut read = 0;
     wait_for("the deletion", || {
@@ -28,7 +28,7 @@ fn old_records_that_are_copied_stay_for_the_interval_and_a_reader_gets_them() {
         (client.list_offset("copied", 0, -2) == (0, 1)).then_some(())
     });
 
-    let stayed = began.elapsed();
+    let stayed = started.elapsed();
     assert!(stayed >= INTERVAL, "deleted after {stayed:?}");
     assert!(read > 0, "nobody could read it");
 }

@@ -1,4 +1,4 @@
-//! How much of a disk a data directory takes, and that it opens whatever it was made for.
+//! Tests that a data directory keeps its segment size and opens with or without `--dev`.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use super::support::{Broker, Client, Scratch, batch_of};
 
 const MIB: u64 = 1 << 20;
 
-/// The sizes of the segment files of the only shard.
+/// Returns the sizes of the only shard's segment files.
 fn segments(data_dir: &Path) -> Vec<u64> {
     let files = fs::read_dir(data_dir.join("shard-0")).expect("a shard");
     let sizes = files.map(|file| file.expect("a file").metadata().expect("a size").len());
@@ -22,7 +22,8 @@ fn fill(client: &mut Client, batches: usize) {
     }
 }
 
-/// Makes a directory with one set of flags, then goes on in it with another, and with the first.
+/// Runs a broker on one directory with the first, second and first set of flags, and checks that
+/// segments keep their `size`.
 fn check(name: &str, flags: [&[&str]; 2], size: u64) {
     let scratch = Scratch::new(name);
     let data_dir = scratch.path("data");
@@ -38,7 +39,7 @@ fn check(name: &str, flags: [&[&str]; 2], size: u64) {
         fill(&mut client, 20);
         end += 20;
         assert_eq!(broker.stop().0, Some(0));
-        assert!(!broker_spoke_of_recovery(&data_dir));
+        assert!(!logged_recovery(&data_dir));
         let sizes = segments(&data_dir);
         assert!(
             sizes.iter().all(|found| *found == size),
@@ -47,7 +48,7 @@ fn check(name: &str, flags: [&[&str]; 2], size: u64) {
     }
 }
 
-fn broker_spoke_of_recovery(data_dir: &Path) -> bool {
+fn logged_recovery(data_dir: &Path) -> bool {
     let log = fs::read_to_string(data_dir.with_extension("log")).expect("a log");
     log.contains("recover")
 }

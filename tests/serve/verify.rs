@@ -10,26 +10,26 @@ use serde_json::{Value, json};
 use super::cluster::Nodes;
 use super::support::{Client, batch_of, wait_for};
 
-/// The generator polynomial of CRC-32C. Adding it to any bytes leaves their checksum as it is.
+/// The generator polynomial of CRC-32C. XORing it into any bytes leaves their checksum unchanged.
 const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
 
 fn cluster(name: &str, topics: &[&str]) -> Nodes {
     let nodes = Nodes::start(name);
-    nodes.await_whole();
+    nodes.await_healthy();
     for topic in topics {
-        let created = nodes.try_to(&format!("topic create {topic}"), "");
+        let created = nodes.try_run(&format!("topic create {topic}"), "");
         created.expect("the topic is created");
     }
-    nodes.await_whole();
+    nodes.await_healthy();
     nodes
 }
 
 fn produce(nodes: &Nodes, arguments: &str, lines: &str) {
-    let produced = nodes.try_to(&format!("produce {arguments}"), lines);
+    let produced = nodes.try_run(&format!("produce {arguments}"), lines);
     produced.expect("the records are acknowledged");
 }
 
-/// The exit code and the output.
+/// Runs `cluster verify` and returns its exit code and output.
 fn verify(nodes: &Nodes, flags: &[&str]) -> (i32, String) {
     let servers = nodes.ports[0].map(|port| format!("127.0.0.1:{port}"));
     let output = Command::new(env!("CARGO_BIN_EXE_thalweg"))
@@ -52,14 +52,14 @@ fn verify_json(nodes: &Nodes, flags: &[&str]) -> (i32, Value) {
     (code, report.unwrap_or_else(|_| panic!("no JSON: {text}")))
 }
 
-/// Waits until a run has read every replica: leaders may still be moving.
+/// Retries `cluster verify` until it has read every replica, since leaders may still be moving.
 fn complete_report(nodes: &Nodes, flags: &[&str]) -> (i32, Value) {
     wait_for("a complete run", || {
         Some(verify_json(nodes, flags)).filter(|(code, _)| *code != 75)
     })
 }
 
-/// Adds `mask` to the record with this value, on the disk of a stopped node.
+/// XORs `mask` into the record with this value, on the disk of a stopped node.
 fn alter(nodes: &Nodes, node: usize, value: &str, mask: &[u8]) {
     let shards = std::fs::read_dir(nodes.data(node)).expect("a directory");
     let files = shards.flat_map(|it| std::fs::read_dir(it.expect("an entry").path()));
@@ -94,8 +94,8 @@ fn a_replica_that_differs_is_named_and_one_that_is_down_has_another_exit_code() 
     assert_eq!(report["not_compared"][0]["nodes"], json!([3000]));
 
     alter(&nodes, 2, "second-record", &POLYNOMIAL);
-    nodes.begin(2);
-    nodes.await_whole();
+    nodes.start_node(2);
+    nodes.await_healthy();
 
     let (code, report) = complete_report(&nodes, &[]);
     let fault = json!({
@@ -115,17 +115,17 @@ fn a_replica_that_differs_is_named_and_one_that_is_down_has_another_exit_code() 
 #[test]
 fn a_node_that_came_back_with_too_few_shards_says_which_replicas_it_lacks() {
     let mut nodes = Nodes::down("verify-shards");
-    (0..3).for_each(|node| nodes.begin_with_peers(node, &["--shards", "2"]));
-    nodes.await_whole();
-    let created = nodes.try_to("topic create orders --partitions 6", "");
+    (0..3).for_each(|node| nodes.start_with_peers(node, &["--shards", "2"]));
+    nodes.await_healthy();
+    let created = nodes.try_run("topic create orders --partitions 6", "");
     created.expect("the topic is created");
-    nodes.await_whole();
+    nodes.await_healthy();
     for partition in 0..6 {
         produce(&nodes, &format!("orders --partition {partition}"), "one\n");
     }
     nodes.kill(2);
     std::fs::remove_dir_all(nodes.data(2)).expect("it is ours");
-    nodes.begin_with_peers(2, &["--shards", "1"]);
+    nodes.start_with_peers(2, &["--shards", "1"]);
     wait_for("the node is back", || {
         let status = nodes.run("cluster status", "")?;
         status.contains("Node 3 has fewer than").then_some(())
@@ -135,18 +135,18 @@ fn a_node_that_came_back_with_too_few_shards_says_which_replicas_it_lacks() {
 
     assert_eq!(code, 75, "{text}");
     assert!(text.contains("no such replica"), "{text}");
-    assert!(!text.contains("no answer"), "{text}");
+    assert!(!text.contains("no response"), "{text}");
 }
 
 #[test]
 fn damage_that_no_other_replica_can_repair_is_named_with_its_offsets() {
     let mut nodes = cluster("verify-damage", &[]);
-    let created = nodes.try_to(
+    let created = nodes.try_run(
         "topic create lone --partitions 1 --replication-factor 1",
         "",
     );
     created.expect("the topic is created");
-    let described = nodes.try_to("cluster status --output json", "");
+    let described = nodes.try_run("cluster status --output json", "");
     let status: Value = serde_json::from_str(&described.expect("a status")).expect("JSON");
     let mut all = status["nodes"].as_array().expect("a list").iter();
     let node = all.position(|it| it["replicas"] == 1).expect("one has it");
@@ -160,7 +160,7 @@ fn damage_that_no_other_replica_can_repair_is_named_with_its_offsets() {
 
     nodes.stop(node);
     alter(&nodes, node, "second-record", &[1]);
-    nodes.begin(node);
+    nodes.start_node(node);
 
     let (code, report) = complete_report(&nodes, &[]);
     let fault = json!({
@@ -184,7 +184,7 @@ fn writes_retention_and_compaction_raise_no_alarm_and_the_rate_is_kept() {
     let lines = (0..300).map(|number| format!("key{}:{number}\n", number % 7));
     let lines: String = lines.collect();
     (0..10).for_each(|_| produce(&nodes, "still", &lines));
-    let consumed = nodes.try_to("consume still --group g --from-beginning --until-end", "");
+    let consumed = nodes.try_run("consume still --group g --from-beginning --until-end", "");
     consumed.expect("offsets are committed");
     let first_of = |topic: &str| {
         let read = nodes.run(&format!("consume {topic} --from-beginning --until-end"), "");
@@ -195,10 +195,10 @@ fn writes_retention_and_compaction_raise_no_alarm_and_the_rate_is_kept() {
 
     let is_done = AtomicBool::new(false);
     let reports = std::thread::scope(|scope| {
-        let began = Instant::now();
+        let started = Instant::now();
         let (nodes, lines, is_done) = (&nodes, &lines, &is_done);
         scope.spawn(move || {
-            while !is_done.load(Ordering::Relaxed) && began.elapsed() < super::support::PATIENCE {
+            while !is_done.load(Ordering::Relaxed) && started.elapsed() < super::support::TIMEOUT {
                 produce(nodes, "latest --key-separator :", lines);
                 produce(nodes, "brief", lines);
             }
@@ -217,10 +217,10 @@ fn writes_retention_and_compaction_raise_no_alarm_and_the_rate_is_kept() {
         assert_eq!(*code, 0, "{report}");
         assert!(report["partitions"].as_u64() > Some(5), "{report}");
     }
-    let began = Instant::now();
+    let started = Instant::now();
     let (_, report) = complete_report(&nodes, &["--topic", "still", "--rate", "100KiB"]);
     let bytes = report["bytes_read"].as_f64().expect("a number");
     // Nothing waits after the last fetch, which takes at most a tenth of the rate.
     assert!(bytes > 100_000.0, "{report}");
-    assert!(began.elapsed().as_secs_f64() >= bytes / 102_400.0 - 0.1);
+    assert!(started.elapsed().as_secs_f64() >= bytes / 102_400.0 - 0.1);
 }

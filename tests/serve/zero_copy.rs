@@ -7,16 +7,16 @@ use thalweg::runtime::probe::free_ports;
 use thalweg::runtime::real::Driver;
 
 use super::cluster::Nodes;
-use super::support::client::{Heard, fetch_request};
+use super::support::client::{Received, fetch_request};
 use super::support::http::get;
 use super::support::{Broker, Scratch, batch_of, skip, wait_for};
 
 const FORCED: [&str; 2] = ["--override", "zero.copy.send=on"];
-/// On loopback this counts every byte of a zero-copy send.
+/// The metric for zero-copy sends that the kernel copied, which on loopback is all of them.
 const FALLBACK: &str = "thalweg_send_fallback_bytes_total";
 
-/// Waits until a metric, summed over all shards of these nodes, is at least `least`.
-fn await_metric(nodes: &[SocketAddr], name: &str, least: u64) {
+/// Waits until a metric, summed over all shards of `nodes`, is at least `min`.
+fn await_metric(nodes: &[SocketAddr], name: &str, min: u64) {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
     let version = release
         .split(['.', '-'])
@@ -34,7 +34,7 @@ fn await_metric(nodes: &[SocketAddr], name: &str, least: u64) {
                 sum += line.rsplit(' ').next()?.parse::<u64>().expect("a number");
             }
         }
-        (sum >= least).then_some(())
+        (sum >= min).then_some(())
     });
 }
 
@@ -60,7 +60,7 @@ fn a_broker_stops_while_the_kernel_holds_a_fetch_response_which_then_arrives_who
 
     assert_eq!(broker.stop().0, Some(0));
 
-    let Heard::Frame(response) = stalled.hear() else {
+    let Received::Frame(response) = stalled.receive() else {
         panic!("the response was cut off")
     };
     // The record ends with its count of headers.
@@ -70,16 +70,16 @@ fn a_broker_stops_while_the_kernel_holds_a_fetch_response_which_then_arrives_who
 #[test]
 fn records_that_were_replicated_by_zero_copy_sends_survive_their_leader() {
     let mut nodes = Nodes::down("zero-copy-cluster");
-    (0..3).for_each(|node| nodes.begin_with_peers(node, &FORCED));
+    (0..3).for_each(|node| nodes.start_with_peers(node, &FORCED));
     wait_for("the cluster", || {
         nodes.run("topic create orders --partitions 3", "")
     });
-    nodes.await_whole();
+    nodes.await_healthy();
     let line = |number: u32| number.to_string().repeat(50_000) + "\n";
     let lines: String = (10..40).map(line).collect();
 
     nodes
-        .try_to("produce orders", &lines)
+        .try_run("produce orders", &lines)
         .expect("acknowledged");
 
     let metrics = nodes.ports[2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));

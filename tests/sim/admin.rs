@@ -1,4 +1,4 @@
-//! Creates topics, deletes some, and looks whether the metadata keeps its word.
+//! A simulated admin client that creates and deletes topics and checks Metadata for consistency.
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -11,85 +11,85 @@ use thalweg::base::random::Random;
 use thalweg::wire::{ErrorCode, client};
 
 use super::broker::World;
-use super::harm::Claim;
+use super::connection::Connection;
+use super::damage::Anomaly;
 use super::history::{History, Topic, TopicState};
-use super::line::Line;
 use super::producer::error_name;
 
 #[derive(Debug)]
-pub enum Asked {
+pub enum Pending {
     Create(usize),
     Delete(usize),
-    /// With the states of the topics when it was asked.
+    /// A Metadata request, with the topic states at the time it was sent.
     Metadata(Vec<TopicState>),
 }
 
 #[derive(Debug)]
 pub struct Admin {
-    pub line: Line<Asked>,
+    pub conn: Connection<Pending>,
     random: Random,
     topics_max: usize,
     partitions_max: u64,
-    /// Creates and deletes nothing more, only confirms.
+    /// Whether the client has stopped starting new creations and deletions.
     pub winding_down: bool,
-    /// Metadata replies that were checked since the winding down began.
-    pub looks: u64,
+    /// The number of Metadata responses checked since `winding_down` was set.
+    pub checks: u64,
 }
 
 impl Admin {
     pub fn new(seed: u64, topics_max: usize, partitions_max: u64) -> Self {
         Self {
-            line: Line::new("admin".into()),
+            conn: Connection::new("admin".into()),
             random: Random::with_seed(seed),
             topics_max,
             partitions_max,
             winding_down: false,
-            looks: 0,
+            checks: 0,
         }
     }
 
     pub fn act(&mut self, world: &mut World, history: &mut History) {
-        if !self.line.connect(world) || !self.line.flight.is_empty() {
+        if !self.conn.connect(world) || !self.conn.in_flight.is_empty() {
             return;
         }
-        let wanted = |topic: &Topic| topic.state == TopicState::Wanted;
+        let wanted = |topic: &Topic| topic.state == TopicState::Creating;
         if let Some(index) = history.topics.iter().position(wanted) {
             self.create(index, world, history);
             return;
         }
-        let doomed = |topic: &Topic| topic.state == TopicState::Doomed;
-        if let Some(index) = history.topics.iter().position(doomed) {
+        let deleting = |topic: &Topic| topic.state == TopicState::Deleting;
+        if let Some(index) = history.topics.iter().position(deleting) {
             self.delete(index, world, history);
             return;
         }
         let lacks_id = |topic: &Topic| topic.id.is_none();
         if history.topics.iter().any(lacks_id) {
-            self.look(world, history);
+            self.request_metadata(world, history);
             return;
         }
         let grows = history.topics.len() < self.topics_max && !self.winding_down;
         match self.random.below(20) {
-            0..8 if grows => self.want_topic(history),
-            8 if history.topics.len() > 2 && !self.winding_down => self.doom(history),
-            _ => self.look(world, history),
+            0..8 if grows => self.plan_creation(history),
+            8 if history.topics.len() > 2 && !self.winding_down => self.plan_deletion(history),
+            _ => self.request_metadata(world, history),
         }
     }
 
-    fn want_topic(&mut self, history: &mut History) {
+    fn plan_creation(&mut self, history: &mut History) {
         history.topics.push(Topic {
             name: format!("topic-{}", history.topics.len()),
             id: None,
             partitions: 1 + self.random.below(self.partitions_max) as i32,
-            state: TopicState::Wanted,
+            state: TopicState::Creating,
             relaxed: self.random.one_in(3),
         });
     }
 
-    fn doom(&mut self, history: &mut History) {
-        // The first two stay, so that there is always something to do.
+    fn plan_deletion(&mut self, history: &mut History) {
+        // The first two topics are never deleted, so that clients always have work.
         let last = history.topics.last_mut().expect("there are some");
         if last.state == TopicState::Created {
-            last.state = TopicState::Doomed;
+            last.state = TopicState::Deleting;
             history.tally.hit("client: topic deleted");
         }
     }
@@ -106,8 +106,8 @@ impl Admin {
             .with_topics(vec![wanted])
             .with_timeout_ms(5_000);
         let version = 2 + self.random.below(6) as i16;
-        let asked = Asked::Create(index);
-        self.line.call(world, history, &request, version, asked);
+        let pending = Pending::Create(index);
+        self.conn.call(world, history, &request, version, pending);
     }
 
     fn delete(&mut self, index: usize, world: &mut World, history: &mut History) {
@@ -125,43 +125,43 @@ impl Admin {
         } else {
             request.with_topic_names(vec![name])
         };
-        let asked = Asked::Delete(index);
-        self.line.call(world, history, &request, version, asked);
+        let pending = Pending::Delete(index);
+        self.conn.call(world, history, &request, version, pending);
     }
 
-    fn look(&mut self, world: &mut World, history: &mut History) {
+    fn request_metadata(&mut self, world: &mut World, history: &mut History) {
         // From version 10 on, topics have ids.
         let version = 10 + self.random.below(4) as i16;
         let states = history.topics.iter().map(|topic| topic.state).collect();
         let request = MetadataRequest::default()
             .with_topics(None)
             .with_allow_auto_topic_creation(false);
-        let asked = Asked::Metadata(states);
-        self.line.call(world, history, &request, version, asked);
+        let pending = Pending::Metadata(states);
+        self.conn.call(world, history, &request, version, pending);
     }
 
     pub fn readable(&mut self, world: &mut World, history: &mut History) {
-        for (call, frame) in self.line.replies(world, history) {
-            let taken = match call.what {
-                Asked::Create(index) => take_created(call.version, index, frame, history),
-                Asked::Delete(index) => take_deleted(call.version, index, frame, history),
-                Asked::Metadata(states) => {
-                    self.looks += u64::from(self.winding_down);
-                    take_metadata(call.version, &states, frame, history)
+        for (call, frame) in self.conn.replies(world, history) {
+            let result = match call.what {
+                Pending::Create(index) => on_created(call.version, index, frame, history),
+                Pending::Delete(index) => on_deleted(call.version, index, frame, history),
+                Pending::Metadata(states) => {
+                    self.checks += u64::from(self.winding_down);
+                    on_metadata(call.version, &states, frame, history)
                 }
             };
-            if let Err(what) = taken {
+            if let Err(what) = result {
                 history.violate(what);
             }
         }
     }
 
     pub fn closed(&mut self, world: &mut World) {
-        self.line.lose(world);
+        self.conn.close(world);
     }
 }
 
-/// Either of the two that make a topic relaxed.
+/// Returns one of the two configs that relax durability, or none if `relaxed` is false.
 fn relaxed_configs(index: usize, relaxed: bool) -> Vec<CreatableTopicConfig> {
     let (name, value) = match index % 2 {
         0 => ("flush.messages", "50"),
@@ -173,7 +173,7 @@ fn relaxed_configs(index: usize, relaxed: bool) -> Vec<CreatableTopicConfig> {
     relaxed.then_some(config).into_iter().collect()
 }
 
-fn take_created(
+fn on_created(
     version: i16,
     index: usize,
     frame: Bytes,
@@ -191,7 +191,7 @@ fn take_created(
             }
             history.tally.hit("client: topic created");
         }
-        // An earlier request, whose reply was lost, had made it.
+        // An earlier request created the topic, but its response was lost.
         Some(ErrorCode::TopicAlreadyExists) => topic.state = TopicState::Created,
         Some(code) if code.is_retriable() => history.tally.hit(code.name()),
         _ => {
@@ -202,7 +202,7 @@ fn take_created(
     Ok(())
 }
 
-fn take_deleted(
+fn on_deleted(
     version: i16,
     index: usize,
     frame: Bytes,
@@ -216,7 +216,7 @@ fn take_deleted(
         .ok_or("DeleteTopics answers nothing")?;
     let topic = &mut history.topics[index];
     match ErrorCode::from_i16(result.error_code) {
-        // Unknown: an earlier request, whose reply was lost, had deleted it.
+        // An unknown topic was deleted by an earlier request whose response was lost.
         Some(ErrorCode::None | ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
             topic.state = TopicState::Deleted
         }
@@ -229,9 +229,9 @@ fn take_deleted(
     Ok(())
 }
 
-/// What was created before the question is there, with its id and its partitions; what was
-/// deleted before it is not.
-fn take_metadata(
+/// Checks that topics created before the request are listed with the right id and partition count,
+/// and that topics deleted before it are not listed.
+fn on_metadata(
     version: i16,
     states: &[TopicState],
     frame: Bytes,
@@ -242,7 +242,7 @@ fn take_metadata(
     for (index, state) in states.iter().enumerate() {
         let known = &mut history.topics[index];
         let name = &known.name;
-        let claim = Claim::Topic(index);
+        let claim = Anomaly::Topic(index);
         let found = reply.topics.iter().find(|topic| {
             topic
                 .name
@@ -252,21 +252,21 @@ fn take_metadata(
         match (state, found) {
             (TopicState::Created, None) if known.state == TopicState::Created => {
                 let what = format!("{name} was created and is not listed");
-                history.claim(claim, what);
+                history.report_anomaly(claim, what);
             }
             (TopicState::Deleted, Some(_)) => {
                 let what = format!("{name} was deleted and is listed");
-                history.claim(claim, what);
+                history.report_anomaly(claim, what);
             }
             (TopicState::Created, Some(found)) => {
                 let id = *known.id.get_or_insert(found.topic_id);
                 let (count, wanted) = (found.partitions.len(), known.partitions as usize);
                 if id != found.topic_id {
                     let what = format!("{name} had the id {id}, now {}", found.topic_id);
-                    history.claim(claim, what);
+                    history.report_anomaly(claim, what);
                 } else if count != wanted {
                     let what = format!("{name} has {count} of {wanted} partitions");
-                    history.claim(claim, what);
+                    history.report_anomaly(claim, what);
                 }
             }
             _ => {}

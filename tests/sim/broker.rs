@@ -7,10 +7,11 @@ use thalweg::shard::{Addresses, Shard, ShardConfig, ShardError};
 
 pub type World = sim::World<Shard>;
 
-/// Why the process is not up.
+/// The reason the simulated broker failed to boot.
 pub type Failure = sim::BootFailure<ShardError>;
 
-/// Journals small enough that a few seconds of a simulated world fill, seal and clean segments.
+/// Returns journal settings small enough to fill, seal and clean segments in a few simulated
+/// seconds.
 pub fn journal(segment: ByteCount, cache: ByteCount) -> Settings {
     Settings {
         segment_bytes: segment,

@@ -1,30 +1,29 @@
-//! What happens to the process, its machine and its clients, and how the process comes back.
+//! Injects faults into the process, its machine and its clients, and restarts the process.
 
 use thalweg::base::{ShardId, Span};
 use thalweg::runtime::sim::SocketId;
 
-use super::harm::Claim;
-use super::run::{HARM, Hide, RESTART, Run};
+use super::damage::Anomaly;
+use super::run::{DAMAGE, Hide, RESTART, Run};
 use super::swarm::Chaos;
 
-/// Within 5 s of its acknowledgement a relaxed record is flushed if the device works: one second by
-/// rule, a pause of the process, and a slow flush.
+/// The time within which a working device flushes an acknowledged relaxed record: the one-second
+/// limit, plus a process pause and a slow flush.
 const RELAXED_FLUSHED_WITHIN: Span = Span::seconds(5);
 
-/// How many bits are turned without telling the judge. Most of them are in bytes that no client
-/// knows.
-const UNSEEN_BITS: u64 = 40;
+/// The number of bits flipped without informing the checker. Most hit bytes that no client reads.
+const HIDDEN_BIT_FLIPS: u64 = 40;
 
 impl Run {
     pub(super) fn sockets(&self) -> Vec<SocketId> {
-        let producers = self.producers.iter().filter_map(|p| p.line.socket);
-        let readers = self.readers.iter().filter_map(|r| r.line.socket);
+        let producers = self.producers.iter().filter_map(|p| p.conn.socket);
+        let readers = self.readers.iter().filter_map(|r| r.conn.socket);
         producers.chain(readers).collect()
     }
 
     fn all_sockets(&self) -> Vec<SocketId> {
         let mut sockets = self.sockets();
-        sockets.extend(self.admin.line.socket);
+        sockets.extend(self.admin.conn.socket);
         sockets
     }
 
@@ -34,38 +33,38 @@ impl Run {
         sockets.get(pick).copied()
     }
 
-    /// The process ends, or has ended: replies that were on their way may not arrive.
+    /// Marks all connections as disturbed, because in-flight responses may be lost.
     pub(super) fn disturb_all(&mut self) {
         for socket in self.all_sockets() {
             self.disturb(socket);
         }
     }
 
-    /// From now on this connection may owe its client something.
+    /// Marks a connection as disturbed, so that a missing response on it is not a violation.
     fn disturb(&mut self, socket: SocketId) {
-        self.admin.line.disturbed |= self.admin.line.socket == Some(socket);
+        self.admin.conn.disturbed |= self.admin.conn.socket == Some(socket);
         for producer in &mut self.producers {
-            producer.line.disturbed |= producer.line.socket == Some(socket);
+            producer.conn.disturbed |= producer.conn.socket == Some(socket);
         }
         for reader in &mut self.readers {
-            reader.line.disturbed |= reader.line.socket == Some(socket);
+            reader.conn.disturbed |= reader.conn.socket == Some(socket);
         }
     }
 
-    /// The process pauses, and no client is answered meanwhile.
+    /// Pauses the process and extends the clients' response deadlines.
     fn pause(&mut self, span: Span) {
         self.world.pause(span);
         let until = self.world.now() + span;
-        self.admin.line.wait_until(until);
+        self.admin.conn.wait_until(until);
         for producer in &mut self.producers {
-            producer.line.wait_until(until);
+            producer.conn.wait_until(until);
         }
         for reader in &mut self.readers {
-            reader.line.wait_until(until);
+            reader.conn.wait_until(until);
         }
     }
 
-    pub(super) fn befall(&mut self, chaos: Chaos) {
+    pub(super) fn inject(&mut self, chaos: Chaos) {
         if self.healed {
             return;
         }
@@ -101,45 +100,46 @@ impl Run {
                     self.world.finish_sending(socket);
                 }
             }
-            Chaos::Harm { .. } => {
+            Chaos::Damage { .. } => {
                 self.silent = true;
                 let later = self.world.now() + Span::millis(1_500);
-                self.world.at(later, HARM);
+                self.world.at(later, DAMAGE);
             }
         }
     }
 
-    /// By now everything is flushed and sealed, so that harm can not look like a torn tail.
-    pub(super) fn harm_now(&mut self) {
+    /// Damages a random shard's disk and kills the process. Everything is flushed and sealed by
+    /// now, so the damage cannot look like a torn tail.
+    pub(super) fn damage_disk(&mut self) {
         self.silent = false;
         if self.healed || !self.world.is_up() {
             return;
         }
         let shard = ShardId(self.random.below(u64::from(self.swarm.shards)) as u16);
-        let spoil = self.random.one_in(2);
+        let bad_sector = self.random.one_in(2);
         let disk = self.world.disk(shard);
-        let place = if spoil { disk.spoil() } else { disk.rot() };
-        if place.is_some() {
-            self.harm_unseen(shard);
+        let location = if bad_sector { disk.spoil() } else { disk.rot() };
+        if location.is_some() {
+            self.add_hidden_damage(shard);
         }
         self.crash(false);
     }
 
-    /// More harm, which the judge does not hear of.
-    fn harm_unseen(&mut self, seen: ShardId) {
-        // Shard 0 last: it has the metadata, too.
+    /// Adds damage that the checker does not know about, if the test requests it.
+    fn add_hidden_damage(&mut self, seen: ShardId) {
+        // Try shard 0 last, because it also stores the metadata.
         let mut shards = (0..self.swarm.shards).rev().map(ShardId);
         let shard = match self.hide {
             None => None,
             Some(Hide::OnTheSameShard) => Some(seen),
             Some(Hide::OnAHealthyShard) => {
-                shards.find(|shard| !self.world.disk(*shard).is_harmed())
+                shards.find(|shard| !self.world.disk(*shard).is_corrupted())
             }
         };
         let Some(shard) = shard else { return };
         let disk = self.world.disk(shard);
-        for _ in 0..UNSEEN_BITS {
-            let number = disk.harms().len();
+        for _ in 0..HIDDEN_BIT_FLIPS {
+            let number = disk.corruptions().len();
             if disk.rot().is_some() {
                 self.hidden.push((shard, number));
             }
@@ -157,16 +157,16 @@ impl Run {
 
     pub(super) fn crash_now(&mut self, power: bool) {
         self.disturb_all();
-        self.look_for_harm();
+        self.update_damage();
         self.world.crash(power);
-        self.explained.crashed(&mut self.world);
-        // A flush that failed has lost what it should have kept.
+        self.damage.crashed(&mut self.world);
+        // A failed flush loses unflushed data, as a power cut does.
         if power || self.swarm.disk.flush_error > 0 {
             self.excuse_relaxed();
         }
     }
 
-    /// The power failed: acknowledged records of relaxed topics may be gone.
+    /// Allows relaxed topics to have lost recently acknowledged records, as after a power cut.
     fn excuse_relaxed(&mut self) {
         for socket in self.all_sockets() {
             self.closed(socket);
@@ -187,15 +187,16 @@ impl Run {
     pub(super) fn stopped(&mut self, code: u8) {
         let wanted = std::mem::take(&mut self.stopping);
         self.disturb_all();
-        self.look_for_harm();
-        self.explained.crashed(&mut self.world);
+        self.update_damage();
+        self.damage.crashed(&mut self.world);
         match code {
             0 if wanted => self.history.tally.hit("process: clean stop"),
             74 => {
                 self.history.tally.hit("process: ended with 74");
-                if self.explained.explains(Claim::Metadata) {
+                if self.damage.explains(Anomaly::Metadata) {
                     let what = "the process ends: the metadata may lack topics that have records";
-                    self.history.claim(Claim::Metadata, what.to_owned());
+                    self.history
+                        .report_anomaly(Anomaly::Metadata, what.to_owned());
                 }
                 if self.swarm.disk.flush_error > 0 {
                     self.excuse_relaxed();

@@ -1,47 +1,47 @@
-//! What must not happen, judged over a whole run.
+//! Invariants that are checked over the history of a whole run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg::base::Ticks;
 
-use super::harm::{Claim, Explained};
+use super::damage::{Anomaly, KnownDamage};
 use super::history::{History, Outcome, Tp};
 use super::value::ValueId;
 
-/// Judges the history after everything was read back: `ends` are the partitions' ends, `start`s
-/// are 0 everywhere, for nothing expires in these runs. Ranges in `harmed` could not be read, and
-/// the broker said so; that is allowed only for records whose own bytes were harmed.
-pub fn judge(
+/// Checks the history after the final read. `ends` holds the log end offsets; all logs start at 0,
+/// since nothing expires. `gaps` holds the ranges for which the broker returned errors, which is
+/// allowed only for records whose bytes were damaged.
+pub fn check(
     history: &mut History,
     ends: &BTreeMap<Tp, i64>,
-    harmed: &Harmed,
-    explained: &Explained,
+    gaps: &GapRanges,
+    damage: &KnownDamage,
 ) {
     let mut found = Vec::new();
     let mut claims = Vec::new();
     let empty = BTreeMap::new();
     for (tp, end) in ends {
         let seen = history.seen.get(tp).unwrap_or(&empty);
-        holes(*tp, *end, seen, harmed, &mut found);
+        holes(*tp, *end, seen, gaps, &mut found);
         past_end(*tp, *end, seen, &mut claims);
-        twice(*tp, seen, &mut claims);
+        duplicates(*tp, seen, &mut claims);
         producer_order(*tp, seen, history, &mut found);
         real_time_order(*tp, seen, history, &mut found);
     }
-    unreadable(history, harmed, explained, &mut found);
-    lost(history, ends, harmed, &mut claims);
+    unreadable(history, gaps, damage, &mut found);
+    lost(history, ends, gaps, &mut claims);
     found.into_iter().for_each(|what| history.violate(what));
     let claims = claims.into_iter();
-    claims.for_each(|(claim, what)| history.claim(claim, what));
+    claims.for_each(|(claim, what)| history.report_anomaly(claim, what));
 }
 
-/// Ranges of offsets by their first, with their ends.
-pub type Harmed = BTreeMap<(Tp, i64), i64>;
+/// Unreadable offset ranges, as a map from (partition, first offset) to end offset.
+pub type GapRanges = BTreeMap<(Tp, i64), i64>;
 
-/// Where the harmed ranges that cover `offset` end, if any do.
-fn harmed_to(harmed: &Harmed, tp: Tp, mut offset: i64) -> Option<i64> {
+/// Returns the end of the contiguous unreadable ranges that cover `offset`, if any.
+fn gap_end(gaps: &GapRanges, tp: Tp, mut offset: i64) -> Option<i64> {
     let mut reached = None;
-    while let Some((_, end)) = harmed
+    while let Some((_, end)) = gaps
         .range((tp, 0)..=(tp, offset))
         .next_back()
         .filter(|(_, end)| **end > offset)
@@ -56,13 +56,13 @@ fn holes(
     tp: Tp,
     end: i64,
     seen: &BTreeMap<i64, ValueId>,
-    harmed: &Harmed,
+    gaps: &GapRanges,
     found: &mut Vec<String>,
 ) {
-    let mut offset = harmed_to(harmed, tp, 0).unwrap_or(0);
+    let mut offset = gap_end(gaps, tp, 0).unwrap_or(0);
     while seen.contains_key(&offset) {
         offset += 1;
-        offset = harmed_to(harmed, tp, offset).unwrap_or(offset);
+        offset = gap_end(gaps, tp, offset).unwrap_or(offset);
     }
     if offset < end {
         found.push(format!(
@@ -71,22 +71,22 @@ fn holes(
     }
 }
 
-type Claims = Vec<(Claim, String)>;
+type Claims = Vec<(Anomaly, String)>;
 
 fn past_end(tp: Tp, end: i64, seen: &BTreeMap<i64, ValueId>, claims: &mut Claims) {
     if let Some((offset, id)) = seen.range(end..).next() {
         let what = format!("{id:?} was read at {tp:?} {offset}, now past the end {end}");
-        claims.push((Claim::Freed(tp, *offset), what));
+        claims.push((Anomaly::Truncated(tp, *offset), what));
     }
 }
 
-/// Only idempotent producers send a record again, so no record may be there twice.
-fn twice(tp: Tp, seen: &BTreeMap<i64, ValueId>, claims: &mut Claims) {
-    let mut places = BTreeMap::new();
+/// Checks that no record appears twice. Only idempotent producers retry.
+fn duplicates(tp: Tp, seen: &BTreeMap<i64, ValueId>, claims: &mut Claims) {
+    let mut offsets = BTreeMap::new();
     for (offset, id) in seen {
-        if let Some(earlier) = places.insert(*id, *offset) {
+        if let Some(earlier) = offsets.insert(*id, *offset) {
             let what = format!("duplicate: {id:?} at {tp:?} {earlier} and {offset}");
-            claims.push((Claim::Producers(tp), what));
+            claims.push((Anomaly::Producers(tp), what));
         }
     }
 }
@@ -111,7 +111,7 @@ fn producer_order(
     }
 }
 
-/// A record that was acknowledged before another was sent must not stand behind it.
+/// Checks that a record acknowledged before another was sent has the lower offset.
 fn real_time_order(
     tp: Tp,
     seen: &BTreeMap<i64, ValueId>,
@@ -141,24 +141,24 @@ fn real_time_order(
     }
 }
 
-/// What was acknowledged or read once can be read, unless its own bytes were harmed.
-fn unreadable(history: &History, harmed: &Harmed, explained: &Explained, found: &mut Vec<String>) {
-    for ((tp, from), to) in harmed.iter().filter(|it| !history.is_doomed(it.0.0)) {
+/// Checks that every acknowledged or previously read record is readable, unless it was damaged.
+fn unreadable(history: &History, gaps: &GapRanges, damage: &KnownDamage, found: &mut Vec<String>) {
+    for ((tp, from), to) in gaps.iter().filter(|it| !history.is_exempt(it.0.0)) {
         let known = history.known_from(*tp, *from);
-        if let Some(offset) = known.filter(|it| it < to && !explained.is_harmed(*tp, *it)) {
+        if let Some(offset) = known.filter(|it| it < to && !damage.is_damaged(*tp, *it)) {
             found.push(format!(
-                "{tp:?} {offset} can not be read, though nothing has harmed it"
+                "{tp:?} {offset} cannot be read, though it is not damaged"
             ));
         }
     }
 }
 
-fn lost(history: &History, ends: &BTreeMap<Tp, i64>, harmed: &Harmed, claims: &mut Claims) {
+fn lost(history: &History, ends: &BTreeMap<Tp, i64>, gaps: &GapRanges, claims: &mut Claims) {
     let mut seen = BTreeSet::new();
     for ids in history.seen.values() {
         seen.extend(ids.values().copied());
     }
-    let harmed_ids: BTreeSet<ValueId> = harmed
+    let gap_ids: BTreeSet<ValueId> = gaps
         .iter()
         .flat_map(|((tp, from), to)| history.acked.get(tp).map(|ids| ids.range(*from..*to)))
         .flatten()
@@ -169,14 +169,14 @@ fn lost(history: &History, ends: &BTreeMap<Tp, i64>, harmed: &Harmed, claims: &m
         if !is_acked || seen.contains(id) || !ends.contains_key(&written.tp) {
             continue;
         }
-        if !harmed_ids.contains(id) {
+        if !gap_ids.contains(id) {
             let tp = written.tp;
             let acked = history.acked.get(&tp).into_iter().flatten();
-            let mut place = acked.filter(|(_, known)| *known == id).map(|it| *it.0);
+            let mut offsets = acked.filter(|(_, known)| *known == id).map(|it| *it.0);
             let what = format!("lost: {id:?} was acknowledged in {tp:?} and is not there");
-            // No harm explains the loss of what has no offset.
-            let offset = place.next_back().unwrap_or(-1);
-            claims.push((Claim::Record(tp, offset), what));
+            // Damage never excuses the loss of a record whose offset is unknown.
+            let offset = offsets.next_back().unwrap_or(-1);
+            claims.push((Anomaly::Record(tp, offset), what));
         }
     }
 }

@@ -1,31 +1,31 @@
-//! Offsets that a broker refuses to read, found by asking.
+//! Finds the offset ranges that a broker cannot read, by probing with fetches.
 //!
-//! One offset at first, as batches are small; but what was lost may be millions of offsets. So the
-//! steps grow, and where one has come upon something that can be read, the first such offset is
-//! looked for between the two, halving. What stands behind a gap is read from its first record on.
+//! Probing starts one offset at a time, since batches are small. A gap may span millions of
+//! offsets, so the stride then doubles. Once a probe succeeds, a binary search finds the first
+//! readable offset after the gap.
 
 use std::collections::BTreeMap;
 
-use super::checker::Harmed;
+use super::checker::GapRanges;
 use super::history::Tp;
 
-/// Steps of one offset, before steps grow. More than the harmed offsets of a write group in these
-/// runs.
+/// The number of single-offset probes before the stride grows. Exceeds the number of offsets in one
+/// damaged write group in these runs.
 const STEPS_OF_ONE: i64 = 500;
 
 #[derive(Debug, Default)]
 pub struct Gaps {
-    /// Each begins with an offset that was refused.
-    pub ranges: Harmed,
-    /// Where the last step ended, and how many have followed on each other.
+    /// The unreadable ranges. Each starts at an offset whose fetch failed.
+    pub ranges: GapRanges,
+    /// Per partition, the next probe offset and the number of consecutive failed probes.
     steps: BTreeMap<Tp, (i64, i64)>,
-    /// The first offset behind the gap that is known to be no part of it.
+    /// Per partition, the lowest offset known to be after the gap.
     behind: BTreeMap<Tp, i64>,
 }
 
 impl Gaps {
-    /// `position` was refused. Returns the offset to ask for next, at most `end`, where the
-    /// partition ends, and at most `known`, the next record that must be there.
+    /// Records a failed fetch at `position` and returns the next offset to probe. That is at most
+    /// the log `end`, and at most `known`, the next record that must exist.
     pub fn refused(&mut self, tp: Tp, position: i64, end: Option<i64>, known: Option<i64>) -> i64 {
         let (expected, steps) = self.steps.get(&tp).copied().unwrap_or((0, 0));
         let steps = if expected == position { steps + 1 } else { 0 };
@@ -41,8 +41,8 @@ impl Gaps {
         halfway.flatten().unwrap_or(next)
     }
 
-    /// There was something to read at `position`. Returns where to go back to, if offsets right
-    /// before it were stepped over unasked.
+    /// Records a successful fetch at `position`. Returns an offset to go back to if the stride
+    /// skipped offsets just before it.
     pub fn read(&mut self, tp: Tp, position: i64) -> Option<i64> {
         self.halve(tp, position)
     }
@@ -67,12 +67,12 @@ mod tests {
         partition: 0,
     };
 
-    /// Reads to `end` where all offsets in `lost` are refused; those that were read, the first of
-    /// each piece.
+    /// Simulates reading to `end` while fetches in `lost` fail. Returns the offsets of the
+    /// successful fetches, the gaps and the number of probes.
     fn read_all(lost: std::ops::Range<i64>, end: i64) -> (Vec<i64>, Gaps, u32) {
-        let (mut gaps, mut read, mut position, mut asked) = (Gaps::default(), Vec::new(), 0, 0);
+        let (mut gaps, mut read, mut position, mut probes) = (Gaps::default(), Vec::new(), 0, 0);
         while position < end {
-            asked += 1;
+            probes += 1;
             if lost.contains(&position) {
                 position = gaps.refused(TP, position, Some(end), None);
                 continue;
@@ -85,7 +85,7 @@ mod tests {
                     false => end,
                 });
         }
-        (read, gaps, asked)
+        (read, gaps, probes)
     }
 
     fn refused(gaps: &Gaps) -> (i64, i64) {
@@ -106,11 +106,11 @@ mod tests {
             (0, 501, 600),
             (5, 1_000_003, 9_000_000),
         ] {
-            let (read, gaps, asked) = read_all(first..behind, end);
+            let (read, gaps, probes) = read_all(first..behind, end);
 
             assert_eq!(read.last(), Some(&behind), "{first}..{behind}");
             assert_eq!(refused(&gaps), (first, behind));
-            assert!(asked < 600, "{asked}");
+            assert!(probes < 600, "{probes}");
         }
     }
 

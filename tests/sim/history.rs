@@ -1,5 +1,5 @@
-//! What every client called, what was answered, and what was read. What can be judged at once is
-//! judged here; the rest is `checker`'s.
+//! Records the clients' writes, acknowledgements and reads. Invariants that can be checked
+//! immediately are checked here, the rest in `checker`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +7,18 @@ use thalweg::base::{Span, Ticks};
 use thalweg::runtime::sim::Tally;
 use uuid::Uuid;
 
-use super::harm::Claim;
+use super::damage::Anomaly;
 use super::value::ValueId;
 
-/// A partition, by its topic's place in `History::topics`.
+/// A topic partition. The topic is an index into `History::topics`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tp {
     pub topic: usize,
     pub partition: i32,
 }
 
-/// What became of a record. A time-out, a connection that broke, and a storage error are
-/// `Unknown`: it may be there later, once.
+/// The outcome of producing a record. A timeout, lost connection or storage error leaves it
+/// `Unknown`: the record may appear later, at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Unknown,
@@ -28,25 +28,25 @@ pub enum Outcome {
 #[derive(Clone, Debug)]
 pub struct Written {
     pub tp: Tp,
-    /// First sent.
+    /// The time the record was first sent.
     pub sent: Ticks,
     pub outcome: Outcome,
-    /// Records of one lane and partition keep the order of their numbers: one idempotent
-    /// producer, or one connection of a plain one.
+    /// The ordering domain: one idempotent producer, or one connection of a plain producer. Its
+    /// records in a partition must stay in order.
     pub lane: (u32, u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicState {
-    /// Asked for, not confirmed.
-    Wanted,
+    /// Creation was requested but not yet confirmed.
+    Creating,
     Created,
-    /// Its deletion was asked for: from now on it may be there or not.
-    Doomed,
-    /// Its deletion was confirmed.
+    /// Deletion was requested, so the topic may or may not exist.
+    Deleting,
+    /// Deletion was confirmed.
     Deleted,
-    /// Harm has taken it, or a part of it.
-    Ruined,
+    /// Disk damage destroyed all or part of the topic.
+    Damaged,
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ pub struct Topic {
     pub id: Option<Uuid>,
     pub partitions: i32,
     pub state: TopicState,
-    /// Acknowledged when written: a loss of power may take its newest records.
+    /// Whether records are acknowledged before the flush, so that a power cut may lose the newest.
     pub relaxed: bool,
 }
 
@@ -63,21 +63,20 @@ pub struct Topic {
 pub struct History {
     pub topics: Vec<Topic>,
     pub written: BTreeMap<ValueId, Written>,
-    /// What was read at each offset.
+    /// The value read at each offset.
     pub seen: BTreeMap<Tp, BTreeMap<i64, ValueId>>,
-    /// What was acknowledged at each offset.
+    /// The value acknowledged at each offset.
     pub acked: BTreeMap<Tp, BTreeMap<i64, ValueId>>,
-    /// All records below this offset were acknowledged or read.
+    /// A lower limit on each partition's high watermark, from acknowledgements and reads.
     pub floors: BTreeMap<Tp, i64>,
-    /// Requests sent.
+    /// The number of requests sent.
     pub operations: u64,
     pub tally: Tally,
     pub violations: Vec<String>,
-    /// What is a violation unless harm explains it, which `Run::sift` decides at once.
-    pub claims: Vec<(Claim, String)>,
-    /// Partitions that harm has changed in a way that was forgiven: nothing more is held against
-    /// the broker there.
-    pub ruined: BTreeSet<Tp>,
+    /// Anomalies that `Run::resolve_anomalies` has yet to excuse or turn into violations.
+    pub anomalies: Vec<(Anomaly, String)>,
+    /// Partitions with excused damage, which are no longer checked.
+    pub damaged: BTreeSet<Tp>,
 }
 
 impl History {
@@ -85,12 +84,12 @@ impl History {
         self.violations.push(what);
     }
 
-    /// A violation, unless harm explains it.
-    pub fn claim(&mut self, claim: Claim, what: String) {
-        self.claims.push((claim, what));
+    /// Reports an anomaly, which becomes a violation unless disk damage explains it.
+    pub fn report_anomaly(&mut self, anomaly: Anomaly, what: String) {
+        self.anomalies.push((anomaly, what));
     }
 
-    /// The partitions that clients may use.
+    /// Returns the partitions that clients may use.
     pub fn usable(&self) -> Vec<Tp> {
         let created = self.topics.iter().enumerate();
         created
@@ -101,13 +100,12 @@ impl History {
                     partition,
                 })
             })
-            .filter(|tp| !self.ruined.contains(tp))
+            .filter(|tp| !self.damaged.contains(tp))
             .collect()
     }
 
-    /// The power failed, so that relaxed topics may lack what was not flushed: everything but what
-    /// was acknowledged `flushed_within` ago (None: nothing is sure to be flushed). A record that
-    /// may be gone is one whose fate is unknown.
+    /// Resets the possibly unflushed records of relaxed topics to `Unknown` after a power cut.
+    /// Records acknowledged more than `flushed_within` ago must survive; with `None`, none must.
     pub fn excuse_relaxed(&mut self, now: Ticks, flushed_within: Option<Span>) {
         let relaxed: Vec<bool> = self.topics.iter().map(|topic| topic.relaxed).collect();
         let is_old = |written: &Written| match (written.outcome, flushed_within) {
@@ -146,14 +144,18 @@ impl History {
         self.topics.iter().position(is_it)
     }
 
-    /// True if nothing that happens to this partition's records can be held against the broker.
-    pub fn is_doomed(&self, tp: Tp) -> bool {
+    /// Returns whether the partition is exempt from checks because of deletion or damage.
+    pub fn is_exempt(&self, tp: Tp) -> bool {
         let state = self.topics[tp.topic].state;
-        let gone = [TopicState::Doomed, TopicState::Deleted, TopicState::Ruined];
-        gone.contains(&state) || self.ruined.contains(&tp)
+        let gone = [
+            TopicState::Deleting,
+            TopicState::Deleted,
+            TopicState::Damaged,
+        ];
+        gone.contains(&state) || self.damaged.contains(&tp)
     }
 
-    /// A record that was acknowledged or read at an offset, the first from `from` on.
+    /// Returns the first offset at or after `from` that was acknowledged or read.
     pub fn known_from(&self, tp: Tp, from: i64) -> Option<i64> {
         let sides = [&self.acked, &self.seen].into_iter();
         let firsts = sides.filter_map(|side| Some(*side.get(&tp)?.range(from..).next()?.0));
@@ -174,7 +176,7 @@ impl History {
         assert!(earlier.is_none(), "{id:?} is written twice");
     }
 
-    /// `offset` None: the broker did not say.
+    /// Records an acknowledgement. `offset` is `None` if the broker returned no offset.
     pub fn acked(&mut self, id: ValueId, offset: Option<i64>, at: Ticks) {
         let written = self.written.get_mut(&id).expect("it was sent");
         written.outcome = Outcome::Acked { at };
@@ -185,18 +187,18 @@ impl History {
             let what = format!(
                 "{tp:?} offset {offset} was acknowledged twice: to {earlier:?} and to {id:?}"
             );
-            self.claim(Claim::Freed(tp, offset), what);
+            self.report_anomaly(Anomaly::Truncated(tp, offset), what);
         }
         self.compare(tp, offset, id);
         self.raise_floor(tp, offset + 1);
     }
 
-    /// A client read this.
+    /// Records that a client read value `id` at `offset`, and checks it against the history.
     pub fn saw(&mut self, tp: Tp, offset: i64, id: ValueId) {
         let earlier = self.seen.entry(tp).or_default().insert(offset, id);
         if let Some(earlier) = earlier.filter(|earlier| *earlier != id) {
             let what = format!("two values at {tp:?} offset {offset}: {earlier:?}, later {id:?}");
-            self.claim(Claim::Freed(tp, offset), what);
+            self.report_anomaly(Anomaly::Truncated(tp, offset), what);
         }
         self.compare(tp, offset, id);
         match self.written.get(&id) {
@@ -219,7 +221,7 @@ impl History {
             .find(|other| *other != id);
         if let Some(other) = other {
             let what = format!("two values at {tp:?} offset {offset}: {other:?} and {id:?}");
-            self.claim(Claim::Freed(tp, offset), what);
+            self.report_anomaly(Anomaly::Truncated(tp, offset), what);
         }
     }
 }

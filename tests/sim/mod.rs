@@ -1,13 +1,13 @@
-//! Whole brokers in a simulated world, and clients that speak real Kafka frames to them.
+//! Runs whole brokers in a deterministic simulation, with clients that send real Kafka frames.
 //!
-//! One seed decides everything: `swarm` draws how large and how hostile the world is, `run` lets
-//! it run, heals it, demands progress and reads everything back; `history` notes what was called
-//! and what was answered, and `checker` says what of it must not be.
+//! One seed determines everything. `swarm` draws the size and the fault rates. `run` injects
+//! faults, stops them, requires progress and reads everything back. `history` records requests and
+//! responses, and `checker` verifies them.
 //!
-//! `transactions` is a world of its own for what those promise, and groups, and compaction: there
-//! one client acts at a time, so that what each must see is known exactly.
+//! `transactions` is a separate simulation for transactions, groups and compaction. Its clients act
+//! one at a time, so the expected results are known exactly.
 //!
-//! Begin at `run`.
+//! Start reading at `run`.
 
 pub mod run;
 
@@ -15,10 +15,10 @@ pub mod admin;
 pub mod broker;
 pub mod chaos;
 pub mod checker;
+pub mod connection;
+pub mod damage;
 pub mod gaps;
-pub mod harm;
 pub mod history;
-pub mod line;
 pub mod producer;
 pub mod reader;
 pub mod swarm;

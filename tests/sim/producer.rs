@@ -1,4 +1,4 @@
-//! A producer: idempotent with retries, or plain and never twice.
+//! A simulated producer: either idempotent with retries, or plain without retries.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,24 +12,24 @@ use thalweg::wire::batch::{BatchBuilder, NewRecord};
 use thalweg::wire::{ErrorCode, client};
 
 use super::broker::World;
-use super::harm::Claim;
+use super::connection::Connection;
+use super::damage::Anomaly;
 use super::history::{History, Outcome, Tp, Written};
-use super::line::Line;
 use super::value::{self, ValueId};
 
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
+pub struct Config {
     pub idempotent: bool,
-    /// -1, 0 or 1.
+    /// The `acks` setting: -1, 0 or 1.
     pub acks: i16,
-    /// Requests in flight.
+    /// The maximum number of requests in flight.
     pub depth: usize,
     pub version: i16,
     pub records_max: u64,
     pub value_max: u64,
 }
 
-/// A batch that is not settled. It keeps its sequence over every retry.
+/// An unacknowledged batch, which keeps its sequence number across retries.
 #[derive(Debug)]
 struct Batch {
     sequence: i32,
@@ -38,7 +38,7 @@ struct Batch {
     in_flight: bool,
 }
 
-/// One partition's batches, oldest first.
+/// The unacknowledged batches of one partition, oldest first.
 #[derive(Debug, Default)]
 struct Lane {
     next_sequence: i32,
@@ -48,35 +48,35 @@ struct Lane {
 #[derive(Debug)]
 pub enum Sent {
     Init,
-    /// Each partition's batch, by its sequence.
+    /// A Produce request, with the partition and base sequence of each batch.
     Produce(Vec<(Tp, i32)>),
 }
 
 #[derive(Debug)]
 pub struct Producer {
     client: u32,
-    pub habits: Habits,
-    pub line: Line<Sent>,
+    pub config: Config,
+    pub conn: Connection<Sent>,
     random: Random,
     identity: Option<(i64, i16)>,
-    asking_identity: bool,
+    init_in_flight: bool,
     lanes: BTreeMap<Tp, Lane>,
     next_number: u32,
-    /// What the wall clock showed at the last act.
+    /// The wall-clock time at the last call of `act`.
     wall: i64,
-    /// Writes only what it still has to send again, nothing new.
+    /// Whether the producer only retries, and writes no new records.
     pub winding_down: bool,
 }
 
 impl Producer {
-    pub fn new(client: u32, habits: Habits, seed: u64) -> Self {
+    pub fn new(client: u32, config: Config, seed: u64) -> Self {
         Self {
             client,
-            habits,
-            line: Line::new(format!("producer-{client}")),
+            config,
+            conn: Connection::new(format!("producer-{client}")),
             random: Random::with_seed(seed),
             identity: None,
-            asking_identity: false,
+            init_in_flight: false,
             lanes: BTreeMap::new(),
             next_number: 0,
             wall: 0,
@@ -84,22 +84,23 @@ impl Producer {
         }
     }
 
-    /// True if every batch is settled.
-    pub fn is_content(&self, history: &History) -> bool {
-        let owed = |(tp, lane): (&Tp, &Lane)| !lane.batches.is_empty() && !history.is_doomed(*tp);
-        !self.lanes.iter().any(owed)
+    /// Returns whether no batch is awaiting an acknowledgement or a retry.
+    pub fn is_done(&self, history: &History) -> bool {
+        let pending =
+            |(tp, lane): (&Tp, &Lane)| !lane.batches.is_empty() && !history.is_exempt(*tp);
+        !self.lanes.iter().any(pending)
     }
 
     pub fn act(&mut self, world: &mut World, history: &mut History) {
-        if !self.line.connect(world) {
+        if !self.conn.connect(world) {
             return;
         }
         self.wall = world.clocks().wall.0;
-        if self.habits.idempotent && self.identity.is_none() {
-            self.ask_identity(world, history);
+        if self.config.idempotent && self.identity.is_none() {
+            self.init_producer_id(world, history);
             return;
         }
-        while self.line.flight.len() < self.habits.depth {
+        while self.conn.in_flight.len() < self.config.depth {
             let parts = self.choose(world.now(), history);
             if parts.is_empty() {
                 return;
@@ -111,18 +112,18 @@ impl Producer {
         }
     }
 
-    fn ask_identity(&mut self, world: &mut World, history: &mut History) {
-        if self.asking_identity {
+    fn init_producer_id(&mut self, world: &mut World, history: &mut History) {
+        if self.init_in_flight {
             return;
         }
-        self.asking_identity = true;
+        self.init_in_flight = true;
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(60_000)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
         let version = self.random.below(6) as i16;
-        // The older versions can not say "I have none".
+        // Versions before 3 have no producer id and epoch fields.
         let request = if version < 3 {
             request
                 .with_producer_id(InitProducerIdRequest::default().producer_id)
@@ -130,18 +131,18 @@ impl Producer {
         } else {
             request
         };
-        self.line
+        self.conn
             .call(world, history, &request, version, Sent::Init);
     }
 
-    /// The batches of the next request: what must be sent again, or else something new.
+    /// Chooses the batches of the next request: retries if there are any, otherwise new batches.
     fn choose(&mut self, now: Ticks, history: &mut History) -> Vec<(Tp, i32)> {
         let mut parts = Vec::new();
         for (tp, lane) in &mut self.lanes {
-            if history.is_doomed(*tp) {
+            if history.is_exempt(*tp) {
                 continue;
             }
-            // Nothing overtakes what is in flight; of the rest, the oldest goes first.
+            // Retry the oldest batch first, and only when no later batch is in flight.
             let in_flight = lane.batches.iter().take_while(|batch| batch.in_flight);
             let count = in_flight.count();
             if lane.batches.iter().skip(count).any(|batch| batch.in_flight) {
@@ -156,8 +157,8 @@ impl Producer {
             return parts;
         }
         let mut usable = history.usable();
-        // After a loss its sequences are rightly refused: the records before are not there.
-        if self.habits.idempotent {
+        // Avoid relaxed topics: after they lose records, later sequences are correctly rejected.
+        if self.config.idempotent {
             usable.retain(|tp| !history.topics[tp.topic].relaxed);
         }
         for _ in 0..1 + self.random.below(3) {
@@ -175,20 +176,20 @@ impl Producer {
         parts
     }
 
-    /// Makes a new batch; returns its sequence.
+    /// Creates a batch and returns its base sequence.
     fn write(&mut self, tp: Tp, now: Ticks, history: &mut History) -> i32 {
-        let count = 1 + self.random.below(self.habits.records_max);
+        let count = 1 + self.random.below(self.config.records_max);
         let lane = self.lanes.entry(tp).or_default();
         let sequence = lane.next_sequence;
         lane.next_sequence += count as i32;
         let mut builder = BatchBuilder::new();
-        if self.habits.idempotent {
+        if self.config.idempotent {
             let (id, epoch) = self.identity.expect("asked for before");
             builder = builder.producer(id, epoch, sequence);
         }
-        let connection = match self.habits.idempotent {
+        let connection = match self.config.idempotent {
             true => 0,
-            false => self.line.connections,
+            false => self.conn.connections,
         };
         let mut values = Vec::new();
         for _ in 0..count {
@@ -197,7 +198,7 @@ impl Producer {
                 number: self.next_number,
             };
             self.next_number += 1;
-            let noise = self.random.below(self.habits.value_max) as usize;
+            let noise = self.random.below(self.config.value_max) as usize;
             let bytes = value::encode(id, tp, noise);
             let key = id.number.to_be_bytes();
             builder.push(NewRecord {
@@ -227,7 +228,7 @@ impl Producer {
     }
 
     fn send(&mut self, world: &mut World, history: &mut History, parts: Vec<(Tp, i32)>) {
-        let version = self.habits.version;
+        let version = self.config.version;
         let mut topics: BTreeMap<usize, Vec<PartitionProduceData>> = BTreeMap::new();
         for (tp, sequence) in &parts {
             let lane = &self.lanes[tp];
@@ -251,17 +252,17 @@ impl Producer {
             out.with_name(TopicName(name))
         });
         let request = ProduceRequest::default()
-            .with_acks(self.habits.acks)
+            .with_acks(self.config.acks)
             .with_timeout_ms(5_000)
             .with_topic_data(topics.collect());
-        if self.habits.acks == 0 {
-            self.line.post(world, history, &request, version);
+        if self.config.acks == 0 {
+            self.conn.post(world, history, &request, version);
             for (tp, sequence) in parts {
                 self.forget(tp, sequence);
             }
         } else {
             let sent = Sent::Produce(parts);
-            self.line.call(world, history, &request, version, sent);
+            self.conn.call(world, history, &request, version, sent);
         }
     }
 
@@ -275,9 +276,9 @@ impl Producer {
     }
 
     pub fn readable(&mut self, world: &mut World, history: &mut History) {
-        for (call, frame) in self.line.replies(world, history) {
+        for (call, frame) in self.conn.replies(world, history) {
             match call.what {
-                Sent::Init => self.take_identity(call.version, frame, history),
+                Sent::Init => self.on_producer_id(call.version, frame, history),
                 Sent::Produce(parts) => {
                     self.settle(world.now(), call.version, parts, frame, history);
                 }
@@ -285,8 +286,8 @@ impl Producer {
         }
     }
 
-    fn take_identity(&mut self, version: i16, frame: Bytes, history: &mut History) {
-        self.asking_identity = false;
+    fn on_producer_id(&mut self, version: i16, frame: Bytes, history: &mut History) {
+        self.init_in_flight = false;
         let (_, reply) = match client::decode::<InitProducerIdRequest>(version, frame) {
             Ok(reply) => reply,
             Err(error) => return history.violate(format!("InitProducerId: {error:?}")),
@@ -319,7 +320,7 @@ impl Producer {
                     topic,
                     partition: part.index,
                 });
-                let Some(at) = parts.iter().position(|(asked, _)| Some(*asked) == tp) else {
+                let Some(at) = parts.iter().position(|(sent, _)| Some(*sent) == tp) else {
                     history.violate(format!("Produce answers {tp:?}, which was not asked"));
                     continue;
                 };
@@ -352,7 +353,7 @@ impl Producer {
         let found = lane.batches.iter().position(|b| b.sequence == sequence);
         let Some(at) = found else { return };
         if code == 0 {
-            if at != 0 && self.habits.idempotent {
+            if at != 0 && self.config.idempotent {
                 let oldest = lane.batches[0].sequence;
                 history.violate(format!(
                     "{tp:?}: sequence {sequence} of client {} was taken before {oldest}",
@@ -366,7 +367,7 @@ impl Producer {
             return;
         }
         history.tally.hit(error_name("produce: ", code));
-        let doomed = history.is_doomed(tp);
+        let doomed = history.is_exempt(tp);
         match ErrorCode::from_i16(code) {
             _ if doomed => drop(self.forget(tp, sequence)),
             Some(ErrorCode::OutOfOrderSequenceNumber) if at > 0 => {
@@ -377,7 +378,7 @@ impl Producer {
                 | ErrorCode::NotLeaderOrFollower
                 | ErrorCode::LeaderNotAvailable
                 | ErrorCode::RequestTimedOut,
-            ) => self.retry_or_give_up(tp, sequence),
+            ) => self.retry_or_drop(tp, sequence),
             known => {
                 let what = format!(
                     "client {} got {} for {tp:?}, sequence {sequence}",
@@ -386,10 +387,10 @@ impl Producer {
                 );
                 match known {
                     Some(ErrorCode::OutOfOrderSequenceNumber) => {
-                        history.claim(Claim::Producers(tp), what);
+                        history.report_anomaly(Anomaly::Producers(tp), what);
                     }
                     Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
-                        history.claim(Claim::Topic(tp.topic), what);
+                        history.report_anomaly(Anomaly::Topic(tp.topic), what);
                     }
                     _ => history.violate(what),
                 }
@@ -397,8 +398,8 @@ impl Producer {
         }
     }
 
-    fn retry_or_give_up(&mut self, tp: Tp, sequence: i32) {
-        if !self.habits.idempotent {
+    fn retry_or_drop(&mut self, tp: Tp, sequence: i32) {
+        if !self.config.idempotent {
             self.forget(tp, sequence);
             return;
         }
@@ -410,17 +411,17 @@ impl Producer {
     }
 
     pub fn closed(&mut self, world: &mut World) {
-        for what in self.line.lose(world) {
+        for what in self.conn.close(world) {
             match what {
                 Sent::Init => {}
                 Sent::Produce(parts) => {
                     for (tp, sequence) in parts {
-                        self.retry_or_give_up(tp, sequence);
+                        self.retry_or_drop(tp, sequence);
                     }
                 }
             }
         }
-        self.asking_identity = false;
+        self.init_in_flight = false;
     }
 }
 

@@ -1,5 +1,5 @@
-//! A consumer without a group: polls partitions from the start, from an offset, or from the end,
-//! and asks where they begin and end.
+//! A simulated consumer without a group. It fetches from the start, a random offset or the end, and
+//! sends ListOffsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,24 +15,24 @@ use thalweg::wire::batch::{BatchHeader, records};
 use thalweg::wire::{ErrorCode, client};
 
 use super::broker::World;
+use super::connection::Connection;
+use super::damage::Anomaly;
 use super::gaps::Gaps;
-use super::harm::Claim;
 use super::history::{History, Tp};
-use super::line::Line;
 use super::producer::error_name;
 use super::value;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
+pub struct Config {
     pub fetch_version: i16,
     pub list_version: i16,
     pub wait_ms_max: u64,
     pub bytes_max: u64,
 }
 
-/// What was asked, and the known end of each partition at that time.
+/// An in-flight request, with each partition's position and known end when it was sent.
 #[derive(Debug)]
-pub enum Asked {
+pub enum Pending {
     Fetch(BTreeMap<Tp, Floor>),
     List(BTreeMap<Tp, Floor>, i64),
 }
@@ -45,70 +45,70 @@ pub struct Floor {
 
 #[derive(Debug)]
 pub struct Reader {
-    habits: Habits,
-    pub line: Line<Asked>,
+    config: Config,
+    pub conn: Connection<Pending>,
     random: Random,
     /// The next offset of each partition.
     positions: BTreeMap<Tp, i64>,
-    /// What a final reader still has to reach.
+    /// The end offsets that the final reader must reach, or `None` until they are listed.
     pub goals: BTreeMap<Tp, Option<i64>>,
-    /// Offsets that could not be read, and the broker said so.
+    /// The offset ranges for which the broker returned errors.
     pub gaps: Gaps,
-    /// Partitions where errors about harmed data are expected, and stepped over.
-    pub forgiving: BTreeSet<Tp>,
+    /// Partitions on damaged disks, where corruption errors are expected and skipped.
+    pub may_have_gaps: BTreeSet<Tp>,
 }
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 impl Reader {
-    pub fn new(client: u32, habits: Habits, seed: u64) -> Self {
+    pub fn new(client: u32, config: Config, seed: u64) -> Self {
         Self {
-            habits,
-            line: Line::new(format!("reader-{client}")),
+            config,
+            conn: Connection::new(format!("reader-{client}")),
             random: Random::with_seed(seed),
             positions: BTreeMap::new(),
             goals: BTreeMap::new(),
             gaps: Gaps::default(),
-            forgiving: BTreeSet::new(),
+            may_have_gaps: BTreeSet::new(),
         }
     }
 
-    /// Reads all of these partitions, from their start to the end that they have.
+    /// Sets the reader to consume `partitions` from offset 0 to their current end.
     pub fn read_all(&mut self, partitions: Vec<Tp>) {
         self.positions = partitions.iter().map(|tp| (*tp, 0)).collect();
         self.goals = partitions.into_iter().map(|tp| (tp, None)).collect();
     }
 
-    /// True if every partition was read to its end.
-    pub fn is_content(&self) -> bool {
+    /// Returns whether every partition was read to its end.
+    pub fn is_done(&self) -> bool {
         let reached =
             |(tp, goal): (&Tp, &Option<i64>)| goal.is_some_and(|goal| self.positions[tp] >= goal);
         self.goals.iter().all(reached)
     }
 
-    /// How far each partition was read.
+    /// Returns the reader's position in each partition.
     pub fn reached(&self) -> Vec<(Tp, i64)> {
         self.positions.iter().map(|(tp, at)| (*tp, *at)).collect()
     }
 
     pub fn act(&mut self, world: &mut World, history: &mut History) {
-        if !self.line.connect(world) || self.line.flight.len() >= 2 {
+        if !self.conn.connect(world) || self.conn.in_flight.len() >= 2 {
             return;
         }
-        self.pick_up(history);
+        self.assign(history);
         let lacks_goal = self.goals.values().any(Option::is_none);
         if lacks_goal || (self.goals.is_empty() && self.random.one_in(8)) {
             self.list(world, history, lacks_goal);
-        } else if self.line.flight.is_empty() {
+        } else if self.conn.in_flight.is_empty() {
             self.fetch(world, history);
         }
     }
 
-    /// Begins to read partitions that it does not know yet, from a random place.
-    fn pick_up(&mut self, history: &History) {
-        self.positions.retain(|tp, _| !history.is_doomed(*tp));
-        self.goals.retain(|tp, _| !history.is_doomed(*tp));
+    /// Randomly assigns new partitions, at random positions, and drops exempt ones.
+    fn assign(&mut self, history: &History) {
+        self.positions.retain(|tp, _| !history.is_exempt(*tp));
+        self.goals.retain(|tp, _| !history.is_exempt(*tp));
         if !self.goals.is_empty() {
             return;
         }
@@ -123,7 +123,7 @@ impl Reader {
                 self.positions.insert(tp, from);
             }
         }
-        // Now and then it starts again from the beginning, as a new consumer would.
+        // Occasionally start over, as a new consumer would.
         if self.random.one_in(40) {
             self.positions.clear();
         }
@@ -143,14 +143,14 @@ impl Reader {
         if floors.is_empty() {
             return;
         }
-        let version = self.habits.fetch_version;
+        let version = self.config.fetch_version;
         let mut topics: BTreeMap<usize, Vec<FetchPartition>> = BTreeMap::new();
         for (tp, floor) in &floors {
-            let most = 1 + self.random.below(self.habits.bytes_max) as i32;
+            let max = 1 + self.random.below(self.config.bytes_max) as i32;
             let partition = FetchPartition::default()
                 .with_partition(tp.partition)
                 .with_fetch_offset(floor.position)
-                .with_partition_max_bytes(most);
+                .with_partition_max_bytes(max);
             topics.entry(tp.topic).or_default().push(partition);
         }
         let topics = topics.into_iter().map(|(index, partitions)| {
@@ -163,9 +163,9 @@ impl Reader {
         });
         let min_bytes = [0, 1, 1, 2_000][self.random.below(4) as usize];
         let mut request = FetchRequest::default()
-            .with_max_wait_ms(self.random.below(self.habits.wait_ms_max) as i32)
+            .with_max_wait_ms(self.random.below(self.config.wait_ms_max) as i32)
             .with_min_bytes(min_bytes)
-            .with_max_bytes(1 + self.random.below(self.habits.bytes_max) as i32)
+            .with_max_bytes(1 + self.random.below(self.config.bytes_max) as i32)
             .with_topics(topics.collect());
         if version <= 14 {
             request = request.with_replica_id((-1).into());
@@ -173,8 +173,8 @@ impl Reader {
         if version >= 7 {
             request = request.with_session_epoch(-1);
         }
-        let asked = Asked::Fetch(floors);
-        self.line.call(world, history, &request, version, asked);
+        let pending = Pending::Fetch(floors);
+        self.conn.call(world, history, &request, version, pending);
     }
 
     fn list(&mut self, world: &mut World, history: &mut History, latest: bool) {
@@ -203,23 +203,23 @@ impl Reader {
         let request = ListOffsetsRequest::default()
             .with_replica_id((-1).into())
             .with_topics(topics.collect());
-        let version = self.habits.list_version;
-        let asked = Asked::List(floors, which);
-        self.line.call(world, history, &request, version, asked);
+        let version = self.config.list_version;
+        let pending = Pending::List(floors, which);
+        self.conn.call(world, history, &request, version, pending);
     }
 
     pub fn readable(&mut self, world: &mut World, history: &mut History) {
-        for (call, frame) in self.line.replies(world, history) {
+        for (call, frame) in self.conn.replies(world, history) {
             match call.what {
-                Asked::Fetch(floors) => self.take_fetched(call.version, floors, frame, history),
-                Asked::List(floors, which) => {
-                    self.take_listed(call.version, floors, which, frame, history);
+                Pending::Fetch(floors) => self.on_fetch(call.version, floors, frame, history),
+                Pending::List(floors, which) => {
+                    self.on_list_offsets(call.version, floors, which, frame, history);
                 }
             }
         }
     }
 
-    fn take_fetched(
+    fn on_fetch(
         &mut self,
         version: i16,
         mut floors: BTreeMap<Tp, Floor>,
@@ -246,7 +246,7 @@ impl Reader {
                     partition: part.partition_index,
                 });
                 match tp.and_then(|tp| Some((tp, floors.remove(&tp)?))) {
-                    Some((tp, floor)) => self.take_part(tp, floor, part, history),
+                    Some((tp, floor)) => self.on_partition(tp, floor, part, history),
                     None => history.violate(format!("Fetch answers {tp:?}, which was not asked")),
                 }
             }
@@ -256,12 +256,12 @@ impl Reader {
         }
     }
 
-    fn take_part(&mut self, tp: Tp, floor: Floor, part: &PartitionData, history: &mut History) {
-        if self.positions.get(&tp) != Some(&floor.position) || history.ruined.contains(&tp) {
+    fn on_partition(&mut self, tp: Tp, floor: Floor, part: &PartitionData, history: &mut History) {
+        if self.positions.get(&tp) != Some(&floor.position) || history.damaged.contains(&tp) {
             return;
         }
         if part.error_code != 0 {
-            self.take_error(tp, floor, part.error_code, history);
+            self.on_error(tp, floor, part.error_code, history);
             return;
         }
         let high = part.high_watermark;
@@ -270,13 +270,13 @@ impl Reader {
                 "{tp:?}: high watermark {high}, though {} was acknowledged or shown before",
                 floor.end
             );
-            history.claim(Claim::Freed(tp, floor.end - 1), what);
+            history.report_anomaly(Anomaly::Truncated(tp, floor.end - 1), what);
         }
         history.raise_floor(tp, high);
         if part.log_start_offset > 0 {
             let start = part.log_start_offset;
             let what = format!("{tp:?} begins at {start}, and nothing may expire");
-            history.claim(Claim::Record(tp, start - 1), what);
+            history.report_anomaly(Anomaly::Record(tp, start - 1), what);
         }
         let bytes = part.records.clone().unwrap_or_default();
         let read = self.read_batches(tp, floor.position, high, bytes, history);
@@ -285,17 +285,17 @@ impl Reader {
         }
     }
 
-    fn take_error(&mut self, tp: Tp, floor: Floor, code: i16, history: &mut History) {
+    fn on_error(&mut self, tp: Tp, floor: Floor, code: i16, history: &mut History) {
         let name = error_name("fetch: ", code);
         history.tally.hit(name);
-        if history.is_doomed(tp) {
+        if history.is_exempt(tp) {
             return;
         }
         match ErrorCode::from_i16(code) {
             Some(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)
-                if self.forgiving.contains(&tp) =>
+                if self.may_have_gaps.contains(&tp) =>
             {
-                self.step_over_harm(tp, floor.position, history);
+                self.skip_gap(tp, floor.position, history);
             }
             Some(
                 ErrorCode::KafkaStorageError
@@ -312,10 +312,10 @@ impl Reader {
                 match known {
                     Some(ErrorCode::OffsetOutOfRange) => {
                         let missed = floor.position.min(end - 1);
-                        history.claim(Claim::Freed(tp, missed), what);
+                        history.report_anomaly(Anomaly::Truncated(tp, missed), what);
                     }
                     Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
-                        history.claim(Claim::Topic(tp.topic), what);
+                        history.report_anomaly(Anomaly::Topic(tp.topic), what);
                     }
                     _ => history.violate(what),
                 }
@@ -323,15 +323,15 @@ impl Reader {
         }
     }
 
-    /// Steps over harmed offsets, but over no record that must be there.
-    fn step_over_harm(&mut self, tp: Tp, position: i64, history: &History) {
+    /// Skips unreadable offsets, but never a record that must exist.
+    fn skip_gap(&mut self, tp: Tp, position: i64, history: &History) {
         let end = self.goals.get(&tp).copied().flatten();
         let known = history.known_from(tp, position + 1);
         let next = self.gaps.refused(tp, position, end, known);
         self.positions.insert(tp, next);
     }
 
-    /// Notes what the batches hold; they must go on exactly where the last poll ended.
+    /// Validates and records fetched batches, which must continue exactly at `from`.
     fn read_batches(
         &mut self,
         tp: Tp,
@@ -380,7 +380,7 @@ impl Reader {
         Ok(())
     }
 
-    fn take_listed(
+    fn on_list_offsets(
         &mut self,
         version: i16,
         mut floors: BTreeMap<Tp, Floor>,
@@ -404,12 +404,12 @@ impl Reader {
                     history.violate(format!("ListOffsets answers {tp:?}, which was not asked"));
                     continue;
                 };
-                self.take_offset(tp, floor, which, part.error_code, part.offset, history);
+                self.on_offset(tp, floor, which, part.error_code, part.offset, history);
             }
         }
     }
 
-    fn take_offset(
+    fn on_offset(
         &mut self,
         tp: Tp,
         floor: Floor,
@@ -421,7 +421,7 @@ impl Reader {
         if code != 0 {
             let name = error_name("list: ", code);
             history.tally.hit(name);
-            let passes = matches!(
+            let is_retriable = matches!(
                 ErrorCode::from_i16(code),
                 Some(
                     ErrorCode::KafkaStorageError
@@ -429,11 +429,11 @@ impl Reader {
                         | ErrorCode::LeaderNotAvailable
                 )
             );
-            if !passes && !history.is_doomed(tp) {
+            if !is_retriable && !history.is_exempt(tp) {
                 let what = format!("ListOffsets of {tp:?}: {name}");
                 match ErrorCode::from_i16(code) {
                     Some(ErrorCode::UnknownTopicOrPartition) => {
-                        history.claim(Claim::Topic(tp.topic), what);
+                        history.report_anomaly(Anomaly::Topic(tp.topic), what);
                     }
                     _ => history.violate(what),
                 }
@@ -441,19 +441,19 @@ impl Reader {
             return;
         }
         if which == EARLIEST {
-            if offset != 0 && !history.is_doomed(tp) {
-                // Not even where harm has taken the first records: a reader must be told of that.
+            if offset != 0 && !history.is_exempt(tp) {
+                // Even if damage destroyed the first records, readers must get an error for them.
                 let what = format!("{tp:?} begins at {offset}, and nothing may expire");
                 history.violate(what);
             }
             return;
         }
-        if offset < floor.end && !history.is_doomed(tp) {
+        if offset < floor.end && !history.is_exempt(tp) {
             let what = format!(
                 "{tp:?}: latest offset {offset}, though {} was acknowledged or shown before",
                 floor.end
             );
-            history.claim(Claim::Freed(tp, floor.end - 1), what);
+            history.report_anomaly(Anomaly::Truncated(tp, floor.end - 1), what);
         }
         history.raise_floor(tp, offset);
         if let Some(goal) = self.goals.get_mut(&tp) {
@@ -461,13 +461,13 @@ impl Reader {
         }
     }
 
-    /// The newest records of relaxed topics may be gone: it begins with them anew.
+    /// Resets the positions in relaxed topics, whose newest records may have been lost.
     pub fn forget_relaxed(&mut self, history: &History) {
         self.positions
             .retain(|tp, _| !history.topics[tp.topic].relaxed);
     }
 
     pub fn closed(&mut self, world: &mut World) {
-        self.line.lose(world);
+        self.conn.close(world);
     }
 }

@@ -1,4 +1,4 @@
-//! One seed, from an empty disk to the verdict.
+//! Runs one seed, from an empty disk to the final checks.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +12,20 @@ use thalweg::shard::{Layout, ShardConfig, ShardError};
 use super::admin::Admin;
 use super::broker::{self, World};
 use super::checker;
-use super::harm::{Claim, Explained};
+use super::damage::{Anomaly, KnownDamage};
 use super::history::{History, TopicState, Tp};
 use super::producer::Producer;
 use super::reader::{self, Reader};
 use super::swarm::{Chaos, Swarm};
 
-/// Timers from here on are of the plan; below, of the clients.
+/// The first timer id of planned faults. Lower ids belong to clients.
 const CHAOS: u64 = 1_000;
 const LAST_READER: u64 = 9_999;
 pub(super) const RESTART: u64 = 10_000;
-pub(super) const HARM: u64 = 10_001;
+pub(super) const DAMAGE: u64 = 10_001;
 
-/// After healing, all that clients wait for must be done within 90 s.
-const PATIENCE: Span = Span::seconds(90);
+/// The time within which clients must finish once faults have stopped.
+const PROGRESS_TIMEOUT: Span = Span::seconds(90);
 
 /// The result of a seed.
 #[derive(Debug, Default)]
@@ -39,23 +39,23 @@ pub struct Report {
 }
 
 impl Report {
-    /// A seed counts only if enough happened in it.
+    /// Returns whether the seed had enough requests, restarts and faults to count as a test.
     pub fn counts(&self) -> bool {
         self.operations >= 200 && self.restarts >= 1 && self.faults >= 5
     }
 
-    /// True if connections moved between shards in it.
+    /// Returns whether any connection moved between shards.
     pub fn has_moves(&self) -> bool {
         self.tally.count("connection: moved") > 0
     }
 }
 
-/// Harm that is kept from the judge, which must find its effects.
+/// The location of damage that is hidden from the checker, which must detect its effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hide {
-    /// On a shard of whose harm it knows.
+    /// On a shard that also has known damage.
     OnTheSameShard,
-    /// On a shard that it takes for healthy.
+    /// On a shard that the checker considers healthy.
     OnAHealthyShard,
 }
 
@@ -67,19 +67,19 @@ pub(super) struct Run {
     pub(super) producers: Vec<Producer>,
     pub(super) readers: Vec<Reader>,
     pub(super) admin: Admin,
-    /// Reads everything at the end, when the other clients have stopped.
+    /// The final reader, which reads everything after the other clients have stopped.
     pub(super) last: Option<Reader>,
     pub(super) random: Random,
     pub(super) restarts: u64,
-    /// A clean stop was asked for, and the process has not ended.
+    /// Whether a clean shutdown is in progress.
     pub(super) stopping: bool,
     pub(super) silent: bool,
-    pub(super) explained: Explained,
+    pub(super) damage: KnownDamage,
     pub(super) hide: Option<Hide>,
-    /// Harm that is kept from the judge, by its number on its shard.
+    /// The damage events hidden from the checker, as (shard, index).
     pub(super) hidden: Vec<(ShardId, usize)>,
-    /// Harm has ended this broker for good, which is allowed.
-    over: bool,
+    /// Whether excused metadata damage has made the broker unable to start.
+    unrecoverable: bool,
     pub(super) healed: bool,
 }
 
@@ -87,14 +87,14 @@ pub fn run_seed(seed: u64, plant: Option<Plant>) -> Report {
     run_hiding(seed, plant, None)
 }
 
-/// True if the seed's plan has harm to stored bytes in it, and another shard beside the harmed one.
-pub fn has_harm(seed: u64) -> bool {
+/// Returns whether the seed plans disk damage and has more than one shard.
+pub fn has_damage(seed: u64) -> bool {
     let swarm = Swarm::draw(&mut Random::with_seed(seed).fork(1));
-    let is_harm = |chaos: &Chaos| matches!(chaos, Chaos::Harm { .. });
-    swarm.shards > 1 && swarm.chaos.iter().any(|(_, chaos)| is_harm(chaos))
+    let is_damage = |chaos: &Chaos| matches!(chaos, Chaos::Damage { .. });
+    swarm.shards > 1 && swarm.chaos.iter().any(|(_, chaos)| is_damage(chaos))
 }
 
-/// As `run_seed`, with harm that the judge does not know of.
+/// Runs a seed, optionally with damage that is hidden from the checker.
 pub fn run_hiding(seed: u64, plant: Option<Plant>, hide: Option<Hide>) -> Report {
     let mut seeds = Random::with_seed(seed);
     let swarm = Swarm::draw(&mut seeds.fork(1));
@@ -102,11 +102,11 @@ pub fn run_hiding(seed: u64, plant: Option<Plant>, hide: Option<Hide>) -> Report
     run.world.set_plant(plant);
     run.hide = hide;
     run.restart();
-    run.hostile_phase();
+    run.fault_phase();
     run.heal();
     run.progress_phase();
     let ends = run.reading_phase();
-    run.judge(&ends);
+    run.check(&ends);
     run.report()
 }
 
@@ -120,11 +120,11 @@ impl Run {
         let world = World::new(seeds.next_u64(), swarm.shards, swarm.disk);
         let producers = (1..).zip(&swarm.producers);
         let producers =
-            producers.map(|(client, habits)| Producer::new(client, *habits, seeds.next_u64()));
+            producers.map(|(client, settings)| Producer::new(client, *settings, seeds.next_u64()));
         let producers = producers.collect();
         let readers = (1..).zip(&swarm.readers);
         let readers =
-            readers.map(|(client, habits)| Reader::new(client, *habits, seeds.next_u64()));
+            readers.map(|(client, settings)| Reader::new(client, *settings, seeds.next_u64()));
         let readers = readers.collect();
         let mut run = Self {
             config,
@@ -138,10 +138,10 @@ impl Run {
             restarts: 0,
             stopping: false,
             silent: false,
-            explained: Explained::default(),
+            damage: KnownDamage::default(),
             hide: None,
             hidden: Vec::new(),
-            over: false,
+            unrecoverable: false,
             healed: false,
             swarm,
         };
@@ -149,26 +149,28 @@ impl Run {
         run
     }
 
-    /// Boots until the process is up; now and then it dies on the way.
+    /// Boots until the process is up, sometimes crashing it during the boot.
     fn restart(&mut self) {
         self.restarts += 1;
         for attempt in 0.. {
-            let dies = attempt < 5 && self.random.one_in(self.swarm.boot_dies);
+            let dies = attempt < 5 && self.random.one_in(self.swarm.boot_crash_one_in);
             let dies_at = dies.then(|| {
                 let shard = ShardId(self.random.below(u64::from(self.swarm.shards)) as u16);
                 (shard, self.random.below(40))
             });
             let cores = 1 + self.random.below(3) as usize;
             match broker::boot(&mut self.world, cores, dies_at, &self.config) {
-                Ok(()) => return self.look_for_harm(),
+                Ok(()) => return self.update_damage(),
                 Err(BootFailure::Died) => self.history.tally.hit("process: died while booting"),
                 Err(BootFailure::Refused(shard, error)) => {
                     let what = format!("shard {shard} does not start: {error:?}");
                     match error {
-                        ShardError::Metadata(_) => self.history.claim(Claim::Metadata, what),
+                        ShardError::Metadata(_) => {
+                            self.history.report_anomaly(Anomaly::Metadata, what)
+                        }
                         _ => self.history.violate(what),
                     }
-                    return self.sift();
+                    return self.resolve_anomalies();
                 }
             }
             let power = self.random.one_in(2);
@@ -176,7 +178,7 @@ impl Run {
         }
     }
 
-    fn hostile_phase(&mut self) {
+    fn fault_phase(&mut self) {
         let start = self.world.now();
         for (number, (time, _)) in self.swarm.chaos.iter().enumerate() {
             self.world.at(start + *time, CHAOS + number as u64);
@@ -184,7 +186,7 @@ impl Run {
         let clients = 1 + self.producers.len() + self.readers.len();
         (0..clients as u64).for_each(|client| self.world.at(start, client));
         let end = start + self.swarm.duration;
-        while self.world.now() < end && self.goes_on() {
+        while self.world.now() < end && self.is_running() {
             self.step(end);
         }
     }
@@ -193,84 +195,83 @@ impl Run {
         match self.world.next(until) {
             Some(Notice::Readable(socket)) => self.readable(socket),
             Some(Notice::Closed(socket)) => {
-                self.judge_close(socket);
+                self.check_close(socket);
                 self.closed(socket);
             }
             Some(Notice::Timer(RESTART)) if self.world.is_up() => {}
             Some(Notice::Timer(RESTART)) => self.restart(),
-            Some(Notice::Timer(HARM)) => self.harm_now(),
+            Some(Notice::Timer(DAMAGE)) => self.damage_disk(),
             Some(Notice::Timer(LAST_READER)) => self.act_last(),
             Some(Notice::Timer(number)) if number >= CHAOS => {
                 let (_, chaos) = self.swarm.chaos[(number - CHAOS) as usize];
-                self.befall(chaos);
+                self.inject(chaos);
             }
             Some(Notice::Timer(client)) => self.act(client as usize),
             Some(Notice::Stopped(code)) => self.stopped(code),
             Some(Notice::Dialled { .. }) | None => {}
         }
-        self.sift();
+        self.resolve_anomalies();
     }
 
-    /// A broker that is up has no reason to close a connection on which it owes replies. But a
-    /// producer with `acks=0` learns of errors only by a close.
-    fn judge_close(&mut self, socket: SocketId) {
-        // A process whose journal has failed may end by itself.
+    /// Checks that a running broker does not close a connection with pending responses. Producers
+    /// with `acks=0` are exempt, since a close is how they learn of errors.
+    fn check_close(&mut self, socket: SocketId) {
+        // A process may exit after a journal failure.
         let may_close = self.swarm.network.reset > 0 || self.swarm.disk.is_fatal();
         if may_close || self.stopping || !self.world.is_up() {
             return;
         }
-        let producers = self.producers.iter().filter(|it| it.habits.acks != 0);
-        let mut producers = producers.map(|it| it.line.is_owed(socket));
+        let producers = self.producers.iter().filter(|it| it.config.acks != 0);
+        let mut producers = producers.map(|it| it.conn.expects_response(socket));
         let mut readers = self.readers.iter().chain(&self.last);
-        let is_owed = self.admin.line.is_owed(socket)
-            || producers.any(|is_owed| is_owed)
-            || readers.any(|it| it.line.is_owed(socket));
-        if is_owed {
+        let expects = self.admin.conn.expects_response(socket)
+            || producers.any(|expects| expects)
+            || readers.any(|it| it.conn.expects_response(socket));
+        if expects {
             let what = format!("no reply on {socket:?}: closed, though nothing has disturbed it");
             self.history.violate(what);
         }
     }
 
-    /// False once there is a verdict.
-    fn goes_on(&self) -> bool {
-        self.history.violations.is_empty() && !self.over
+    /// Returns false after a violation or unrecoverable damage.
+    fn is_running(&self) -> bool {
+        self.history.violations.is_empty() && !self.unrecoverable
     }
 
-    pub(super) fn look_for_harm(&mut self) {
+    pub(super) fn update_damage(&mut self) {
         let (world, history) = (&mut self.world, &self.history);
-        self.explained.look(world, history, &self.hidden);
+        self.damage.update(world, history, &self.hidden);
     }
 
-    /// One copy on a medium that lies is beyond what a broker can promise (that takes a
-    /// replica). What was in the harmed bytes themselves is not held against it; all else
-    /// is, and whatever is forgiven, the rest of the world is judged as before.
-    fn sift(&mut self) {
-        if self.history.claims.is_empty() {
+    /// Excuses the anomalies that disk damage explains, and reports the others as violations.
+    /// Without replicas, damaged bytes cannot be recovered, but all other data is still checked.
+    fn resolve_anomalies(&mut self) {
+        if self.history.anomalies.is_empty() {
             return;
         }
-        self.look_for_harm();
-        for (claim, what) in std::mem::take(&mut self.history.claims) {
+        self.update_damage();
+        for (anomaly, what) in std::mem::take(&mut self.history.anomalies) {
             let history = &mut self.history;
-            match claim {
-                Claim::Record(tp, _) | Claim::Freed(tp, _) | Claim::Producers(tp)
-                    if history.ruined.contains(&tp) => {}
-                _ if !self.explained.explains(claim) => history.violate(what),
+            match anomaly {
+                Anomaly::Record(tp, _) | Anomaly::Truncated(tp, _) | Anomaly::Producers(tp)
+                    if history.damaged.contains(&tp) => {}
+                _ if !self.damage.explains(anomaly) => history.violate(what),
                 _ => {
                     history.tally.hit("beyond the promise: harm");
-                    println!("harmed, and so not held against it: {what}");
-                    self.ruin(claim);
+                    println!("excused by disk damage: {what}");
+                    self.exempt(anomaly);
                 }
             }
         }
     }
 
-    fn ruin(&mut self, claim: Claim) {
-        match claim {
-            Claim::Record(tp, _) | Claim::Freed(tp, _) | Claim::Producers(tp) => {
-                self.history.ruined.insert(tp);
+    fn exempt(&mut self, anomaly: Anomaly) {
+        match anomaly {
+            Anomaly::Record(tp, _) | Anomaly::Truncated(tp, _) | Anomaly::Producers(tp) => {
+                self.history.damaged.insert(tp);
             }
-            Claim::Topic(topic) => self.history.topics[topic].state = TopicState::Ruined,
-            Claim::Metadata => self.over = true,
+            Anomaly::Topic(topic) => self.history.topics[topic].state = TopicState::Damaged,
+            Anomaly::Metadata => self.unrecoverable = true,
         }
     }
 
@@ -279,7 +280,7 @@ impl Run {
             .at(self.world.now() + Span::millis(2), LAST_READER);
         let (world, history) = (&mut self.world, &mut self.history);
         let last = self.last.as_mut().expect("its timer rings");
-        if last.line.is_overdue(world.now(), history) {
+        if last.conn.is_overdue(world.now(), history) {
             last.closed(world);
         }
         last.act(world, history);
@@ -289,13 +290,13 @@ impl Run {
         if self.last.is_some() {
             return;
         }
-        let rest = Span(1_000_000 + self.random.below(self.swarm.rest_max.0));
-        self.world.at(self.world.now() + rest, client as u64);
+        let pause = Span(1_000_000 + self.random.below(self.swarm.pause_max.0));
+        self.world.at(self.world.now() + pause, client as u64);
         let (world, history) = (&mut self.world, &mut self.history);
         let now = world.now();
         let producers = self.producers.len();
         if client == 0 {
-            if self.admin.line.is_overdue(now, history) {
+            if self.admin.conn.is_overdue(now, history) {
                 self.admin.closed(world);
             }
             if !self.silent {
@@ -303,7 +304,7 @@ impl Run {
             }
         } else if client <= producers {
             let producer = &mut self.producers[client - 1];
-            if producer.line.is_overdue(now, history) {
+            if producer.conn.is_overdue(now, history) {
                 producer.closed(world);
             }
             if !self.silent {
@@ -311,7 +312,7 @@ impl Run {
             }
         } else {
             let reader = &mut self.readers[client - 1 - producers];
-            if reader.line.is_overdue(now, history) {
+            if reader.conn.is_overdue(now, history) {
                 reader.closed(world);
             }
             if !self.silent {
@@ -322,16 +323,16 @@ impl Run {
 
     pub(super) fn readable(&mut self, socket: SocketId) {
         let (world, history) = (&mut self.world, &mut self.history);
-        if self.admin.line.socket == Some(socket) {
+        if self.admin.conn.socket == Some(socket) {
             self.admin.readable(world, history);
         }
         for producer in &mut self.producers {
-            if producer.line.socket == Some(socket) {
+            if producer.conn.socket == Some(socket) {
                 producer.readable(world, history);
             }
         }
         for reader in self.readers.iter_mut().chain(&mut self.last) {
-            if reader.line.socket == Some(socket) {
+            if reader.conn.socket == Some(socket) {
                 reader.readable(world, history);
             }
         }
@@ -339,28 +340,28 @@ impl Run {
 
     pub(super) fn closed(&mut self, socket: SocketId) {
         let world = &mut self.world;
-        if self.admin.line.socket == Some(socket) {
+        if self.admin.conn.socket == Some(socket) {
             self.admin.closed(world);
         }
         for producer in &mut self.producers {
-            if producer.line.socket == Some(socket) {
+            if producer.conn.socket == Some(socket) {
                 producer.closed(world);
             }
         }
         for reader in self.readers.iter_mut().chain(&mut self.last) {
-            if reader.line.socket == Some(socket) {
+            if reader.conn.socket == Some(socket) {
                 reader.closed(world);
             }
         }
     }
 
-    /// No more faults. A process that a fault has harmed for good is started again, as an
-    /// operator would; a healthy one must get on by itself.
+    /// Stops injecting faults. Restarts a process that may have had a fatal disk error, as an
+    /// operator would. Any other must recover by itself.
     fn heal(&mut self) {
         self.healed = true;
         self.disturb_all();
         self.silent = false;
-        self.swarm.boot_dies = 0;
+        self.swarm.boot_crash_one_in = 0;
         let fatal = self.swarm.disk.is_fatal();
         self.world.network = NetworkFaults::NONE;
         for disk in self.world.disks() {
@@ -374,7 +375,7 @@ impl Run {
             self.stopping = false;
             self.crash_now(false);
         }
-        if !self.world.is_up() && self.goes_on() {
+        if !self.world.is_up() && self.is_running() {
             self.restart();
         }
         for producer in &mut self.producers {
@@ -384,21 +385,19 @@ impl Run {
     }
 
     fn progress_phase(&mut self) {
-        let end = self.world.now() + PATIENCE;
+        let end = self.world.now() + PROGRESS_TIMEOUT;
         let is_done = |run: &Self| {
-            let producers = run.producers.iter().all(|p| p.is_content(&run.history));
-            producers && run.admin.looks >= 3
+            let producers = run.producers.iter().all(|p| p.is_done(&run.history));
+            producers && run.admin.checks >= 3
         };
-        while self.goes_on() && !is_done(self) {
+        while self.is_running() && !is_done(self) {
             if self.world.now() >= end {
-                let owing = self
-                    .producers
-                    .iter()
-                    .filter(|p| !p.is_content(&self.history));
-                let owing = owing.count();
-                let looks = self.admin.looks;
+                let pending = self.producers.iter().filter(|p| !p.is_done(&self.history));
+                let pending = pending.count();
+                let checks = self.admin.checks;
                 self.history.violate(format!(
-                    "no progress after healing: {owing} producers wait, metadata came {looks} times"
+                    "no progress after healing: {pending} producers pending, metadata received \
+                     {checks} times"
                 ));
                 return;
             }
@@ -406,28 +405,28 @@ impl Run {
         }
     }
 
-    /// Reads everything from the start; returns where each partition ends.
+    /// Reads everything from the start and returns each partition's end offset.
     fn reading_phase(&mut self) -> BTreeMap<Tp, i64> {
-        let habits = reader::Habits {
+        let settings = reader::Config {
             fetch_version: 12,
             list_version: 8,
             wait_ms_max: 10,
             bytes_max: 1 << 20,
         };
-        let mut last = Reader::new(99, habits, self.random.next_u64());
+        let mut last = Reader::new(99, settings, self.random.next_u64());
         let partitions = self.history.usable();
-        self.look_for_harm();
+        self.update_damage();
         for tp in &partitions {
-            let shard = self.explained.place_of(*tp);
-            if shard.is_some_and(|shard| self.world.disk(shard).is_harmed()) {
-                last.forgiving.insert(*tp);
+            let shard = self.damage.shard_of(*tp);
+            if shard.is_some_and(|shard| self.world.disk(shard).is_corrupted()) {
+                last.may_have_gaps.insert(*tp);
             }
         }
         last.read_all(partitions);
         self.last = Some(last);
         self.world.at(self.world.now(), LAST_READER);
-        let end = self.world.now() + PATIENCE;
-        while self.goes_on() && !self.last().is_content() {
+        let end = self.world.now() + PROGRESS_TIMEOUT;
+        while self.is_running() && !self.last().is_done() {
             if self.world.now() >= end {
                 let what = format!("not everything can be read: {:?}", self.last().goals);
                 self.history.violate(what);
@@ -438,7 +437,7 @@ impl Run {
         let reached = self.last().reached();
         reached
             .into_iter()
-            .filter(|(tp, _)| !self.history.is_doomed(*tp))
+            .filter(|(tp, _)| !self.history.is_exempt(*tp))
             .collect()
     }
 
@@ -446,13 +445,13 @@ impl Run {
         self.last.as_ref().expect("the reading phase made it")
     }
 
-    fn judge(&mut self, ends: &BTreeMap<Tp, i64>) {
-        if !self.goes_on() {
+    fn check(&mut self, ends: &BTreeMap<Tp, i64>) {
+        if !self.is_running() {
             return;
         }
-        let harmed = self.last().gaps.ranges.clone();
-        checker::judge(&mut self.history, ends, &harmed, &self.explained);
-        self.sift();
+        let gaps = self.last().gaps.ranges.clone();
+        checker::check(&mut self.history, ends, &gaps, &self.damage);
+        self.resolve_anomalies();
     }
 
     fn report(mut self) -> Report {

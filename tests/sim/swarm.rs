@@ -1,4 +1,4 @@
-//! Every seed draws its own world: how large, how fast, and what may go wrong how often.
+//! Swarm testing: each seed draws its own sizes, speeds and fault rates.
 
 use thalweg::base::random::Random;
 use thalweg::base::{ByteCount, Span};
@@ -6,7 +6,7 @@ use thalweg::runtime::sim::{DiskFaults, NetworkFaults};
 
 use super::{producer, reader};
 
-/// Something that happens to the process, its machine, or a client.
+/// A fault injected into the process, its machine or a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chaos {
     Kill,
@@ -15,16 +15,17 @@ pub enum Chaos {
     Stop,
     Pause(Span),
     ClockJump(i64),
-    /// A client stops reading, or goes on.
+    /// A client stops or resumes reading.
     Stall,
     Reset,
     HalfClose,
-    /// All clients fall silent, a stored byte or sector is harmed, and the process is killed.
-    Harm {
-        spoil: bool,
+    /// All clients pause, a stored bit or sector is damaged, and the process is killed.
+    Damage {
+        bad_sector: bool,
     },
 }
 
+/// The randomly drawn parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Swarm {
     pub shards: u16,
@@ -32,62 +33,63 @@ pub struct Swarm {
     pub cache: ByteCount,
     pub disk: DiskFaults,
     pub network: NetworkFaults,
-    pub producers: Vec<producer::Habits>,
-    pub readers: Vec<reader::Habits>,
+    pub producers: Vec<producer::Config>,
+    pub readers: Vec<reader::Config>,
     pub topics_max: usize,
     pub partitions_max: u64,
     pub duration: Span,
     /// The planned events, in order of time.
     pub chaos: Vec<(Span, Chaos)>,
-    /// The longest pause of a client between two acts.
-    pub rest_max: Span,
-    /// One in this many boots dies in the middle.
-    pub boot_dies: u64,
-    /// Clients are told of every shard, so that their connections move.
+    /// The maximum pause between two actions of a client.
+    pub pause_max: Span,
+    /// One in this many boots crashes midway. 0 means never.
+    pub boot_crash_one_in: u64,
+    /// Whether each shard is advertised as a broker, so that connections move between shards.
     pub sees_shards: bool,
 }
 
 impl Swarm {
     pub fn draw(random: &mut Random) -> Self {
         let duration = Span::millis(4_000 + random.below(8_000));
-        let harms = random.one_in(3);
+        let damages = random.one_in(3);
         Self {
             shards: 1 + random.below(3) as u16,
             segment: ByteCount::mib(1 << random.below(3)),
             cache: ByteCount::kib(256 << random.below(5)),
-            disk: disk_faults(random, harms),
+            disk: disk_faults(random, damages),
             network: network_faults(random),
             producers: (0..2 + random.below(4))
-                .map(|_| producer_habits(random))
+                .map(|_| producer_config(random))
                 .collect(),
             readers: (0..1 + random.below(3))
-                .map(|_| reader_habits(random))
+                .map(|_| reader_config(random))
                 .collect(),
             topics_max: 1 + random.below(5) as usize,
             partitions_max: 1 + random.below(6),
-            chaos: chaos(random, duration, harms),
+            chaos: chaos(random, duration, damages),
             duration,
-            rest_max: Span::millis(20 + random.below(150)),
-            boot_dies: [0, 2, 4][random.below(3) as usize],
+            pause_max: Span::millis(20 + random.below(150)),
+            boot_crash_one_in: [0, 2, 4][random.below(3) as usize],
             sees_shards: random.below(4) < 3,
         }
     }
 }
 
-/// A rate between `most` and `least`, in one of `share` worlds; otherwise never.
-fn rate(random: &mut Random, share: u64, most: u64, least: u64) -> u64 {
-    let drawn = most + random.below(least - most);
+/// Draws N in `min..max` for a one-in-N fault rate, in one of `share` runs. Otherwise returns 0,
+/// which means never.
+fn rate(random: &mut Random, share: u64, min: u64, max: u64) -> u64 {
+    let drawn = min + random.below(max - min);
     if random.one_in(share) { drawn } else { 0 }
 }
 
-fn disk_faults(random: &mut Random, harms: bool) -> DiskFaults {
+fn disk_faults(random: &mut Random, damages: bool) -> DiskFaults {
     DiskFaults {
         short_write: rate(random, 5, 200, 3_000),
         write_error: rate(random, 6, 200, 3_000),
         flush_error: rate(random, 6, 2, 40),
         read_error: rate(random, 3, 5, 100),
         read_flip: rate(random, 4, 5, 100),
-        misdirect: if harms {
+        misdirect: if damages {
             rate(random, 2, 200, 2_000)
         } else {
             0
@@ -111,9 +113,9 @@ fn network_faults(random: &mut Random) -> NetworkFaults {
     }
 }
 
-fn producer_habits(random: &mut Random) -> producer::Habits {
+fn producer_config(random: &mut Random) -> producer::Config {
     let idempotent = random.one_in(2);
-    producer::Habits {
+    producer::Config {
         idempotent,
         acks: match random.below(8) {
             _ if idempotent => -1,
@@ -128,8 +130,8 @@ fn producer_habits(random: &mut Random) -> producer::Habits {
     }
 }
 
-fn reader_habits(random: &mut Random) -> reader::Habits {
-    reader::Habits {
+fn reader_config(random: &mut Random) -> reader::Config {
+    reader::Config {
         fetch_version: 4 + random.below(15) as i16,
         list_version: 1 + random.below(10) as i16,
         wait_ms_max: 1 + random.below(1_000),
@@ -137,7 +139,7 @@ fn reader_habits(random: &mut Random) -> reader::Habits {
     }
 }
 
-fn chaos(random: &mut Random, duration: Span, harms: bool) -> Vec<(Span, Chaos)> {
+fn chaos(random: &mut Random, duration: Span, damages: bool) -> Vec<(Span, Chaos)> {
     let mut plan = Vec::new();
     let count = 2 + random.below(10);
     for _ in 0..count {
@@ -147,8 +149,8 @@ fn chaos(random: &mut Random, duration: Span, harms: bool) -> Vec<(Span, Chaos)>
             5 => Chaos::Stop,
             6 => Chaos::Pause(Span::millis(1 + random.below(3_000))),
             7 => {
-                // Back by minutes (batches of before the jump must not seem to come from over
-                // an hour ahead, which is refused), or forward by up to twenty days.
+                // Jump forward by up to twenty days, but back only by minutes: earlier batches
+                // would be rejected if they seemed more than an hour in the future.
                 let back = -(random.below(300_000) as i64);
                 let forward = random.below(20 * 86_400_000) as i64;
                 Chaos::ClockJump(if random.one_in(2) { back } else { forward })
@@ -156,8 +158,8 @@ fn chaos(random: &mut Random, duration: Span, harms: bool) -> Vec<(Span, Chaos)>
             8..10 => Chaos::Stall,
             10 => Chaos::Reset,
             11 => Chaos::HalfClose,
-            12..14 if harms => Chaos::Harm {
-                spoil: random.one_in(2),
+            12..14 if damages => Chaos::Damage {
+                bad_sector: random.one_in(2),
             },
             _ => Chaos::PowerCut,
         };

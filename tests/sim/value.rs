@@ -1,4 +1,4 @@
-//! Values that only their client can have written: client, number, place, noise, and a checksum.
+//! Self-verifying record values: client id, serial number, partition, filler and checksum.
 
 use thalweg::base::crc::crc32c;
 use thalweg::base::random::Random;
@@ -28,7 +28,7 @@ pub fn encode(id: ValueId, tp: Tp, noise: usize) -> Vec<u8> {
     bytes
 }
 
-/// None: these are not bytes that a client wrote.
+/// Decodes a value. Returns `None` if it is corrupt.
 pub fn decode(bytes: &[u8]) -> Option<(ValueId, Tp)> {
     let (body, sum) = bytes.split_last_chunk::<4>()?;
     if crc32c(body) != u32::from_le_bytes(*sum) {

@@ -1,4 +1,4 @@
-//! A broker as a process: started on a free port, waited for, stopped, and never left behind.
+//! Runs a broker process on a free port, and kills it when the test ends.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use super::client::Client;
-use super::{PATIENCE, system, wait_for};
+use super::{TIMEOUT, system, wait_for};
 
-/// A directory of one test's own, removed with everything in it.
+/// A temporary directory for one test, deleted on drop.
 pub struct Scratch(PathBuf);
 
 impl Scratch {
@@ -31,12 +31,12 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // What is left behind does no harm, and the test has its verdict.
+        // Cleanup is best effort.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// `thalweg serve` on a port that the system chooses. It does not outlive the test.
+/// Builds a `thalweg serve` command that uses an ephemeral port and dies with the test.
 pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
     command
@@ -48,16 +48,16 @@ pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
     command
 }
 
-/// Runs a command that should refuse: its exit code, and what it said.
-pub fn refusal(mut command: Command) -> (Option<i32>, String) {
+/// Runs a command that is expected to fail, and returns its exit code and stderr.
+pub fn run_failing(mut command: Command) -> (Option<i32>, String) {
     let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-    let mut child = Guard(child.expect("it can be started"));
-    let mut said = String::new();
+    let mut child = Guard(child.expect("spawn failed"));
+    let mut text = String::new();
     let mut errors = child.0.stderr.take().expect("piped");
     let reader = std::thread::spawn(move || {
-        // Not text: then what came before it is compared.
-        let _ = std::io::Read::read_to_string(&mut errors, &mut said);
-        said
+        // Ignore invalid UTF-8. The caller's assertions check the text.
+        let _ = std::io::Read::read_to_string(&mut errors, &mut text);
+        text
     });
     let status = wait_for("a refusal", || child.0.try_wait().expect("ours"));
     (status.code(), reader.join().expect("it only reads"))
@@ -67,7 +67,7 @@ struct Guard(Child);
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -82,7 +82,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// On `data_dir`; its output goes to files beside it.
+    /// Starts a broker on `data_dir`, with its output in files next to that directory.
     pub fn start(data_dir: &Path, flags: &[&str]) -> Self {
         Self::start_command(data_dir, serve(data_dir, flags))
     }
@@ -91,13 +91,13 @@ impl Broker {
         Self::start_at(data_dir, command, None)
     }
 
-    /// At a known address, for a broker that tells clients another one.
+    /// Starts a broker at the `known` address, for one that advertises a different address.
     pub fn start_at(data_dir: &Path, command: Command, known: Option<SocketAddr>) -> Self {
-        Self::start_told(data_dir, command, |said| known.or_else(|| address_in(said)))
+        Self::start_with_parser(data_dir, command, |text| known.or_else(|| address_in(text)))
     }
 
-    /// At the address that `find` finds in what it says of itself.
-    pub fn start_told(
+    /// Starts a broker, using `find` to parse its address from the banner.
+    pub fn start_with_parser(
         data_dir: &Path,
         command: Command,
         find: impl Fn(&str) -> Option<SocketAddr>,
@@ -105,7 +105,7 @@ impl Broker {
         Self::start_prepared(data_dir, command, |_| {}, find)
     }
 
-    /// As `start_told`, where something is to be done for the process first.
+    /// Like `start_with_parser`, but calls `prepare` right after spawning the process.
     pub fn start_prepared(
         data_dir: &Path,
         mut command: Command,
@@ -119,12 +119,12 @@ impl Broker {
         let errors = File::options().create(true).append(true).open(&log);
         command.stdout(File::create(&out).expect("a file for its output"));
         command.stderr(errors.expect("a file for its log"));
-        let mut child = Guard(command.spawn().expect("it can be started"));
+        let mut child = Guard(command.spawn().expect("spawn failed"));
         prepare(&mut child.0);
         let address = wait_for("the broker's address", || {
             let status = child.0.try_wait().expect("ours");
-            let said = fs::read_to_string(&log).unwrap_or_default();
-            assert!(status.is_none(), "it ended: {status:?}\n{}", tail(&said));
+            let text = fs::read_to_string(&log).unwrap_or_default();
+            assert!(status.is_none(), "it ended: {status:?}\n{}", tail(&text));
             find(&fs::read_to_string(&out).unwrap_or_default())
         });
         let mut broker = Self {
@@ -134,7 +134,7 @@ impl Broker {
             out,
         };
         wait_for("the first answer", || {
-            assert_eq!(broker.ended(), None, "{}", tail(&broker.log()));
+            assert_eq!(broker.exit_status(), None, "{}", tail(&broker.log()));
             Client::try_connect(address).ok()?.try_metadata().ok()
         });
         broker
@@ -148,41 +148,41 @@ impl Broker {
         Client::try_connect(self.address).expect("the broker takes connections")
     }
 
-    /// All that it has logged, in every run on this directory.
+    /// Returns the log of all runs on this data directory.
     pub fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// What it said of itself when it started.
-    pub fn introduction(&self) -> String {
+    /// Returns the broker's startup banner.
+    pub fn banner(&self) -> String {
         fs::read_to_string(&self.out).unwrap_or_default()
     }
 
-    /// Its status, if it has ended.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status, if the broker has exited.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.0.try_wait().expect("ours")
     }
 
-    /// SIGTERM, and how it ended and after how many seconds.
+    /// Sends SIGTERM and returns the exit code and the shutdown time in seconds.
     pub fn stop(mut self) -> (Option<i32>, f64) {
-        let began = Instant::now();
+        let started = Instant::now();
         system::terminate(self.pid());
-        let status = wait_for("the end after SIGTERM", || self.ended());
+        let status = wait_for("the end after SIGTERM", || self.exit_status());
         assert_eq!(status.signal(), None, "{}", tail(&self.log()));
-        assert!(began.elapsed() < PATIENCE);
-        (status.code(), began.elapsed().as_secs_f64())
+        assert!(started.elapsed() < TIMEOUT);
+        (status.code(), started.elapsed().as_secs_f64())
     }
 
-    /// kill -9.
+    /// Kills the broker with SIGKILL.
     pub fn kill(self) {
         drop(self);
     }
 }
 
-/// From the line "clients use  HOST:PORT".
-fn address_in(introduction: &str) -> Option<SocketAddr> {
-    // The line is whole once the next has begun.
-    let (before, _) = introduction.split_once("directory")?;
+/// Parses the address from the banner line "clients use  HOST:PORT".
+fn address_in(banner: &str) -> Option<SocketAddr> {
+    // The line is complete once the next one has started.
+    let (before, _) = banner.split_once("directory")?;
     let (_, address) = before.split_once("clients use")?;
     address.trim().parse().ok()
 }

@@ -15,15 +15,15 @@ use thalweg::wire::messages::produce_request::{PartitionProduceData, TopicProduc
 use thalweg::wire::messages::*;
 use thalweg::wire::{ErrorCode, StrBytes};
 
-use super::{PATIENCE, wait_for};
+use super::{TIMEOUT, wait_for};
 
-/// Milliseconds since 1970. Records of old times would be deleted by retention.
+/// Returns the Unix time in milliseconds. Retention would delete records with old timestamps.
 pub fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.expect("after 1970").as_millis() as i64
 }
 
-/// A batch without compression, its records a millisecond apart.
+/// Builds an uncompressed batch with timestamps 1 ms apart.
 pub fn batch_of(values: &[&[u8]]) -> Bytes {
     let numbered = values.iter().zip(now()..);
     let built = numbered.fold(BatchBuilder::new(), |builder, (value, time)| {
@@ -32,10 +32,10 @@ pub fn batch_of(values: &[&[u8]]) -> Bytes {
     built.build()
 }
 
-/// What comes next on a connection.
+/// The result of waiting for a response.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Heard {
-    /// Without its length prefix.
+pub enum Received {
+    /// A response frame, without its length prefix.
     Frame(Bytes),
     Closed,
 }
@@ -45,10 +45,10 @@ pub struct Client {
     sent: i32,
 }
 
-/// One record as it was read back.
+/// The offset and value of a fetched record.
 pub type Found = (i64, Bytes);
 
-/// What a fetch of one partition brought.
+/// The result of fetching from one partition.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fetched {
     pub code: i16,
@@ -58,21 +58,21 @@ pub struct Fetched {
 
 impl Client {
     pub fn try_connect(address: SocketAddr) -> io::Result<Self> {
-        Self::over(TcpStream::connect_timeout(&address, PATIENCE)?)
+        Self::over(TcpStream::connect_timeout(&address, TIMEOUT)?)
     }
 
-    /// From one of several addresses that this side has.
+    /// Connects from the local address `source`.
     pub fn try_connect_from(source: IpAddr, address: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.bind(&SocketAddr::new(source, 0).into())?;
-        socket.connect_timeout(&address.into(), PATIENCE)?;
+        socket.connect_timeout(&address.into(), TIMEOUT)?;
         Self::over(socket.into())
     }
 
     fn over(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Self { stream, sent: 0 })
     }
 
@@ -80,23 +80,23 @@ impl Client {
         self.stream.local_addr().expect("it is connected").port()
     }
 
-    /// Sends bytes as they are. A peer that closes while we send is no failure here.
+    /// Sends raw bytes, tolerating a connection that the broker closes meanwhile.
     pub fn send_raw(&mut self, bytes: &[u8]) {
         if let Err(error) = self.stream.write_all(bytes) {
             assert!(is_closed(&error), "a send failed: {error}");
         }
     }
 
-    /// The next reply, or the end; neither for `PATIENCE` is a failure.
-    pub fn hear(&mut self) -> Heard {
-        match self.try_hear() {
-            Ok(frame) => Heard::Frame(frame),
-            Err(error) if is_closed(&error) => Heard::Closed,
+    /// Waits for the next response or for the connection to close. Panics after `TIMEOUT`.
+    pub fn receive(&mut self) -> Received {
+        match self.try_receive() {
+            Ok(frame) => Received::Frame(frame),
+            Err(error) if is_closed(&error) => Received::Closed,
             Err(error) => panic!("neither a reply nor the end of the connection: {error}"),
         }
     }
 
-    fn try_hear(&mut self) -> io::Result<Bytes> {
+    fn try_receive(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let length = usize::try_from(i32::from_be_bytes(length)).expect("a length");
@@ -115,7 +115,7 @@ impl Client {
 
     pub fn try_call<R: Message>(&mut self, request: &R, version: i16) -> io::Result<R::Response> {
         let sent = self.send(request, version);
-        let frame = self.try_hear()?;
+        let frame = self.try_receive()?;
         let (id, reply) = client::decode::<R>(version, frame).expect("a reply of this request");
         assert_eq!(id, sent, "a reply to another request");
         Ok(reply)
@@ -130,7 +130,7 @@ impl Client {
         self.try_call(&request, 9)
     }
 
-    /// Creates a topic, and waits until every partition is led; whether it is new.
+    /// Creates a topic and waits until every partition has a leader. Returns false if it existed.
     pub fn create_topic(&mut self, name: &str, partitions: i32) -> bool {
         self.create_topic_with(name, partitions, &[])
     }
@@ -166,7 +166,7 @@ impl Client {
         code == 0
     }
 
-    /// Error code and base offset.
+    /// Produces a batch and returns the error code and base offset.
     pub fn produce(&mut self, name: &str, partition: i32, batch: Option<Bytes>) -> (i16, i64) {
         self.try_produce(name, partition, batch).expect("an answer")
     }
@@ -178,31 +178,30 @@ impl Client {
         batch: Option<Bytes>,
     ) -> io::Result<(i16, i64)> {
         let reply = self.try_call(&produce_request(name, partition, batch), 9)?;
-        let answer = &reply.responses[0].partition_responses[0];
-        Ok((answer.error_code, answer.base_offset))
+        let response = &reply.responses[0].partition_responses[0];
+        Ok((response.error_code, response.base_offset))
     }
 
-    /// What there is from `offset` on, without waiting for more.
+    /// Fetches from `offset` without waiting for new records.
     pub fn fetch(&mut self, name: &str, partition: i32, offset: i64) -> Fetched {
         let request = fetch_request(name, partition, offset);
         let reply = self.call(&request, 11);
         assert_eq!(reply.error_code, 0);
-        let answer = &reply.responses[0].partitions[0];
+        let response = &reply.responses[0].partitions[0];
         Fetched {
-            code: answer.error_code,
-            high_watermark: answer.high_watermark,
-            records: answer.records.clone().unwrap_or_default(),
+            code: response.error_code,
+            high_watermark: response.high_watermark,
+            records: response.records.clone().unwrap_or_default(),
         }
     }
 
-    /// Sends a fetch of a record that is not there yet. The broker waits for it for `wait_ms` at
-    /// most.
+    /// Sends a fetch that waits up to `wait_ms` for the first record of partition 0.
     pub fn send_waiting_fetch(&mut self, name: &str, wait_ms: i32) {
         let request = fetch_request(name, 0, 0).with_max_wait_ms(wait_ms);
         self.send(&request.with_min_bytes(1), 11);
     }
 
-    /// Every record of a partition, with its offset.
+    /// Reads every record of a partition, with its offset.
     pub fn read_all(&mut self, name: &str, partition: i32) -> Vec<Found> {
         let mut all: Vec<Found> = Vec::new();
         loop {
@@ -222,20 +221,21 @@ impl Client {
         }
     }
 
-    /// Error code and offset. -1: the end, -2: the start, or a time.
+    /// Returns the error code and offset for `time`: -1 for latest, -2 for earliest, or a
+    /// timestamp.
     pub fn list_offset(&mut self, name: &str, partition: i32, time: i64) -> (i16, i64) {
-        let asked = ListOffsetsPartition::default()
+        let part = ListOffsetsPartition::default()
             .with_partition_index(partition)
             .with_timestamp(time);
         let topic = ListOffsetsTopic::default()
             .with_name(topic_name(name))
-            .with_partitions(vec![asked]);
+            .with_partitions(vec![part]);
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
         let reply = self.call(&request, 7);
-        let answer = &reply.topics[0].partitions[0];
-        (answer.error_code, answer.offset)
+        let response = &reply.topics[0].partitions[0];
+        (response.error_code, response.offset)
     }
 
     pub fn init_producer(&mut self) -> (i64, i16) {
@@ -248,7 +248,7 @@ impl Client {
     }
 }
 
-/// The connection is over, as opposed to silent.
+/// Returns whether an error means that the connection was closed, rather than timed out.
 pub fn is_closed(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     matches!(
@@ -261,7 +261,7 @@ pub fn topic_name(name: &str) -> TopicName {
     TopicName(StrBytes::from_string(name.to_owned()))
 }
 
-/// With acks=all.
+/// Builds a Produce request with acks=all.
 pub fn produce_request(name: &str, partition: i32, batch: Option<Bytes>) -> ProduceRequest {
     let data = PartitionProduceData::default()
         .with_index(partition)
@@ -276,14 +276,14 @@ pub fn produce_request(name: &str, partition: i32, batch: Option<Bytes>) -> Prod
 }
 
 pub fn fetch_request(name: &str, partition: i32, offset: i64) -> FetchRequest {
-    let asked = FetchPartition::default()
+    let part = FetchPartition::default()
         .with_partition(partition)
         .with_current_leader_epoch(-1)
         .with_fetch_offset(offset)
         .with_partition_max_bytes(1 << 20);
     let topic = FetchTopic::default()
         .with_topic(topic_name(name))
-        .with_partitions(vec![asked]);
+        .with_partitions(vec![part]);
     FetchRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_max_bytes(4 << 20)
@@ -291,13 +291,13 @@ pub fn fetch_request(name: &str, partition: i32, offset: i64) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// Every record of some whole batches; a batch that can not be read is a failure.
+/// Decodes the records of all complete batches. Panics on a corrupt batch.
 pub fn records_of(mut bytes: Bytes) -> Vec<Found> {
     let mut found = Vec::new();
     while !bytes.is_empty() {
         let header = BatchHeader::parse(&bytes).expect("a batch header");
         let size = header.size().expect("a size");
-        // A partition's byte limit may cut the last batch.
+        // The partition's byte limit may truncate the last batch.
         if size > bytes.len() {
             break;
         }

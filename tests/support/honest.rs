@@ -1,4 +1,5 @@
-//! An honest user: produces idempotently, reads what it wrote, and remembers what was acknowledged.
+//! A well-behaved client that produces idempotently, reads its writes, and records
+//! acknowledgements.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,30 +17,30 @@ pub const TOPIC: &str = "honest";
 const PARTITIONS: i32 = 4;
 const RECORDS: i32 = 3;
 
-/// Works on a thread of its own until it is asked for its account.
-pub struct Honest {
+/// A well-behaved client that runs on a background thread until `finish` is called.
+pub struct HonestClient {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
-    thread: Option<JoinHandle<Account>>,
+    thread: Option<JoinHandle<Report>>,
 }
 
-/// What an honest user was promised, and how long it had to wait.
+/// The honest client's acknowledged batches and worst latency.
 #[derive(Debug, Default)]
-pub struct Account {
+pub struct Report {
     /// Per partition: each acknowledged batch's first offset and its first record's number.
     batches: Vec<Vec<(i64, i32)>>,
     pub slowest: Duration,
 }
 
-impl Honest {
-    /// Its topic is there when this returns.
-    pub fn begin(broker: &Broker) -> Self {
+impl HonestClient {
+    /// Creates the client's topic and starts its thread.
+    pub fn start(broker: &Broker) -> Self {
         let address = broker.address;
         broker.connect().create_topic(TOPIC, PARTITIONS);
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let (asked, counter) = (stop.clone(), acknowledged.clone());
-        let work = move || work(address, &asked, &counter);
+        let (stopped, counter) = (stop.clone(), acknowledged.clone());
+        let work = move || work(address, &stopped, &counter);
         let thread = std::thread::Builder::new()
             .name("honest".to_owned())
             .spawn(work);
@@ -50,7 +51,7 @@ impl Honest {
         }
     }
 
-    /// Fails if it is no longer served.
+    /// Returns the number of acknowledged records. Panics if the client has failed.
     pub fn acknowledged(&self) -> u64 {
         let works = self
             .thread
@@ -60,33 +61,33 @@ impl Honest {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Stops it; fails if it was not served.
-    pub fn end(mut self) -> Account {
+    /// Stops the client and returns its report. Panics if the client has failed.
+    pub fn finish(mut self) -> Report {
         self.stop.store(true, Ordering::Relaxed);
         let thread = self.thread.take().expect("it runs");
         thread.join().expect("the honest user was served")
     }
 }
 
-impl Drop for Honest {
+impl Drop for HonestClient {
     fn drop(&mut self) {
-        // When a test fails early.
+        // Stop the thread if the test fails early.
         self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-impl Account {
+impl Report {
     pub fn records(&self) -> u64 {
         let batches = self.batches.iter().map(Vec::len).sum::<usize>();
         batches as u64 * RECORDS as u64
     }
 
-    /// Every acknowledged record is where it was promised, and nothing is there twice.
+    /// Checks that offsets have no gaps and that every record is at its acknowledged offset.
     pub fn verify(&self, client: &mut Client) {
         for (partition, batches) in (0..).zip(&self.batches) {
             let found = client.read_all(TOPIC, partition);
-            for (place, (offset, _)) in (0..).zip(&found) {
-                assert_eq!(place, *offset, "partition {partition} has a hole");
+            for (index, (offset, _)) in (0..).zip(&found) {
+                assert_eq!(index, *offset, "partition {partition} has a hole");
             }
             let end = found.len();
             for (base, first) in batches {
@@ -107,20 +108,20 @@ fn value(partition: i32, number: i32) -> Bytes {
     Bytes::from(format!("honest record {number} of partition {partition}"))
 }
 
-fn work(address: SocketAddr, stop: &AtomicBool, counter: &AtomicU64) -> Account {
+fn work(address: SocketAddr, stop: &AtomicBool, counter: &AtomicU64) -> Report {
     let mut writer = Client::try_connect(address).expect("a connection to write");
     let mut reader = Client::try_connect(address).expect("a connection to read");
     let (id, epoch) = writer.init_producer();
-    let mut account = Account {
+    let mut report = Report {
         batches: vec![Vec::new(); PARTITIONS as usize],
         slowest: Duration::ZERO,
     };
     for round in 0.. {
         for partition in 0..PARTITIONS {
             if stop.load(Ordering::Relaxed) {
-                return account;
+                return report;
             }
-            let began = Instant::now();
+            let started = Instant::now();
             let first = round * RECORDS;
             let mut batch = BatchBuilder::new().producer(id, epoch, first);
             for number in first..first + RECORDS {
@@ -128,13 +129,13 @@ fn work(address: SocketAddr, stop: &AtomicBool, counter: &AtomicU64) -> Account 
             }
             let (code, base) = writer.produce(TOPIC, partition, Some(batch.build()));
             assert_eq!(code, 0, "partition {partition}, record {first}");
-            account.batches[partition as usize].push((base, first));
+            report.batches[partition as usize].push((base, first));
             counter.fetch_add(RECORDS as u64, Ordering::Relaxed);
             let found = records_of(reader.fetch(TOPIC, partition, base).records);
             let expected = (base, value(partition, first));
             assert_eq!(found.first(), Some(&expected), "what was just acknowledged");
-            account.slowest = account.slowest.max(began.elapsed());
+            report.slowest = report.slowest.max(started.elapsed());
         }
     }
-    account
+    report
 }

@@ -1,10 +1,10 @@
-//! Pages of a broker's port for metrics.
+//! A minimal HTTP client for the broker's metrics port.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Status and body of one page.
+/// Sends a GET request and returns the status code and body.
 pub fn get(at: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&at, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;

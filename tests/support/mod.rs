@@ -1,5 +1,5 @@
-//! What the tests of a real broker process share: the process, a plain blocking client, and an
-//! honest user whose every acknowledged record is looked for at the end.
+//! Shared helpers for tests of a real broker: process control, a blocking client, and a
+//! well-behaved background client whose acknowledged records are verified at the end.
 #![allow(
     dead_code,
     unused_imports,
@@ -14,28 +14,28 @@ pub mod skip;
 pub mod system;
 pub mod terminal;
 
-pub use broker::{Broker, Scratch, refusal, serve};
+pub use broker::{Broker, Scratch, run_failing, serve};
 pub use client::{Client, batch_of};
-pub use honest::Honest;
+pub use honest::HonestClient;
 
 use std::time::{Duration, Instant};
 
-/// Longer than anything takes that is not stuck.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// The default timeout, which only a stuck operation exceeds.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks until there is an answer; `what` is missing after `PATIENCE`.
-pub fn wait_for<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + PATIENCE;
+/// Calls `poll` until it returns a value. Panics after `TIMEOUT`, naming `what`.
+pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let until = Instant::now() + TIMEOUT;
     loop {
-        if let Some(answer) = ask() {
-            return answer;
+        if let Some(value) = poll() {
+            return value;
         }
-        assert!(Instant::now() < until, "{what}: not after {PATIENCE:?}");
+        assert!(Instant::now() < until, "{what}: not after {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// A number from the environment.
+/// Reads a number from an environment variable, or returns `default` if it is unset.
 pub fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }

@@ -1,10 +1,10 @@
-//! What a test says that can not run here. `tests/run` counts these lines in its last one.
+//! Reports tests that cannot run on this machine. `tests/run` counts them in its summary.
 
 use std::io::Write;
 
 use super::system;
 
-/// False if this is not root: then the test does not run.
+/// Returns whether the process is root, and reports the test as skipped if not.
 pub fn is_root(test: &str, why: &str) -> bool {
     let is_root = system::is_root();
     if !is_root {
@@ -13,18 +13,17 @@ pub fn is_root(test: &str, why: &str) -> bool {
     is_root
 }
 
-/// The test, or a part of it, does not run for want of a program or of a right. Where tests are
-/// required to have both, that is a failure.
+/// Skips a test that lacks a tool or privilege. Panics if THALWEG_TOOLS_REQUIRED is set.
 pub fn lacks(test: &str, what: &str) {
     let required = std::env::var_os("THALWEG_TOOLS_REQUIRED").is_some();
-    assert!(!required, "{test} can not run: {what}");
+    assert!(!required, "{test} cannot run: {what}");
     skipped(test, what);
 }
 
-/// The test, or a part of it, does not run because this machine has nothing that it could try.
+/// Reports that a test, or part of it, does not apply to this machine.
 pub fn skipped(test: &str, why: &str) {
     let line = format!("SKIPPED {test}: {why}\n");
-    // Not by `eprintln!`, which the test harness keeps to itself when a test passes.
+    // Avoid `eprintln!`, which the test harness captures for passing tests.
     let _ = std::io::stderr().write_all(line.as_bytes());
     if let Some(list) = std::env::var_os("THALWEG_SKIPPED") {
         let file = std::fs::File::options()

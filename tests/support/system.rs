@@ -1,11 +1,11 @@
-//! Calls that the standard library has no name for, and what /proc tells of a process.
+//! System calls that the standard library lacks, and process statistics from /proc.
 
 use std::fs;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// The child is killed when the thread that starts it ends, however that comes.
+/// Arranges for the child to be killed when the spawning thread exits for any reason.
 pub fn die_with_parent(command: &mut Command) {
     // SAFETY: prctl with these arguments touches no memory and may be called after a fork.
     unsafe {
@@ -16,8 +16,8 @@ pub fn die_with_parent(command: &mut Command) {
     }
 }
 
-/// The child leads a process group of its own, as a shell's jobs do, and Ctrl-C ends it: who runs
-/// tests behind a shell's back may have that ignored.
+/// Starts the child in its own process group, like a shell job, with default SIGINT handling. Tests
+/// that run in the background may inherit an ignored SIGINT.
 pub fn lead_group(command: &mut Command) {
     command.process_group(0);
     // SAFETY: signal with these arguments touches no memory and may be called after a fork.
@@ -29,20 +29,19 @@ pub fn lead_group(command: &mut Command) {
     }
 }
 
-/// SIGINT to every process of a group that a child of ours leads: what Ctrl-C does.
+/// Sends SIGINT to a child's process group, as Ctrl-C does.
 pub fn interrupt_group(pid: u32) {
-    // SAFETY: no pointers; the id is the child's own until it is waited for.
+    // SAFETY: no pointers are passed, and the pid is not reused until the child is reaped.
     unsafe { libc::kill(-(pid as i32), libc::SIGINT) };
 }
 
-/// SIGINT twice to every process of such a group, as an impatient user does.
+/// Sends SIGINT twice to a child's process group.
 pub fn interrupt_group_twice(pid: u32) {
     interrupt_group(pid);
     interrupt_group(pid);
 }
 
-/// True if no process of the group runs any more that a child of ours led. One that has ended and
-/// was not waited for does not run.
+/// Returns whether all processes in a child's process group have exited. Zombies count as exited.
 pub fn group_is_gone(pid: u32) -> bool {
     let processes = std::fs::read_dir("/proc").expect("procfs");
     let stats = processes.filter_map(|entry| {
@@ -50,14 +49,14 @@ pub fn group_is_gone(pid: u32) -> bool {
         std::fs::read_to_string(stat).ok()
     });
     !stats.into_iter().any(|stat| {
-        // The name before it may hold anything: state, parent, group.
+        // State, parent and group follow the process name, which may contain any character.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let fields: Vec<&str> = fields.split_whitespace().take(3).collect();
         matches!(fields[..], [state, _, group] if state != "Z" && group == pid.to_string())
     })
 }
 
-/// The processes that a child of ours has started, and that run.
+/// Returns the pids of a process's children.
 pub fn children(pid: u32) -> Vec<u32> {
     let list = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
     let list = list.expect("the process is there");
@@ -65,19 +64,19 @@ pub fn children(pid: u32) -> Vec<u32> {
     pids.collect::<Result<_, _>>().expect("numbers")
 }
 
-/// SIGKILL to a child of ours that was not waited for yet.
+/// Sends SIGKILL to a child that has not been reaped.
 pub fn kill(pid: u32) {
-    // SAFETY: no pointers; the id is the child's own until it is waited for.
+    // SAFETY: no pointers are passed, and the pid is not reused until the child is reaped.
     unsafe { libc::kill(pid as i32, libc::SIGKILL) };
 }
 
-/// SIGTERM to a child of ours that was not waited for yet.
+/// Sends SIGTERM to a child that has not been reaped.
 pub fn terminate(pid: u32) {
-    // SAFETY: no pointers; the id is the child's own until it is waited for.
+    // SAFETY: no pointers are passed, and the pid is not reused until the child is reaped.
     unsafe { libc::kill(pid as i32, libc::SIGTERM) };
 }
 
-/// Soft and hard limit of a resource (`libc::RLIMIT_...`) for a child.
+/// Sets the child's soft and hard limit for a resource (`libc::RLIMIT_...`).
 pub fn limit(command: &mut Command, resource: u32, value: u64) {
     // SAFETY: setrlimit reads a struct on this stack and may be called after a fork.
     unsafe {
@@ -94,7 +93,7 @@ pub fn limit(command: &mut Command, resource: u32, value: u64) {
     }
 }
 
-/// Our own hard limit of a resource.
+/// Returns this process's hard limit for a resource.
 pub fn hard_limit(resource: u32) -> u64 {
     // SAFETY: all zero is a valid `rlimit`, valid for writes.
     unsafe {
@@ -104,7 +103,7 @@ pub fn hard_limit(resource: u32) -> u64 {
     }
 }
 
-/// Raises our own soft limit of open files to the hard one; what is then allowed.
+/// Raises this process's soft limit on open files to the hard limit, and returns it.
 pub fn raise_open_files() -> u64 {
     // SAFETY: all zero is a valid `rlimit`, valid for writes, then for reads.
     unsafe {
@@ -121,13 +120,13 @@ const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
 const JUMP: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
 const RETURN: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
 
-/// A seccomp filter for a child: the system call `number` fails with `errno`, all others pass.
+/// Installs a seccomp filter in the child that fails system call `number` with `errno`.
 pub fn refuse_call(command: &mut Command, number: i64, errno: i32) {
     let refuse = libc::SECCOMP_RET_ERRNO | errno as u32;
     filter_calls(command, &[(number, refuse)], libc::SECCOMP_RET_ALLOW);
 }
 
-/// A seccomp filter for a child: what becomes of some system calls, by number, and of all others.
+/// Installs a seccomp filter in the child, with an action per system call and a default action.
 pub fn filter_calls(command: &mut Command, calls: &[(i64, u32)], others: u32) {
     let step = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
     // The call's number is the first field of `seccomp_data`.
@@ -155,16 +154,15 @@ pub fn filter_calls(command: &mut Command, calls: &[(i64, u32)], others: u32) {
     }
 }
 
-/// This thread, and children that it starts from now on, get a network of their own, with nothing
-/// in it. Root only.
-pub fn leave_network() {
-    // SAFETY: it takes no pointers, and concerns this thread alone.
+/// Moves this thread and its future children to an empty network namespace. Needs root.
+pub fn unshare_network() {
+    // SAFETY: unshare takes no pointers and affects only this thread.
     let left = unsafe { libc::unshare(libc::CLONE_NEWNET) };
     assert_eq!(left, 0, "{}", io::Error::last_os_error());
 }
 
 pub fn is_root() -> bool {
-    // SAFETY: it takes nothing and always succeeds.
+    // SAFETY: geteuid takes no arguments and always succeeds.
     unsafe { libc::geteuid() == 0 }
 }
 
@@ -175,13 +173,13 @@ pub fn open_descriptors(pid: u32) -> usize {
 
 pub fn open_sockets(pid: u32) -> usize {
     let list = fs::read_dir(format!("/proc/{pid}/fd")).expect("the process is there");
-    // One may be closed while we look.
+    // A descriptor may be closed during the scan.
     let targets = list.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
     let sockets = targets.filter(|target| target.to_string_lossy().starts_with("socket:"));
     sockets.count()
 }
 
-/// Resident memory in bytes.
+/// Returns the resident memory of a process in bytes.
 pub fn resident(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it is there");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -191,8 +189,8 @@ pub fn resident(pid: u32) -> u64 {
         << 10
 }
 
-/// Processor time used so far, in seconds.
-pub fn processor_seconds(pid: u32) -> f64 {
+/// Returns the CPU time of a process in seconds.
+pub fn cpu_seconds(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("it is there");
     // The name, in parentheses, may hold anything; utime and stime are fields 14 and 15.
     let (_, fields) = stat.rsplit_once(')').expect("a name");
@@ -200,6 +198,6 @@ pub fn processor_seconds(pid: u32) -> f64 {
     let ticks: u64 = ticks
         .map(|field| field.parse::<u64>().expect("a number"))
         .sum();
-    // SAFETY: it reads a constant.
+    // SAFETY: sysconf only reads a constant.
     ticks as f64 / unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64
 }

@@ -1,4 +1,4 @@
-//! A program on a terminal: a pseudo-terminal whose other end is read here.
+//! Runs a program on a pseudo-terminal and captures its output.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -10,12 +10,12 @@ use std::thread::{self, JoinHandle};
 
 use super::wait_for;
 
-/// Ctrl-D: the end of what is typed.
+/// Ctrl-D, which ends the input.
 pub const END: &str = "\x04";
 /// Ctrl-C.
 pub const INTERRUPT: &str = "\x03";
 
-/// A program whose three streams are a terminal, which is its own: Ctrl-C reaches it.
+/// A program with a pseudo-terminal as its standard streams and controlling terminal.
 pub struct Terminal {
     child: Child,
     master: File,
@@ -39,8 +39,8 @@ impl Terminal {
                 Ok(())
             });
         }
-        let child = command.spawn().expect("it can be started");
-        // The last ends of the terminal are the child's from here on.
+        let child = command.spawn().expect("spawn failed");
+        // Close our copies of the slave side, so that only the child holds it.
         drop((command, slave));
 
         let master = File::from(master);
@@ -49,7 +49,7 @@ impl Terminal {
         let all = Arc::clone(&shown);
         let reader = thread::spawn(move || {
             let mut part = [0; 4096];
-            // At the end, when no process has the terminal any more, reading fails with EIO.
+            // The read fails with EIO once no process has the terminal open.
             while let Ok(count @ 1..) = output.read(&mut part) {
                 all.lock()
                     .expect("it only adds")
@@ -68,12 +68,12 @@ impl Terminal {
         self.master.write_all(keys.as_bytes()).expect("it is open");
     }
 
-    /// All that it has shown so far, as soon as that has `words`.
-    pub fn await_words(&self, words: &str) -> String {
-        wait_for(words, || Some(self.shown()).filter(|it| it.contains(words)))
+    /// Waits until the output contains `text`, and returns all output so far.
+    pub fn await_text(&self, text: &str) -> String {
+        wait_for(text, || Some(self.shown()).filter(|it| it.contains(text)))
     }
 
-    /// All that it shows, once it has ended, and how.
+    /// Waits for the program to exit, and returns its status and output.
     pub fn end(mut self) -> (ExitStatus, String) {
         let status = self.child.wait().expect("ours");
         self.reader.join().expect("it only reads");
@@ -87,7 +87,7 @@ impl Terminal {
     }
 }
 
-/// All that a program shows on a terminal without input, and how it ended.
+/// Runs a program on a terminal with empty input, and returns its status and output.
 pub fn run_on_terminal(command: Command) -> (ExitStatus, String) {
     let mut terminal = Terminal::start(command);
     terminal.press(END);
@@ -107,7 +107,7 @@ fn open() -> (OwnedFd, OwnedFd) {
         let (name, settings) = (std::ptr::null_mut(), std::ptr::null());
         let opened = libc::openpty(&mut master, &mut slave, name, settings, &size);
         assert_eq!(opened, 0, "{}", std::io::Error::last_os_error());
-        // Held by the child, the other end would keep the terminal alive.
+        // If the child inherited the master side, it would keep the terminal open.
         libc::fcntl(master, libc::F_SETFD, libc::FD_CLOEXEC);
         (OwnedFd::from_raw_fd(master), OwnedFd::from_raw_fd(slave))
     }

@@ -7,8 +7,8 @@ pub fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-pub fn names(folder: &Path) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(folder) else {
+pub fn names(dir: &Path) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
     };
     let mut names: Vec<String> = entries
@@ -19,7 +19,7 @@ pub fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-pub fn folders(below: &str) -> Vec<String> {
+pub fn subdirs(below: &str) -> Vec<String> {
     let below = root().join(below);
     names(&below)
         .into_iter()
@@ -27,7 +27,7 @@ pub fn folders(below: &str) -> Vec<String> {
         .collect()
 }
 
-/// Paths relative to the root of all files below a folder, build output left out.
+/// Returns the root-relative paths of all files under a directory, excluding build output.
 pub fn files(below: &str) -> Vec<String> {
     let mut found = Vec::new();
     for name in names(&root().join(below)) {
@@ -65,7 +65,7 @@ pub fn all_rust_files() -> Vec<Source> {
 }
 
 pub struct Source {
-    /// Relative to the root of the tree.
+    /// The path relative to the repository root.
     pub path: String,
     pub text: String,
     /// The text with comments and literals blanked, line for line.
@@ -73,13 +73,13 @@ pub struct Source {
 }
 
 impl Source {
-    /// The room of a file below a folder of `src`; `lib.rs` and `main.rs` have none.
-    pub fn room(&self) -> Option<String> {
-        let (room, rest) = self.path.strip_prefix("src/")?.split_once('/')?;
-        (!rest.is_empty()).then(|| room.to_string())
+    /// Returns the file's top-level module under `src`, or `None` for `lib.rs` and `main.rs`.
+    pub fn module(&self) -> Option<String> {
+        let (module, rest) = self.path.strip_prefix("src/")?.split_once('/')?;
+        (!rest.is_empty()).then(|| module.to_string())
     }
 
-    /// What follows `path`, which ends in colons, wherever the code says it; each with its line.
+    /// Returns each name that follows the prefix `path` (ending in `::`), with its line number.
     pub fn names_after(&self, path: &str) -> Vec<(usize, String)> {
         let mut used = Vec::new();
         for (start, _) in self.code.match_indices(path) {
@@ -92,13 +92,13 @@ impl Source {
         used
     }
 
-    /// True for a line, counted from 0, of a file's own tests, which stand behind all else.
+    /// Returns whether the 0-based line is test code, which comes last in a file.
     pub fn is_test_line(&self, number: usize) -> bool {
         let mut before = self.code.lines().take(number);
         self.path.ends_with("_tests.rs") || before.any(|line| line == "#[cfg(test)]")
     }
 
-    /// Line, name and length of every function with a body.
+    /// Returns the line, name and length of every function with a body.
     pub fn functions(&self) -> Vec<(usize, String, usize)> {
         let mut found = Vec::new();
         for (start, _) in self.code.match_indices("fn ") {
@@ -118,7 +118,7 @@ impl Source {
     }
 }
 
-/// The names that `a::b` or `{a::b, c::{d, e}}` begin with: `a`, or `a` and `c`.
+/// Returns the first segments of an import: `a` for `a::b`; `a` and `c` for `{a::b, c::{d, e}}`.
 fn first_names(rest: &str) -> Vec<String> {
     let Some(inner) = rest.strip_prefix('{') else {
         return vec![word(rest)];
@@ -147,7 +147,7 @@ fn word(text: &str) -> String {
         .collect()
 }
 
-/// How many lines a function takes from its name to its last brace; none without a body.
+/// Counts the lines from a function's name to its closing brace. Returns `None` without a body.
 fn body_lines(rest: &str) -> Option<usize> {
     let (mut depth, mut nested, mut lines) = (0, 0, 1);
     for c in rest.chars() {
@@ -172,8 +172,8 @@ fn body_lines(rest: &str) -> Option<usize> {
     None
 }
 
-/// True if the line says the word as a whole, not as a part of a longer name.
-pub fn says(line: &str, wanted: &str) -> bool {
+/// Returns whether `line` contains `wanted` as a whole word.
+pub fn has_word(line: &str, wanted: &str) -> bool {
     let part = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(wanted).any(|(start, _)| {
         let before = line[..start].chars().next_back();
@@ -205,7 +205,7 @@ fn blank_literals(text: &str) -> String {
     code
 }
 
-/// Where the comment or literal that begins at `at` ends; `at` itself if none does.
+/// Returns the end of the comment or literal that starts at `at`, or `at` if there is none.
 fn literal_end(chars: &[char], at: usize) -> usize {
     let next = chars.get(at + 1).copied().unwrap_or(' ');
     let begins_word = at == 0 || !(chars[at - 1].is_alphanumeric() || chars[at - 1] == '_');
@@ -273,7 +273,7 @@ fn the_blanking_of_literals_keeps_code_and_lines() {
 }
 
 #[test]
-fn a_group_of_imports_names_each_of_its_rooms() {
+fn an_import_group_yields_each_of_its_modules() {
     assert_eq!(
         first_names("{base::{Offset, units}, wire::Frame}"),
         ["base", "wire"]
@@ -282,7 +282,7 @@ fn a_group_of_imports_names_each_of_its_rooms() {
 }
 
 #[test]
-fn a_word_is_said_only_as_a_whole() {
-    assert!(says("a.atomic::b", "atomic") && says("see /tmp/x", "/tmp/"));
-    assert!(!says("non_atomic atomics", "atomic"));
+fn only_whole_words_match() {
+    assert!(has_word("a.atomic::b", "atomic") && has_word("see /tmp/x", "/tmp/"));
+    assert!(!has_word("non_atomic atomics", "atomic"));
 }

@@ -1,16 +1,17 @@
-//! The scripts do what their heads say, and undo it: on files that stand for the kernel's, in
-//! namespaces that end with the shell, so that this machine stays as it is.
+//! Tests that the tuning scripts apply and undo their changes. They run on fake kernel files in
+//! private namespaces, so this machine is not changed.
 
 use std::process::{Command, Stdio};
 
 use super::support::{Scratch, skip, system};
 use super::tuning;
 
-/// What `lines` print, run by a shell as root in mount and network namespaces of its own. There
-/// `$scratch` is an empty folder, `$tuning` the folder of the scripts, and `over FOLDER` puts an
-/// empty one over one of the kernel's; `/run`, where scripts note what was there, is empty. None:
-/// not on this machine, and why is printed.
-fn said_by(name: &str, lines: &str) -> Option<String> {
+/// Runs the shell `lines` as root in private mount and network namespaces, and returns their
+/// stdout. Returns `None` and reports a skip without root.
+///
+/// `$scratch` is an empty directory, `$tuning` holds the scripts, and `over DIR` mounts an empty
+/// tmpfs on DIR. `/run`, where the scripts save previous values, starts empty.
+fn run_isolated(name: &str, lines: &str) -> Option<String> {
     if !skip::is_root(&format!("the tuning of {name}"), "make namespaces") {
         return None;
     }
@@ -29,8 +30,8 @@ fn said_by(name: &str, lines: &str) -> Option<String> {
 }
 
 #[test]
-fn the_governor_and_deep_sleep_are_set_and_given_back() {
-    let Some(said) = said_by(
+fn the_governor_and_deep_sleep_are_set_and_restored() {
+    let Some(printed) = run_isolated(
         "cpu",
         r#"
         cpu=/sys/devices/system/cpu
@@ -52,7 +53,7 @@ fn the_governor_and_deep_sleep_are_set_and_given_back() {
     };
 
     assert_eq!(
-        said.lines().collect::<Vec<_>>(),
+        printed.lines().collect::<Vec<_>>(),
         [
             "performance performance 0 0",
             "performance performance 0 1",
@@ -63,8 +64,8 @@ fn the_governor_and_deep_sleep_are_set_and_given_back() {
 }
 
 #[test]
-fn the_interrupts_of_one_card_go_to_the_processors_that_are_named() {
-    let Some(said) = said_by(
+fn the_interrupts_of_one_nic_are_pinned_to_the_given_cpus() {
+    let Some(printed) = run_isolated(
         "irq",
         r#"
         over /sys/class/net
@@ -86,7 +87,7 @@ fn the_interrupts_of_one_card_go_to_the_processors_that_are_named() {
     };
 
     assert_eq!(
-        said.lines().collect::<Vec<_>>(),
+        printed.lines().collect::<Vec<_>>(),
         [
             "2 interrupts of here0 on processors 0-1",
             "0-1 0-63 0-1",
@@ -98,8 +99,8 @@ fn the_interrupts_of_one_card_go_to_the_processors_that_are_named() {
 }
 
 #[test]
-fn a_virtio_cards_interrupts_are_found_at_its_pci_device_and_a_card_without_any_is_refused() {
-    let Some(said) = said_by(
+fn virtio_interrupts_are_found_via_pci_and_a_nic_without_any_is_rejected() {
+    let Some(printed) = run_isolated(
         "irq-virtio",
         r#"
         over /sys/class/net
@@ -121,7 +122,7 @@ fn a_virtio_cards_interrupts_are_found_at_its_pci_device_and_a_card_without_any_
     };
 
     assert_eq!(
-        said.lines().collect::<Vec<_>>(),
+        printed.lines().collect::<Vec<_>>(),
         [
             "2 interrupts of here0 on processors 1",
             "1 1",
@@ -133,14 +134,14 @@ fn a_virtio_cards_interrupts_are_found_at_its_pci_device_and_a_card_without_any_
 }
 
 #[test]
-fn the_scheduler_and_the_timer_that_were_there_come_back() {
-    let Some(said) = said_by(
+fn undo_restores_the_io_scheduler_and_the_timer() {
+    let Some(printed) = run_isolated(
         "nvme",
         r#"
         over /sys/block
         over /var/lib
         mkdir -p /sys/block/disk0/queue "$scratch/bin"
-        # Stands for the real one, which must not hear of this.
+        # A stub, so that the real systemctl is not called.
         cat >"$scratch/bin/systemctl" <<END
 #!/bin/sh
 case "\$1" in
@@ -173,14 +174,14 @@ END
     };
 
     assert_eq!(
-        said.lines().collect::<Vec<_>>(),
+        printed.lines().collect::<Vec<_>>(),
         [
             "none",
             "timer",
             "none",
             "mq-deadline",
             "no timer",
-            // A timer that was there before stays.
+            // A timer that was already enabled stays enabled.
             "none",
             "kyber",
             "timer"
@@ -189,8 +190,8 @@ END
 }
 
 #[test]
-fn the_networks_settings_are_raised_and_come_back_to_what_they_were() {
-    let Some(said) = said_by(
+fn network_settings_are_raised_and_restored() {
+    let Some(printed) = run_isolated(
         "network",
         r#"
         cd /proc/sys/net
@@ -212,11 +213,11 @@ fn the_networks_settings_are_raised_and_come_back_to_what_they_were() {
         return;
     };
 
-    if said == "SKIPPED\n" {
+    if printed == "SKIPPED\n" {
         return skip::skipped("the tuning of network", "no setting can be changed here");
     }
     assert_eq!(
-        said.lines().collect::<Vec<_>>(),
+        printed.lines().collect::<Vec<_>>(),
         [
             "16384 16384 4096 131072 33554432 4096 16384 33554432 0",
             "as before"

@@ -16,7 +16,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Has no files yet.
+    /// Creates a builder without input files.
     pub fn new() -> Self {
         Self::default()
     }

@@ -12,7 +12,7 @@ use std::time::Instant;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::device::{ALIGN_BYTES, FILE_BYTES, Scratch, Use, histogram};
+use super::device::{ALIGN_BYTES, FILE_BYTES, IoMode, Scratch, histogram};
 use super::host::pair;
 
 /// About the sizes of a Produce request with one record of 100 bytes, and of its response.
@@ -37,7 +37,7 @@ impl BareServer {
     pub fn measure_both(dir: &Path, seconds: Option<f64>) -> io::Result<Vec<Self>> {
         let seconds = seconds.unwrap_or(SECONDS_MAX).min(SECONDS_MAX);
         let scratch = Scratch::new(dir)?;
-        let direct = scratch.open(Use::FlushedWrites)?;
+        let direct = scratch.open(IoMode::FlushedWrites)?;
         let mut buffer = vec![0; 2 * ALIGN_BYTES];
         let start = buffer.as_ptr().align_offset(ALIGN_BYTES);
         let block = &mut buffer[start..start + ALIGN_BYTES];
@@ -47,7 +47,7 @@ impl BareServer {
             position = (position + ALIGN_BYTES as u64) % FILE_BYTES;
             direct.write_all_at(block, position)
         })?;
-        let mut buffered = File::create(scratch.folder.join("appended"))?;
+        let mut buffered = File::create(scratch.directory.join("appended"))?;
         let appended = round_trips(seconds, |request| buffered.write_all(request))?;
         Ok(vec![Self::new(true, &flushed), Self::new(false, &appended)])
     }

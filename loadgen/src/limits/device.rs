@@ -1,4 +1,4 @@
-//! The device below a folder: direct writes and reads by block size, flushed and not.
+//! Measures a directory's device: direct writes and reads by block size, flushed and not.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -23,10 +23,10 @@ const O_DSYNC: i32 = 0o10_000;
 pub(super) const ALIGN_BYTES: usize = 4096;
 pub(super) const FILE_BYTES: u64 = 64 << 20;
 
-/// Requests in flight when it is not latency that is asked for.
-const DEEP: usize = 16;
+/// Queue depth for throughput measurements.
+const QUEUE_DEPTH: usize = 16;
 
-/// One way to use the device, and what came of it.
+/// The result for one block size and queue depth.
 #[derive(Clone, Debug, Serialize)]
 pub struct Cell {
     pub block_bytes: u64,
@@ -41,7 +41,7 @@ pub struct Cell {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct DeviceRate {
     pub best_mb_s: f64,
-    /// One durable write of 4 KiB with nothing else under way.
+    /// Median latency of a single durable 4 KiB write on an idle device.
     pub single_p50_us: f64,
     pub single_p99_us: f64,
     pub cells: Vec<RateCell>,
@@ -57,13 +57,13 @@ pub struct RateCell {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Use {
+pub(super) enum IoMode {
     FlushedWrites,
     Writes,
     Reads,
 }
 
-/// By the same probe that `serve` and `doctor` use, so that all shares agree.
+/// Measures the flushed rate with the same probe as `serve` and `doctor`, so that results agree.
 pub fn device_rate(dir: &Path, seconds: f64) -> io::Result<DeviceRate> {
     let journals = thread::available_parallelism().map_or(1, usize::from);
     let each = Span((seconds * 1e9) as u64);
@@ -89,41 +89,41 @@ pub fn device_rate(dir: &Path, seconds: f64) -> io::Result<DeviceRate> {
     })
 }
 
-/// One group after the other, each flushed: what a group costs.
+/// Measures flushed writes one at a time, which is the cost of a write group.
 pub fn groups(dir: &Path, seconds: f64) -> io::Result<Vec<Cell>> {
-    by_size(dir, Use::FlushedWrites, 1, seconds)
+    by_size(dir, IoMode::FlushedWrites, 1, seconds)
 }
 
 pub fn writes(dir: &Path, seconds: f64) -> io::Result<Vec<Cell>> {
-    by_size(dir, Use::Writes, DEEP, seconds)
+    by_size(dir, IoMode::Writes, QUEUE_DEPTH, seconds)
 }
 
 pub fn reads(dir: &Path, seconds: f64) -> io::Result<Vec<Cell>> {
-    by_size(dir, Use::Reads, DEEP, seconds)
+    by_size(dir, IoMode::Reads, QUEUE_DEPTH, seconds)
 }
 
-fn by_size(dir: &Path, what: Use, in_flight: usize, seconds: f64) -> io::Result<Vec<Cell>> {
+fn by_size(dir: &Path, mode: IoMode, in_flight: usize, seconds: f64) -> io::Result<Vec<Cell>> {
     let scratch = Scratch::new(dir)?;
     let sizes = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
     sizes
         .iter()
-        .map(|size| scratch.measure(what, *size, in_flight, seconds))
+        .map(|size| scratch.measure(mode, *size, in_flight, seconds))
         .collect()
 }
 
-/// A prepared file in a folder of its own, gone when this is dropped.
+/// A pre-written file in a temporary directory, removed on drop.
 pub(super) struct Scratch {
-    pub(super) folder: PathBuf,
+    pub(super) directory: PathBuf,
     file: PathBuf,
 }
 
 impl Scratch {
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
-        let folder = dir.join(format!("loadgen-limits-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
+        let directory = dir.join(format!("loadgen-limits-{}", std::process::id()));
+        fs::create_dir_all(&directory)?;
         let scratch = Self {
-            file: folder.join("prepared"),
-            folder,
+            file: directory.join("prepared"),
+            directory,
         };
         let noise = vec![0x5a; 1 << 20];
         // Written, not just allocated: the first write into allocated space costs more.
@@ -135,10 +135,10 @@ impl Scratch {
         Ok(scratch)
     }
 
-    pub(super) fn open(&self, what: Use) -> io::Result<File> {
-        let flags = match what {
-            Use::FlushedWrites => O_DIRECT | O_DSYNC,
-            Use::Writes | Use::Reads => O_DIRECT,
+    pub(super) fn open(&self, mode: IoMode) -> io::Result<File> {
+        let flags = match mode {
+            IoMode::FlushedWrites => O_DIRECT | O_DSYNC,
+            IoMode::Writes | IoMode::Reads => O_DIRECT,
         };
         OpenOptions::new()
             .read(true)
@@ -149,15 +149,15 @@ impl Scratch {
 
     fn measure(
         &self,
-        what: Use,
+        mode: IoMode,
         block_bytes: u64,
         in_flight: usize,
         seconds: f64,
     ) -> io::Result<Cell> {
-        let file = self.open(what)?;
+        let file = self.open(mode)?;
         let position = AtomicU64::new(0);
         let job = Job {
-            what,
+            mode,
             file: &file,
             position: &position,
             block_bytes,
@@ -175,7 +175,7 @@ impl Scratch {
         let elapsed = job.begun.elapsed().as_secs_f64();
         let mut all = histogram();
         for result in results {
-            // Of one shape, so adding cannot fail.
+            // The histograms have the same bounds, so adding cannot fail.
             let _ = all.add(result?);
         }
         Ok(Cell {
@@ -189,7 +189,7 @@ impl Scratch {
 }
 
 struct Job<'a> {
-    what: Use,
+    mode: IoMode,
     file: &'a File,
     position: &'a AtomicU64,
     block_bytes: u64,
@@ -199,7 +199,7 @@ struct Job<'a> {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
@@ -211,9 +211,9 @@ fn work(job: &Job<'_>) -> io::Result<Histogram<u64>> {
     while job.begun.elapsed() < job.until {
         let at = job.position.fetch_add(job.block_bytes, Ordering::Relaxed) % FILE_BYTES;
         let started = Instant::now();
-        let count = match job.what {
-            Use::Reads => job.file.read_at(block, at)?,
-            Use::Writes | Use::FlushedWrites => job.file.write_at(block, at)?,
+        let count = match job.mode {
+            IoMode::Reads => job.file.read_at(block, at)?,
+            IoMode::Writes | IoMode::FlushedWrites => job.file.write_at(block, at)?,
         };
         if count as u64 != job.block_bytes {
             return Err(io::Error::other("a direct transfer came out short"));

@@ -1,4 +1,4 @@
-//! The host without its disk: loopback, summing, copying.
+//! Measures loopback, checksum and memory copy speeds.
 
 use std::hint::black_box;
 use std::io::{self, Read, Write};

@@ -1,14 +1,14 @@
-//! What the machine can do, measured before a broker is judged by it.
+//! Measures the machine's limits, as a baseline for broker results.
 //!
-//! Knows: direct files, loopback sockets, copying and summing.
+//! Knows: direct I/O, loopback sockets, copying and checksums.
 //! Must not know: how a broker is driven, which is for `runs`.
-//! Begin at `Limits::measure`.
+//! Start reading at `Limits::measure`.
 
 mod bare;
-mod bounds;
+mod baseline;
 mod device;
 mod host;
-mod marks;
+mod machine_limits;
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -20,21 +20,21 @@ use serde::Serialize;
 use thalweg::base::ByteCount;
 
 pub use bare::BareServer;
-pub use bounds::{Bounds, Measured};
-pub use marks::{Marks, Shares};
+pub use baseline::{Baseline, Measured};
+pub use machine_limits::{LimitRatios, MachineLimits};
 
-use crate::output::{check_writable, create_folder};
+use crate::output::{check_writable, create_directory};
 use crate::presets::Preset;
 use crate::process::Machine;
 use crate::runs::run_preset;
 use crate::settings::parse_address;
 
-/// What a broker is held against the limits by: one that writes, one that reads from memory.
+/// The presets to compare with the limits: one writes, one reads from memory.
 const PRESETS: [&str; 2] = ["two-million", "fetch-1"];
 
 #[derive(Args)]
 pub struct LimitsArguments {
-    /// A folder on the device to measure
+    /// A directory on the device to measure
     #[arg(long, default_value = ".")]
     dir: PathBuf,
     /// Seconds for each cell of each table
@@ -43,8 +43,8 @@ pub struct LimitsArguments {
     /// Write the figures as JSON
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Then run `two-million` and `fetch-1` against this broker, and print what part of the limits
-    /// it reaches; its data should lie on the same device
+    /// Then run `two-million` and `fetch-1` against this broker, and print its results relative to
+    /// the limits; its data should be on the same device
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     broker: Option<SocketAddr>,
     /// The presets' small sizes, to try the command itself
@@ -64,7 +64,7 @@ pub struct Limits {
 
 impl LimitsArguments {
     pub fn run(self) -> Result<(), String> {
-        create_folder(&self.dir)?;
+        create_directory(&self.dir)?;
         check_writable("--json", self.json.as_deref())?;
         let limits = Limits::measure(&self.dir, self.seconds_each)?;
         print!("{}", limits.table());
@@ -73,7 +73,7 @@ impl LimitsArguments {
             std::fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
         }
         match self.broker {
-            Some(broker) => limits.hold_against(broker, self.smoke),
+            Some(broker) => limits.compare_broker(broker, self.smoke),
             None => Ok(()),
         }
     }
@@ -92,13 +92,13 @@ impl Limits {
         })
     }
 
-    /// Runs a broker, and prints what part of this it reaches.
-    fn hold_against(&self, broker: SocketAddr, smoke: bool) -> Result<(), String> {
-        let marks = Marks::of(&self.flushed, self.host.loopback_gb_s);
+    /// Runs `PRESETS` against a broker, and prints the results relative to these limits.
+    fn compare_broker(&self, broker: SocketAddr, smoke: bool) -> Result<(), String> {
+        let limits = MachineLimits::of(&self.flushed, self.host.loopback_gb_s);
         for name in PRESETS {
-            let report = run_preset(Preset::named(name)?, broker, smoke)?.against(marks);
+            let report = run_preset(Preset::named(name)?, broker, smoke)?.with_limits(limits);
             print!("{}", report.table());
-            if !report.holds() {
+            if !report.is_valid() {
                 return Err("the run does not hold".into());
             }
         }
@@ -171,7 +171,7 @@ mod tests {
         std::fs::remove_dir_all(&folder).unwrap();
         let limits = match measured {
             Ok(limits) => limits,
-            // A file system without direct I/O can only say so.
+            // Without direct I/O, only the error message can be checked.
             Err(why) => return assert!(why.contains("measuring in"), "{why}"),
         };
         assert_eq!(left, 0, "it cleans up");
@@ -208,10 +208,10 @@ mod tests {
         assert_eq!(limits.flushed.best_mb_s, cells.fold(0.0, f64::max));
         let file = folder.with_extension("json");
         std::fs::write(&file, serde_json::to_string(&limits).unwrap()).unwrap();
-        let marks = Marks::from_file(&file);
+        let marks = MachineLimits::from_file(&file);
         std::fs::remove_file(&file).unwrap();
         let marks = marks.unwrap();
-        // JSON may come back with another last digit.
+        // The JSON round trip may change the last digit.
         let is_same = |one: f64, other: f64| (one / other - 1.0).abs() < 1e-9;
         assert!(is_same(marks.flushed_mb_s, limits.flushed.best_mb_s));
         let loopback = limits.host.loopback_gb_s * 1e3;

@@ -15,15 +15,15 @@ use super::glyphs::{Label, width};
 
 const WIDTH: i32 = 960;
 const LEFT: i32 = 120;
-/// Half of the last mark below the chart stands to the right of it.
+/// The right edge of the plot, which leaves space for half of the last tick label.
 const RIGHT: i32 = 900;
 const TOP: i32 = 112;
 const BOTTOM: i32 = 480;
-/// Of the titles and the last line, on both sides.
+/// The left and right margin of the titles and the footer.
 const MARGIN: i32 = 24;
-/// Of the legend, which has as many rows as its names need.
+/// The height of a legend row.
 const ROW: i32 = 20;
-/// The room for the sample of a line before its name in the legend.
+/// The width of a line's sample in the legend.
 const KEY: i32 = 40;
 /// The length of a dash with the gap after it.
 const DASH: f64 = 10.0;
@@ -35,7 +35,7 @@ const BLACK: BackendColor = colour(0x22, 0x22, 0x22);
 const GREY: BackendColor = colour(0x66, 0x66, 0x66);
 const GRID: BackendColor = colour(0xdd, 0xdd, 0xdd);
 const WHITE: BackendColor = colour(0xff, 0xff, 0xff);
-/// Told apart by most eyes, also in grey.
+/// Line colours that stay distinct with colour blindness and in greyscale.
 const LINES: [BackendColor; 5] = [
     colour(0x00, 0x5f, 0xaf),
     colour(0xd5, 0x5e, 0x00),
@@ -46,9 +46,9 @@ const LINES: [BackendColor; 5] = [
 
 pub struct Chart {
     pub title: String,
-    /// What was measured, for who does not know its name. One or two lines.
+    /// A subtitle of one or two lines that describes the workload.
     pub about: String,
-    /// On which machine, and when.
+    /// The footer: machine and date.
     pub origin: String,
     /// Panels side by side: the extent of each, from 0 to 1, and its title. Empty for a single one.
     pub panels: Vec<(Range<f64>, &'static str)>,
@@ -59,16 +59,16 @@ pub struct Chart {
 
 pub struct Axis {
     pub label: &'static str,
-    /// Places from 0 to 1, and what stands there.
+    /// Tick positions from 0 to 1, with their labels.
     pub ticks: Vec<(f64, String)>,
 }
 
 pub struct Series {
-    /// For the legend; only the first line of a name has one.
+    /// The legend entry. Only a broker's first line has one.
     pub name: Option<String>,
     pub colour: usize,
     pub marker: Option<Marker>,
-    /// From 0 to 1 on both axes.
+    /// Coordinates from 0 to 1 on both axes.
     pub points: Vec<(f64, f64)>,
 }
 
@@ -76,7 +76,7 @@ pub struct Series {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
     Filled,
-    /// The line is dashed, too.
+    /// A hollow circle, on a dashed line.
     Hollow,
 }
 
@@ -106,7 +106,7 @@ impl Chart {
         BOTTOM + rows.max(40) + 44
     }
 
-    /// Where each name stands; a row that is full is followed by another.
+    /// Lays out the legend entries, wrapping into rows.
     fn legend(&self) -> Vec<((i32, i32), &str, &Series)> {
         let mut at = (LEFT, BOTTOM + 62);
         let mut all = Vec::new();
@@ -134,12 +134,12 @@ impl Chart {
         }
         self.draw_axes(&mut on)?;
         for series in &self.series {
-            let places = series.points.iter().map(|it| (across(it.0), up(it.1)));
-            let places: Vec<_> = places.collect();
-            for pair in places.windows(2) {
+            let points = series.points.iter().map(|it| (across(it.0), up(it.1)));
+            let points: Vec<_> = points.collect();
+            for pair in points.windows(2) {
                 on.segment(pair[0], pair[1], series)?;
             }
-            places.iter().try_for_each(|it| on.marker(*it, series))?;
+            points.iter().try_for_each(|it| on.marker(*it, series))?;
         }
         for ((x, y), name, series) in self.legend() {
             on.segment((x, y), (x + 32, y), series)?;
@@ -189,7 +189,7 @@ impl Chart {
 struct Canvas<B>(B, i32);
 
 impl<B: DrawingBackend> Canvas<B> {
-    fn place(&self, (x, y): (i32, i32)) -> (i32, i32) {
+    fn to_pixels(&self, (x, y): (i32, i32)) -> (i32, i32) {
         (x * self.1, y * self.1)
     }
 
@@ -199,8 +199,8 @@ impl<B: DrawingBackend> Canvas<B> {
         to: (i32, i32),
         colour: &BackendColor,
     ) -> Result<(), DrawingErrorKind<B::ErrorType>> {
-        let (from, to) = (self.place(from), self.place(to));
-        // As many lines side by side as a unit has pixels; flat ones one above the other.
+        let (from, to) = (self.to_pixels(from), self.to_pixels(to));
+        // Draw one parallel line per pixel of a chart unit.
         let is_flat = (to.0 - from.0).abs() >= (to.1 - from.1).abs();
         for more in 0..self.1 {
             let beside = |(x, y): (i32, i32)| match is_flat {
@@ -240,7 +240,7 @@ impl<B: DrawingBackend> Canvas<B> {
         at: (i32, i32),
         series: &Series,
     ) -> Result<(), DrawingErrorKind<B::ErrorType>> {
-        let (at, unit) = (self.place(at), self.1 as u32);
+        let (at, unit) = (self.to_pixels(at), self.1 as u32);
         if series.marker.is_some() {
             let colour = LINES[series.colour % LINES.len()];
             self.0.draw_circle(at, 4 * unit, &colour, true)?;
@@ -257,11 +257,11 @@ impl<B: DrawingBackend> Canvas<B> {
         to: (i32, i32),
         colour: &BackendColor,
     ) -> Result<(), DrawingErrorKind<B::ErrorType>> {
-        let (from, to) = (self.place(from), self.place(to));
+        let (from, to) = (self.to_pixels(from), self.to_pixels(to));
         self.0.draw_rect(from, to, colour, true)
     }
 
-    /// Smaller than asked for where it would not fit on the chart.
+    /// Draws text, shrinking it if it would not fit.
     fn text(
         &mut self,
         text: &str,
@@ -271,16 +271,16 @@ impl<B: DrawingBackend> Canvas<B> {
         colour: BackendColor,
     ) -> Result<(), DrawingErrorKind<B::ErrorType>> {
         let label = Label {
-            size: fitting(text, size, room(at.0, &align)) * self.1 as u32,
+            size: fitting(text, size, max_width(at.0, &align)) * self.1 as u32,
             colour,
             anchor: Pos::new(align, VPos::Center),
         };
-        self.0.draw_text(text, &label, self.place(at))
+        self.0.draw_text(text, &label, self.to_pixels(at))
     }
 }
 
-/// The units that a text at `x` may take.
-fn room(x: i32, align: &HPos) -> i32 {
+/// Returns the width available to text anchored at `x`.
+fn max_width(x: i32, align: &HPos) -> i32 {
     match align {
         HPos::Left => WIDTH - MARGIN - x,
         HPos::Right => x,
@@ -288,9 +288,9 @@ fn room(x: i32, align: &HPos) -> i32 {
     }
 }
 
-fn fitting(text: &str, size: u32, room: i32) -> u32 {
+fn fitting(text: &str, size: u32, max_width: i32) -> u32 {
     let sizes = (1..=size).rev();
-    let mut fitting = sizes.filter(|size| width(text, *size) <= room);
+    let mut fitting = sizes.filter(|size| width(text, *size) <= max_width);
     fitting.next().unwrap_or(1)
 }
 
@@ -346,14 +346,14 @@ mod tests {
     }
 
     #[test]
-    fn no_text_is_wider_than_the_room_that_it_has() {
+    fn text_shrinks_to_the_available_width() {
         let long =
             "a preset whose meaning takes more words than there are pixels, by far".repeat(3);
 
-        let size = fitting(&long, 14, room(MARGIN, &HPos::Left));
+        let size = fitting(&long, 14, max_width(MARGIN, &HPos::Left));
 
         assert!(size < 14);
         assert!(width(&long, size) <= WIDTH - 2 * MARGIN);
-        assert_eq!(fitting("99.9999%", 13, room(RIGHT, &HPos::Center)), 13);
+        assert_eq!(fitting("99.9999%", 13, max_width(RIGHT, &HPos::Center)), 13);
     }
 }

@@ -1,5 +1,5 @@
-//! Text on charts: DejaVu Sans for bitmaps, from a crate with its licence, so that no font has to
-//! be found. In an SVG the viewer's own is used; hardly any is wider, so what fits here fits there.
+//! Chart text. Bitmaps use a bundled DejaVu Sans, so no system font is needed. SVGs use the
+//! viewer's font, which is rarely wider, so the same layout fits.
 
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -11,25 +11,25 @@ use plotters_backend::{BackendColor, BackendCoord, BackendTextStyle, FontFamily}
 static FONT: LazyLock<FontRef<'static>> = LazyLock::new(|| {
     FontRef::try_from_slice(dejavu::sans::regular()).expect("the crate holds a font")
 });
-/// The height of a small letter, as a part of the size. Text is centred by it, as in SVG.
-const SMALL_LETTER: f32 = 0.547;
+/// The font's x-height as a fraction of its size. Text is centred by it, as in SVG.
+const X_HEIGHT: f32 = 0.547;
 
-/// How a piece of text looks on either backend.
+/// A text style for both backends.
 pub struct Label {
-    /// In pixels, as SVG counts it.
+    /// The font size in pixels, as in SVG.
     pub size: u32,
     pub colour: BackendColor,
     pub anchor: Pos,
 }
 
-/// The pixels that a text takes from left to right.
+/// Returns the width of `text` in pixels.
 pub fn width(text: &str, size: u32) -> i32 {
     let font = FONT.as_scaled(scale(size));
     let letters = text.chars().map(|it| font.h_advance(font.glyph_id(it)));
     letters.sum::<f32>().ceil() as i32
 }
 
-/// `ab_glyph` counts from the highest letter to the lowest, and others by the font's own square.
+/// Converts an em size to `ab_glyph`'s scale, which spans ascent to descent.
 fn scale(size: u32) -> PxScale {
     let square = FONT.units_per_em().unwrap_or(2_048.0);
     PxScale::from(size as f32 * FONT.height_unscaled() / square)
@@ -43,7 +43,7 @@ impl BackendTextStyle for Label {
     }
 
     fn size(&self) -> f64 {
-        // What plotters divides by.
+        // Compensate for the factor by which plotters divides.
         f64::from(self.size) * 1.24
     }
 
@@ -56,7 +56,7 @@ impl BackendTextStyle for Label {
     }
 
     fn layout_box(&self, text: &str) -> Result<((i32, i32), (i32, i32)), Infallible> {
-        let height = (self.size as f32 * SMALL_LETTER).round() as i32;
+        let height = (self.size as f32 * X_HEIGHT).round() as i32;
         Ok(((0, 0), (width(text, self.size), height)))
     }
 
@@ -67,7 +67,7 @@ impl BackendTextStyle for Label {
         mut draw: DrawFunc,
     ) -> Result<Result<(), E>, Infallible> {
         let font = FONT.as_scaled(scale(self.size));
-        let baseline = at.1 as f32 + (self.size as f32 * SMALL_LETTER).round();
+        let baseline = at.1 as f32 + (self.size as f32 * X_HEIGHT).round();
         let mut left = at.0 as f32;
         let mut drawn = Ok(());
         for letter in text.chars() {

@@ -1,8 +1,8 @@
-//! Charts: latency by percentile and throughput over time, SVG and PNG of the same.
+//! Charts of latency by percentile and throughput over time, as SVG and PNG.
 //!
 //! Knows: reports, axes, lines.
-//! Must not know: how a report came about.
-//! Begin at `draw`.
+//! Must not know: how a report was produced.
+//! Start reading at `draw`.
 
 mod chart;
 mod glyphs;
@@ -18,20 +18,20 @@ use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
 pub use sweep::draw_sweep;
 
-/// Percentiles drawn: up to one in a million.
+/// The highest percentile drawn, in nines: 99.9999 %.
 const NINES_MAX: f64 = 6.0;
 
-/// Which files a chart becomes.
+/// The image formats to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Formats {
     #[cfg(feature = "png")]
     SvgAndPng,
-    /// For a repository.
+    /// SVG only, for charts that are committed.
     Svg,
 }
 
-/// Writes NAME-latency and NAME-throughput of the brokers whose runs all hold. `outcomes` belong to
-/// `reports`.
+/// Writes NAME-latency and NAME-throughput for the brokers whose runs are all valid. `outcomes` has
+/// the same order as `reports`.
 pub fn draw(
     name: &Path,
     formats: Formats,
@@ -50,7 +50,7 @@ pub fn draw(
     Ok(())
 }
 
-/// A broker, and its records per second by its partitions.
+/// A broker's name and its (partitions, records per second) points.
 pub type Curve = (String, Vec<(u32, f64)>);
 
 /// Writes NAME-scaling: each broker's records per second by its partitions.
@@ -118,18 +118,18 @@ struct Decades {
 
 impl Decades {
     fn around(values: impl Iterator<Item = f64> + Clone) -> Self {
-        let most = values.clone().fold(1.0, f64::max);
-        let low = values.fold(most, f64::min).max(1.0).log10().floor();
-        let span = ((most.log10() + 1e-9).ceil() - low).max(1.0);
+        let max = values.clone().fold(1.0, f64::max);
+        let low = values.fold(max, f64::min).max(1.0).log10().floor();
+        let span = ((max.log10() + 1e-9).ceil() - low).max(1.0);
         Self { low, span }
     }
 
-    /// Where a value lies, from 0 to 1.
+    /// Returns the position of `value` on the scale, from 0 to 1.
     fn share(&self, value: f64) -> f64 {
         (value.max(1.0).log10() - self.low) / self.span
     }
 
-    /// One tick for each power of ten. `label` takes its exponent.
+    /// Returns one tick per power of ten. `label` takes its exponent.
     fn ticks(&self, label: fn(f64) -> String) -> Vec<(f64, String)> {
         let decades = (0..=self.span as i32).map(f64::from);
         decades
@@ -170,13 +170,13 @@ fn latency_chart(title: &str, reports: &[Report], outcomes: &[&Outcome]) -> Char
     }
 }
 
-/// One run that does not hold speaks for all of its broker's.
+/// Returns true if all runs of `broker` are valid.
 fn is_drawn(broker: &str, reports: &[Report]) -> bool {
-    let mut own = reports.iter().filter(|it| it.broker_name == broker);
-    own.all(Report::holds)
+    let mut runs = reports.iter().filter(|it| it.broker_name == broker);
+    runs.all(Report::is_valid)
 }
 
-/// (nines, microseconds): one nine is 90 %, two are 99 %.
+/// Returns (nines, microseconds) points: one nine is 90 %, two are 99 %.
 fn percentiles(outcome: &Outcome) -> Vec<(f64, f64)> {
     let steps = outcome.latencies().iter_quantiles(8);
     steps
@@ -230,7 +230,7 @@ fn throughput_chart(title: &str, reports: &[Report]) -> Chart {
     }
 }
 
-/// Records per second between samples, averaged over half a second.
+/// Returns records per second over time, averaged over half a second.
 fn rates(samples: &[(f64, u64, u64)]) -> Vec<(f64, f64)> {
     const WINDOW: usize = 5;
     let total = |it: &(f64, u64, u64)| if it.2 > 0 { it.2 } else { it.1 };
@@ -244,7 +244,7 @@ fn rates(samples: &[(f64, u64, u64)]) -> Vec<(f64, f64)> {
         .collect()
 }
 
-/// The next of 1, 2, 2.5, 5 times a power of ten.
+/// Rounds up to 1, 2, 2.5 or 5 times a power of ten.
 fn round_up(value: f64) -> f64 {
     let power = 10_f64.powf(value.log10().floor());
     let steps = [1.0, 2.0, 2.5, 5.0, 10.0];
@@ -255,10 +255,10 @@ fn round_up(value: f64) -> f64 {
         .unwrap_or(value)
 }
 
-/// One line each, coloured by name: rounds of one broker look alike.
+/// Converts lines to series, with one colour for all rounds of a broker.
 fn series(
     lines: Vec<(String, Vec<(f64, f64)>)>,
-    place: impl Fn((f64, f64)) -> (f64, f64),
+    project: impl Fn((f64, f64)) -> (f64, f64),
 ) -> Vec<Series> {
     let mut names: Vec<String> = Vec::new();
     let mut all = Vec::new();
@@ -268,7 +268,7 @@ fn series(
         if known.is_none() {
             names.push(name.clone());
         }
-        let points = points.into_iter().map(&place).collect();
+        let points = points.into_iter().map(&project).collect();
         all.push(Series {
             name: known.is_none().then_some(name),
             colour,

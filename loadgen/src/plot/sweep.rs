@@ -6,11 +6,11 @@ use thalweg::load::Durability;
 
 use super::chart::{Axis, Chart, Marker, Series};
 use super::{Decades, Formats, write};
-use crate::entrants::{OWN, RELAXED};
+use crate::broker_spec::{RELAXED, THALWEG};
 use crate::runs::machine_and_date;
 use crate::sweep::{LatencyCurve, PERCENTILES};
 
-/// Shares of the chart's width: of a panel, and from the start of one to that of the next.
+/// A panel's width as a fraction of the chart's.
 const PANEL_WIDTH: f64 = 0.31;
 const PANEL_PITCH: f64 = (1.0 - PANEL_WIDTH) / (PERCENTILES.len() - 1) as f64;
 
@@ -80,11 +80,10 @@ fn chart(curves: &[LatencyCurve], about: String) -> Chart {
     }
 }
 
-/// The name, colour and marker of the `at`-th line: a colour for each product, and dashes where it
-/// does not flush.
+/// Returns a line's name, colour and marker: one colour per product, dashed if it does not flush.
 fn style(curve: &LatencyCurve, at: usize) -> (String, usize, Marker) {
     let (product, colour, unflushed) = match (curve.broker.as_str(), &curve.version) {
-        (OWN | RELAXED, _) => ("Thalweg".to_owned(), 0, "relaxed"),
+        (THALWEG | RELAXED, _) => ("Thalweg".to_owned(), 0, "relaxed"),
         (_, Some(version)) => (format!("Kafka {version}"), 1, "not flushed"),
         (other, None) => (other.to_owned(), 2 + at % 3, "not flushed"),
     };
@@ -95,16 +94,16 @@ fn style(curve: &LatencyCurve, at: usize) -> (String, usize, Marker) {
     }
 }
 
-/// A logarithmic scale that reaches a little beyond the values on both sides.
+/// Returns a logarithmic scale with a margin on both sides of the values.
 fn scale(values: impl Iterator<Item = f64> + Clone) -> Decades {
-    let most = values.clone().fold(1.0, f64::max);
-    let low = (values.fold(most, f64::min).max(1.0) / SCALE_MARGIN).log10();
-    let span = (most * SCALE_MARGIN).log10() - low;
+    let max = values.clone().fold(1.0, f64::max);
+    let low = (values.fold(max, f64::min).max(1.0) / SCALE_MARGIN).log10();
+    let span = (max * SCALE_MARGIN).log10() - low;
     Decades { low, span }
 }
 
-/// Ticks at the powers of ten, and between them as far as no more than `most` result.
-fn ticks(scale: &Decades, most: usize, label: fn(f64) -> String) -> Vec<(f64, String)> {
+/// Returns ticks at the powers of ten, and between them if the total stays within `max`.
+fn ticks(scale: &Decades, max: usize, label: fn(f64) -> String) -> Vec<(f64, String)> {
     let at = |factors: &[f64]| -> Vec<_> {
         let values =
             (0..12).flat_map(|power| factors.iter().map(move |it| it * 10_f64.powi(power)));
@@ -113,11 +112,11 @@ fn ticks(scale: &Decades, most: usize, label: fn(f64) -> String) -> Vec<(f64, St
     };
     let mut finer = [at(&[1.0, 2.0, 5.0]), at(&[1.0, 3.0])].into_iter();
     finer
-        .find(|it| it.len() <= most)
+        .find(|it| it.len() <= max)
         .unwrap_or_else(|| at(&[1.0]))
 }
 
-/// Such as `300k`.
+/// Formats a count with a suffix, such as `300k`.
 fn count(value: f64) -> String {
     match value {
         1e6.. => format!("{}M", value / 1e6),

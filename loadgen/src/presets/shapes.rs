@@ -1,11 +1,11 @@
-//! What many presets have in common, and what makes any of them small.
+//! Settings shared by the presets, and their reduction for smoke tests.
 
 use crate::settings::{Kind, Settings};
 use crate::values::Lengths;
 
-/// Small enough for a test, large enough to reach every part of a run.
+/// Reduces settings to a size for tests that still exercises every phase of a run.
 pub fn shrink(full: Settings) -> Settings {
-    // Enough for a fetch session, where that is how it is read.
+    // With fan-out, keep enough partitions for a fetch session.
     let partitions_max = if full.fan_out.is_some() { 600 } else { 40 };
     let partitions = full.partitions.map(|it| it.min(partitions_max));
     Settings {
@@ -23,7 +23,7 @@ pub fn shrink(full: Settings) -> Settings {
     }
 }
 
-/// Kreps, 2014: 100-byte records, six partitions, 64 KiB batches.
+/// Returns the load of Kreps's 2014 benchmark: 100-byte records, six partitions, 64 KiB batches.
 pub fn two_million() -> Settings {
     Settings {
         workload: Some(Kind::Produce),
@@ -73,7 +73,7 @@ pub fn over_partitions(partitions: u32) -> Settings {
     }
 }
 
-/// One record to a request, and one request in flight on each connection.
+/// Returns a load of one record per request and one request in flight per connection.
 pub fn unbatched(connections: u32) -> Settings {
     Settings {
         batch_bytes: Some(200),
@@ -84,7 +84,7 @@ pub fn unbatched(connections: u32) -> Settings {
     }
 }
 
-/// One in twenty sends a record a second, the others nothing.
+/// Returns a load in which one connection in twenty sends a record a second; the rest are idle.
 pub fn connections(all: u32) -> Settings {
     let active = all / 20;
     Settings {

@@ -1,4 +1,4 @@
-//! What the ledger says: of the log, and of each consumer group.
+//! Verification results from the ledger, for the log and for each consumer group.
 
 use std::fmt::Write;
 
@@ -17,14 +17,14 @@ pub struct LedgerReport {
     verdict: Verdict,
 }
 
-/// What one consumer group read.
+/// The verification result of one consumer group.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct GroupReport {
     pub name: String,
     pub members: u32,
     pub rebalances: u64,
     pub read: u64,
-    /// Once more after a rebalance: allowed.
+    /// Records redelivered after a rebalance, which is allowed.
     pub reread: u64,
     pub holds: bool,
 }
@@ -65,12 +65,12 @@ impl LedgerReport {
     }
 
     pub fn write(&self, out: &mut String) {
-        let own = &self.verdict;
+        let verdict = &self.verdict;
         if let Some(why) = &self.not_read_back {
             let _ = writeln!(out, "  ledger         NOT CHECKED: {why}");
             return;
         }
-        if self.holds && own.acknowledged == 0 {
+        if self.holds && verdict.acknowledged == 0 {
             out.push_str("  ledger         empty: no record was acknowledged\n");
             return;
         }
@@ -78,23 +78,24 @@ impl LedgerReport {
             out,
             "  ledger         {}: {} records acknowledged, {} read back",
             if self.holds { "holds" } else { "FAILS" },
-            grouped(own.acknowledged as f64),
-            grouped(own.read as f64)
+            grouped(verdict.acknowledged as f64),
+            grouped(verdict.read as f64)
         );
-        if own.expired > 0 {
-            let expired = grouped(own.expired as f64);
-            let _ = writeln!(
-                out,
-                "    {expired} records deleted meanwhile, as the topic asks"
-            );
+        if verdict.expired > 0 {
+            let expired = grouped(verdict.expired as f64);
+            let _ = writeln!(out, "    {expired} records deleted meanwhile by retention");
         }
         if !self.holds {
             let _ = writeln!(
                 out,
                 "    lost {}, duplicated {}, reordered {}, corrupt {}, misplaced {}",
-                own.lost, own.duplicated, own.reordered, own.corrupt, own.misplaced
+                verdict.lost,
+                verdict.duplicated,
+                verdict.reordered,
+                verdict.corrupt,
+                verdict.misplaced
             );
-            for example in &own.examples {
+            for example in &verdict.examples {
                 let _ = writeln!(out, "    {example}");
             }
         }

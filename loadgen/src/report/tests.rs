@@ -4,10 +4,10 @@ use serde_json::Value;
 use thalweg::load::Outcome;
 
 use super::Report;
+use crate::observer::Samples;
 use crate::process::DiskSample;
-use crate::watch::Samples;
 
-/// What a run of ten seconds leaves, with `lost` records lost.
+/// Returns the outcome of a ten-second run that lost `lost` records.
 fn outcome(lost: u64) -> Outcome {
     let mut outcome = Outcome {
         elapsed: Duration::from_secs(10),
@@ -32,16 +32,16 @@ fn outcome(lost: u64) -> Outcome {
 fn sampled() -> (Samples, Samples) {
     let sample = || Samples {
         broker: crate::process::ProcessSample::of_self(),
-        own: crate::process::ProcessSample::of_self(),
+        client: crate::process::ProcessSample::of_self(),
         ..Samples::default()
     };
     (sample(), sample())
 }
 
-const SAID: [&str; 5] = ["records/s", "MB/s", "p50", "longest stall", "s/GB"];
+const TABLE_TERMS: [&str; 5] = ["records/s", "MB/s", "p50", "longest stall", "s/GB"];
 
-/// What the JSON says of the side, of the run and of the broker.
-const WRITTEN: [(&str, &str); 10] = [
+/// The JSON fields that only a valid run has.
+const JSON_FIELDS: [(&str, &str); 10] = [
     ("/produced", "records_per_second"),
     ("/produced", "megabytes_per_second"),
     ("/produced", "latency_us"),
@@ -54,20 +54,28 @@ const WRITTEN: [(&str, &str); 10] = [
     ("/broker", "cpu_cores"),
 ];
 
-fn check(lost: u64, is_told: bool) {
+fn check(lost: u64, is_reported: bool) {
     let report = Report::new("a run", "a broker", &outcome(lost), sampled());
 
     let table = report.table();
-    for words in SAID {
-        assert_eq!(table.contains(words), is_told, "{words}: {table}");
+    for term in TABLE_TERMS {
+        assert_eq!(table.contains(term), is_reported, "{term}: {table}");
     }
     let json = serde_json::to_value(&report).unwrap();
-    for (place, name) in WRITTEN {
-        let value = &json.pointer(place).unwrap()[name];
-        assert_eq!(*value != Value::Null, is_told, "{place}/{name}: {value}");
+    for (pointer, name) in JSON_FIELDS {
+        let value = &json.pointer(pointer).unwrap()[name];
+        assert_eq!(
+            *value != Value::Null,
+            is_reported,
+            "{pointer}/{name}: {value}"
+        );
     }
-    assert_eq!(!report.samples.is_empty(), is_told);
-    assert_eq!(!table.contains("No speed is reported"), is_told, "{table}");
+    assert_eq!(!report.samples.is_empty(), is_reported);
+    assert_eq!(
+        !table.contains("No speed is reported"),
+        is_reported,
+        "{table}"
+    );
 }
 
 #[test]
@@ -77,7 +85,7 @@ fn a_run_whose_ledger_fails_leaves_no_rate_and_no_latency_in_table_and_json() {
 }
 
 #[test]
-fn what_a_broker_elsewhere_does_with_cpu_memory_and_disk_is_left_out_and_not_zero() {
+fn a_remote_brokers_resource_usage_is_omitted_and_not_zero() {
     let (mut before, mut after) = sampled();
     (before.broker, after.broker) = (None, None);
 
@@ -113,7 +121,7 @@ fn a_run_that_only_reads_has_no_bytes_per_byte_and_no_flushes_per_acknowledgemen
 }
 
 #[test]
-fn what_the_disk_did_is_told_per_byte_produced_per_second_and_per_acknowledgement() {
+fn disk_usage_is_reported_per_byte_per_second_and_per_acknowledgement() {
     let (mut before, mut after) = sampled();
     let disk = |written_bytes, flushes| DiskSample {
         written_bytes,

@@ -1,7 +1,7 @@
-//! The page of results, from what the runs left beside it: nothing on it is typed in.
+//! Generates the results page from the files that the runs wrote.
 //!
-//! Of each preset there is the JSON of its last session, and whatever a person has to say of that
-//! session in NAME.md. So a preset that is run again later changes its own rows alone.
+//! Each preset has the JSON of its last session and optional hand-written notes in NAME.md, so
+//! rerunning a preset changes only its own rows.
 
 mod front;
 
@@ -13,22 +13,23 @@ use std::path::Path;
 use serde::Deserialize;
 use thalweg::base::ByteCount;
 
-use super::{CORES, PROGRAMME, SCALING, SWEEP, is_about_latency, smaller};
+use super::{CORES, SCALING, SCHEDULE, SWEEP, is_about_latency, reduction};
+use crate::broker_spec::{RELAXED, THALWEG};
 use crate::comparison::{
-    BROKER_CPU, Comparison, Figure, Lane, MEGABYTES, OF_FLUSHED, P50, P99, P99_9, RECORDS, short,
+    BROKER_CPU, BrokerRuns, Comparison, Figure, MEGABYTES, OF_FLUSHED, P50, P99, P99_9, RECORDS,
+    short,
 };
-use crate::entrants::{OWN, RELAXED};
-use crate::limits::Bounds;
+use crate::limits::Baseline;
 use crate::perf_tools::APACHE_TOOLS;
 use crate::presets::Preset;
 use crate::process::Machine;
 use crate::report::{Report, with_shared_cores};
 use crate::settings::{Kind, Settings};
 
-pub use front::renew;
+pub use front::update_readme;
 
-/// Who has a column.
-pub const COLUMNS: [&str; 4] = [OWN, RELAXED, "kafka", "kafka-flushed"];
+/// The brokers that have a column.
+pub const COLUMNS: [&str; 4] = [THALWEG, RELAXED, "kafka", "kafka-flushed"];
 
 const HEAD: &str = "\
 # Results
@@ -53,18 +54,18 @@ struct Session {
     kafka_version: String,
     settings: Shape,
     #[serde(default)]
-    limits: Option<Bounds>,
+    limits: Option<Baseline>,
     reports: Vec<Report>,
     #[serde(default)]
     troubles: Vec<String>,
 }
 
-/// That of every comparison until it was written down.
+/// Returns the Kafka version for old files that do not record one.
 fn first_version() -> String {
     "4.1.1".into()
 }
 
-/// What decides which figures are shown.
+/// The settings that determine which figures are shown.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Shape {
@@ -73,45 +74,45 @@ struct Shape {
     in_flight: Option<u32>,
 }
 
-struct Chapter {
+struct PresetResults {
     preset: &'static Preset,
     session: Session,
     comparison: Comparison,
-    /// A person's words.
+    /// Hand-written notes from NAME.md.
     note: Option<String>,
 }
 
-/// The page, of all presets whose JSON lies in `folder`.
+/// Generates the page for all presets with a JSON file in `directory`.
 ///
 /// # Errors
-/// Words: a file that cannot be read, or that no run wrote.
-pub fn compose(folder: &Path) -> Result<String, String> {
-    let mut chapters = Vec::new();
-    for (name, _) in PROGRAMME {
-        chapters.extend(Chapter::read(folder, name)?);
+/// A file cannot be read or parsed.
+pub fn compose(directory: &Path) -> Result<String, String> {
+    let mut results = Vec::new();
+    for (name, _) in SCHEDULE {
+        results.extend(PresetResults::read(directory, name)?);
     }
-    let cores = Chapter::read(folder, CORES)?;
-    let scaling = read(&folder.join(format!("{SCALING}.txt")))?;
+    let cores = PresetResults::read(directory, CORES)?;
+    let scaling = read(&directory.join(format!("{SCALING}.txt")))?;
     let mut out = HEAD.to_string();
-    write_sessions(chapters.iter().chain(&cores), &mut out);
+    write_sessions(results.iter().chain(&cores), &mut out);
     out.push_str(
         "| preset | | Thalweg | Kafka | Thalweg / Kafka | Kafka, flushed | Thalweg / it \
          | Thalweg, relaxed | it / Kafka |\n|---|---|---|---|---|---|---|---|---|\n",
     );
-    for chapter in &chapters {
-        chapter.write_rows(&mut out);
+    for result in &results {
+        result.write_rows(&mut out);
     }
     out.push('\n');
-    for chapter in &chapters {
-        chapter.write(&mut out);
+    for result in &results {
+        result.write(&mut out);
     }
-    if let Some(text) = read(&folder.join(format!("{SWEEP}.txt")))? {
+    if let Some(text) = read(&directory.join(format!("{SWEEP}.txt")))? {
         let _ = writeln!(
             out,
             "## Latency by offered rate\n\n![latency]({SWEEP}.svg)\n\n```\n{text}```\n"
         );
     }
-    if let Some(text) = read(&folder.join(format!("{APACHE_TOOLS}.txt")))? {
+    if let Some(text) = read(&directory.join(format!("{APACHE_TOOLS}.txt")))? {
         let _ = writeln!(out, "## Apache's tools as the client\n\n```\n{text}```\n");
     }
     if let Some(text) = scaling {
@@ -122,12 +123,12 @@ pub fn compose(folder: &Path) -> Result<String, String> {
     }
     if let Some(cores) = cores {
         let _ = writeln!(out, "## Cores\n\n```{}```", cores.comparison.summary());
-        cores.write_troubles(&mut out);
+        cores.write_failures(&mut out);
     }
     Ok(out)
 }
 
-/// None if there is no such file.
+/// Reads a file. Returns `None` if it does not exist.
 fn read(file: &Path) -> Result<Option<String>, String> {
     match fs::read_to_string(file) {
         Ok(text) => Ok(Some(text)),
@@ -136,26 +137,27 @@ fn read(file: &Path) -> Result<Option<String>, String> {
     }
 }
 
-/// Presets that were run by one command at one commit stand together.
-fn write_sessions<'a>(chapters: impl Iterator<Item = &'a Chapter>, out: &mut String) {
-    let mut sessions: Vec<Vec<&Chapter>> = Vec::new();
-    for chapter in chapters {
-        let is_own = |it: &&mut Vec<&Chapter>| it[0].session.is_one_with(&chapter.session);
-        match sessions.iter_mut().find(is_own) {
-            Some(session) => session.push(chapter),
-            None => sessions.push(vec![chapter]),
+/// Lists the presets, grouped by machine, commit and command.
+fn write_sessions<'a>(results: impl Iterator<Item = &'a PresetResults>, out: &mut String) {
+    let mut sessions: Vec<Vec<&PresetResults>> = Vec::new();
+    for result in results {
+        let is_same =
+            |it: &&mut Vec<&PresetResults>| it[0].session.has_same_origin(&result.session);
+        match sessions.iter_mut().find(is_same) {
+            Some(session) => session.push(result),
+            None => sessions.push(vec![result]),
         }
     }
-    for chapters in sessions {
+    for results in sessions {
         let Session {
             machine,
             commit,
             command,
             ..
-        } = &chapters[0].session;
-        let dates = || chapters.iter().map(|it| it.session.date.as_str());
+        } = &results[0].session;
+        let dates = || results.iter().map(|it| it.session.date.as_str());
         let (first, last) = (dates().min(), dates().max());
-        let names: Vec<&str> = chapters.iter().map(|it| it.preset.name).collect();
+        let names: Vec<&str> = results.iter().map(|it| it.preset.name).collect();
         let _ = writeln!(
             out,
             "```\n{} x {}, {}, Linux {}\n{}, commit {}\nloadgen {}\n```\n\n{}\n",
@@ -175,59 +177,59 @@ fn write_sessions<'a>(chapters: impl Iterator<Item = &'a Chapter>, out: &mut Str
 }
 
 impl Session {
-    fn is_one_with(&self, other: &Self) -> bool {
+    fn has_same_origin(&self, other: &Self) -> bool {
         (&self.machine, &self.commit, &self.command)
             == (&other.machine, &other.commit, &other.command)
     }
 
-    /// Of brokers in the order in which they took part.
-    fn lanes(&self) -> Vec<Lane> {
-        let mut lanes: Vec<Lane> = Vec::new();
+    /// Groups the reports by broker, in order of first appearance.
+    fn brokers(&self) -> Vec<BrokerRuns> {
+        let mut brokers: Vec<BrokerRuns> = Vec::new();
         for report in &self.reports {
-            let known = lanes.iter().position(|it| it.name == report.broker_name);
-            let at = known.unwrap_or(lanes.len());
+            let known = brokers.iter().position(|it| it.name == report.broker_name);
+            let at = known.unwrap_or(brokers.len());
             if known.is_none() {
-                lanes.push(Lane {
+                brokers.push(BrokerRuns {
                     name: report.broker_name.clone(),
                     rounds: Vec::new(),
                 });
             }
-            let rounds = &mut lanes[at].rounds;
-            // Older files have no number: then no round is missing.
+            let rounds = &mut brokers[at].rounds;
+            // Older files have no round numbers, and no missing rounds.
             let before = report.round.checked_sub(1).unwrap_or(rounds.len());
             rounds.resize_with(before.max(rounds.len()), || None);
             rounds.push(Some(report.clone()));
         }
-        lanes
+        brokers
     }
 
-    /// What was measured, or what the runs were held against.
-    fn bounds(&self) -> Bounds {
+    /// Returns the session's machine limits, or else those stored in its reports.
+    fn baseline(&self) -> Baseline {
         let known = || self.reports.iter().find_map(|it| it.shares);
         let limits = self.limits.clone();
-        limits.unwrap_or_else(|| Bounds::from(known().unwrap_or_default().marks))
+        limits.unwrap_or_else(|| Baseline::from(known().unwrap_or_default().marks))
     }
 }
 
-/// None if it was never run.
-fn session(folder: &Path, name: &str) -> Result<Option<Session>, String> {
-    let file = folder.join(format!("{name}.json"));
+/// Reads NAME.json. Returns `None` if the preset was never run.
+fn session(directory: &Path, name: &str) -> Result<Option<Session>, String> {
+    let file = directory.join(format!("{name}.json"));
     let parse =
         |text: String| serde_json::from_str(&text).map_err(|e| format!("{}: {e}", file.display()));
     read(&file)?.map(parse).transpose()
 }
 
-impl Chapter {
-    /// None if the preset was never run.
-    fn read(folder: &Path, name: &str) -> Result<Option<Self>, String> {
-        let Some(session) = session(folder, name)? else {
+impl PresetResults {
+    /// Reads a preset's results. Returns `None` if it was never run.
+    fn read(directory: &Path, name: &str) -> Result<Option<Self>, String> {
+        let Some(session) = session(directory, name)? else {
             return Ok(None);
         };
         Ok(Some(Self {
             preset: Preset::named(name)?,
-            comparison: Comparison::new(session.lanes(), session.bounds()),
+            comparison: Comparison::new(session.brokers(), session.baseline()),
             session,
-            note: read(&folder.join(format!("{name}.md")))?,
+            note: read(&directory.join(format!("{name}.md")))?,
         }))
     }
 
@@ -247,10 +249,10 @@ impl Chapter {
 
     fn write(&self, out: &mut String) {
         let Preset { name, about, .. } = self.preset;
-        let size = smaller(name).map_or(String::new(), |it| format!(" ({})", it.words));
+        let size = reduction(name).map_or(String::new(), |it| format!(" ({})", it.note));
         let about = with_shared_cores(&format!("{about}{size}"), &self.session.reports);
         let _ = writeln!(out, "## {name}\n\n{about}\n");
-        for server in self.session.bounds().bare_servers {
+        for server in self.session.baseline().bare_servers {
             let _ = writeln!(out, "In the same minutes, {server}.\n");
         }
         let _ = writeln!(out, "![latency]({name}-latency.svg)");
@@ -258,14 +260,14 @@ impl Chapter {
         if let Some(note) = &self.note {
             let _ = writeln!(out, "{}\n", note.trim_end());
         }
-        self.write_troubles(out);
+        self.write_failures(out);
     }
 
-    fn write_troubles(&self, out: &mut String) {
-        for trouble in &self.session.troubles {
-            let _ = writeln!(out, "A run came to nothing: {trouble}\n");
+    fn write_failures(&self, out: &mut String) {
+        for failure in &self.session.troubles {
+            let _ = writeln!(out, "A run failed: {failure}\n");
         }
-        for report in self.session.reports.iter().filter(|it| !it.holds()) {
+        for report in self.session.reports.iter().filter(|it| !it.is_valid()) {
             let _ = writeln!(out, "A run does not hold:\n\n```\n{}```\n", report.table());
         }
     }
@@ -277,24 +279,24 @@ impl Chapter {
         };
         for (at, figure) in figures.iter().enumerate() {
             let name = if at == 0 { self.preset.name } else { "" };
-            let value = |lane| match self.comparison.values(lane, *figure) {
+            let value = |broker| match self.comparison.values(broker, *figure) {
                 Some(spread) => short(spread.median),
                 None => "-".to_string(),
             };
             let ratio = |pair| match self.comparison.ratio(pair, *figure) {
-                Some(it) => format!("{:.2} [{:.2} .. {:.2}]", it.median, it.least, it.most),
+                Some(it) => format!("{:.2} [{:.2} .. {:.2}]", it.median, it.min, it.max),
                 None => "-".to_string(),
             };
-            let [own, relaxed, kafka, flushed] = COLUMNS;
+            let [thalweg, relaxed, kafka, flushed] = COLUMNS;
             let _ = writeln!(
                 out,
                 "| {name} | {} | {} | {} | {} | {} | {} | {} | {} |",
                 figure.name,
-                value(own),
+                value(thalweg),
                 value(kafka),
-                ratio([own, kafka]),
+                ratio([thalweg, kafka]),
                 value(flushed),
-                ratio([own, flushed]),
+                ratio([thalweg, flushed]),
                 value(relaxed),
                 ratio([relaxed, kafka])
             );

@@ -1,16 +1,17 @@
-//! The chart of latency by offered rate among the results, and its figures.
+//! Writes the latency sweep's results as a chart, text and JSON.
 
 use super::{ResultsArguments, SWEEP, write_text};
-use crate::contenders::Contender;
 use crate::output::Output;
 use crate::plot::{Formats, draw_sweep};
 use crate::report::Report;
 use crate::runs::origin;
 use crate::sweep::{Sweep, describe};
+use crate::targets::Target;
 
 impl ResultsArguments {
-    /// Returns how many runs do not hold. A broker's line ends before such a run.
-    pub(super) fn sweep(&self, contenders: &mut [Contender]) -> Result<usize, String> {
+    /// Runs the sweep and returns the number of failed runs. A broker's line ends before such a
+    /// run.
+    pub(super) fn sweep(&self, targets: &mut [Target]) -> Result<usize, String> {
         let base = self
             .settings
             .clone()
@@ -21,15 +22,15 @@ impl ResultsArguments {
             repeats: self.sweep_repeats.map_or(self.repeats, usize::from),
             base: &base,
         };
-        let curves = sweep.run(contenders, &Output::default())?;
-        let caption = sweep.caption(contenders);
-        let rounds = contenders.iter_mut().flat_map(|it| it.rounds.drain(..));
+        let curves = sweep.run(targets, &Output::default())?;
+        let caption = sweep.caption(targets);
+        let rounds = targets.iter_mut().flat_map(|it| it.rounds.drain(..));
         let reports: Vec<Report> = rounds.flatten().map(|it| it.0).collect();
-        self.write_reports(SWEEP, &base, contenders, &reports)?;
+        self.write_reports(SWEEP, &base, targets, &reports)?;
         let text = format!("{}\n{caption}\n{}", origin(), describe(&curves));
         write_text(&self.out.join(format!("{SWEEP}.txt")), &text)?;
         // The chart's name gets `-sweep` added.
         draw_sweep(&self.out.join("latency"), Formats::Svg, &curves, caption)?;
-        Ok(reports.iter().filter(|it| !it.holds()).count())
+        Ok(reports.iter().filter(|it| !it.is_valid()).count())
     }
 }

@@ -2,18 +2,18 @@
 
 use std::fmt::Write;
 
-use super::{Party, ResultsArguments, write_text};
-use crate::contenders::Contender;
+use super::{Participants, ResultsArguments, write_text};
 use crate::perf_tools::{APACHE_TOOLS, PerfTools};
 use crate::report::{Report, grouped, with_shared_cores};
 use crate::runs::origin;
-use crate::versus::in_turn;
+use crate::targets::Target;
+use crate::versus::run_rounds;
 
 const RECORDS: u64 = 4_000_000;
 const SMOKE_RECORDS: u64 = 20_000;
 
 impl ResultsArguments {
-    pub(super) fn apache_tools(&self, contenders: &[Contender]) -> Result<(), String> {
+    pub(super) fn apache_tools(&self, targets: &[Target]) -> Result<(), String> {
         let records = if self.smoke { SMOKE_RECORDS } else { RECORDS };
         let tools = PerfTools::new(self.settings.clone(), records)?;
         let mut text = format!(
@@ -22,15 +22,15 @@ impl ResultsArguments {
             tools.producer_arguments(),
             tools.consumer_arguments()
         );
-        let mut some: Vec<_> = contenders
+        let mut selected: Vec<_> = targets
             .iter()
-            .filter(|it| Party::Defaults.has(&it.name))
+            .filter(|it| Participants::Defaults.has(&it.name))
             .collect();
         let mut reports = Vec::new();
-        in_turn(self.repeats, &mut some, |round, contender| {
-            let name = format!("round {round} of {}: {}", self.repeats, contender.name);
+        run_rounds(self.repeats, &mut selected, |round, target| {
+            let name = format!("round {round} of {}: {}", self.repeats, target.name);
             eprintln!("{APACHE_TOOLS}, {name}");
-            let (report, produced) = contender.run_tools(&tools)?;
+            let (report, produced) = target.run_tools(&tools)?;
             let name = with_shared_cores(&name, [&report]);
             let consumed = report.main_side().and_then(|it| it.records_per_second);
             let consumed = grouped(consumed.unwrap_or_default());
@@ -38,7 +38,7 @@ impl ResultsArguments {
             reports.push(Report { round, ..report });
             Ok(())
         })?;
-        self.write_reports(APACHE_TOOLS, &self.settings, contenders, &reports)?;
+        self.write_reports(APACHE_TOOLS, &self.settings, targets, &reports)?;
         write_text(&self.out.join(format!("{APACHE_TOOLS}.txt")), &text)
     }
 }

@@ -104,7 +104,7 @@ fn bracketed(items: &str, is_negated: bool) -> String {
     format!("[{}{items}]", if is_negated { "^" } else { "" })
 }
 
-/// A range of code points. The regex crate refuses a surrogate as a bound.
+/// Formats a range of code points. The regex crate rejects a surrogate as a bound.
 fn range(low: u32, high: u32) -> String {
     let low = char::from_u32(low).map_or(0xe000, u32::from);
     let high = char::from_u32(high).map_or(0xd7ff, u32::from);

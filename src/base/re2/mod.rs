@@ -19,12 +19,12 @@ const REPEAT_MAX: u32 = 1_000;
 /// The characters of the texts that a pattern is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alphabet {
-    /// Classes are cut down to ASCII, which keeps a pattern such as `\pL{1,249}` small.
+    /// Classes are restricted to ASCII, which keeps a pattern such as `\pL{1,249}` small.
     Ascii,
     Unicode,
 }
 
-/// Compiles a pattern that must match a whole text. None: RE2/J refuses it, or it is too large.
+/// Compiles a pattern for whole-text matching. Returns `None` if it is invalid or too large.
 pub fn compile(pattern: &str, alphabet: Alphabet) -> Option<Regex> {
     let translator = Translator {
         rest: pattern,
@@ -161,7 +161,8 @@ impl<'a> Translator<'a> {
         Some(())
     }
 
-    /// Consumes `n}`, `n,}` or `n,m}`. None: something else follows, so the `{` is a literal.
+    /// Consumes `n}`, `n,}` or `n,m}`. Returns `None` otherwise, in which case the `{` is a
+    /// literal.
     fn counts(&mut self) -> Option<(u32, Option<u32>)> {
         let is_of_counts = |next: char| next.is_ascii_digit() || next == ',';
         let after = self.rest.trim_start_matches(is_of_counts);
@@ -271,14 +272,14 @@ impl<'a> Translator<'a> {
     }
 }
 
-/// A number in `{n,m}`. None: it is empty, has a leading zero, or has other characters.
+/// Parses a number in `{n,m}`. Returns `None` if it is empty, zero-padded or not decimal.
 fn count(digits: &str) -> Option<u32> {
     let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
     let is_padded = digits.len() > 1 && digits.starts_with('0');
     (is_number && !is_padded).then(|| digits.parse().unwrap_or(u32::MAX))
 }
 
-/// The operator for a counted repetition. None: the counts are out of range.
+/// Formats a counted repetition. Returns `None` if the counts are out of range.
 fn counted(min: u32, max: Option<u32>) -> Option<String> {
     let is_valid = (min..=REPEAT_MAX).contains(&max.unwrap_or(min));
     let max = max.map(|max| max.to_string()).unwrap_or_default();

@@ -1,36 +1,37 @@
-//! Configuration in variables of the environment, named as Apache Kafka's image names them:
-//! `KAFKA_LOG_RETENTION_HOURS` is `log.retention.hours`.
+//! Reads configs from environment variables, named as in Apache Kafka's image:
+//! `KAFKA_LOG_RETENTION_HOURS` sets `log.retention.hours`.
 
 use std::collections::BTreeMap;
 
 use crate::admin::listeners::{ADVERTISED, LISTENERS};
 use crate::admin::{BrokerConfig, BrokerKey, Named};
 
-use super::{Failure, KeyPositions, kafkas, set};
+use super::{Failure, KeyPositions, canonical_name, set};
 
 const PREFIX: &str = "KAFKA_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
 const FLUSH_INTERVAL: &str = "log.flush.interval.messages";
-/// Where the image listens that is told nothing, and what its clients are told: they reach the
-/// published port under this name.
-const EVERYWHERE: &str = "0.0.0.0:9092";
-const PUBLISHED: &str = "localhost:9092";
-/// Kafka's are 22 letters and digits; requests and the manifest have room for more.
-const CLUSTER_ID_LETTERS_MAX: usize = 64;
+/// The image's default listener and advertised listener. Clients reach the published port at the
+/// latter.
+const DEFAULT_LISTENER: &str = "0.0.0.0:9092";
+const DEFAULT_ADVERTISED: &str = "localhost:9092";
+/// Maximum length of a cluster id. Kafka's have 22 characters; the protocol and manifest allow
+/// more.
+const CLUSTER_ID_LENGTH_MAX: usize = 64;
 
-/// What was found, besides the configuration itself.
+/// The results of reading the environment, other than the config values.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Environment {
-    /// What the operator should know, a line each.
+    /// Warnings for the operator, one line each.
     pub notes: Vec<String>,
     /// The variable that each key comes from.
     pub positions: KeyPositions,
-    /// Of a data directory that is yet to be made.
+    /// The cluster id for a new data directory.
     pub cluster_id: Option<String>,
 }
 
-/// Reads `variables` into `config`. As in Kafka, unknown keys are ignored with a notice. A variable
-/// without a value counts as not set: Compose passes those on that its user has not set.
+/// Reads `variables` into `config`. As in Kafka, unknown keys are ignored with a notice. Empty
+/// variables count as unset, since Docker Compose passes unset variables as empty.
 ///
 /// # Errors
 /// The value of a known key is invalid.
@@ -39,11 +40,11 @@ pub fn read(
     config: &mut BrokerConfig,
 ) -> Result<Environment, Failure> {
     let mut found = Environment::default();
-    let mut idle = Vec::new();
-    // By name, so that notes and errors come in the same order each time.
-    let set_ones = variables.filter(|(_, value)| !value.trim().is_empty());
-    for (name, value) in set_ones.collect::<BTreeMap<_, _>>() {
-        let wrong = |words: String| Failure::config(format!("{name}: {words}"));
+    let mut ignored = Vec::new();
+    // Sort by name, so that warnings and errors have a deterministic order.
+    let non_empty = variables.filter(|(_, value)| !value.trim().is_empty());
+    for (name, value) in non_empty.collect::<BTreeMap<_, _>>() {
+        let wrong = |message: String| Failure::config(format!("{name}: {message}"));
         if name == CLUSTER_ID {
             found.cluster_id = Some(cluster_id(&value).map_err(wrong)?);
         }
@@ -57,53 +58,52 @@ pub fn read(
         }
         if BrokerKey::look_up(&key) == Named::Unknown {
             let nearest = BrokerKey::nearest(&key);
-            idle.push(nearest.map_or(name.clone(), |known| format!("{name} (is it {known}?)")));
+            ignored.push(nearest.map_or(name.clone(), |known| format!("{name} (is it {known}?)")));
             continue;
         }
         if set(config, &key, &value).map_err(wrong)?.is_some() {
-            idle.push(name.clone());
+            ignored.push(name.clone());
         }
-        let key = kafkas(&key).into_owned();
+        let key = canonical_name(&key).into_owned();
         found.positions.0.insert(key, name);
     }
-    if !idle.is_empty() {
-        let words = format!("without effect here: {}", idle.join(", "));
-        found.notes.push(words);
+    if !ignored.is_empty() {
+        let message = format!("without effect here: {}", ignored.join(", "));
+        found.notes.push(message);
     }
     Ok(found)
 }
 
-/// The keys and values of the variables of Bitnami's image, `KAFKA_CFG_*`. They are not applied.
+/// Returns the keys and values of Bitnami's `KAFKA_CFG_*` variables, without applying them.
 pub(in crate::cli) fn bitnami(variables: &[(String, String)]) -> BTreeMap<String, String> {
-    let set_ones = variables
+    let non_empty = variables
         .iter()
         .filter(|(_, value)| !value.trim().is_empty());
-    let keys = set_ones.filter_map(|(name, value)| {
+    let keys = non_empty.filter_map(|(name, value)| {
         let key = key_of(name)?.strip_prefix("cfg.")?.to_owned();
         Some((key, value.clone()))
     });
     keys.collect()
 }
 
-/// Sets `listeners`, unless it is set already. As in Apache's image, they have the ports that
-/// clients are told, on every address of the container.
+/// Defaults `listeners` to the advertised ports on all interfaces, as Apache Kafka's image does.
 pub fn listen_everywhere(config: &mut BrokerConfig) -> Result<(), Failure> {
     if config.given(LISTENERS).is_some() {
         return Ok(());
     }
     let listeners = match config.given(ADVERTISED) {
-        Some(told) => on_all_addresses(told),
+        Some(advertised) => on_all_addresses(advertised),
         None => {
-            set(config, ADVERTISED, PUBLISHED).map_err(Failure::config)?;
-            EVERYWHERE.to_owned()
+            set(config, ADVERTISED, DEFAULT_ADVERTISED).map_err(Failure::config)?;
+            DEFAULT_LISTENER.to_owned()
         }
     };
     set(config, LISTENERS, &listeners).map_err(Failure::config)?;
     Ok(())
 }
 
-fn on_all_addresses(told: &str) -> String {
-    let listeners = told.split(',').map(|one| {
+fn on_all_addresses(advertised: &str) -> String {
+    let listeners = advertised.split(',').map(|one| {
         let (name, address) = match one.split_once("://") {
             Some((name, address)) => (format!("{name}://"), address),
             None => (String::new(), one),
@@ -114,7 +114,7 @@ fn on_all_addresses(told: &str) -> String {
     listeners.collect::<Vec<_>>().join(",")
 }
 
-/// The key that a variable stands for: `_` is a dot, `__` is `_`, and `___` is `-`.
+/// Converts a variable name to a config key: `_` is a dot, `__` is `_`, and `___` is `-`.
 fn key_of(variable: &str) -> Option<String> {
     let key = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let key = key.replace("___", "-").replace("__", "\0");
@@ -123,11 +123,11 @@ fn key_of(variable: &str) -> Option<String> {
 
 fn cluster_id(value: &str) -> Result<String, String> {
     let is_plain = value.bytes().all(|letter| letter.is_ascii_graphic());
-    match is_plain && value.len() <= CLUSTER_ID_LETTERS_MAX {
+    match is_plain && value.len() <= CLUSTER_ID_LENGTH_MAX {
         true => Ok(value.to_owned()),
         false => Err(format!(
-            "a cluster's id has up to {CLUSTER_ID_LETTERS_MAX} letters, digits and signs, such as \
-             4L6g3nShT-eMCtK--X86sw"
+            "a cluster's id has up to {CLUSTER_ID_LENGTH_MAX} printable ASCII characters, such \
+             as 4L6g3nShT-eMCtK--X86sw"
         )),
     }
 }
@@ -166,7 +166,7 @@ mod tests {
             ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
             ("HOSTNAME", "a"),
         ])
-        .expect("values that can be");
+        .expect("valid values");
 
         assert_eq!(config.number("node.id"), Some(7));
         assert_eq!(config.given("log.retention.hours"), Some("5"));
@@ -183,19 +183,19 @@ mod tests {
     }
 
     #[test]
-    fn the_flush_interval_of_test_libraries_is_not_taken_and_any_other_is() {
+    fn only_the_flush_interval_that_test_libraries_set_is_ignored() {
         let flush = |value| check(&[("KAFKA_LOG_FLUSH_INTERVAL_MESSAGES", value)]).expect("one");
 
         let (largest, found) = flush("9223372036854775807");
         assert_eq!(largest.number(FLUSH_INTERVAL), Some(1));
         assert!(found.notes[0].contains("flushed before"), "{found:?}");
-        let (asked, found) = flush("10000000");
-        assert_eq!(asked.number(FLUSH_INTERVAL), Some(10_000_000));
+        let (explicit, found) = flush("10000000");
+        assert_eq!(explicit.number(FLUSH_INTERVAL), Some(10_000_000));
         assert_eq!(found.notes, [""; 0]);
     }
 
     #[test]
-    fn a_value_that_can_not_be_is_told_with_its_variable() {
+    fn an_invalid_value_is_reported_with_its_variable() {
         for variable in [
             ("KAFKA_LOG_RETENTION_HOURS", "long"),
             ("CLUSTER_ID", "two words"),
@@ -208,18 +208,18 @@ mod tests {
     }
 
     #[test]
-    fn listeners_follow_from_what_clients_are_told_unless_they_are_given() {
+    fn listeners_default_to_the_advertised_ports() {
         let listeners = |variables: &[(&str, &str)]| {
             let (mut config, _) = check(variables).expect("addresses");
             listen_everywhere(&mut config).expect("addresses");
             let given = [LISTENERS, ADVERTISED].map(|key| config.given(key).map(str::to_owned));
             given.map(Option::unwrap_or_default)
         };
-        let told = "A://a:1,B://[::1]:2";
+        let advertised = "A://a:1,B://[::1]:2";
 
-        assert_eq!(listeners(&[]), [EVERYWHERE, PUBLISHED]);
-        let derived = listeners(&[("KAFKA_ADVERTISED_LISTENERS", told)]);
-        assert_eq!(derived, ["A://0.0.0.0:1,B://0.0.0.0:2", told]);
+        assert_eq!(listeners(&[]), [DEFAULT_LISTENER, DEFAULT_ADVERTISED]);
+        let derived = listeners(&[("KAFKA_ADVERTISED_LISTENERS", advertised)]);
+        assert_eq!(derived, ["A://0.0.0.0:1,B://0.0.0.0:2", advertised]);
         assert_eq!(listeners(&[("KAFKA_LISTENERS", ":5")]), [":5", ""]);
     }
 }

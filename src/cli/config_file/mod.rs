@@ -1,7 +1,7 @@
-//! The configuration file: `.toml` with our names, or Kafka's `.properties`; and the same from the
+//! Reads the broker configuration from Thalweg's `.toml`, Kafka's `.properties`, or the
 //! environment.
 //!
-//! Every mistake is told with file, line and column, and with the nearest name that is known.
+//! Errors include the file, line and column, and suggest the closest known key.
 
 pub mod environment;
 mod properties;
@@ -17,13 +17,13 @@ use crate::admin::{BrokerConfig, BrokerKey, Named};
 
 use super::Failure;
 use super::byte_count::without_unit;
-use providers::{Providers, is_about_providers};
+use providers::{Providers, is_provider_key};
 
-/// A file that is none of ours may have a thousand unknown keys, each a line of prose.
+/// Maximum number of unknown keys listed. In an unrelated text file, every line is an unknown key.
 const SHOWN_KEYS_MAX: usize = 100;
-const SHOWN_LETTERS_MAX: usize = 60;
+const SHOWN_CHARS_MAX: usize = 60;
 
-/// One setting of a file, and where its key stands.
+/// One key and value from a file, with the key's position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub key: String,
@@ -31,28 +31,28 @@ pub struct Entry {
     pub at: Position,
 }
 
-/// A place in a text, both counted from 1; the column in characters.
+/// A line and column, both counted from 1. Columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     pub line: usize,
     pub column: usize,
 }
 
-/// What is wrong with a text, and where.
+/// An error in a configuration file, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigFileError {
     pub at: Position,
     pub message: String,
 }
 
-/// Where a file sets what: by Kafka's names, as `FILE:LINE:COLUMN`, or the variable's name.
+/// The origin of each key, by its Kafka name: `FILE:LINE:COLUMN` or an environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyPositions(BTreeMap<String, String>);
 
 impl KeyPositions {
-    /// Something else goes before the file.
+    /// Removes the position of a key that a flag has overridden.
     pub fn forget(&mut self, key: &str) {
-        self.0.remove(&*kafkas(key));
+        self.0.remove(&*canonical_name(key));
     }
 
     /// True if the file or a variable sets this key, even one that has no meaning here.
@@ -60,14 +60,14 @@ impl KeyPositions {
         self.0.contains_key(key)
     }
 
-    /// As `forget`, for all that was read after this.
+    /// Merges in the positions of a source with higher precedence.
     pub fn cover(&mut self, later: KeyPositions) {
         self.0.extend(later.0);
     }
 
-    /// A failure that comes of one of these keys is told with the place of the first that the file
-    /// sets: some values are wrong only beside others, or can not be read before all are there.
-    pub fn tell<T>(&self, keys: &[&str], result: Result<T, Failure>) -> Result<T, Failure> {
+    /// Prefixes an error with the position of the first of `keys` that has one. Used for checks
+    /// that can run only after all keys are read.
+    pub fn annotate<T>(&self, keys: &[&str], result: Result<T, Failure>) -> Result<T, Failure> {
         let position = keys.iter().find_map(|key| self.0.get(*key));
         result.map_err(|failure| match position {
             Some(position) => Failure::config(format!("{position}: {}", failure.message)),
@@ -76,8 +76,8 @@ impl KeyPositions {
     }
 }
 
-/// The name that Kafka has for a key, if it is known.
-fn kafkas(key: &str) -> Cow<'_, str> {
+/// Returns the Kafka name of `key`, or `key` itself if it is unknown.
+fn canonical_name(key: &str) -> Cow<'_, str> {
     match BrokerKey::look_up(key) {
         Named::Key(known) => known.name.into(),
         Named::Listener(known) => known.name().into(),
@@ -85,19 +85,19 @@ fn kafkas(key: &str) -> Cow<'_, str> {
     }
 }
 
-/// What is done about keys that are unknown or given twice.
+/// The policy for unknown and duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
-    /// As in Kafka: the unknown are ignored, and of two values the last counts. Both with a notice.
+pub enum KeyPolicy {
+    /// As in Kafka: ignore unknown keys, and use the last of duplicates. Both are logged.
     Kafkas,
-    /// The unknown are refused.
+    /// Reject unknown keys.
     Strict,
-    /// Both are refused: a file with our names is for this broker only, so they are mistakes.
-    Own,
+    /// Reject unknown and duplicate keys. Used for TOML files, which only Thalweg reads.
+    Toml,
 }
 
-/// Reads the file into `config`. Returns what the operator should know of it, a line each, and
-/// where the keys stand. `is_strict`: unknown keys are refused in Kafka's format, too.
+/// Reads the file into `config`, and returns warnings and the keys' positions. With `is_strict`,
+/// unknown keys in a properties file are rejected too.
 pub fn read(
     path: &Path,
     is_strict: bool,
@@ -105,58 +105,60 @@ pub fn read(
 ) -> Result<(Vec<String>, KeyPositions), Failure> {
     let name = path.display();
     let bytes = std::fs::read(path)
-        .map_err(|error| Failure::config(format!("can not read --config {name}: {error}")))?;
+        .map_err(|error| Failure::config(format!("cannot read --config {name}: {error}")))?;
     let extension = path.extension().and_then(|extension| extension.to_str());
     let extension = extension.map(str::to_ascii_lowercase);
-    let (read, manner) = match extension.as_deref() {
-        Some("toml") => (of_ours(&bytes), Manner::Own),
-        Some("properties") if is_strict => (of_kafkas(&bytes), Manner::Strict),
-        Some("properties") => (of_kafkas(&bytes), Manner::Kafkas),
+    let (read, policy) = match extension.as_deref() {
+        Some("toml") => (read_toml(&bytes), KeyPolicy::Toml),
+        Some("properties") if is_strict => (read_properties(&bytes), KeyPolicy::Strict),
+        Some("properties") => (read_properties(&bytes), KeyPolicy::Kafkas),
         Some(_) | None => {
             return Err(Failure::config(format!(
-                "--config {name}: its name must end with .toml (our names) or .properties \
+                "--config {name}: its name must end with .toml (Thalweg's format) or .properties \
                  (Kafka's)"
             )));
         }
     };
     let position = |Position { line, column }| format!("{name}:{line}:{column}");
-    let told = |error: ConfigFileError| {
+    let to_failure = |error: ConfigFileError| {
         Failure::config(format!("{}: {}", position(error.at), error.message))
     };
-    let (entries, mut notes) = read.map_err(told)?;
-    notes.extend(apply(&entries, manner, config).map_err(told)?);
+    let (entries, mut notes) = read.map_err(to_failure)?;
+    notes.extend(apply(&entries, policy, config).map_err(to_failure)?);
     let notes = notes.into_iter();
     let notes = notes.map(|(at, message)| format!("{name}:{}: {message}", at.line));
     let positions = entries.iter();
-    let positions = positions.map(|entry| (kafkas(&entry.key).into_owned(), position(entry.at)));
+    let positions =
+        positions.map(|entry| (canonical_name(&entry.key).into_owned(), position(entry.at)));
     Ok((notes.collect(), KeyPositions(positions.collect())))
 }
 
-/// What the operator should know, and of which place.
+/// Warnings for the operator, each with its position.
 type Notes = Vec<(Position, String)>;
 
-fn of_ours(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
+fn read_toml(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
     let entries = toml_file::parse(text::utf_8(bytes)?)?;
     Ok((entries, Vec::new()))
 }
 
-fn of_kafkas(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
+fn read_properties(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError> {
     let text = text::utf_8_or_latin_1(bytes)?;
-    let entries = properties::parse(&text.letters)?;
-    // In comments it does not matter.
+    let entries = properties::parse(&text.content)?;
+    // Warn only about values: the encoding of comments does not matter.
     let foreign = entries
         .iter()
         .filter(|entry| text.is_latin_1 && !entry.value.is_ascii());
     let notes = foreign.map(|entry| {
         let (key, value) = (visible(&entry.key), visible(&entry.value));
-        let words = format!("this is not UTF-8, so Latin-1 is assumed, as in Java: {key}={value}");
-        (entry.at, words)
+        let message =
+            format!("this is not UTF-8, so Latin-1 is assumed, as in Java: {key}={value}");
+        (entry.at, message)
     });
     let notes = notes.collect();
     Ok((entries, notes))
 }
 
-/// One setting given on the command line as `KEY=VALUE`.
+/// Sets one config key. Returns a warning if the key has no effect.
 pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<String>, String> {
     match BrokerKey::look_up(key) {
         Named::Key(known) => {
@@ -176,13 +178,13 @@ pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<S
     }
 }
 
-/// What is said of a key that was set and does not act.
+/// Returns a warning if a key without effect is set to a non-default value.
 fn note(name: &str, key: &BrokerKey, value: &str) -> Option<String> {
     let is_idle = !key.acts && key.default != Some(value.trim());
     is_idle.then(|| format!("{name} has no effect here: {}", key.doc))
 }
 
-/// An unknown key, and the one that was perhaps meant.
+/// Formats an unknown key with a suggestion of the closest known key.
 fn with_nearest(key: &str) -> String {
     match BrokerKey::nearest(key) {
         Some(nearest) => format!("'{}'; did you mean '{nearest}'?", visible(key)),
@@ -190,10 +192,10 @@ fn with_nearest(key: &str) -> String {
     }
 }
 
-/// A key as it can be read: a line of prose taken for one may be long, and hold anything.
+/// Escapes and truncates a key for display, since any line of text can parse as a key.
 fn visible(key: &str) -> String {
     let mut letters = key.chars();
-    let shown = letters.by_ref().take(SHOWN_LETTERS_MAX);
+    let shown = letters.by_ref().take(SHOWN_CHARS_MAX);
     let shown = shown.flat_map(|letter| match letter {
         '\'' | '"' | '\\' => letter.to_string().chars().collect::<Vec<_>>(),
         _ => letter.escape_debug().collect(),
@@ -207,14 +209,14 @@ fn visible(key: &str) -> String {
 
 fn apply(
     entries: &[Entry],
-    manner: Manner,
+    policy: KeyPolicy,
     config: &mut BrokerConfig,
 ) -> Result<Notes, ConfigFileError> {
     let providers = Providers::of(entries)?;
     let mut notes = Vec::new();
     let mut unknown = Vec::new();
     for (entry, earlier) in last_of_each(entries) {
-        let told = |message: String| ConfigFileError {
+        let to_error = |message: String| ConfigFileError {
             at: entry.at,
             message,
         };
@@ -224,28 +226,28 @@ fn apply(
                 visible(&entry.key),
                 earlier.line
             );
-            if manner == Manner::Own {
-                return Err(told(message));
+            if policy == KeyPolicy::Toml {
+                return Err(to_error(message));
             }
-            notes.push((entry.at, format!("{message}; the last counts")));
+            notes.push((entry.at, format!("{message}; the last value is used")));
         }
-        if is_about_providers(&entry.key) {
+        if is_provider_key(&entry.key) {
             continue;
         }
         if BrokerKey::look_up(&entry.key) == Named::Unknown {
             unknown.push(entry);
             continue;
         }
-        let value = providers.resolve(&entry.value).map_err(told)?;
+        let value = providers.resolve(&entry.value).map_err(to_error)?;
         let note = set(config, &entry.key, &value);
-        let note = note.map_err(|message| told(message + hint(&value)))?;
+        let note = note.map_err(|message| to_error(message + hint(&value)))?;
         notes.extend(note.map(|message| (entry.at, message)));
     }
     let Some(first) = unknown.first() else {
         return Ok(notes);
     };
-    let message = told_unknown(&unknown);
-    if manner != Manner::Kafkas {
+    let message = unknown_keys_message(&unknown);
+    if policy != KeyPolicy::Kafkas {
         return Err(ConfigFileError {
             at: first.at,
             message,
@@ -255,7 +257,7 @@ fn apply(
     Ok(notes)
 }
 
-/// What is easily overlooked in a value that is refused.
+/// Returns a hint about common causes of an invalid value, or an empty string.
 fn hint(value: &str) -> &'static str {
     if value.trim().is_empty() {
         "; it is empty: leave the key out for the default"
@@ -266,11 +268,11 @@ fn hint(value: &str) -> &'static str {
     }
 }
 
-/// The last entry of each key, under whichever of its names, with the place of the one before it.
+/// Returns the last entry of each key, aliases included, with the previous entry's position.
 fn last_of_each(entries: &[Entry]) -> impl Iterator<Item = (&Entry, Option<Position>)> {
     let mut last = BTreeMap::new();
     let before = entries.iter().enumerate().map(|(index, entry)| {
-        let before = last.insert(kafkas(&entry.key), index);
+        let before = last.insert(canonical_name(&entry.key), index);
         before.map(|before| entries[before].at)
     });
     let before: Vec<Option<Position>> = before.collect();
@@ -280,8 +282,8 @@ fn last_of_each(entries: &[Entry]) -> impl Iterator<Item = (&Entry, Option<Posit
         .map(move |index| (&entries[index], before[index]))
 }
 
-/// Names all unknown keys at once, so that one start shows every mistake.
-fn told_unknown(unknown: &[&Entry]) -> String {
+/// Formats all unknown keys in one message, so that a single startup reports them all.
+fn unknown_keys_message(unknown: &[&Entry]) -> String {
     if let [one] = unknown {
         return format!("unknown key {}", with_nearest(&one.key));
     }
@@ -299,7 +301,7 @@ fn told_unknown(unknown: &[&Entry]) -> String {
     format!("unknown keys: {}", shown.join(", "))
 }
 
-/// The place of a byte of `text`.
+/// Converts a byte offset in `text` to a line and column.
 fn position_in(text: &str, byte: usize) -> Position {
     let before = text.get(..byte).unwrap_or(text);
     let begin = before.rfind('\n').map_or(0, |at| at + 1);

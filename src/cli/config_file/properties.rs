@@ -2,9 +2,9 @@
 
 use super::{ConfigFileError, Entry, Position};
 
-/// Lines end with `\n`, `\r\n` or `\r`. Comments begin with `#` or `!`; a key ends at `=`, `:` or
-/// white space; a backslash at the end of a line joins the next; `\t`, `\n`, `\u` with four hex
-/// digits and the like stand for characters.
+/// Parses a properties file. Lines end with `\n`, `\r\n` or `\r`. Comments start with `#` or `!`; a
+/// key ends at `=`, `:` or whitespace; a trailing backslash continues the line; `\t`, `\n`, `\u`
+/// with four hex digits and the like are escapes.
 pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut entries = Vec::new();
@@ -24,7 +24,7 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
             let Some((_, next)) = lines.next() else { break };
             whole.push_str(next.trim_start_matches(is_blank));
         }
-        // A backslash alone, and nothing to join.
+        // The line was only a backslash, with no continuation.
         if whole.is_empty() {
             continue;
         }
@@ -39,22 +39,22 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
     Ok(entries)
 }
 
-fn is_blank(letter: char) -> bool {
-    matches!(letter, ' ' | '\t' | '\x0c')
+fn is_blank(ch: char) -> bool {
+    matches!(ch, ' ' | '\t' | '\x0c')
 }
 
-/// An odd number of backslashes stands at its end.
+/// Returns true if `line` ends with an odd number of backslashes.
 fn is_continued(line: &str) -> bool {
     let slashes = line.bytes().rev().take_while(|byte| *byte == b'\\');
     slashes.count() % 2 == 1
 }
 
-/// The key, and the value without the separator.
+/// Splits a line into key and value, dropping the separator.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
-    let ends = |(_, letter): &(usize, char)| {
-        let end = !escaped && (is_blank(*letter) || matches!(letter, '=' | ':'));
-        escaped = *letter == '\\' && !escaped;
+    let ends = |(_, ch): &(usize, char)| {
+        let end = !escaped && (is_blank(*ch) || matches!(ch, '=' | ':'));
+        escaped = *ch == '\\' && !escaped;
         end
     };
     let Some((end, _)) = line.char_indices().find(ends) else {
@@ -73,29 +73,28 @@ fn unescaped(text: &str) -> Result<String, String> {
         plain.push_str(&rest[..at]);
         rest = &rest[at + 1..];
         if rest.starts_with('u') {
-            plain.push(escaped_letter(&mut rest)?);
+            plain.push(unicode_escape(&mut rest)?);
             continue;
         }
-        let mut letters = rest.chars();
-        match letters.next() {
+        let mut chars = rest.chars();
+        match chars.next() {
             Some('t') => plain.push('\t'),
             Some('n') => plain.push('\n'),
             Some('r') => plain.push('\r'),
             Some('f') => plain.push('\x0c'),
             other => plain.extend(other),
         }
-        rest = letters.as_str();
+        rest = chars.as_str();
     }
     plain.push_str(rest);
     Ok(plain)
 }
 
-/// Removes an escaped letter, such as `u00e9`, from the beginning of `rest`. Java writes some
-/// letters as two such escapes: then both.
-fn escaped_letter(rest: &mut &str) -> Result<char, String> {
-    let begin = *rest;
+/// Consumes a Unicode escape such as `u00e9` from `rest`, or two if they form a surrogate pair.
+fn unicode_escape(rest: &mut &str) -> Result<char, String> {
+    let start = *rest;
     let wrong = |what: &str| {
-        let shown: String = begin.chars().take(5).collect();
+        let shown: String = start.chars().take(5).collect();
         format!("'\\{shown}' {what}")
     };
     let first = code_unit(rest).ok_or_else(|| wrong("is not \\u and four hexadecimal digits"))?;
@@ -107,16 +106,18 @@ fn escaped_letter(rest: &mut &str) -> Result<char, String> {
         }),
         _ => None,
     };
-    let mut letters = char::decode_utf16([first].into_iter().chain(second));
-    match (letters.next(), letters.next()) {
-        (Some(Ok(letter)), None) => Ok(letter),
-        _ => Err(wrong("is half of a letter, and the other half is missing")),
+    let mut chars = char::decode_utf16([first].into_iter().chain(second));
+    match (chars.next(), chars.next()) {
+        (Some(Ok(ch)), None) => Ok(ch),
+        _ => Err(wrong(
+            "is half of a surrogate pair, and the other half is missing",
+        )),
     }
 }
 
 fn code_unit(rest: &mut &str) -> Option<u16> {
     let digits = rest.strip_prefix('u')?.get(..4)?;
-    // `from_str_radix` would take a sign, too.
+    // `from_str_radix` would also accept a sign.
     let is_number = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     let code = u16::from_str_radix(digits, 16).ok().filter(|_| is_number)?;
     *rest = &rest[5..];

@@ -1,4 +1,4 @@
-//! Values that a file takes from elsewhere, such as `${env:NAME}`: Kafka's `config.providers`.
+//! Kafka's `config.providers`: resolves placeholders such as `${env:NAME}`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,29 +8,31 @@ use super::{ConfigFileError, Entry, properties, text};
 const LIST: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
-/// Where a provider looks.
+/// The source from which a provider reads values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Provider {
-    /// `${env:NAME}`: a variable of the environment.
+    /// `${env:NAME}`: an environment variable.
     Environment,
     /// `${file:PATH:KEY}`: a key of a properties file.
     File,
-    /// `${directory:PATH:NAME}`: all of a file.
+    /// `${directory:PATH:NAME}`: the entire contents of a file.
     Directory,
 }
 
-/// The providers that a file has, by the names that it gives them.
+/// The config providers that a file declares, by name.
 #[derive(Debug, Default)]
 pub struct Providers(BTreeMap<String, Provider>);
 
-/// True of the keys that are read here.
-pub fn is_about_providers(key: &str) -> bool {
+/// Returns true for `config.providers` and its sub-keys.
+pub fn is_provider_key(key: &str) -> bool {
     key == LIST || key.starts_with("config.providers.")
 }
 
 impl Providers {
+    /// Collects the providers declared in `entries`.
+    ///
     /// # Errors
-    /// A provider's class is none of Kafka's own.
+    /// A provider's class is not one of Kafka's built-in providers.
     pub fn of(entries: &[Entry]) -> Result<Self, ConfigFileError> {
         let last = |key: &str| entries.iter().rev().find(|entry| entry.key == key);
         let Some(list) = last(LIST) else {
@@ -51,8 +53,8 @@ impl Providers {
                     return Err(ConfigFileError {
                         at: entry.at,
                         message: format!(
-                            "{class} is not possible: there are EnvVarConfigProvider, \
-                             FileConfigProvider and DirectoryConfigProvider"
+                            "{class} is not supported: the supported providers are \
+                             EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider"
                         ),
                     });
                 }
@@ -62,11 +64,11 @@ impl Providers {
         Ok(Self(all))
     }
 
-    /// The value with everything put in that is elsewhere.
+    /// Replaces all placeholders in `value`.
     ///
     /// # Errors
-    /// The variable or file is missing, or no provider knows the placeholder. Taken as it stands,
-    /// it would become the name of a directory, or of the host that clients are told.
+    /// The variable or file is missing, or no provider matches. An unresolved placeholder could
+    /// otherwise become a directory name or an advertised host.
     pub fn resolve(&self, value: &str) -> Result<String, String> {
         let mut resolved = String::new();
         let mut rest = value;
@@ -82,16 +84,16 @@ impl Providers {
     }
 
     fn find(&self, inside: &str) -> Result<String, String> {
-        let (name, place) = inside.split_once(':').unwrap_or((inside, ""));
+        let (name, location) = inside.split_once(':').unwrap_or((inside, ""));
         let Some(provider) = self.0.get(name) else {
             return Err(format!(
-                "nothing puts in a value for ${{{inside}}}: write the value itself, or \
+                "no config provider is declared for ${{{inside}}}: write the value itself, or \
                  ${{env:NAME}} with {LIST}=env and {LIST}.env.class={PACKAGE}EnvVarConfigProvider"
             ));
         };
-        let found = match (provider, place.rsplit_once(':')) {
+        let found = match (provider, location.rsplit_once(':')) {
             (Provider::Environment, _) => {
-                let name = place.trim_start_matches(':');
+                let name = location.trim_start_matches(':');
                 std::env::var(name).map_err(|error| error.to_string())
             }
             (Provider::File, Some((path, key))) => of_file(Path::new(path), key),
@@ -108,7 +110,7 @@ impl Providers {
 fn of_file(path: &Path, key: &str) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     let text = text::utf_8_or_latin_1(&bytes).map_err(|error| error.message)?;
-    let entries = properties::parse(&text.letters).map_err(|error| error.message)?;
+    let entries = properties::parse(&text.content).map_err(|error| error.message)?;
     let entry = entries.into_iter().rev().find(|entry| entry.key == key);
     entry
         .map(|entry| entry.value)
@@ -125,11 +127,12 @@ mod tests {
 
     #[test]
     fn values_come_from_the_environment_from_files_and_from_keys_of_files() {
-        let folder = std::env::temp_dir().join(format!("thalweg-secrets-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
-        std::fs::write(folder.join("port"), "9092").expect("a file");
-        std::fs::write(folder.join("a.properties"), "host = here\n").expect("a file");
-        let at = folder.display();
+        let directory =
+            std::env::temp_dir().join(format!("thalweg-secrets-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).expect("a folder");
+        std::fs::write(directory.join("port"), "9092").expect("a file");
+        std::fs::write(directory.join("a.properties"), "host = here\n").expect("a file");
+        let at = directory.display();
         let all = providers(&format!(
             "config.providers=env, file,dir\n\
              config.providers.env.class={PACKAGE}EnvVarConfigProvider\n\
@@ -153,11 +156,11 @@ mod tests {
             let refusal = all.resolve(&absent).expect_err(&absent);
             assert!(refusal.starts_with(&absent), "{refusal}");
         }
-        std::fs::remove_dir_all(&folder).expect("ours");
+        std::fs::remove_dir_all(&directory).expect("ours");
     }
 
     #[test]
-    fn words_that_nobody_replaces_are_refused_and_so_is_a_provider_that_is_not_there() {
+    fn unresolved_placeholders_and_unknown_providers_are_rejected() {
         let none = Providers::default();
         let vault = providers("config.providers=v\nconfig.providers.v.class=com.example.Vault\n");
 

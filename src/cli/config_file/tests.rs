@@ -43,7 +43,7 @@ fn toml_is_read_with_tables_joined_and_lists_as_kafka_writes_them() {
 }
 
 #[test]
-fn what_is_no_toml_is_told_with_line_and_column() {
+fn invalid_toml_is_reported_with_line_and_column() {
     let error = |text| toml_file::parse(text).expect_err(text).at;
 
     assert_eq!(
@@ -62,7 +62,7 @@ fn what_is_no_toml_is_told_with_line_and_column() {
 
 fn refusal(entries: Result<Vec<Entry>, ConfigFileError>) -> (usize, String) {
     let applied =
-        entries.and_then(|entries| apply(&entries, Manner::Own, &mut BrokerConfig::default()));
+        entries.and_then(|entries| apply(&entries, KeyPolicy::Toml, &mut BrokerConfig::default()));
     let error = applied.expect_err("a mistake");
     (error.at.line, error.message)
 }
@@ -98,16 +98,16 @@ fn an_unknown_or_impossible_key_names_line_key_and_the_nearest_known_one() {
 }
 
 #[test]
-fn a_kafka_key_without_meaning_is_accepted_with_one_line_that_says_so() {
+fn a_kafka_key_without_effect_is_accepted_with_one_warning() {
     let text =
         "num.io.threads=16\nzookeeper.connect=x\nssl.protocol=TLSv1.3\nnum.network.threads=3";
     let entries = properties::parse(text).expect("it can be read");
 
     let mut config = BrokerConfig::default();
-    let notes = apply(&entries, Manner::Strict, &mut config).expect("it is accepted");
+    let notes = apply(&entries, KeyPolicy::Strict, &mut config).expect("it is accepted");
 
     let lines: Vec<usize> = notes.iter().map(|(at, _)| at.line).collect();
-    // A default that is written out is no news.
+    // A key set to its default causes no warning.
     assert_eq!(lines, [1, 2, 3]);
     assert!(
         notes[0].1.starts_with("num.io.threads has no effect"),
@@ -121,12 +121,12 @@ fn a_kafka_key_without_meaning_is_accepted_with_one_line_that_says_so() {
     );
 }
 
-/// What a file of Kafka's comes to: the configuration, and what is said, with the line.
+/// Applies a properties text. Returns the config, and the warnings with their line numbers.
 fn applied(text: &str) -> (BrokerConfig, Vec<(usize, String)>) {
     let mut config = BrokerConfig::default();
     let entries = properties::parse(text).expect(text);
-    let notes = apply(&entries, Manner::Kafkas, &mut config).expect(text);
-    let notes = notes.into_iter().map(|(at, words)| (at.line, words));
+    let notes = apply(&entries, KeyPolicy::Kafkas, &mut config).expect(text);
+    let notes = notes.into_iter().map(|(at, message)| (at.line, message));
     (config, notes.collect())
 }
 
@@ -137,48 +137,52 @@ fn keys_that_kafka_ignores_are_ignored_with_one_notice_that_lists_them_all() {
     let (config, notes) = applied(text);
 
     assert_eq!(config.number("num.partitions"), Some(3));
-    let [(line, words)] = &notes[..] else {
+    let [(line, message)] = &notes[..] else {
         panic!("{notes:?}")
     };
     assert_eq!(*line, 1);
     let expected = "ignored, as in Kafka: unknown keys: '\\n' in line 1, 'port' in line 2 (is it \
                     'listeners'?), 'num.partition' in line 4 (is it 'num.partitions'?), \
                     'confluent.support.x' in line 5";
-    assert_eq!(words, expected);
+    assert_eq!(message, expected);
     let strict = properties::parse(text).expect("properties");
-    let refused = apply(&strict, Manner::Strict, &mut BrokerConfig::default());
+    let refused = apply(&strict, KeyPolicy::Strict, &mut BrokerConfig::default());
     let refused = refused.expect_err("strict");
     assert!(expected.ends_with(&refused.message), "{refused:?}");
 }
 
 #[test]
-fn a_page_of_prose_is_no_flood_of_words() {
+fn the_list_of_unknown_keys_is_truncated() {
     let line = "\u{a0}all_work_and_no_play_makes_a_dull_configuration_which_is_a_pity\n";
     let text: String = (0..200).map(|count| format!("{count}{line}")).collect();
 
     let (_, notes) = applied(&text);
 
-    let words = &notes[0].1;
-    assert!(words.ends_with("...' in line 100, and 100 more"), "{words}");
-    assert!(words.contains("'0\\u{a0}all_work"), "{words}");
-    assert!(words.len() < 10_000);
+    let message = &notes[0].1;
+    assert!(
+        message.ends_with("...' in line 100, and 100 more"),
+        "{message}"
+    );
+    assert!(message.contains("'0\\u{a0}all_work"), "{message}");
+    assert!(message.len() < 10_000);
 }
 
 #[test]
-fn of_a_key_that_is_given_twice_the_last_value_counts_and_is_all_that_must_be_right() {
+fn only_the_last_value_of_a_duplicate_key_is_validated_and_used() {
     let (config, notes) = applied(
         "num.partitions=many\nlog.dirs=/a\nnum-partitions=5\nnum.partitions=6\nlog.dirs=/b\n",
     );
 
     assert_eq!(config.number("num.partitions"), Some(6));
     assert_eq!(config.given("log.dirs"), Some("/b"));
-    let twice = |key: &str, line| format!("{key} is set in line {line} too; the last counts");
+    let twice =
+        |key: &str, line| format!("{key} is set in line {line} too; the last value is used");
     let expected = [(4, twice("num.partitions", 3)), (5, twice("log.dirs", 2))];
     assert_eq!(notes, expected);
 }
 
 #[test]
-fn lines_end_as_on_any_system_and_escaped_letters_may_be_pairs() {
+fn all_line_endings_and_surrogate_pairs_are_accepted() {
     let check = |text: &str, expected: &[(&str, &str, usize)]| {
         let expected = expected
             .iter()
@@ -200,33 +204,33 @@ fn lines_end_as_on_any_system_and_escaped_letters_may_be_pairs() {
     );
     check("a=\\uD83D\\uDE00\\u0041", &[("a", "\u{1f600}A", 1)]);
     check("\\\n\n# a comment\na=1\n", &[("a", "1", 4)]);
-    for (text, words) in [
+    for (text, message) in [
         ("a=\\u12", "'\\u12' is not"),
         ("a=\\u+123", "'\\u+123' is not"),
         ("a=\\uD83D", "'\\uD83D' is half"),
         ("a=\\uD83D\\u0041", "'\\uD83D' is half"),
     ] {
         let refusal = properties::parse(text).expect_err(text);
-        assert!(refusal.message.starts_with(words), "{refusal:?}");
+        assert!(refusal.message.starts_with(message), "{refusal:?}");
     }
 }
 
 #[test]
-fn a_value_that_is_no_utf_8_is_told_and_a_comment_is_not() {
+fn invalid_utf_8_causes_a_warning_in_a_value_but_not_in_a_comment() {
     let (entries, notes) =
-        of_kafkas(b"# Gr\xfc\xdfe\na=1\nlog.dirs=/donn\xe9es\n").expect("Latin-1");
+        read_properties(b"# Gr\xfc\xdfe\na=1\nlog.dirs=/donn\xe9es\n").expect("Latin-1");
 
     assert_eq!(entries[1].value, "/données");
-    let [(at, words)] = &notes[..] else {
+    let [(at, message)] = &notes[..] else {
         panic!("{notes:?}")
     };
     assert_eq!(at.line, 3);
-    assert!(words.ends_with("log.dirs=/données"), "{words}");
+    assert!(message.ends_with("log.dirs=/données"), "{message}");
 }
 
 #[test]
-fn a_value_that_can_not_be_read_is_refused_with_what_is_easily_overlooked() {
-    for (text, words) in [
+fn an_invalid_value_is_rejected_with_a_hint() {
+    for (text, message) in [
         (
             "log.retention.hours=168  # 7 days \n",
             "; a comment must have a line of its own",
@@ -238,18 +242,18 @@ fn a_value_that_can_not_be_read_is_refused_with_what_is_easily_overlooked() {
         ("log.retention.hours=90m\n", "from -1 to 2147483647"),
     ] {
         let entries = properties::parse(text).expect("properties");
-        let refusal = apply(&entries, Manner::Kafkas, &mut BrokerConfig::default());
+        let refusal = apply(&entries, KeyPolicy::Kafkas, &mut BrokerConfig::default());
         let refusal = refusal.expect_err("no number").message;
-        assert!(refusal.ends_with(words), "{refusal}");
+        assert!(refusal.ends_with(message), "{refusal}");
     }
 }
 
 #[test]
-fn a_number_of_toml_that_is_too_large_is_called_so() {
-    let (line, words) = refusal(toml_file::parse("a = 1\nb = 9223372036854775808\n"));
+fn an_overflowing_toml_number_is_reported_as_too_large() {
+    let (line, message) = refusal(toml_file::parse("a = 1\nb = 9223372036854775808\n"));
 
     assert_eq!(line, 2);
-    assert!(words.contains("too large"), "{words}");
+    assert!(message.contains("too large"), "{message}");
 }
 
 #[test]

@@ -1,22 +1,22 @@
-//! A configuration file's text, as editors and shells leave it.
+//! Decodes a configuration file: byte-order marks, UTF-8 and Latin-1.
 
 use std::borrow::Cow;
 
 use super::{ConfigFileError, position_in};
 
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// What the bytes of a file say.
+/// The decoded contents of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Text<'a> {
-    pub letters: Cow<'a, str>,
-    /// The bytes are not UTF-8; each was taken for a letter of Latin-1, as Java does.
+    pub content: Cow<'a, str>,
+    /// Whether the file was not UTF-8 and was decoded as Latin-1, as Java does.
     pub is_latin_1: bool,
 }
 
 /// Reads UTF-8, with or without a byte-order mark.
 pub fn utf_8(bytes: &[u8]) -> Result<&str, ConfigFileError> {
-    let bytes = plain(bytes)?;
+    let bytes = strip_bom(bytes)?;
     std::str::from_utf8(bytes).map_err(|error| {
         let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
         ConfigFileError {
@@ -26,30 +26,30 @@ pub fn utf_8(bytes: &[u8]) -> Result<&str, ConfigFileError> {
     })
 }
 
-/// Reads UTF-8, and Latin-1 where that fails: what matters is mostly ASCII, and the rest comments.
+/// Decodes UTF-8, falling back to Latin-1. Non-ASCII bytes are usually only in comments.
 pub fn utf_8_or_latin_1(bytes: &[u8]) -> Result<Text<'_>, ConfigFileError> {
-    let bytes = plain(bytes)?;
+    let bytes = strip_bom(bytes)?;
     let utf_8 = std::str::from_utf8(bytes).ok();
     Ok(Text {
         is_latin_1: utf_8.is_none(),
-        letters: match utf_8 {
+        content: match utf_8 {
             Some(text) => text.into(),
             None => bytes.iter().copied().map(char::from).collect(),
         },
     })
 }
 
-/// The bytes without a byte-order mark.
+/// Strips a UTF-8 byte-order mark.
 ///
 /// # Errors
-/// They are of UTF-16, or no text.
-fn plain(bytes: &[u8]) -> Result<&[u8], ConfigFileError> {
+/// The bytes are UTF-16 or binary data.
+fn strip_bom(bytes: &[u8]) -> Result<&[u8], ConfigFileError> {
     let has_mark_of_utf_16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
     let zero = bytes.iter().position(|byte| *byte == 0);
     let message = match zero {
         _ if has_mark_of_utf_16 => "this is UTF-16: save it as UTF-8",
-        None => return Ok(bytes.strip_prefix(MARK).unwrap_or(bytes)),
-        // An ASCII letter has one zero byte in UTF-16, before it or behind it.
+        None => return Ok(bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes)),
+        // In UTF-16, an ASCII character has a zero byte before or after it.
         Some(at) if at < 2 && bytes.get(1 - at).is_some_and(|byte| *byte != 0) => {
             "this is UTF-16: save it as UTF-8"
         }
@@ -77,7 +77,7 @@ mod tests {
 
         assert_eq!(utf_8(marked), Ok("# Grüße"));
         let text = utf_8_or_latin_1(marked).expect("UTF-8");
-        assert_eq!((&*text.letters, text.is_latin_1), ("# Grüße", false));
+        assert_eq!((&*text.content, text.is_latin_1), ("# Grüße", false));
     }
 
     #[test]
@@ -85,20 +85,20 @@ mod tests {
         let text = utf_8_or_latin_1(b"# Gr\xfc\xdfe").expect("Latin-1");
         let refusal = utf_8(b"a = 1\n# Gr\xfc\xdfe").expect_err("no UTF-8");
 
-        assert_eq!((&*text.letters, text.is_latin_1), ("# Grüße", true));
+        assert_eq!((&*text.content, text.is_latin_1), ("# Grüße", true));
         assert_eq!(refusal.at, Position { line: 2, column: 5 });
         assert!(refusal.message.contains("as UTF-8"), "{refusal:?}");
     }
 
     #[test]
-    fn utf_16_is_named_and_so_are_bytes_that_are_no_text() {
-        let check = |bytes: &[u8], words: &str, line| {
+    fn utf_16_and_binary_data_are_rejected_with_distinct_errors() {
+        let check = |bytes: &[u8], expected: &str, line| {
             for refusal in [
                 utf_8(bytes).map(str::to_owned),
-                utf_8_or_latin_1(bytes).map(|text| text.letters.into_owned()),
+                utf_8_or_latin_1(bytes).map(|text| text.content.into_owned()),
             ] {
-                let refusal = refusal.expect_err(words);
-                assert!(refusal.message.contains(words), "{refusal:?}");
+                let refusal = refusal.expect_err(expected);
+                assert!(refusal.message.contains(expected), "{refusal:?}");
                 assert_eq!(refusal.at.line, line);
             }
         };

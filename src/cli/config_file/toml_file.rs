@@ -1,11 +1,11 @@
-//! TOML: our names, one a line. Tables are joined with dots, so that Kafka's names do too.
+//! Parses TOML configuration. Nested tables are flattened with dots, so Kafka's keys work too.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{ConfigFileError, Entry, position_in};
 
-/// The settings in the order of the text.
+/// Returns the settings in file order.
 pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
     let table = DeTable::parse(text).map_err(|error| ConfigFileError {
         at: position_in(text, error.span().map_or(0, |span| span.start)),
@@ -40,7 +40,7 @@ fn gather(
     Ok(())
 }
 
-/// A value as Kafka would write it; lists with commas. Or what is wrong with it.
+/// Converts a TOML value to Kafka's string form, with lists comma-separated.
 fn plain(value: &Spanned<DeValue<'_>>) -> Result<String, &'static str> {
     match value.get_ref() {
         DeValue::String(text) => Ok(text.to_string()),

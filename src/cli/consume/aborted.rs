@@ -1,5 +1,5 @@
-//! Which batches of a fetch belong to aborted transactions. Brokers send these too, with a list of
-//! where such transactions begin: to leave them out is the clients' part.
+//! Filters out batches of aborted transactions. A Fetch response includes them, along with the
+//! first offset of each aborted transaction; the client must skip them.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,17 @@ use bytes::Bytes;
 use crate::wire::batch::{BatchHeader, Marker};
 use crate::wire::messages::fetch_response::{AbortedTransaction, PartitionData};
 
-/// The aborted transactions of one partition, as its batches pass by in their order.
+/// Tracks a partition's aborted transactions while its batches are read in order.
 #[derive(Debug)]
 pub struct Aborted {
-    /// Those that begin further on, the last one first.
+    /// Aborted transactions not reached yet, in descending offset order.
     ahead: Vec<AbortedTransaction>,
-    /// Producers whose batches are left out until their marker comes.
+    /// Producer ids whose batches are skipped until their abort marker.
     producers: BTreeSet<i64>,
 }
 
 impl Aborted {
-    /// Who reads uncommitted records gets no list, and nothing is left out.
+    /// Creates the filter from a Fetch response. With `read_uncommitted` the list is empty.
     pub fn of(data: &PartitionData) -> Self {
         let mut ahead = data.aborted_transactions.clone().unwrap_or_default();
         ahead.sort_by_key(|one| std::cmp::Reverse(one.first_offset));
@@ -28,9 +28,8 @@ impl Aborted {
         }
     }
 
-    /// Whether the next batch has records for users: a marker has none, nor has a batch of an
-    /// aborted transaction.
-    pub fn lets_pass(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
+    /// Advances past the next batch. Returns false for control batches and aborted batches.
+    pub fn accept(&mut self, header: &BatchHeader, batch: &Bytes) -> bool {
         let has_begun = |one: &mut AbortedTransaction| one.first_offset <= header.last_offset();
         while let Some(begun) = self.ahead.pop_if(has_begun) {
             self.producers.insert(begun.producer_id.0);
@@ -67,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_aborted_transaction_wrote_is_left_out_up_to_its_marker_and_nothing_else() {
+    fn only_batches_of_aborted_transactions_and_markers_are_skipped() {
         let aborted = [(7, 3), (8, 0)].map(|(producer, first)| {
             AbortedTransaction::default()
                 .with_producer_id(ProducerId(producer))
@@ -93,7 +92,7 @@ mod tests {
         ]
         .map(|batch| {
             let header = BatchHeader::parse(&batch).expect("valid");
-            aborted.lets_pass(&header, &batch)
+            aborted.accept(&header, &batch)
         });
 
         let expected = [true, false, false, false, true, true, false, true, false];

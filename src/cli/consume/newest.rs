@@ -1,4 +1,4 @@
-//! Which records of several partitions are the newest, by their timestamps.
+//! Selects the newest records across partitions, by timestamp.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Debug)]
 pub struct Newest {
     count: usize,
-    /// Timestamp and offset, in the order of the log.
+    /// The timestamp and offset of each kept record, per partition, in log order.
     partitions: BTreeMap<i32, VecDeque<(i64, i64)>>,
 }
 
@@ -18,7 +18,7 @@ impl Newest {
         }
     }
 
-    /// Adds the record that follows those seen of `partition`.
+    /// Appends the next record of `partition`.
     pub fn add(&mut self, partition: i32, (timestamp, offset): (i64, i64)) {
         let records = self.partitions.entry(partition).or_default();
         records.push_back((timestamp, offset));
@@ -36,8 +36,8 @@ impl Newest {
         self.partitions.remove(&partition);
     }
 
-    /// Returns the offset from which on each partition has its part of the newest `count` records.
-    /// Within a partition the order of the log counts, whatever the timestamps say.
+    /// Returns the offset at which each partition's share of the newest `count` records starts.
+    /// Within a partition, log order takes precedence over timestamps.
     pub fn starts(mut self) -> BTreeMap<i32, i64> {
         let mut starts = BTreeMap::new();
         for _ in 0..self.count {

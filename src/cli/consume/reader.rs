@@ -1,4 +1,4 @@
-//! Fetches partitions from their leaders, and prints what comes.
+//! Fetches partitions from their leaders and prints the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -13,71 +13,71 @@ use crate::base::limits::BATCH_BYTES_MAX;
 use crate::cli::arguments::{Consume, Format, IsolationLevel, Output};
 use crate::cli::client::{check, text};
 use crate::cli::cluster::{Cluster, Round};
-use crate::cli::group::offsets::{EARLIEST, LATEST, Places};
-use crate::cli::{Failure, hint, unwritten};
+use crate::cli::group::offsets::{EARLIEST, LATEST, OffsetLookup};
+use crate::cli::{Failure, hint, stdout_failure};
 use crate::wire::ErrorCode;
 use crate::wire::batch::{BatchHeader, records};
 use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::wire::messages::fetch_response::PartitionData;
 use crate::wire::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
 
-/// How long a round waits for records where there are none.
-pub const WAIT: Duration = Duration::from_millis(500);
+/// The total fetch wait of one round when no records are available.
+pub const FETCH_WAIT: Duration = Duration::from_millis(500);
 
-/// Where we are in each partition, and how much was printed.
+/// The consumer's position in each partition, and its output state.
 pub struct Reader<'a> {
     pub options: &'a Consume,
     /// The next offset to read, per partition.
     pub next: BTreeMap<i32, i64>,
-    /// What our group has committed of these partitions, as far as we know.
+    /// The last known committed offsets of the group.
     pub committed: BTreeMap<i32, i64>,
-    /// Where partitions begin that are not in `next` yet, or have no such offset any more.
-    starts: Places,
-    /// Where each partition ended when we began, for `--until-end`.
-    pub ends: Places,
-    /// The partitions that were there when we began.
+    /// Start offset lookups for partitions that have no position yet, or one that is out of range.
+    starts: OffsetLookup,
+    /// The end offsets at startup, for `--until-end`.
+    pub ends: OffsetLookup,
+    /// The partitions that existed at startup.
     known: BTreeSet<i32>,
     printed: u64,
-    /// Whether the last round brought nothing.
+    /// Whether the last round returned no records.
     is_idle: bool,
-    /// Whether the last round met an open transaction that we wait for.
-    is_held: bool,
-    /// Whether who watches was told what we wait for.
+    /// Whether an open transaction blocked the last round.
+    is_blocked: bool,
+    /// Whether the hint on why the consumer is waiting has been shown.
     is_explained: bool,
-    /// During `scan`: takes the records, which are not printed then.
+    /// Collects records instead of printing them, during `scan`.
     scanned: Option<Newest>,
 }
 
 impl<'a> Reader<'a> {
-    /// Reads nothing yet; `known` are the partitions that are there.
+    /// Creates a reader with no assigned partitions. `known` lists the existing partitions.
     pub fn new(options: &'a Consume, known: &[i32]) -> Self {
         let wanted = match options.until_end {
             true => known.to_vec(),
             false => Vec::new(),
         };
         let isolation = options.isolation_level;
-        let places = |wanted| Places {
+        let lookup = |wanted| OffsetLookup {
             isolation,
-            ..Places::at(LATEST, wanted)
+            ..OffsetLookup::at(LATEST, wanted)
         };
         Self {
             options,
             next: BTreeMap::new(),
             committed: BTreeMap::new(),
-            starts: places(Vec::new()),
-            ends: places(wanted),
+            starts: lookup(Vec::new()),
+            ends: lookup(wanted),
             known: known.iter().copied().collect(),
             printed: 0,
             is_idle: false,
-            is_held: false,
+            is_blocked: false,
             is_explained: false,
             scanned: None,
         }
     }
 
-    /// Reads a partition too: from `offset` on or, without one, from where the flags say. One that
-    /// was added since we began is read from its beginning.
-    pub fn begin(&mut self, partition: i32, offset: Option<i64>) {
+    /// Assigns a partition, starting at `offset` or else as the flags specify. A partition created
+    /// after startup is read from its earliest offset.
+    pub fn assign(&mut self, partition: i32, offset: Option<i64>) {
         if let Some(offset) = offset {
             self.next.insert(partition, offset);
             return;
@@ -91,21 +91,20 @@ impl<'a> Reader<'a> {
         self.starts.wanted.insert(partition, timestamp);
     }
 
-    /// Reads those of `partitions` too that were added since the last look.
-    pub fn begin_added(&mut self, partitions: &[i32]) {
+    /// Assigns those of `partitions` that are not assigned yet.
+    pub fn assign_new(&mut self, partitions: &[i32]) {
         for partition in partitions {
-            let is_begun = self.next.contains_key(partition);
-            if !is_begun && !self.starts.wanted.contains_key(partition) {
-                self.begin(*partition, None);
+            let is_assigned = self.next.contains_key(partition);
+            if !is_assigned && !self.starts.wanted.contains_key(partition) {
+                self.assign(*partition, None);
             }
         }
     }
 
-    /// Reads these partitions from now on, given the committed offsets of our group. It goes on
-    /// behind what we have printed, unless another member has committed since we did. Where an
-    /// output is slow, a session may end before its records are committed, and they would otherwise
-    /// come again for ever.
-    pub fn go_on(&mut self, partitions: &[i32], committed: &BTreeMap<i32, i64>) {
+    /// Replaces the assignment after a rebalance. Resumes after the printed records unless another
+    /// member has committed since. With slow output the session may expire before each commit, and
+    /// the same records would otherwise repeat forever.
+    pub fn reassign(&mut self, partitions: &[i32], committed: &BTreeMap<i32, i64>) {
         self.is_explained = false;
         let printed = std::mem::take(&mut self.next);
         let ours = std::mem::take(&mut self.committed);
@@ -115,25 +114,25 @@ impl<'a> Reader<'a> {
             let theirs = committed.get(partition).copied();
             let printed = printed.get(partition).copied();
             let printed = printed.filter(|_| theirs == ours.get(partition).copied());
-            self.begin(*partition, printed.or(theirs));
+            self.assign(*partition, printed.or(theirs));
             let known = theirs.map(|offset| (*partition, offset));
             self.committed.extend(known);
         }
     }
 
-    /// Whether `--max-messages` or `--until-end` is reached.
+    /// Returns true if `--max-messages` or `--until-end` is reached.
     pub fn is_done(&self) -> bool {
         let is_read = || self.starts.wanted.is_empty() && self.unfinished().is_empty();
         self.has_enough() || (self.options.until_end && is_read())
     }
 
     fn has_enough(&self) -> bool {
-        let most = self.options.max_messages;
-        most.is_some_and(|most| self.printed >= most)
+        let max = self.options.max_messages;
+        max.is_some_and(|max| self.printed >= max)
     }
 
-    /// The first offset that is not to be printed. A partition that was not there when we began
-    /// ended at 0 then; where one did whose leader is away is not known yet.
+    /// Returns the exclusive end offset for printing: 0 for a partition created after startup, and
+    /// `i64::MAX` without `--until-end` or while the end is unknown.
     fn end_of(&self, partition: i32) -> i64 {
         match self.options.until_end && !self.ends.wanted.contains_key(&partition) {
             true => self.ends.found.get(&partition).copied().unwrap_or(0),
@@ -142,22 +141,21 @@ impl<'a> Reader<'a> {
     }
 
     fn unfinished(&self) -> Vec<i32> {
-        let places = self.next.iter();
-        let unfinished = places.filter(|(partition, next)| **next < self.end_of(**partition));
+        let positions = self.next.iter();
+        let unfinished = positions.filter(|(partition, next)| **next < self.end_of(**partition));
         unfinished.map(|(partition, _)| *partition).collect()
     }
 
-    /// Asks each leader once. What `next` has passed when it returns is written and flushed, also
-    /// if one of them could not be asked: that ends nothing while others can, nor for a while where
-    /// none can (`Cluster::after`).
+    /// Fetches once from each leader. On return, all records before `next` are written and flushed,
+    /// even after an error. Unavailable leaders are retried (`Cluster::after`).
     pub fn round(&mut self, cluster: &mut Cluster, out: &mut impl Write) -> Result<(), Failure> {
         let before = self.next.clone();
-        self.is_held = false;
+        self.is_blocked = false;
         let mut round = Round::default();
-        let asked = self.ask_leaders(cluster, &mut round, out);
-        out.flush().map_err(unwritten)?;
+        let result = self.fetch_all(cluster, &mut round, out);
+        out.flush().map_err(stdout_failure)?;
         self.is_idle = self.next == before;
-        asked?;
+        result?;
         if self.is_idle && !self.is_explained && round.trouble.is_none() && !self.is_done() {
             self.is_explained = true;
             hint(&format!("{} Ctrl-C ends it.", self.explanation()));
@@ -174,40 +172,40 @@ impl<'a> Reader<'a> {
         Ok(self.scanned.take().expect("it was set above"))
     }
 
-    /// What we wait for.
+    /// Returns a message that explains why the consumer is waiting.
     fn explanation(&self) -> String {
         let options = self.options;
         let topic = &options.topic;
-        let has_begin = options.from_beginning || options.offset.is_some() || options.at.is_some();
-        let has_begin = has_begin || options.last.is_some();
+        let has_start = options.from_beginning || options.offset.is_some() || options.at.is_some();
+        let has_start = has_start || options.last.is_some();
         match &options.group {
             Some(group) if self.next.is_empty() => {
                 format!("Other members of {group} read all of {topic}: waiting for one to leave.")
             }
-            _ if self.is_held => format!(
+            _ if self.is_blocked => format!(
                 "An open transaction holds up the next records of {topic}: waiting for its end. \
                  'thalweg transaction list' shows whose it is."
             ),
             _ if self.printed > 0 => format!("That was all of {topic}: waiting for more."),
             Some(group) => format!("{topic} has nothing new for {group}: waiting for records."),
-            None if has_begin => format!("{topic} has nothing there yet: waiting for records."),
+            None if has_start => format!("{topic} has nothing there yet: waiting for records."),
             None => format!(
-                "Waiting for new records of {topic}; --from-beginning shows those there are."
+                "Waiting for new records of {topic}; --from-beginning shows existing records."
             ),
         }
     }
 
-    fn ask_leaders(
+    fn fetch_all(
         &mut self,
         cluster: &mut Cluster,
         round: &mut Round,
         out: &mut impl Write,
     ) -> Result<(), Failure> {
-        self.find_places(cluster, round)?;
+        self.resolve_offsets(cluster, round)?;
         let leaders = cluster.by_leader(&self.unfinished());
-        // Leaders are asked in turn: one that has nothing must not hold up one that has more.
+        // Leaders are fetched sequentially, so an idle one must not delay one that has records.
         let wait = match self.is_idle {
-            true => WAIT / leaders.len().max(1) as u32,
+            true => FETCH_WAIT / leaders.len().max(1) as u32,
             false => Duration::ZERO,
         };
         for (leader, partitions) in leaders {
@@ -215,23 +213,23 @@ impl<'a> Reader<'a> {
                 break;
             }
             let request = self.request(cluster, &partitions, wait);
-            let asked = cluster.client(leader).and_then(|it| it.call(&request));
-            if let Some((_, reply)) = round.note(asked)? {
+            let result = cluster.client(leader).and_then(|it| it.call(&request));
+            if let Some((_, reply)) = round.note(result)? {
                 self.print(&reply, round, out)?;
             }
         }
         Ok(())
     }
 
-    /// Ends first: what comes meanwhile is not to be printed.
-    fn find_places(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<(), Failure> {
-        self.ends.ask(cluster, round)?;
-        self.starts.ask(cluster, round)?;
+    /// Resolves end offsets before start offsets, so that records arriving in between are excluded.
+    fn resolve_offsets(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<(), Failure> {
+        self.ends.poll(cluster, round)?;
+        self.starts.poll(cluster, round)?;
         for (partition, start) in std::mem::take(&mut self.starts.found) {
             if let Some(gone) = self.next.insert(partition, start) {
                 eprintln!(
-                    "thalweg: {} partition {partition}: offset {gone} is not there any more; \
-                     reading goes on at {start}, the oldest that is kept",
+                    "thalweg: {} partition {partition}: offset {gone} is out of range; resuming \
+                     at {start}, the earliest offset",
                     self.options.topic
                 );
             }
@@ -240,7 +238,7 @@ impl<'a> Reader<'a> {
     }
 
     fn request(&self, cluster: &Cluster, partitions: &[i32], wait: Duration) -> FetchRequest {
-        let asked = partitions.iter().map(|partition| {
+        let requested = partitions.iter().map(|partition| {
             FetchPartition::default()
                 .with_partition(*partition)
                 .with_current_leader_epoch(-1)
@@ -250,7 +248,7 @@ impl<'a> Reader<'a> {
         let topic = FetchTopic::default()
             .with_topic(TopicName(text(&self.options.topic)))
             .with_topic_id(cluster.topic_id)
-            .with_partitions(asked.collect());
+            .with_partitions(requested.collect());
         FetchRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_max_wait_ms(wait.as_millis() as i32)
@@ -279,12 +277,12 @@ impl<'a> Reader<'a> {
             );
             let is_gone = data.error_code == ErrorCode::OffsetOutOfRange.code();
             if is_gone && self.options.offset.is_none() {
-                // Retention was faster than we are, or the topic was made anew.
+                // Retention deleted the offset, or the topic was recreated.
                 self.starts.wanted.insert(partition, EARLIEST);
             } else if round.is_served(data.error_code, &what)? {
                 self.print_batches(data, out)?;
                 let reads_committed = self.options.isolation_level == IsolationLevel::ReadCommitted;
-                self.is_held |= reads_committed && data.last_stable_offset < data.high_watermark;
+                self.is_blocked |= reads_committed && data.last_stable_offset < data.high_watermark;
             }
         }
         Ok(())
@@ -299,7 +297,7 @@ impl<'a> Reader<'a> {
                 break;
             };
             let batch = bytes.split_to(size);
-            if aborted.lets_pass(&header, &batch) && !self.print_batch(partition, &batch, out)? {
+            if aborted.accept(&header, &batch) && !self.print_batch(partition, &batch, out)? {
                 break;
             }
             let next = (header.last_offset() + 1).min(self.end_of(partition));
@@ -308,7 +306,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// False: there is more in it than `--max-messages` allows.
+    /// Prints a batch's records. Returns false if `--max-messages` was reached before its end.
     fn print_batch(
         &mut self,
         partition: i32,
@@ -332,7 +330,7 @@ impl<'a> Reader<'a> {
             }
             match &mut self.scanned {
                 Some(newest) => newest.add(partition, (record.timestamp, record.offset)),
-                None => write_record(format, partition, &record, out).map_err(unwritten)?,
+                None => write_record(format, partition, &record, out).map_err(stdout_failure)?,
             }
             self.printed += 1;
             self.next.insert(partition, record.offset + 1);

@@ -18,7 +18,7 @@ fn reply_with(partitions: impl Iterator<Item = PartitionData>) -> FetchResponse 
     FetchResponse::default().with_responses(vec![topic])
 }
 
-/// A reply with one batch for each partition, of `counts` records, from offset 0 on.
+/// Builds a response with one batch per partition, of `counts` records starting at offset 0.
 fn reply(counts: &[i64]) -> FetchResponse {
     reply_with(counts.iter().zip(0..).map(|(count, partition)| {
         let batch = (0..*count).fold(BatchBuilder::new(), |batch, offset| {
@@ -30,14 +30,14 @@ fn reply(counts: &[i64]) -> FetchResponse {
     }))
 }
 
-/// What comes of such an answer for partition 0, where a reader with these flags is at offset 7.
-fn refused(flags: &[&str], code: ErrorCode) -> (Result<(), Failure>, Round, Places) {
+/// Feeds error `code` for partition 0 to a reader at offset 7, and returns the resulting state.
+fn on_error(flags: &[&str], code: ErrorCode) -> (Result<(), Failure>, Round, OffsetLookup) {
     let options = options(flags);
     let mut reader = Reader::new(&options, &[0]);
     reader.next = BTreeMap::from([(0, 7)]);
     let mut round = Round::default();
-    let answer = PartitionData::default().with_error_code(code.code());
-    let reply = reply_with(std::iter::once(answer));
+    let data = PartitionData::default().with_error_code(code.code());
+    let reply = reply_with(std::iter::once(data));
 
     let printed = reader.print(&reply, &mut round, &mut std::io::sink());
 
@@ -58,7 +58,7 @@ fn until_end_stops_each_partition_where_it_ended_at_the_start() {
 
     let printed = reader.print(&reply(&[3, 3]), &mut Round::default(), &mut out);
 
-    printed.expect("there is room");
+    printed.expect("the write succeeds");
     assert_eq!(String::from_utf8_lossy(&out), "0-1\n1-0\n1-1\n1-2\n");
     assert_eq!(reader.next, BTreeMap::from([(0, 2), (1, 3), (2, 0)]));
     assert_eq!(reader.unfinished(), [1]);
@@ -66,15 +66,15 @@ fn until_end_stops_each_partition_where_it_ended_at_the_start() {
 }
 
 #[test]
-fn a_partition_whose_leader_is_away_is_not_taken_for_finished() {
+fn a_partition_with_an_unavailable_leader_is_not_considered_finished() {
     let options = options(&["--until-end"]);
     let mut reader = Reader::new(&options, &[0]);
-    reader.begin(0, None);
-    assert!(!reader.is_done(), "nobody said where it begins");
+    reader.assign(0, None);
+    assert!(!reader.is_done(), "the start offset is unknown");
 
     reader.starts.wanted.clear();
     reader.next = BTreeMap::from([(0, 7)]);
-    assert!(!reader.is_done(), "nobody said where it ends");
+    assert!(!reader.is_done(), "the end offset is unknown");
 
     reader.ends.wanted.clear();
     reader.ends.found = BTreeMap::from([(0, 7)]);
@@ -90,14 +90,14 @@ fn after_max_messages_the_next_offset_is_that_of_the_first_record_not_printed() 
 
     let printed = reader.print(&reply(&[3, 3]), &mut Round::default(), &mut out);
 
-    printed.expect("there is room");
+    printed.expect("the write succeeds");
     assert_eq!(String::from_utf8_lossy(&out), "0-0\n0-1\n0-2\n1-0\n");
     assert_eq!(reader.next, BTreeMap::from([(0, 3), (1, 1)]));
     assert!(reader.is_done());
 }
 
 #[test]
-fn a_record_that_can_not_be_written_is_a_failure_and_is_not_passed() {
+fn a_failed_write_does_not_advance_the_position() {
     let options = options(&[]);
     let mut reader = Reader::new(&options, &[0]);
     reader.next = BTreeMap::from([(0, 0)]);
@@ -105,27 +105,27 @@ fn a_record_that_can_not_be_written_is_a_failure_and_is_not_passed() {
 
     let printed = reader.print(&reply(&[3]), &mut Round::default(), &mut full);
 
-    let failure = printed.expect_err("no room");
+    let failure = printed.expect_err("the output is full");
     assert!(failure.message.contains("standard output"), "{failure:?}");
     assert_eq!(reader.next, BTreeMap::from([(0, 1)]));
 }
 
 #[test]
-fn damage_ends_it_with_its_place_and_a_leader_that_has_moved_does_not() {
-    let (damaged, _, _) = refused(&[], ErrorCode::CorruptMessage);
-    let (moved, round, _) = refused(&[], ErrorCode::NotLeaderOrFollower);
+fn corruption_is_fatal_and_a_leader_change_is_retried() {
+    let (damaged, _, _) = on_error(&[], ErrorCode::CorruptMessage);
+    let (moved, round, _) = on_error(&[], ErrorCode::NotLeaderOrFollower);
 
-    let failure = damaged.expect_err("waiting mends nothing");
-    let place = "t partition 0 at offset 7: CORRUPT_MESSAGE";
-    assert!(failure.message.starts_with(place), "{failure:?}");
+    let failure = damaged.expect_err("corruption is not retriable");
+    let prefix = "t partition 0 at offset 7: CORRUPT_MESSAGE";
+    assert!(failure.message.starts_with(prefix), "{failure:?}");
     assert_eq!(moved, Ok(()));
     assert!(round.trouble.is_some() && !round.served, "{round:?}");
 }
 
 #[test]
-fn an_offset_that_is_gone_ends_it_only_if_it_was_asked_for() {
-    let (overtaken, _, starts) = refused(&["--group", "g"], ErrorCode::OffsetOutOfRange);
-    let (wrong, _, _) = refused(&["--offset", "7"], ErrorCode::OffsetOutOfRange);
+fn an_out_of_range_offset_is_fatal_only_if_given_explicitly() {
+    let (overtaken, _, starts) = on_error(&["--group", "g"], ErrorCode::OffsetOutOfRange);
+    let (wrong, _, _) = on_error(&["--offset", "7"], ErrorCode::OffsetOutOfRange);
 
     assert_eq!(overtaken, Ok(()));
     assert_eq!(starts.wanted, BTreeMap::from([(0, EARLIEST)]));
@@ -133,7 +133,7 @@ fn an_offset_that_is_gone_ends_it_only_if_it_was_asked_for() {
 }
 
 #[test]
-fn a_member_goes_on_behind_what_it_has_printed_unless_another_has_committed_since() {
+fn a_member_resumes_after_printed_records_unless_another_has_committed_since() {
     let options = options(&["--group", "g"]);
     let mut reader = Reader::new(&options, &[0, 1, 2, 3]);
     reader.committed = BTreeMap::from([(0, 5), (1, 5)]);
@@ -141,7 +141,7 @@ fn a_member_goes_on_behind_what_it_has_printed_unless_another_has_committed_sinc
 
     // Partition 2 has no committed offset, we have never read 3, 4 is new, and 5 belongs to another
     // member now.
-    reader.go_on(&[0, 1, 2, 3, 4], &BTreeMap::from([(0, 5), (1, 7), (5, 1)]));
+    reader.reassign(&[0, 1, 2, 3, 4], &BTreeMap::from([(0, 5), (1, 7), (5, 1)]));
 
     assert_eq!(reader.next, BTreeMap::from([(0, 9), (1, 7), (2, 9)]));
     assert_eq!(reader.committed, BTreeMap::from([(0, 5), (1, 7)]));

@@ -1,4 +1,4 @@
-//! How a record is printed.
+//! Formats a record as text or JSON.
 
 use std::io::Write;
 
@@ -40,7 +40,7 @@ fn json_of(partition: i32, record: &Record) -> serde_json::Value {
     })
 }
 
-/// Text as a string, other bytes as `{"base64": ...}`: nothing of what was written is lost.
+/// Encodes bytes losslessly: UTF-8 as a string, anything else as `{"base64": ...}`.
 fn text_or_base64(bytes: &Bytes) -> serde_json::Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => json!(text),
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_are_no_text_are_told_exactly() {
+    fn binary_data_is_printed_as_base64() {
         let record = Record {
             offset: 7,
             timestamp: 1_760_000_000_000,
@@ -62,12 +62,12 @@ mod tests {
             headers: vec![("h".into(), Some(Bytes::from_static(&[0xc3])))],
         };
 
-        let told = json_of(1, &record);
+        let printed = json_of(1, &record);
 
-        assert_eq!(told["key"], json!({ "base64": "/wCA" }));
-        assert_eq!(told["value"], json!("gr\u{fc}n"));
+        assert_eq!(printed["key"], json!({ "base64": "/wCA" }));
+        assert_eq!(printed["value"], json!("gr\u{fc}n"));
         assert_eq!(
-            told["headers"][0],
+            printed["headers"][0],
             json!({ "key": "h", "value": { "base64": "ww==" } })
         );
     }

@@ -11,12 +11,12 @@ use super::reader::Reader;
 use crate::cli::Failure;
 use crate::cli::arguments::Consume;
 use crate::cli::cluster::Cluster;
-use crate::cli::group::offsets::{EARLIEST, Places};
+use crate::cli::group::offsets::{EARLIEST, OffsetLookup};
 
 /// Each attempt reads this many times as many offsets as the one before.
 const GROWTH: i64 = 8;
 
-/// Returns where `reader` is to begin in each of `partitions`.
+/// Returns the start offset for `reader` in each of `partitions`.
 pub fn starts(
     reader: &mut Reader<'_>,
     cluster: &mut Cluster,
@@ -30,7 +30,7 @@ pub fn starts(
     };
     let mut scanner = Reader::new(&options, partitions);
     scanner.ends.find_all(cluster)?;
-    let mut earliest = Places::at(EARLIEST, partitions.to_vec());
+    let mut earliest = OffsetLookup::at(EARLIEST, partitions.to_vec());
     earliest.find_all(cluster)?;
     let ends = scanner.ends.found.clone();
 
@@ -41,7 +41,7 @@ pub fn starts(
         let start = |partition: &i32| (ends[partition] - span).max(earliest.found[partition]);
         for partition in &open {
             newest.forget(*partition);
-            scanner.begin(*partition, Some(start(partition)));
+            scanner.assign(*partition, Some(start(partition)));
         }
         newest = scanner.scan(cluster, newest)?;
         open.retain(|it| !newest.is_full(*it) && start(it) > earliest.found[it]);
@@ -50,7 +50,7 @@ pub fn starts(
 
     let mut starts = ends.clone();
     starts.extend(newest.starts());
-    // `--until-end` must stop where the count began.
+    // `--until-end` must stop at the end offsets that the count was based on.
     reader.ends.wanted.clear();
     reader.ends.found = ends;
     Ok(starts)

@@ -1,4 +1,4 @@
-//! The demo's broker: a process of its own that ends with the demo, and leaves nothing.
+//! The demo's broker: a child process that exits with the demo and leaves no files behind.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -9,33 +9,33 @@ use std::time::{Duration, Instant};
 
 use crate::cli::Failure;
 
-use super::Talk;
+use super::Printer;
 
-const START_WAIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A broker of our own, in a process of its own. It ends with us, however we end: its standard
-/// input is a pipe that only we hold. It then removes its directory.
-pub struct Running {
+/// A broker child process. Its standard input is a pipe from this process, so it stops and removes
+/// its data directory however this process exits.
+pub struct BrokerProcess {
     child: Child,
     stdin: Option<ChildStdin>,
     directory: PathBuf,
-    /// Whether nothing was there before.
+    /// Whether the directory did not exist before, and so may be removed.
     is_ours: bool,
 }
 
-impl Running {
-    /// Starts it in the working directory; what it says of itself is `Told`.
-    pub fn start(talk: Talk) -> Result<(Self, Told), Failure> {
+impl BrokerProcess {
+    /// Starts a broker in a new subdirectory of the working directory.
+    pub fn start(printer: Printer) -> Result<(Self, BrokerOutput), Failure> {
         let directory = PathBuf::from(format!("thalweg-demo-{}", std::process::id()));
-        talk.say(&format!(
+        printer.print(&format!(
             "$ thalweg serve --data-dir {} --listen 127.0.0.1:0\n",
             directory.display()
         ))?;
         Self::start_in(directory, &[])
     }
 
-    /// Starts one in `directory`, with more flags.
-    pub fn start_in(directory: PathBuf, flags: &[String]) -> Result<(Self, Told), Failure> {
+    /// Starts a broker in `directory` with additional `flags`.
+    pub fn start_in(directory: PathBuf, flags: &[String]) -> Result<(Self, BrokerOutput), Failure> {
         let program = std::env::current_exe().map_err(|error| {
             Failure::failed(format!("cannot find the path of this program: {error}"))
         })?;
@@ -48,8 +48,8 @@ impl Running {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .map_err(|error| Failure::failed(format!("can not start the broker: {error}")))?;
-        let told = Told {
+            .map_err(|error| Failure::failed(format!("cannot start the broker: {error}")))?;
+        let output = BrokerOutput {
             pid: child.id(),
             directory: directory.clone(),
             lines: child.stdout.take().map(BufReader::new),
@@ -60,33 +60,32 @@ impl Running {
             directory,
             is_ours,
         };
-        Ok((running, told))
+        Ok((running, output))
     }
 
-    /// Ends it at once, as `kill -9` does, and removes its directory.
+    /// Kills the broker with SIGKILL and removes its directory.
     pub fn kill(mut self) -> Result<(), Failure> {
-        // One that has ended already is as dead.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         self.stop().map(drop)
     }
 
-    /// What it has ended with, if it has.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the broker has exited.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Lets it finish what it owes and remove its directory, and does that itself where the broker
-    /// could not.
+    /// Shuts the broker down cleanly, and removes its directory if the broker did not.
     pub fn stop(mut self) -> Result<ExitStatus, Failure> {
         drop(self.stdin.take());
         let status = self.child.wait();
-        let status =
-            status.map_err(|error| Failure::failed(format!("lost the broker: {error}")))?;
+        let status = status
+            .map_err(|error| Failure::failed(format!("cannot wait for the broker: {error}")))?;
         if self.is_ours && self.directory.exists() {
             fs::remove_dir_all(&self.directory).map_err(|error| {
                 let directory = self.directory.display();
                 Failure::failed(format!(
-                    "can not remove {directory}: {error}; remove it by hand"
+                    "cannot remove {directory}: {error}; remove it by hand"
                 ))
             })?;
         }
@@ -94,30 +93,30 @@ impl Running {
     }
 }
 
-/// What a broker ended with is what the demo ends with, so that scripts can tell why; 1 after a
-/// signal.
+/// Returns the broker's exit code for the demo to pass on, or 1 if it was killed by a signal.
 pub fn code_of(status: ExitStatus) -> u8 {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.unwrap_or(1)
 }
 
-/// What the broker says, and what is known of it from outside.
-pub struct Told {
+/// A broker process's standard output, pid and data directory.
+pub struct BrokerOutput {
     pub pid: u32,
     pub directory: PathBuf,
     lines: Option<BufReader<ChildStdout>>,
 }
 
-impl Told {
-    /// Passes on what the broker says of itself, and returns where it listens once it does.
-    pub fn introduction(&mut self, talk: Talk) -> Result<SocketAddr, Failure> {
-        self.await_start(|line| talk.say(line))
+impl BrokerOutput {
+    /// Prints the broker's startup summary, and returns its address once it is listening.
+    pub fn relay_startup(&mut self, printer: Printer) -> Result<SocketAddr, Failure> {
+        self.await_start(|line| printer.print(line))
     }
 
-    /// Returns where it listens once it does; `hear` is given each line that it says before.
+    /// Waits until the broker listens and returns its address. Passes each output line to
+    /// `on_line`.
     pub fn await_start(
         &mut self,
-        mut hear: impl FnMut(&str) -> Result<(), Failure>,
+        mut on_line: impl FnMut(&str) -> Result<(), Failure>,
     ) -> Result<SocketAddr, Failure> {
         let mut address = None;
         let mut line = String::new();
@@ -129,13 +128,13 @@ impl Told {
                     "the broker ended before it listened; see its output above",
                 ));
             }
-            hear(&line)?;
+            on_line(&line)?;
             if let Some(found) = line.trim().strip_prefix("listens on") {
                 address = found.trim().parse().ok();
             }
         }
-        let begun = Instant::now();
-        while begun.elapsed() < START_WAIT {
+        let started = Instant::now();
+        while started.elapsed() < START_TIMEOUT {
             if let Some(address) = address.filter(|it| TcpStream::connect(it).is_ok()) {
                 return Ok(address);
             }
@@ -146,9 +145,9 @@ impl Told {
         ))
     }
 
-    /// Until the broker ends by itself.
+    /// Waits until the broker exits.
     pub fn await_end(&mut self) {
-        // An error is an end too.
+        // Treat a read error as an exit.
         let _ = self
             .lines
             .as_mut()

@@ -1,15 +1,16 @@
-//! `thalweg demo`: a broker on a scratch directory, the quick start, and a measured load.
+//! `thalweg demo`: runs a broker in a temporary directory, the quick start, and a measured load.
 //!
-//! With `--output json` standard output has one JSON value a line: what each command of the quick
-//! start says, then the report; the story around them goes to standard error.
-//! The story has a thread of its own, so that a signal ends it at any moment: we stay until the
-//! broker has ended and its directory is gone. Begin at `run`; `failover` is the demo of a cluster.
+//! With `--output json`, standard output has one JSON value per line: the result of each quick
+//! start command, then the report. Progress messages go to standard error.
+//! The scenario runs on its own thread so that a signal can interrupt it at any time; the main
+//! thread waits until the broker has exited and its directory is removed. Start reading at `run`;
+//! `failover` is the cluster demo.
 
 mod broker;
+mod disk_budget;
 mod failover;
+mod monitor;
 mod report;
-mod room;
-mod watch;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -25,31 +26,31 @@ use crate::runtime::probe::{self, DeviceProbe, DirectIo};
 use crate::runtime::real::Stopper;
 
 use super::arguments::{Broker, Consume, Demo, Format, Output, Topic};
-use super::{Failure, consume, hint, produce, program, say, topic, unwritten};
+use super::{Failure, consume, hint, print_line, produce, program, stdout_failure, topic};
 
-use broker::{Running, Told, code_of};
+use broker::{BrokerOutput, BrokerProcess, code_of};
+use disk_budget::{DiskBudget, LEFT_BYTES_MIN};
+use monitor::Monitor;
 use report::Report;
-use room::{LEFT_BYTES_MIN, Room};
-use watch::Watch;
 
 const LOAD_SECONDS: u64 = 15;
 const TOPIC: &str = "quickstart";
 
-/// Tells the story where it disturbs no program that reads the results.
+/// Prints progress messages: to standard output for text, to standard error for JSON.
 #[derive(Clone, Copy, Debug)]
-struct Talk(Output);
+struct Printer(Output);
 
-impl Talk {
-    fn say(self, text: &str) -> Result<(), Failure> {
+impl Printer {
+    fn print(self, text: &str) -> Result<(), Failure> {
         match self.0 {
             Output::Text => {
                 let mut out = std::io::stdout();
-                let said = out.write_all(text.as_bytes());
-                // Half a line, such as a prompt, should be seen too.
-                said.and_then(|()| out.flush()).map_err(unwritten)
+                let written = out.write_all(text.as_bytes());
+                // Flush, so that a partial line such as a prompt is visible.
+                written.and_then(|()| out.flush()).map_err(stdout_failure)
             }
             Output::Json => {
-                // Who reads the results may hear nothing of the story.
+                // Ignore errors: a program that reads the results may have closed standard error.
                 let _ = std::io::stderr().write_all(text.as_bytes());
                 Ok(())
             }
@@ -57,10 +58,10 @@ impl Talk {
     }
 }
 
-/// Ends the wait for a story, however it has ended.
-struct Ended(Stopper);
+/// A guard that wakes the main thread when the scenario ends, even by panic.
+struct StopOnDrop(Stopper);
 
-impl Drop for Ended {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.stop();
     }
@@ -71,79 +72,84 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     if options.nodes > 1 {
         return failover::run(options);
     }
-    let (begun, talk) = (Instant::now(), Talk(options.output));
+    let (started, printer) = (Instant::now(), Printer(options.output));
     check_free(LEFT_BYTES_MIN)?;
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
-    // Who is impatient would keep the broker from cleaning up.
+    // A second signal must not interrupt the broker's cleanup.
     stopper.on_signals(true);
-    let (broker, told) = Running::start(talk)?;
-    let (options, ended) = (options.clone(), Ended(stopper.clone()));
-    let story = thread::spawn(move || {
+    let (broker, output) = BrokerProcess::start(printer)?;
+    let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
+    let scenario = thread::spawn(move || {
         let _ended = ended;
-        tell(&options, talk, told, begun)
+        run_scenario(&options, printer, output, started)
     });
-    stopper.await_asked();
-    let stopping = talk.say("\nStopping: ");
+    stopper.await_request();
+    let stopping = printer.print("\nStopping: ");
     let status = broker.stop()?;
     let done = match status.success() {
         true => format!("the broker flushed, sealed and ended ({status}).\n"),
         false => format!("the broker ended by itself ({status}); see its output above.\n"),
     };
-    let stopped = stopping.and_then(|()| talk.say(&done));
-    // What the story met after that was the broker's end.
+    let stopped = stopping.and_then(|()| printer.print(&done));
+    // After a signal, exit here: any error of the scenario was caused by stopping the broker.
     stopper.end_by_signal();
-    let told = story.join();
-    let told = told.unwrap_or_else(|_| Err(Failure::failed("the demo has a mistake; see above")));
-    match (told.and(stopped), code_of(status)) {
+    let result = scenario.join();
+    let result = result.unwrap_or_else(|_| Err(Failure::failed("the demo panicked; see above")));
+    match (result.and(stopped), code_of(status)) {
         (Err(failure), 0) => Err(failure),
         (Err(failure), code) => Err(Failure { code, ..failure }),
         (Ok(()), code) => {
-            hint(&format!("\nA broker that stays: {} serve", program()));
+            hint(&format!("\nTo run a permanent broker: {} serve", program()));
             Ok(code)
         }
     }
 }
 
-fn check_free(least: ByteCount) -> Result<(), Failure> {
-    // If the free space is unknown, the broker finds out.
-    let free = probe::free(Path::new(".")).unwrap_or(least);
-    if free >= least {
+fn check_free(min: ByteCount) -> Result<(), Failure> {
+    // If the free space is unknown, leave the check to the broker.
+    let free = probe::free(Path::new(".")).unwrap_or(min);
+    if free >= min {
         return Ok(());
     }
     Err(Failure::unavailable(format!(
-        "the demo needs {least} of disk, and {free} are free here: free some, or run it \
-         in a folder on another disk"
+        "the demo needs {min} of disk, and {free} are free here: free some, or run it in a \
+         directory on another disk"
     )))
 }
 
-/// All that is shown, from the broker's introduction to the load's figures; with `--stay` until
-/// the broker ends.
-fn tell(options: &Demo, talk: Talk, mut broker: Told, begun: Instant) -> Result<(), Failure> {
-    let address = broker.introduction(talk)?;
-    quick_start(address, talk)?;
-    let first_message = begun.elapsed();
-    talk.say(&format!(
+/// Runs the demo's steps, from the startup summary to the load report. With `--stay`, then waits
+/// for the broker to exit.
+fn run_scenario(
+    options: &Demo,
+    printer: Printer,
+    mut broker: BrokerOutput,
+    started: Instant,
+) -> Result<(), Failure> {
+    let address = broker.relay_startup(printer)?;
+    quick_start(address, printer)?;
+    let first_message = started.elapsed();
+    printer.print(&format!(
         "\nFrom nothing to the first message read: {} ms.\n",
         first_message.as_millis()
     ))?;
-    let device = measure_device(&broker.directory, talk)?;
-    let room = find_room(&broker.directory, device, options.quick)?;
-    talk.say(&format!(
+    let device = measure_device(&broker.directory, printer)?;
+    let budget = disk_budget(&broker.directory, device, options.quick)?;
+    printer.print(&format!(
         "\n{} seconds of load: 100-byte records, 64 KiB batches, 6 partitions.\n\
          It takes up to {} of disk until the demo ends; {} are free.\n",
-        room.seconds, room.needed, room.free
+        budget.seconds, budget.needed, budget.free
     ))?;
-    let report = load(&broker, address, room.seconds, device)?;
+    let report = load(&broker, address, budget.seconds, device)?;
     match options.output {
-        Output::Text => say(report.to_table())?,
+        Output::Text => print_line(report.to_table())?,
         Output::Json => {
-            let mut told = report.to_json();
-            told["first_message_ms"] = json!(first_message.as_millis() as u64);
-            say(told)?;
+            let mut summary = report.to_json();
+            summary["first_message_ms"] = json!(first_message.as_millis() as u64);
+            print_line(summary)?;
         }
     }
     if options.stay {
-        talk.say(&format!("\nThe broker stays at {address} until Ctrl-C.\n"))?;
+        printer.print(&format!("\nThe broker stays at {address} until Ctrl-C.\n"))?;
         hint(&format!(
             "In another terminal: {} consume {TOPIC} --from-beginning --bootstrap-server {address}",
             program()
@@ -153,30 +159,31 @@ fn tell(options: &Demo, talk: Talk, mut broker: Told, begun: Instant) -> Result<
     Ok(())
 }
 
-fn find_room(directory: &Path, device: f64, quick: bool) -> Result<Room, Failure> {
+fn disk_budget(directory: &Path, device: f64, quick: bool) -> Result<DiskBudget, Failure> {
     let free = probe::free(directory);
-    let free = free.map_err(|error| Failure::failed(format!("can not ask the disk: {error}")))?;
-    let room = Room::find(free, device, if quick { 2 } else { LOAD_SECONDS });
-    match room.seconds {
+    let free =
+        free.map_err(|error| Failure::failed(format!("cannot get the free disk space: {error}")))?;
+    let budget = DiskBudget::find(free, device, if quick { 2 } else { LOAD_SECONDS });
+    match budget.seconds {
         0 => Err(Failure::unavailable(format!(
             "a second of load takes up to {} of disk, should leave {LEFT_BYTES_MIN}, and {free} \
-             are free: free some, or run the demo in a folder on another disk",
-            room.needed
+             are free: free some, or run the demo in a directory on another disk",
+            budget.needed
         ))),
-        _ => Ok(room),
+        _ => Ok(budget),
     }
 }
 
-/// The disk's flushed rate in bytes per second, before anything else uses it.
-fn measure_device(directory: &Path, talk: Talk) -> Result<f64, Failure> {
-    talk.say("\nWhat the disk does, flushed, without a broker:\n")?;
+/// Measures the idle disk's flushed write rate, in bytes per second.
+fn measure_device(directory: &Path, printer: Printer) -> Result<f64, Failure> {
+    printer.print("\nFlushed write performance of the disk, without a broker:\n")?;
     let shape = DeviceProbe {
         direct: writes_directly(directory),
         ..DeviceProbe::default()
     };
     let device = probe::measure(directory, shape)
-        .map_err(|error| Failure::failed(format!("can not measure the disk: {error}")))?;
-    talk.say(&format!(
+        .map_err(|error| Failure::failed(format!("cannot measure the disk: {error}")))?;
+    printer.print(&format!(
         "  best {:.0} MB/s; one 4 KiB write + flush takes {:.2} ms (p50), {:.2} ms (p99)\n",
         device.best() / 1e6,
         device.single_p50.0 as f64 / 1e6,
@@ -185,32 +192,37 @@ fn measure_device(directory: &Path, talk: Talk) -> Result<f64, Failure> {
     Ok(device.best())
 }
 
-fn load(broker: &Told, address: SocketAddr, seconds: u64, device: f64) -> Result<Report, Failure> {
+fn load(
+    broker: &BrokerOutput,
+    address: SocketAddr,
+    seconds: u64,
+    device: f64,
+) -> Result<Report, Failure> {
     let mut plan = Plan::new(address, "load");
     plan.producers = 3;
     plan.length = Length::Time(Duration::from_secs(seconds));
-    let mut watch = Watch::new(broker, plan.warm_up.as_secs() + seconds);
-    let outcome = crate::load::run(&plan, &mut watch);
-    watch.bar.finish_and_clear();
+    let mut monitor = Monitor::new(broker, plan.warm_up.as_secs() + seconds);
+    let outcome = crate::load::run(&plan, &mut monitor);
+    monitor.bar.finish_and_clear();
     let outcome = outcome.map_err(|error| Failure::failed(format!("the load: {error}")))?;
     if !outcome.holds() {
-        return Err(Failure::failed(report::objection(&outcome)));
+        return Err(Failure::failed(report::failure_reason(&outcome)));
     }
-    Ok(Report::new(&outcome, &watch, device))
+    Ok(Report::new(&outcome, &monitor, device))
 }
 
-/// As the broker does: the measurement is of the same kind of write.
+/// Returns true if the broker uses direct I/O in `directory`, so that the probe can do the same.
 fn writes_directly(directory: &Path) -> bool {
     let found = probe::directory(directory);
     found.is_ok_and(|found| matches!(found.direct_io, DirectIo::Works { .. }))
 }
 
-fn quick_start(address: SocketAddr, talk: Talk) -> Result<(), Failure> {
+fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
     let broker = Broker {
         bootstrap_server: address.to_string(),
-        output: talk.0,
+        output: printer.0,
     };
-    let show = |command: &str| talk.say(&format!("\n$ thalweg {command}\n"));
+    let show = |command: &str| printer.print(&format!("\n$ thalweg {command}\n"));
     show("topic create quickstart --partitions 6")?;
     topic::run(&Topic::Create {
         name: TOPIC.to_owned(),
@@ -227,7 +239,7 @@ fn quick_start(address: SocketAddr, talk: Talk) -> Result<(), Failure> {
     })?;
     show("produce quickstart      # lines of standard input")?;
     let lines = ["the line of fastest flow", "in a river", "is its thalweg"];
-    talk.say(&format!("{}\n", lines.join("\n")))?;
+    printer.print(&format!("{}\n", lines.join("\n")))?;
     produce::send_lines(&broker, TOPIC, &lines)?;
     show("consume quickstart --from-beginning --max-messages 3")?;
     consume::run(&Consume {

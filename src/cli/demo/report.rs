@@ -1,4 +1,4 @@
-//! What the demo's load reached, for people and for programs.
+//! The results of the demo's load, as a table or JSON.
 
 use serde_json::{Value, json};
 
@@ -7,9 +7,9 @@ use crate::load::Outcome;
 use crate::runtime::probe::share_reached;
 use crate::wire::ErrorCode;
 
-use super::watch::Watch;
+use super::monitor::Monitor;
 
-/// One figure: what people read, and what programs do.
+/// One measurement, with its label and text for the table and its key and value for JSON.
 struct Figure {
     name: &'static str,
     text: String,
@@ -17,10 +17,10 @@ struct Figure {
     value: Value,
 }
 
-/// Why a load has no figures that could be believed.
-pub fn objection(outcome: &Outcome) -> String {
+/// Explains why a load run has no valid results.
+pub fn failure_reason(outcome: &Outcome) -> String {
     if let Some(failure) = &outcome.failure {
-        return format!("the load broke off: {failure}; see the broker's output above");
+        return format!("the load was aborted: {failure}; see the broker's output above");
     }
     if let Some((code, count)) = outcome.errors().first_key_value() {
         let name = ErrorCode::from_i16(*code).map_or("an unknown error", ErrorCode::name);
@@ -30,22 +30,22 @@ pub fn objection(outcome: &Outcome) -> String {
     }
     let verdict = &outcome.verdict;
     format!(
-        "the broker has a mistake, so there is no speed; records lost: {}, doubled: {}, out of \
-         order: {}, damaged: {}, at the wrong place: {}",
+        "verification failed, so no throughput is reported; records lost: {}, duplicated: {}, \
+         out of order: {}, corrupt: {}, misplaced: {}",
         verdict.lost, verdict.duplicated, verdict.reordered, verdict.corrupt, verdict.misplaced
     )
 }
 
-/// Figures in the order in which they are shown.
+/// The measurements, in display order.
 #[derive(Default)]
 pub struct Report {
     figures: Vec<Figure>,
 }
 
 impl Report {
-    /// Of a load whose ledger holds. `device` is the disk's flushed rate in bytes per second,
-    /// measured just before.
-    pub fn new(outcome: &Outcome, watch: &Watch, device: f64) -> Self {
+    /// Builds the report of a verified run. `device` is the disk's flushed write rate in bytes per
+    /// second, measured just before.
+    pub fn new(outcome: &Outcome, monitor: &Monitor, device: f64) -> Self {
         let seconds = outcome.elapsed.as_secs_f64().max(1e-9);
         let produced = &outcome.produced;
         let records = produced.records as f64 / seconds;
@@ -62,8 +62,8 @@ impl Report {
         report.share(bytes, device);
         report.ms("acknowledgement p50", "acknowledged_p50_ms", ms(0.5));
         report.ms("acknowledgement p99", "acknowledged_p99_ms", ms(0.99));
-        report.costs(watch, produced.bytes as f64 / 1e9);
-        if let (Some(before), Some(after)) = (watch.disk_before, watch.disk_after) {
+        report.costs(monitor, produced.bytes as f64 / 1e9);
+        if let (Some(before), Some(after)) = (monitor.disk_before, monitor.disk_after) {
             let flushes = (after.flushes - before.flushes) as f64 / seconds;
             report.add("flushes/s of the disk", 0, "flushes_per_s", flushes);
         }
@@ -73,7 +73,7 @@ impl Report {
         report
     }
 
-    /// Records lost, doubled, out of order.
+    /// Adds the counts of lost, duplicated and reordered records.
     pub fn faults(&mut self, counts: [u64; 3]) {
         self.figures.push(Figure {
             name: "records lost, doubled, out of order",
@@ -83,8 +83,8 @@ impl Report {
         });
     }
 
-    fn costs(&mut self, watch: &Watch, gigabytes: f64) {
-        let (Some(before), Some(after)) = (watch.broker_before, watch.broker_after) else {
+    fn costs(&mut self, monitor: &Monitor, gigabytes: f64) {
+        let (Some(before), Some(after)) = (monitor.broker_before, monitor.broker_after) else {
             return;
         };
         let cpu = (after.cpu_seconds - before.cpu_seconds) / gigabytes.max(1e-9);
@@ -108,8 +108,8 @@ impl Report {
         });
     }
 
-    /// The disk's rate was measured for a moment only: where the load was faster, the disk can do
-    /// what the load did.
+    /// Adds the throughput as a share of the disk's rate. Capped at 100 %, because the short disk
+    /// probe can underestimate.
     fn share(&mut self, bytes: f64, device: f64) {
         let share = share_reached(bytes, device);
         self.figures.push(Figure {
@@ -150,24 +150,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_without_figures_is_explained_in_words() {
+    fn a_failed_load_is_reported_with_its_reason() {
         let mut lost = Outcome::default();
         lost.verdict.lost = 3;
         let mut refused = Outcome::default();
         let code = ErrorCode::KafkaStorageError as i16;
         refused.produced.errors.insert(code, 2);
 
-        assert!(objection(&lost).contains("records lost: 3"));
-        let told = "refused 2 batches: KAFKA_STORAGE_ERROR (56)";
+        assert!(failure_reason(&lost).contains("records lost: 3"));
+        let expected = "refused 2 batches: KAFKA_STORAGE_ERROR (56)";
         assert!(
-            objection(&refused).contains(told),
+            failure_reason(&refused).contains(expected),
             "{}",
-            objection(&refused)
+            failure_reason(&refused)
         );
     }
 
     #[test]
-    fn a_load_never_has_more_than_all_of_the_disk() {
+    fn the_share_of_the_disk_rate_is_capped_at_100_percent() {
         let mut report = Report {
             figures: Vec::new(),
         };

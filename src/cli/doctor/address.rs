@@ -1,7 +1,7 @@
-//! Where clients connect, and whether what they are told leads there.
+//! Checks the listen address, and that the advertised address reaches it.
 //!
-//! A running broker is asked. Without one, a socket of our own listens in its place while the
-//! advertised address is tried: what comes out there would have come to the broker.
+//! A running broker is queried. Otherwise a temporary socket listens in its place, to see whether a
+//! connection to the advertised address arrives there.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -17,50 +17,50 @@ use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 const AREA: &str = "addresses";
-const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// A connection that was made is in our queue at once; a forwarder may take a moment.
-const ARRIVE_WAIT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for the test connection to arrive. A port forwarder may delay it.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who answers where the broker would listen.
-enum Holder {
-    /// The address was free; we hold it for as long as this lives.
-    Us(Vec<TcpListener>),
-    /// A broker, with what it tells clients.
+/// The process that holds the broker's listen address.
+enum PortOwner {
+    /// The address was free, and these temporary sockets now hold it.
+    Doctor(Vec<TcpListener>),
+    /// A running broker, with its Metadata response.
     Broker(Box<MetadataResponse>),
-    /// Something else, or nothing that can be asked.
+    /// Another process, or the address cannot be bound or queried.
     Other,
 }
 
-/// Everything about the addresses; the broker takes `ports` ports in a row at each.
+/// Checks the listen and advertised addresses, each with `ports` consecutive ports.
 ///
 /// # Errors
-/// One of them is not of the form HOST:PORT.
-pub fn look(listen: &str, advertise: Option<&str>, ports: usize) -> Result<Vec<Finding>, Failure> {
+/// An address is not of the form HOST:PORT.
+pub fn check(listen: &str, advertise: Option<&str>, ports: usize) -> Result<Vec<Finding>, Failure> {
     let at = HostPort::parse(listen, "--listen")?;
-    let told = advertise.map(|text| HostPort::parse(text, "--advertise"));
-    let told = told.transpose()?;
+    let advertise = advertise.map(|text| HostPort::parse(text, "--advertise"));
+    let advertise = advertise.transpose()?;
     if at.port == 0 {
         let found = "port 0: a free one is chosen at each start";
         return Ok(vec![Finding::ok(AREA, "listen", found)]);
     }
-    let (finding, holder) = listener(&at);
+    let (finding, owner) = listener(&at);
     let mut findings = vec![finding];
-    // Those of a broker that runs are tried as it lists them.
-    if ports > 1 && !matches!(holder, Holder::Broker(_)) {
-        findings.push(further(&at, ports));
+    // A running broker's ports are checked from its metadata instead.
+    if ports > 1 && !matches!(owner, PortOwner::Broker(_)) {
+        findings.push(shard_ports(&at, ports));
     }
-    if let Holder::Broker(metadata) = &holder {
+    if let PortOwner::Broker(metadata) = &owner {
         findings.extend(metadata.brokers.iter().map(listed));
     }
-    match told.or_else(|| own_address(&at)) {
-        Some(told) => findings.push(advertised(&told, &at, &holder)),
+    match advertise.or_else(|| default_advertised(&at)) {
+        Some(advertise) => findings.push(advertised(&advertise, &at, &owner)),
         None => findings.push(
             Finding::ok(
                 AREA,
                 "advertised",
-                format!("{listen} says no name: each client is told the address it reached"),
+                format!("{listen} is a wildcard: each client is given the address it connected to"),
             )
-            .but(
+            .flag(
                 State::Advice,
                 [format!(
                     "thalweg serve --listen {listen} --advertise $(hostname -f):{}",
@@ -72,8 +72,8 @@ pub fn look(listen: &str, advertise: Option<&str>, ports: usize) -> Result<Vec<F
     Ok(findings)
 }
 
-/// What clients are told without `--advertise`.
-fn own_address(at: &HostPort) -> Option<HostPort> {
+/// Returns the advertised address that applies without `--advertise`.
+fn default_advertised(at: &HostPort) -> Option<HostPort> {
     let host = at.concrete_host()?;
     Some(HostPort {
         host,
@@ -81,7 +81,7 @@ fn own_address(at: &HostPort) -> Option<HostPort> {
     })
 }
 
-fn listener(at: &HostPort) -> (Finding, Holder) {
+fn listener(at: &HostPort) -> (Finding, PortOwner) {
     let shown = show(at);
     let finding = |found: String| Finding::ok(AREA, "listen", found);
     let addresses = match at.resolve() {
@@ -89,14 +89,14 @@ fn listener(at: &HostPort) -> (Finding, Holder) {
         Err(error) => {
             let fix = format!("thalweg serve --listen localhost:{}", at.port);
             let found = format!("--listen {}: {error}", at.host);
-            return (finding(found).but(State::Problem, [fix]), Holder::Other);
+            return (finding(found).flag(State::Problem, [fix]), PortOwner::Other);
         }
     };
     let mut ours = Vec::new();
     for address in &addresses {
         match TcpListener::bind(address) {
             Ok(listener) => ours.push(listener),
-            // A machine may have no IPv6; the broker goes without it too.
+            // The machine may lack IPv6, which the broker tolerates too.
             Err(_) if !ours.is_empty() => {}
             Err(error) => {
                 drop(ours);
@@ -104,11 +104,11 @@ fn listener(at: &HostPort) -> (Finding, Holder) {
             }
         }
     }
-    (finding(format!("{shown} is free")), Holder::Us(ours))
+    (finding(format!("{shown} is free")), PortOwner::Doctor(ours))
 }
 
-/// The ports of the shards after the first.
-fn further(at: &HostPort, ports: usize) -> Finding {
+/// Checks that the ports of all shards after the first are free.
+fn shard_ports(at: &HostPort, ports: usize) -> Finding {
     let finding = |found: String| Finding::ok(AREA, "ports of shards", found);
     let fix = format!(
         "thalweg serve --listener-layout ports --listen {}",
@@ -117,47 +117,58 @@ fn further(at: &HostPort, ports: usize) -> Finding {
     let last = usize::from(at.port) + ports - 1;
     let Ok(last) = u16::try_from(last) else {
         let found = format!("{ports} shards need ports up to {last}, and 65535 is the last");
-        return finding(found).but(State::Problem, [fix]);
+        return finding(found).flag(State::Problem, [fix]);
     };
     for port in at.port + 1..=last {
-        let own = HostPort { port, ..at.clone() };
-        let addresses = own.resolve().unwrap_or_default();
+        let local = HostPort { port, ..at.clone() };
+        let addresses = local.resolve().unwrap_or_default();
         let mut tried = addresses.iter().map(TcpListener::bind);
         if let Some(Err(error)) = tried.find(Result::is_err)
             && error.kind() == ErrorKind::AddrInUse
         {
-            let found = format!("{} is one shard's, and something listens there", show(&own));
-            let who = format!("sudo ss -ltnp 'sport = :{port}'    # who");
-            return finding(found).but(State::Problem, [fix, who]);
+            let found = format!(
+                "{} is needed by a shard, but another process listens there",
+                show(&local)
+            );
+            let find_owner = format!("sudo ss -ltnp 'sport = :{port}'    # shows the process");
+            return finding(found).flag(State::Problem, [fix, find_owner]);
         }
     }
     finding(format!("{} to {last} are free", at.port + 1))
 }
 
-fn refused_bind(at: &HostPort, address: SocketAddr, error: &std::io::Error) -> (Finding, Holder) {
+fn refused_bind(
+    at: &HostPort,
+    address: SocketAddr,
+    error: &std::io::Error,
+) -> (Finding, PortOwner) {
     let shown = show(at);
     let finding = |found: String| Finding::ok(AREA, "listen", found);
     let serve_at = |port: u16| format!("thalweg serve --listen {}", address_of(&at.host, port));
     let (found, fixes) = match error.kind() {
         ErrorKind::AddrInUse => {
-            let asked =
-                Client::connect(&shown).and_then(|mut client| client.call(&as_a_producer()));
-            if let Ok((_, metadata)) = asked {
+            let result = Client::connect(&shown)
+                .and_then(|mut client| client.call(&producer_metadata_request()));
+            if let Ok((_, metadata)) = result {
                 let cluster = metadata.cluster_id.as_deref().unwrap_or("without a name");
                 let found = format!("a broker answers at {shown}, cluster {cluster}");
-                return (finding(found), Holder::Broker(Box::new(metadata)));
+                return (finding(found), PortOwner::Broker(Box::new(metadata)));
             }
             if let Some(awaited) = Client::awaited(&shown) {
                 let finding = finding(client::waits(&shown, &awaited));
-                let fix = "thalweg doctor --peers LIST --node-id N    # what keeps them apart";
-                let finding = finding.but(State::Advice, [fix.to_owned()]);
-                return (finding, Holder::Other);
+                let fix =
+                    "thalweg doctor --peers LIST --node-id N    # shows why they cannot connect";
+                let finding = finding.flag(State::Advice, [fix.to_owned()]);
+                return (finding, PortOwner::Other);
             }
             (
-                format!("something else than a broker listens at {address}"),
+                format!("something other than a broker listens at {address}"),
                 vec![
                     format!("{}    # any free port", serve_at(0)),
-                    format!("sudo ss -ltnp 'sport = :{}'    # who", at.port),
+                    format!(
+                        "sudo ss -ltnp 'sport = :{}'    # shows the process",
+                        at.port
+                    ),
                 ],
             )
         }
@@ -169,16 +180,16 @@ fn refused_bind(at: &HostPort, address: SocketAddr, error: &std::io::Error) -> (
             format!("{address} is not an address of this machine: {error}"),
             vec![
                 format!("thalweg serve --listen localhost:{}", at.port),
-                "ip -brief address    # those that are".to_owned(),
+                "ip -brief address    # lists local addresses".to_owned(),
             ],
         ),
     };
-    (finding(found).but(State::Problem, fixes), Holder::Other)
+    (finding(found).flag(State::Problem, fixes), PortOwner::Other)
 }
 
-/// Producers are told all addresses, and others perhaps one. No topic can have this name, so none
-/// is made.
-fn as_a_producer() -> MetadataRequest {
+/// Builds a Metadata request like a producer's, since other clients may be given only one address.
+/// The topic name is illegal, so no topic is created.
+fn producer_metadata_request() -> MetadataRequest {
     let name = TopicName(StrBytes::from_static_str("."));
     let topic = MetadataRequestTopic::default().with_name(Some(name));
     MetadataRequest::default()
@@ -186,7 +197,7 @@ fn as_a_producer() -> MetadataRequest {
         .with_allow_auto_topic_creation(true)
 }
 
-/// A broker id that the running broker lists: clients will connect there.
+/// Checks that a broker listed in the metadata is reachable at its advertised address.
 fn listed(broker: &crate::wire::messages::metadata_response::MetadataResponseBroker) -> Finding {
     let at = HostPort {
         host: broker.host.to_string(),
@@ -196,7 +207,7 @@ fn listed(broker: &crate::wire::messages::metadata_response::MetadataResponseBro
     let finding = |found: String| Finding::ok(AREA, "listed to clients", found);
     match Client::connect(&show(&at)) {
         Ok(_) => finding(format!("broker {id} answers at {}", show(&at))),
-        Err(failure) => finding(format!("broker {id}: {}", failure.message)).but(
+        Err(failure) => finding(format!("broker {id}: {}", failure.message)).flag(
             State::Problem,
             [format!(
                 "thalweg serve --advertise $(hostname -f):{}",
@@ -206,11 +217,11 @@ fn listed(broker: &crate::wire::messages::metadata_response::MetadataResponseBro
     }
 }
 
-fn advertised(told: &HostPort, at: &HostPort, holder: &Holder) -> Finding {
-    let shown = show(told);
+fn advertised(advertise: &HostPort, at: &HostPort, owner: &PortOwner) -> Finding {
+    let shown = show(advertise);
     let finding = |found: String| Finding::ok(AREA, "advertised", found);
     let with = |host: &str, port: u16| {
-        let (listen, told) = (
+        let (listen, advertise) = (
             show(at),
             HostPort {
                 host: host.to_owned(),
@@ -219,88 +230,94 @@ fn advertised(told: &HostPort, at: &HostPort, holder: &Holder) -> Finding {
         );
         format!(
             "thalweg serve --listen {listen} --advertise {}",
-            show(&told)
+            show(&advertise)
         )
     };
-    if told.concrete_host().is_none() {
+    if advertise.concrete_host().is_none() {
         return finding(format!(
             "{shown} is not an address that clients can connect to"
         ))
-        .but(State::Problem, [with("$(hostname -f)", told.port)]);
+        .flag(State::Problem, [with("$(hostname -f)", advertise.port)]);
     }
-    let addresses = match told.resolve() {
+    let addresses = match advertise.resolve() {
         Ok(addresses) => addresses,
         Err(error) => {
-            let found = format!("--advertise {}: {error}", told.host);
-            return finding(format!("{found}: clients can not resolve it")).but(
+            let found = format!("--advertise {}: {error}", advertise.host);
+            return finding(format!("{found}: clients cannot resolve it")).flag(
                 State::Problem,
                 [
-                    with("$(hostname -f)", told.port),
+                    with("$(hostname -f)", advertise.port),
                     format!(
-                        "getent hosts {}    # what this machine makes of it",
-                        told.host
+                        "getent hosts {}    # shows how it resolves here",
+                        advertise.host
                     ),
                 ],
             );
         }
     };
     let mut tried = those_there(&addresses).into_iter();
-    match tried.find_map(|address| try_one(address, holder).err()) {
-        Some(trouble) => closed(told, at, &trouble).but(
+    match tried.find_map(|address| try_one(address, owner).err()) {
+        Some(problem) => closed(advertise, at, &problem).flag(
             State::Problem,
             [
-                with(&told.host, at.port),
-                format!("sudo ufw allow {}/tcp", told.port),
+                with(&advertise.host, at.port),
+                format!("sudo ufw allow {}/tcp", advertise.port),
             ],
         ),
         None if is_local_only(&addresses) && !listens_locally(at) => finding(format!(
-            "{shown} leads other machines to themselves, and {} is for them too",
+            "{shown} is a loopback address, but {} accepts clients from other machines",
             show(at)
         ))
-        .but(State::Advice, [with("$(hostname -f)", told.port)]),
+        .flag(State::Advice, [with("$(hostname -f)", advertise.port)]),
         None => finding(format!("{shown} leads to the broker")),
     }
 }
 
-fn closed(told: &HostPort, at: &HostPort, trouble: &str) -> Finding {
-    let found = format!("{} does not lead to {}: {trouble}", show(told), show(at));
+fn closed(advertise: &HostPort, at: &HostPort, problem: &str) -> Finding {
+    let found = format!(
+        "{} does not lead to {}: {problem}",
+        show(advertise),
+        show(at)
+    );
     Finding::ok(AREA, "advertised", found)
 }
 
-/// Connects, and sees who answers.
-fn try_one(address: SocketAddr, holder: &Holder) -> Result<(), String> {
-    let stream = TcpStream::connect_timeout(&address, CONNECT_WAIT);
+/// Connects to `address` and checks that the connection reaches `owner`.
+fn try_one(address: SocketAddr, owner: &PortOwner) -> Result<(), String> {
+    let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
     let stream = stream.map_err(|error| match error.kind() {
         ErrorKind::ConnectionRefused => format!("port {} of {address} is closed", address.port()),
-        ErrorKind::TimedOut => format!("{address} does not answer; a firewall drops what it gets"),
+        ErrorKind::TimedOut => {
+            format!("{address} does not answer; a firewall may be dropping packets")
+        }
         _ => format!("{address}: {error}"),
     })?;
-    match holder {
-        Holder::Us(ours) => match arrived(ours, &stream) {
+    match owner {
+        PortOwner::Doctor(ours) => match arrived(ours, &stream) {
             true => Ok(()),
             false => Err(format!("something else listens at {address}")),
         },
-        Holder::Broker(_) => {
+        PortOwner::Broker(_) => {
             drop(stream);
-            let answer = Client::connect(&address.to_string());
-            answer.map(drop).map_err(|failure| failure.message)
+            let result = Client::connect(&address.to_string());
+            result.map(drop).map_err(|failure| failure.message)
         }
-        Holder::Other => Ok(()),
+        PortOwner::Other => Ok(()),
     }
 }
 
-/// Whether a connection that we made came out at one of our own sockets. A forwarder makes a
-/// connection of its own, so that its other end is not ours: any that comes counts.
+/// Returns true if a connection arrives at one of the temporary sockets. Any source address counts,
+/// because a port forwarder opens its own connection.
 fn arrived(ours: &[TcpListener], stream: &TcpStream) -> bool {
-    let until = Instant::now() + ARRIVE_WAIT;
-    let own = stream.local_addr().ok();
+    let until = Instant::now() + ACCEPT_TIMEOUT;
+    let local = stream.local_addr().ok();
     while Instant::now() < until {
         for listener in ours {
             let ready = listener
                 .set_nonblocking(true)
                 .and_then(|()| listener.accept());
             if let Ok((_, peer)) = ready {
-                tracing::debug!(?peer, ?own, "it came out here");
+                tracing::debug!(?peer, own = ?local, "the test connection arrived");
                 return true;
             }
         }

@@ -1,7 +1,7 @@
-//! Whether the brokers of a running cluster have the same time as this machine.
+//! Checks the clock skew between this machine and the brokers of a running cluster.
 //!
-//! DescribeQuorum tells when each node was last heard, and of itself a node says "now". Brokers of
-//! Apache Kafka say that of their leader alone, so only that one is compared.
+//! DescribeQuorum reports each node's last contact, and a node reports the current time for itself.
+//! Apache Kafka does so only for the quorum leader, so only that node is compared.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,40 +10,39 @@ use crate::cli::client::{Client, address_of};
 use crate::cli::{Failure, status};
 use crate::wire::messages::MetadataRequest;
 
-/// Time-based retention and the order of timestamps suffer from more.
-const APART_MS_MAX: u64 = 300;
+/// Maximum tolerated clock skew. More affects time-based retention and timestamp order.
+const SKEW_MS_MAX: u64 = 300;
 
-/// One finding for each broker that answers. Nothing if none runs at `listen`, as it is before the
-/// first start.
-pub fn look(area: &'static str, listen: &str) -> Vec<Finding> {
+/// Returns one finding per responding broker, or none if no broker runs at `listen`.
+pub fn check(area: &'static str, listen: &str) -> Vec<Finding> {
     let all = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let asked = Client::connect(listen);
-    let asked = asked.and_then(|mut client| Ok((client.node_numbers(), client.call(&all)?)));
-    let Ok((numbers, (_, metadata))) = asked else {
+    let result = Client::connect(listen);
+    let result = result.and_then(|mut client| Ok((client.node_numbers(), client.call(&all)?)));
+    let Ok((numbers, (_, metadata))) = result else {
         return Vec::new();
     };
     let brokers = metadata.brokers.iter();
     let findings = brokers.filter_map(|broker| {
         let id = broker.node_id.0;
-        let apart = apart(id, &address_of(&broker.host, broker.port)).ok()??;
-        Some(finding(area, numbers.of(id), apart))
+        let skew = skew(id, &address_of(&broker.host, broker.port)).ok()??;
+        Some(finding(area, numbers.of(id), skew))
     });
     findings.collect()
 }
 
-/// Milliseconds by which the clocks differ at least: an answer takes time.
-fn apart(id: i32, address: &str) -> Result<Option<u64>, Failure> {
-    let mut client = Client::connect_told(address)?;
-    let asked = now();
+/// Returns a lower bound on the clock skew in milliseconds, allowing for the round trip.
+fn skew(id: i32, address: &str) -> Result<Option<u64>, Failure> {
+    let mut client = Client::connect_advertised(address)?;
+    let sent = now();
     let quorum = status::quorum(&mut client);
-    let answered = now();
-    let told = quorum.and_then(|quorum| {
+    let received = now();
+    let reported = quorum.and_then(|quorum| {
         let mut all = quorum.current_voters.iter().chain(&quorum.observers);
-        let own = all.find(|state| state.replica_id.0 == id);
-        own.map(|own| own.last_fetch_timestamp)
+        let state = all.find(|state| state.replica_id.0 == id);
+        state.map(|state| state.last_fetch_timestamp)
     });
-    let told = told.filter(|told| *told > 0);
-    Ok(told.map(|told| outside(told, asked, answered)))
+    let reported = reported.filter(|reported| *reported > 0);
+    Ok(reported.map(|reported| outside(reported, sent, received)))
 }
 
 fn now() -> i64 {
@@ -51,20 +50,20 @@ fn now() -> i64 {
     since.map_or(0, |since| since.as_millis() as i64)
 }
 
-fn outside(told: i64, from: i64, until: i64) -> u64 {
-    told.abs_diff(told.clamp(from, until.max(from)))
+fn outside(reported: i64, from: i64, until: i64) -> u64 {
+    reported.abs_diff(reported.clamp(from, until.max(from)))
 }
 
-fn finding(area: &'static str, node: i32, apart_ms: u64) -> Finding {
+fn finding(area: &'static str, node: i32, skew_ms: u64) -> Finding {
     let ok = |found: String| Finding::ok(area, "clock", found);
-    match apart_ms {
-        ..=APART_MS_MAX => ok(format!("node {node} has the same time as this machine")),
+    match skew_ms {
+        ..=SKEW_MS_MAX => ok(format!("node {node} has the same time as this machine")),
         _ => ok(format!(
             "the clocks of node {node} and of this machine differ by {}.{} s",
-            apart_ms / 1_000,
-            apart_ms % 1_000 / 100
+            skew_ms / 1_000,
+            skew_ms % 1_000 / 100
         ))
-        .but(
+        .flag(
             State::Advice,
             ["sudo timedatectl set-ntp true    # on both"],
         ),
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_differs_only_by_what_the_time_of_the_answer_does_not_explain() {
+    fn clock_skew_excludes_the_round_trip_time() {
         assert_eq!(outside(1_500, 1_000, 2_000), 0);
         assert_eq!(outside(400, 1_000, 2_000), 600);
         assert_eq!(outside(2_700, 1_000, 2_000), 700);

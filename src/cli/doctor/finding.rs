@@ -1,14 +1,14 @@
-//! One thing that was looked at, what was found, and what mends it.
+//! The result of one check, with suggested fixes.
 
 use serde_json::json;
 
-/// How good it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Ok,
-    /// The broker runs, and would run better, or more safely.
+    /// The broker runs, but could be faster or safer.
     Advice,
-    /// The broker refuses to start, breaks a promise, or can not be reached.
+    /// The broker fails to start, violates a guarantee, or is unreachable.
     Problem,
 }
 
@@ -21,7 +21,7 @@ impl State {
         }
     }
 
-    /// The colour of a terminal, as an escape sequence.
+    /// Returns the ANSI colour escape sequence for this severity.
     fn colour(self) -> &'static str {
         match self {
             Self::Ok => "\x1b[32m",
@@ -31,15 +31,16 @@ impl State {
     }
 }
 
-/// A finding. `what` is a name that scripts may rely on.
+/// The result of one check. `what` is a stable name that scripts may rely on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub area: &'static str,
     pub what: &'static str,
     pub state: State,
-    /// What is, and, unless all is well, why that is not what a broker needs.
+    /// The observed state and, unless it is ok, why it falls short.
     pub found: String,
-    /// Commands. The first mends it on a plain machine; others do so elsewhere, or tell more.
+    /// Suggested commands. The first is the fix on a plain host; the others are alternatives or
+    /// diagnostics.
     pub fixes: Vec<String>,
 }
 
@@ -54,8 +55,8 @@ impl Finding {
         }
     }
 
-    /// This finding as a piece of advice, or as a problem, with what mends it.
-    pub fn but<F: Into<String>>(
+    /// Sets the finding's severity and suggested fixes.
+    pub fn flag<F: Into<String>>(
         mut self,
         state: State,
         fixes: impl IntoIterator<Item = F>,
@@ -94,9 +95,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_shows_its_fixes_below_it_and_colours_only_when_asked() {
+    fn a_finding_shows_its_fixes_below_it_and_colours_only_if_enabled() {
         let finding = Finding::ok("machine", "swap", "/swap is in use")
-            .but(State::Advice, ["sudo swapoff -a"]);
+            .flag(State::Advice, ["sudo swapoff -a"]);
 
         let plain = finding.to_text(6, false);
         assert_eq!(

@@ -1,19 +1,19 @@
-//! What the kernel grants and how it is set, against what a broker needs.
+//! Checks kernel features, limits and settings against a broker's requirements.
 
 use std::path::Path;
 
 use super::finding::{Finding, State};
 use crate::base::ByteCount;
 use crate::base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
-use crate::cli::driver::WITHOUT;
-use crate::cli::requirements::OPEN_FILES_PLENTY;
+use crate::cli::driver::FALLBACK_WARNING;
+use crate::cli::requirements::OPEN_FILES_RECOMMENDED;
 use crate::runtime::probe::{self, HostFinding, Limit, Memory, Processors, Refused};
 
 const AREA: &str = "machine";
-/// The oldest kernel whose io_uring has all that is used.
+/// The oldest kernel with all io_uring features that the broker uses.
 const KERNEL_MIN: (u32, u32) = (5, 15);
-/// What a fix asks for at least.
-const LOCKED_PLENTY: ByteCount = ByteCount::mib(8);
+/// The minimum locked-memory limit that a fix suggests.
+const LOCKED_RECOMMENDED: ByteCount = ByteCount::mib(8);
 /// Clocks that are read without a system call.
 const FAST_CLOCKS: [&str; 5] = [
     "tsc",
@@ -23,8 +23,8 @@ const FAST_CLOCKS: [&str; 5] = [
     "riscv_clocksource",
 ];
 
-/// Everything about the machine.
-pub fn look(cores: Option<u16>) -> Vec<Finding> {
+/// Runs all machine checks.
+pub fn check_all(cores: Option<u16>) -> Vec<Finding> {
     let host = probe::host(Path::new("/"));
     let limits = probe::limits();
     let processors = probe::processors();
@@ -53,7 +53,7 @@ fn kernel(host: &HostFinding) -> Finding {
             ),
             ..finding
         }
-        .but(
+        .flag(
             State::Advice,
             ["sudo apt-get install linux-image-generic-hwe-20.04 && sudo reboot # Ubuntu 20.04"],
         ),
@@ -61,45 +61,45 @@ fn kernel(host: &HostFinding) -> Finding {
     }
 }
 
-fn ring(answer: Result<(), Refused>) -> Finding {
-    match answer {
+fn ring(result: Result<(), Refused>) -> Finding {
+    match result {
         Ok(()) => Finding::ok(AREA, "io_uring", "allowed"),
         Err(refused) => Finding::ok(
             AREA,
             "io_uring",
             format!(
-                "refused ({}): {}; {WITHOUT}",
+                "refused ({}): {}; {FALLBACK_WARNING}",
                 refused.error(),
                 refused.why()
             ),
         )
-        .but(State::Advice, refused.fixes()),
+        .flag(State::Advice, refused.fixes()),
     }
 }
 
-/// `serve` raises the soft limit itself: the hard one counts.
+/// Checks the hard locked-memory limit; `serve` raises the soft limit itself.
 fn locked_memory(limit: Limit, threads: usize) -> Finding {
     let wanted = ByteCount(LOCKED_MEMORY_BYTES_MIN.0 * threads as u64);
-    let asked = wanted.max(LOCKED_PLENTY).0;
+    let suggested = wanted.max(LOCKED_RECOMMENDED).0;
     let fixes = [
-        format!("sudo prlimit --pid $$ --memlock={asked}:{asked}"),
-        format!("systemctl edit thalweg    # [Service] LimitMEMLOCK={asked}"),
-        format!("docker run --ulimit memlock={asked} ..."),
+        format!("sudo prlimit --pid $$ --memlock={suggested}:{suggested}"),
+        format!("systemctl edit thalweg    # [Service] LimitMEMLOCK={suggested}"),
+        format!("docker run --ulimit memlock={suggested} ..."),
     ];
     let finding = |found: String| Finding::ok(AREA, "locked memory", found);
     match limit.hard {
         None => finding("unlimited".to_owned()),
         Some(bytes) if bytes < LOCKED_MEMORY_BYTES_MIN.0 => finding(format!(
             "{} are allowed and io_uring needs at least {LOCKED_MEMORY_BYTES_MIN} (ulimit -l); \
-             {WITHOUT}",
+             {FALLBACK_WARNING}",
             ByteCount(bytes)
         ))
-        .but(State::Advice, fixes),
+        .flag(State::Advice, fixes),
         Some(bytes) if bytes < wanted.0 => finding(format!(
             "{} are allowed; {threads} cores use {wanted}, and register less memory without it",
             ByteCount(bytes)
         ))
-        .but(State::Advice, fixes),
+        .flag(State::Advice, fixes),
         Some(bytes) => finding(format!("{} are allowed", ByteCount(bytes))),
     }
 }
@@ -116,11 +116,11 @@ fn open_files(limit: Limit) -> Finding {
         Some(count) if count < OPEN_FILES_MIN => finding(format!(
             "{count} are allowed and at least {OPEN_FILES_MIN} are needed (ulimit -n)"
         ))
-        .but(State::Problem, fixes),
-        Some(count) if count < OPEN_FILES_PLENTY => finding(format!(
-            "{count} are allowed, one per connection: few clients fit (ulimit -n)"
+        .flag(State::Problem, fixes),
+        Some(count) if count < OPEN_FILES_RECOMMENDED => finding(format!(
+            "{count} are allowed, one per connection: few clients can connect (ulimit -n)"
         ))
-        .but(State::Advice, fixes),
+        .flag(State::Advice, fixes),
         Some(count) => finding(format!("{count} are allowed")),
     }
 }
@@ -130,16 +130,16 @@ fn cores_of(processors: &Processors, threads: usize) -> Finding {
     let allowed = processors.allowed.len();
     if threads > allowed {
         return finding(format!(
-            "{threads} asked for, {allowed} there: threads share them and wait for each other"
+            "{threads} requested, {allowed} available: threads share them and wait for each other"
         ))
-        .but(State::Advice, [format!("thalweg serve --cores {allowed}")]);
+        .flag(State::Advice, [format!("thalweg serve --cores {allowed}")]);
     }
     match processors.quota {
         Some(quota) if quota < threads as f64 => finding(format!(
-            "{threads} threads, and the cgroup grants the time of {quota}: they will be stopped \
-             for the rest of each period, and acknowledgements with them"
+            "{threads} threads, and the cgroup quota is {quota} CPUs: they will be throttled for \
+             the rest of each period, which delays acknowledgements"
         ))
-        .but(State::Advice, quota_fixes(quota)),
+        .flag(State::Advice, quota_fixes(quota)),
         quota => finding(format!(
             "{threads} of {allowed}{}",
             quota.map_or_else(String::new, |quota| format!(", quota {quota}"))
@@ -182,7 +182,7 @@ fn governor(host: &HostFinding) -> Finding {
             "{}: a core that slept is slow for its first requests",
             others.join(", ")
         ))
-        .but(
+        .flag(
             State::Advice,
             ["echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor"],
         ),
@@ -201,30 +201,30 @@ fn clock_source(host: &HostFinding) -> Finding {
         .iter()
         .find(|fast| host.clock_sources.iter().any(|there| there == *fast));
     let slow = finding(format!(
-        "{clock}: each look at the clock is a system call or worse"
+        "{clock}: each clock read is a system call or worse"
     ));
     let sysfs = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     match better {
-        Some(fast) => slow.but(State::Advice, [format!("echo {fast} | sudo tee {sysfs}")]),
-        None => slow.but(
+        Some(fast) => slow.flag(State::Advice, [format!("echo {fast} | sudo tee {sysfs}")]),
+        None => slow.flag(
             State::Advice,
-            ["sudo dmesg | grep -i -e tsc -e clocksource    # why the fast one was given up"],
+            ["sudo dmesg | grep -i -e tsc -e clocksource    # why the fast one was disabled"],
         ),
     }
 }
 
 fn huge_pages(host: &HostFinding) -> Finding {
-    let trouble = match host.huge_pages.as_deref() {
+    let problem = match host.huge_pages.as_deref() {
         Some("always") => {
-            "always: memory grows in steps of 2 MiB, and the kernel stops threads to gather them"
+            "always: memory grows in steps of 2 MiB, and the kernel stalls threads to compact \
+             memory"
         }
         Some("never") => {
-            "never: the disk reads records from scattered pages, which may take it half as long \
-             again"
+            "never: the disk reads records from scattered pages, which may take 50 % longer"
         }
         other => return Finding::ok(AREA, "huge pages", other.unwrap_or("not shown")),
     };
-    Finding::ok(AREA, "huge pages", trouble).but(
+    Finding::ok(AREA, "huge pages", problem).flag(
         State::Advice,
         ["echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled"],
     )
@@ -241,7 +241,7 @@ fn swap(host: &HostFinding) -> Finding {
                 some.join(", ")
             ),
         )
-        .but(
+        .flag(
             State::Advice,
             ["sudo swapoff -a", "sudo sysctl -w vm.swappiness=1"],
         ),

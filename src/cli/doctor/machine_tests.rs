@@ -1,4 +1,4 @@
-//! Machines made bad on purpose, as plain data.
+//! Tests of the machine checks, on synthetic probe results.
 
 use super::*;
 
@@ -9,16 +9,16 @@ fn limit(hard: u64) -> Limit {
     }
 }
 
-/// It is judged so, and the first command that mends it holds `words`.
-fn check(finding: &Finding, state: State, words: &str) {
+/// Asserts that `finding` has `state` and that its first fix contains `expected`.
+fn check(finding: &Finding, state: State, expected: &str) {
     assert_eq!(finding.state, state, "{finding:?}");
     assert_eq!(finding.fixes.is_empty(), state == State::Ok, "{finding:?}");
     let first = finding.fixes.first().map_or("", String::as_str);
-    assert!(first.contains(words), "no \"{words}\" in {finding:?}");
+    assert!(first.contains(expected), "no \"{expected}\" in {finding:?}");
 }
 
 #[test]
-fn a_kernel_older_than_what_is_used_of_io_uring_is_advised_against() {
+fn a_kernel_too_old_for_io_uring_is_advised_against() {
     let of = |release: &str| {
         kernel(&HostFinding {
             release: release.to_owned(),
@@ -109,7 +109,7 @@ fn settings_that_cost_latency_are_advised_against() {
         check(&huge_pages(&bad), State::Advice, "echo madvise");
     }
     check(&swap(&bad), State::Advice, "swapoff");
-    for finding in [governor, clock_source, huge_pages, swap].map(|judge| judge(&unknown)) {
+    for finding in [governor, clock_source, huge_pages, swap].map(|checker| checker(&unknown)) {
         check(&finding, State::Ok, "");
     }
 }

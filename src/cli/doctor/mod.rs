@@ -1,9 +1,8 @@
-//! `thalweg doctor`: compares machine, data directory and addresses with what a broker needs.
+//! `thalweg doctor`: checks the machine, data directory and addresses against a broker's needs.
 //!
-//! It changes nothing, but for `--accept-clock`, which is a request to change something; a scratch
-//! file by which the file system is tried is removed at once. `machine` and `storage` judge what
-//! `runtime::probe` found and touch nothing themselves; `address`, `pacing`, `peers` and `clocks`
-//! have to connect to know.
+//! Only `--accept-clock` changes anything; the temporary file that probes the file system is
+//! removed at once. `machine` and `storage` evaluate the results of `runtime::probe`; `address`,
+//! `pacing`, `peers` and `clocks` open connections.
 
 mod address;
 mod clock;
@@ -26,11 +25,10 @@ use super::arguments::Output;
 use super::{Failure, data_dir, has_colours, paths};
 use crate::runtime::probe;
 
-/// Flags of `doctor`. Those that `serve` has too mean the same here; of several listeners each is
-/// looked at by a call of its own.
+/// Flags of `doctor`. Flags shared with `serve` mean the same. Each run checks one listener.
 #[derive(Args, Clone, Debug)]
 pub struct Doctor {
-    /// The data directory that the broker uses, or will use; of several, all with commas.
+    /// The broker's current or planned data directory; separate several with commas.
     #[arg(
         long,
         value_name = "DIR",
@@ -39,49 +37,54 @@ pub struct Doctor {
         value_parser = paths::parser()
     )]
     pub data_dir: Vec<PathBuf>,
-    /// Where the broker listens, or will listen.
+    /// The broker's current or planned listen address.
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     pub listen: String,
-    /// The name and port that clients are told, if it is not the one they connect to.
+    /// Address advertised to clients, if it differs from the listen address.
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
     /// Cores that the broker will run on [default: the CPUs this process may use].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub cores: Option<u16>,
-    /// How it shows itself; with `ports` each shard's port is looked at.
+    /// The broker's listener layout; with `ports`, each shard's port is checked.
     #[arg(long, value_name = "LAYOUT", value_parser = ["auto", "core", "node", "ports"])]
     pub listener_layout: Option<String>,
-    /// Shards of a new data directory [default: as many as cores].
+    /// Number of shards in a new data directory [default: one per core].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub shards: Option<u16>,
-    /// Where the running broker serves its metrics, to show the flush rate that it has learnt.
+    /// Metrics address of the running broker, to show the flush rate limit that it has detected.
     #[arg(long, value_name = "HOST:PORT")]
     pub metrics: Option<String>,
     #[command(flatten)]
     pub cluster: PeerFlags,
-    /// Believe the wall clock again after it jumped forward and retention stopped; the broker of
-    /// the data directory must be stopped.
+    /// Trust the wall clock again after a forward jump has paused retention; the broker must be
+    /// stopped.
     #[arg(long)]
     pub accept_clock: bool,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,
 }
 
-/// Looks, prints what it found, and returns 0, or 1 if a broker could not run well here.
+/// Runs all checks and prints the findings. Returns 1 if any is a problem, otherwise 0.
 pub fn run(options: &Doctor) -> Result<u8, Failure> {
     if options.accept_clock {
         return clock::accept(options);
     }
-    let mut findings = machine::look(options.cores);
-    findings.extend(options.data_dir.iter().flat_map(|it| storage::look(it)));
-    findings.extend(options.metrics.as_deref().map(pacing::look).transpose()?);
-    findings.extend(address::look(
+    let mut findings = machine::check_all(options.cores);
+    findings.extend(
+        options
+            .data_dir
+            .iter()
+            .flat_map(|it| storage::check_all(it)),
+    );
+    findings.extend(options.metrics.as_deref().map(pacing::check).transpose()?);
+    findings.extend(address::check(
         &options.listen,
         options.advertise.as_deref(),
         ports(options),
     )?);
-    findings.extend(peers::look(&options.cluster, &options.listen)?);
+    findings.extend(peers::check(&options.cluster, &options.listen)?);
     match options.output {
         Output::Text => print_text(&findings),
         Output::Json => println!("{}", to_json(&findings)),
@@ -89,7 +92,7 @@ pub fn run(options: &Doctor) -> Result<u8, Failure> {
     Ok(u8::from(count(&findings, State::Problem) > 0))
 }
 
-/// How many ports the broker takes, from that of `--listen` on.
+/// Returns the number of consecutive ports that the broker uses, starting at `--listen`.
 fn ports(options: &Doctor) -> usize {
     if options.listener_layout.as_deref() != Some("ports") {
         return 1;
@@ -97,7 +100,7 @@ fn ports(options: &Doctor) -> usize {
     let cores = options.cores.map(usize::from);
     let cores = cores.unwrap_or_else(|| probe::processors().cores().len());
     let shards = data_dir::shards_to_be(&options.data_dir, options.shards.map(usize::from), cores);
-    // A manifest that can not be read is `storage`'s to tell.
+    // `storage` reports an unreadable manifest.
     shards.unwrap_or(cores)
 }
 
@@ -133,7 +136,7 @@ fn to_json(findings: &[Finding]) -> serde_json::Value {
     })
 }
 
-/// The directory itself, or the nearest one above it that is there: where it would be made.
+/// Returns `path` if it is a directory, or else its nearest existing ancestor.
 fn nearest(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let there = path.ancestors().find(|above| above.is_dir());

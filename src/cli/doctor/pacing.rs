@@ -1,4 +1,4 @@
-//! What a running broker has learnt about the flush rate of its disks, read from its metrics.
+//! Reports the flush rate limit that a running broker has detected, from its metrics.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -13,15 +13,17 @@ const STALLS: &str = "thalweg_journal_write_stalls_total";
 const TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
+/// Checks whether the broker with metrics at `address` is pacing its flushes.
+///
 /// # Errors
 /// `address` is not of the form HOST:PORT.
-pub fn look(address: &str) -> Result<Finding, Failure> {
-    let judged = scrape(&HostPort::parse(address, "--metrics")?).and_then(|metrics| {
-        judge(&metrics).ok_or_else(|| io::Error::other(format!("it does not report {LIMIT}")))
+pub fn check(address: &str) -> Result<Finding, Failure> {
+    let evaluated = scrape(&HostPort::parse(address, "--metrics")?).and_then(|metrics| {
+        evaluate(&metrics).ok_or_else(|| io::Error::other(format!("it does not report {LIMIT}")))
     });
-    Ok(judged.unwrap_or_else(|error| {
+    Ok(evaluated.unwrap_or_else(|error| {
         let fix = format!("thalweg serve --metrics {address}");
-        finding(format!("unknown, from {address}: {error}")).but(State::Advice, [fix])
+        finding(format!("unknown, from {address}: {error}")).flag(State::Advice, [fix])
     }))
 }
 
@@ -38,8 +40,8 @@ fn scrape(at: &HostPort) -> io::Result<String> {
     io::read_to_string(stream.take(RESPONSE_BYTES_MAX))
 }
 
-/// None: these are not the metrics of a broker that paces its flushes.
-fn judge(metrics: &str) -> Option<Finding> {
+/// Builds the finding from the scraped metrics. Returns `None` if the pacing metrics are absent.
+fn evaluate(metrics: &str) -> Option<Finding> {
     let per_shard = |name: &str| -> Vec<u64> {
         let lines = metrics.lines().filter(|line| line.starts_with(name));
         lines
@@ -57,23 +59,23 @@ fn judge(metrics: &str) -> Option<Finding> {
          a higher rate; write stalls so far: {stalls}"
     );
     let fix = "thalweg serve --data-dir DIR    # on a disk with more operations per second";
-    Some(finding(found).but(State::Advice, [fix]))
+    Some(finding(found).flag(State::Advice, [fix]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn judged(limits: [u64; 3]) -> Finding {
+    fn evaluated(limits: [u64; 3]) -> Finding {
         let lines = limits.iter().enumerate().map(|(shard, limit)| {
             format!("{LIMIT}{{shard=\"{shard}\"}} {limit}\n{STALLS}{{shard=\"{shard}\"}} 2\n")
         });
-        judge(&lines.collect::<String>()).expect("both metrics are there")
+        evaluate(&lines.collect::<String>()).expect("both metrics are there")
     }
 
     #[test]
     fn the_limits_of_all_shards_are_added_up() {
-        let (paced, free) = (judged([1_100, 0, 1_300]), judged([0; 3]));
+        let (paced, free) = (evaluated([1_100, 0, 1_300]), evaluated([0; 3]));
 
         assert!(
             paced
@@ -82,6 +84,6 @@ mod tests {
         );
         assert_eq!(paced.state, State::Advice);
         assert_eq!(free.found, "not paced; write stalls so far: 6");
-        assert!(judge("HTTP/1.0 404 Not Found\r\n\r\n").is_none());
+        assert!(evaluate("HTTP/1.0 404 Not Found\r\n\r\n").is_none());
     }
 }

@@ -5,12 +5,12 @@ use crate::cli::client::address_of;
 use crate::cli::listen::HostPort;
 use crate::shard::Peer;
 
-/// Describes each entry in which `theirs`, the list of node `asked`, differs from `ours`. That
-/// node's own address is not compared: it has just answered at ours.
-pub fn differences(ours: &[Peer], theirs: &[Peer], asked: NodeId) -> Vec<String> {
+/// Describes each entry in which `theirs`, the list of node `queried`, differs from `ours`. That
+/// node's own address is skipped, since it has just responded at the address in `ours`.
+pub fn differences(ours: &[Peer], theirs: &[Peer], queried: NodeId) -> Vec<String> {
     let address = |peer: &Peer| address_of(&peer.host, peer.port);
     let mut found = Vec::new();
-    for our in ours.iter().filter(|peer| peer.node != asked) {
+    for our in ours.iter().filter(|peer| peer.node != queried) {
         let node = our.node.0;
         match theirs.iter().find(|peer| peer.node == our.node) {
             Some(their) if is_same_address(our, their) => {}
@@ -32,7 +32,7 @@ pub fn differences(ours: &[Peer], theirs: &[Peer], asked: NodeId) -> Vec<String>
     found
 }
 
-/// Two names of one machine count as the same.
+/// Returns true if both peers have the same port, and hosts that match or resolve alike.
 fn is_same_address(one: &Peer, other: &Peer) -> bool {
     let resolved = |peer: &Peer| {
         let (host, port) = (peer.host.clone(), peer.port);

@@ -1,4 +1,4 @@
-//! The data directory's file system and device, against what a journal needs.
+//! Checks the data directory's file system and device against the journal's requirements.
 
 use std::io;
 use std::path::Path;
@@ -12,32 +12,33 @@ use crate::cli::requirements::IN_MEMORY;
 use crate::runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
 
 const AREA: &str = "data directory";
-/// File systems whose flush is a promise of another machine, or of another program.
+/// Network and shared file systems, where a flush depends on another machine or process.
 const REMOTE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "virtiofs"];
-/// They leave out zeroes by themselves: holes say nothing of how a file came there.
+/// File systems that store zeroes sparsely, so holes do not indicate a sparse copy.
 const SPARSE: [&str; 2] = ["btrfs", "zfs"];
-/// Less than this is soon used up: some segments per shard, and the reserve.
-const FREE_PLENTY: ByteCount = ByteCount(RESERVE_BYTES.0 + 16 * SEGMENT_BYTES.0);
-/// Disks that their host, or their own controller, schedules, whatever they say of themselves.
+/// The recommended minimum of free space: a few segments per shard, plus the reserve.
+const FREE_RECOMMENDED: ByteCount = ByteCount(RESERVE_BYTES.0 + 16 * SEGMENT_BYTES.0);
+/// Name prefixes of devices scheduled by a hypervisor or controller, even if reported as
+/// rotational.
 const SCHEDULED_ELSEWHERE: [&str; 3] = ["nvme", "vd", "xvd"];
 
-/// Everything about the directory.
-pub fn look(data_dir: &Path) -> Vec<Finding> {
-    let there = nearest(data_dir);
-    let found = match probe::directory(&there) {
+/// Runs all checks of one data directory.
+pub fn check_all(data_dir: &Path) -> Vec<Finding> {
+    let existing = nearest(data_dir);
+    let found = match probe::directory(&existing) {
         Ok(found) => found,
-        Err(error) => return vec![unusable(data_dir, &there, &error)],
+        Err(error) => return vec![unusable(data_dir, &existing, &error)],
     };
-    let place = Place {
+    let volume = Volume {
         directory: data_dir,
         found: &found,
     };
     let mut findings = vec![
-        holder(data_dir),
-        place.file_system(),
-        place.direct_io(),
-        place.free_space(),
-        place.mount_options(),
+        access(data_dir),
+        volume.file_system(),
+        volume.direct_io(),
+        volume.free_space(),
+        volume.mount_options(),
     ];
     match &found.device {
         Some(device) => {
@@ -45,25 +46,26 @@ pub fn look(data_dir: &Path) -> Vec<Finding> {
             findings.extend([
                 scheduler(device, &queue),
                 write_cache(device, &queue),
-                place.discard(&queue),
+                volume.discard(&queue),
             ]);
         }
         None => findings.push(Finding::ok(AREA, "device", "not a disk of this machine")),
     }
     let shards = data_dir::shard_directories(data_dir);
     let all = shards.iter().map(|shard| probe::prepared(shard));
-    findings.push(place.prepared(all.fold(PreparedFinding::default(), PreparedFinding::plus)));
+    findings.push(volume.prepared(all.fold(PreparedFinding::default(), PreparedFinding::plus)));
     findings
 }
 
-/// `there` is the data directory, or else the nearest one above it that exists.
-fn unusable(data_dir: &Path, there: &Path, error: &io::Error) -> Finding {
-    let shown = there.display();
+/// Returns the finding for an unwritable directory. `existing` is the data directory, or its
+/// nearest existing ancestor.
+fn unusable(data_dir: &Path, existing: &Path, error: &io::Error) -> Finding {
+    let shown = existing.display();
     let fix = match error.kind() {
         io::ErrorKind::ReadOnlyFilesystem => {
             format!("sudo mount -o remount,rw $(df --output=target {shown} | tail -n 1)")
         }
-        _ if data_dir != there => {
+        _ if data_dir != existing => {
             format!("sudo install -d -o $(id -un) {}", data_dir.display())
         }
         _ => format!("sudo chown -R $(id -un) {shown} && chmod u+rwx {shown}"),
@@ -71,16 +73,16 @@ fn unusable(data_dir: &Path, there: &Path, error: &io::Error) -> Finding {
     Finding::ok(
         AREA,
         "access",
-        format!("{shown} can not be written: {error}"),
+        format!("{shown} cannot be written: {error}"),
     )
-    .but(State::Problem, [fix])
+    .flag(State::Problem, [fix])
 }
 
-fn holder(data_dir: &Path) -> Finding {
+fn access(data_dir: &Path) -> Finding {
     let finding = |found: String| Finding::ok(AREA, "access", found);
     let shown = data_dir.display();
     if !data_dir.is_dir() {
-        return finding(format!("{shown} is not there yet and can be made"));
+        return finding(format!("{shown} does not exist yet and can be created"));
     }
     match data_dir::is_held(data_dir) {
         true => finding(format!("{shown} is in use by a broker")),
@@ -88,34 +90,35 @@ fn holder(data_dir: &Path) -> Finding {
     }
 }
 
-struct Place<'a> {
+/// A data directory and the probe results of its file system.
+struct Volume<'a> {
     directory: &'a Path,
     found: &'a DirectoryFinding,
 }
 
-impl Place<'_> {
+impl Volume<'_> {
     fn file_system(&self) -> Finding {
         let kind = self.found.file_system.as_str();
         let finding = |why: &str| {
             let found = format!("{kind} on {}{why}", self.found.mounted_at);
             Finding::ok(AREA, "file system", found)
         };
-        let disks = "df -h -t ext4 -t xfs    # the local disks there are";
+        let disks = "df -h -t ext4 -t xfs    # lists local disks";
         if IN_MEMORY.contains(&kind) {
-            // Where any user may write.
+            // Suggest the home directory, which any user can write to.
             let at_home = ["thalweg serve --data-dir ~/thalweg-data", disks];
             return finding(": in memory, so acknowledged records are lost when the machine stops")
-                .but(State::Problem, at_home);
+                .flag(State::Problem, at_home);
         }
         if REMOTE.contains(&kind) || kind.starts_with("fuse") {
-            // Homes may be on that server, too.
+            // Home directories may be on the same server.
             let elsewhere = ["thalweg serve --data-dir /var/lib/thalweg", disks];
-            return finding(": an acknowledgement is worth what that server's flush is worth")
-                .but(State::Advice, elsewhere);
+            return finding(": durability depends on that server's flush")
+                .flag(State::Advice, elsewhere);
         }
         if kind == "overlay" {
             return finding(": a container's own layer, gone with the container")
-                .but(State::Advice, ["docker run -v thalweg-data:/data ..."]);
+                .flag(State::Advice, ["docker run -v thalweg-data:/data ..."]);
         }
         finding("")
     }
@@ -135,7 +138,7 @@ impl Place<'_> {
                 self.found.file_system,
                 io::Error::from_raw_os_error(errno)
             ))
-            .but(
+            .flag(
                 State::Problem,
                 [
                     "thalweg serve --data-dir ~/thalweg-data    # if that is on ext4 or xfs",
@@ -162,10 +165,10 @@ impl Place<'_> {
         };
         if free < FREE_BYTES_MIN {
             return finding(": too little for a new segment, so producers are refused")
-                .but(State::Problem, fixes);
+                .flag(State::Problem, fixes);
         }
-        if free < FREE_PLENTY {
-            return finding(": soon used up").but(State::Advice, fixes);
+        if free < FREE_RECOMMENDED {
+            return finding(": running low").flag(State::Advice, fixes);
         }
         finding("")
     }
@@ -177,13 +180,13 @@ impl Place<'_> {
         let remount = |option: &str| [format!("sudo mount -o remount,{option} {point}")];
         if let Some(bad) = ["nobarrier", "barrier=0"].into_iter().find(|bad| has(bad)) {
             return finding(&format!(
-                "{bad}: the file system does not flush the disk's cache, so a loss of power takes \
-                 acknowledged records"
+                "{bad}: the file system does not flush the disk's cache, so a power loss can \
+                 lose acknowledged records"
             ))
-            .but(State::Problem, remount("barrier=1"));
+            .flag(State::Problem, remount("barrier=1"));
         }
         if has("data=journal") {
-            return finding("data=journal: everything is written twice, and not directly").but(
+            return finding("data=journal: everything is written twice, and not directly").flag(
                 State::Advice,
                 [format!(
                     "sudoedit /etc/fstab    # data=ordered for {point}, then a new mount"
@@ -191,10 +194,10 @@ impl Place<'_> {
             );
         }
         if has("sync") {
-            return finding("sync: every write waits, those that need not too")
-                .but(State::Advice, remount("async"));
+            return finding("sync: every write is synchronous, even where that is not needed")
+                .flag(State::Advice, remount("async"));
         }
-        finding("nothing that harms")
+        finding("no problems")
     }
 
     fn discard(&self, queue: &QueueFinding) -> Finding {
@@ -202,10 +205,10 @@ impl Place<'_> {
         let online = self.found.options.iter().any(|option| option == "discard");
         match (queue.discards, online) {
             (true, true) => finding(
-                "with every deletion (mount option discard): the device is busy with it when \
-                 segments go",
+                "with every deletion (mount option discard): the device is busy discarding \
+                 whenever segments are deleted",
             )
-            .but(
+            .flag(
                 State::Advice,
                 [format!(
                     "sudo mount -o remount,nodiscard {} && \
@@ -214,7 +217,7 @@ impl Place<'_> {
                 )],
             ),
             (true, false) => finding("not with deletions; fstrim now and then is enough"),
-            (false, _) => finding("the device knows none"),
+            (false, _) => finding("not supported by the device"),
         }
     }
 
@@ -229,10 +232,11 @@ impl Place<'_> {
         }
         let directory = self.directory.display();
         finding(format!(
-            "{} of {} files have holes, as a sparse copy has: a write into one costs a flush more",
+            "{} of {} files have holes, as a sparse copy has: a write into one costs an extra \
+             flush",
             files.with_holes, files.files
         ))
-        .but(
+        .flag(
             State::Advice,
             [format!(
                 "find {directory} -name '*.journal' -exec sh -c 'cp --sparse=never \"$1\" \
@@ -251,12 +255,12 @@ fn scheduler(device: &str, queue: &QueueFinding) -> Finding {
         None => finding(format!("{device}: not shown")),
         Some("none") => finding(format!("{device}: none")),
         Some(other) if queue.rotational == Some(true) && !elsewhere => {
-            finding(format!("{device}: {other}, which a disk with heads needs"))
+            finding(format!("{device}: {other}, which a rotational disk needs"))
         }
         Some(other) => finding(format!(
             "{device}: {other} sorts requests that the device sorts anyway"
         ))
-        .but(
+        .flag(
             State::Advice,
             [format!(
                 "echo none | sudo tee /sys/block/{device}/queue/scheduler"
@@ -272,7 +276,7 @@ fn write_cache(device: &str, queue: &QueueFinding) -> Finding {
             "{device}: volatile, and flushed before each acknowledgement"
         )),
         Some(false) => finding(format!(
-            "{device}: none, or one that outlives a loss of power; flushes cost nothing"
+            "{device}: none, or one that survives a power loss; flushes cost nothing"
         )),
         None => finding(format!("{device}: not shown")),
     }

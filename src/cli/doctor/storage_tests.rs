@@ -1,9 +1,9 @@
-//! Directories made bad on purpose, as plain data.
+//! Tests of the storage checks, on synthetic probe results.
 
 use super::*;
 
-/// A good directory, which `spoil` makes worse.
-fn directory(spoil: impl Fn(&mut DirectoryFinding)) -> DirectoryFinding {
+/// Returns the probe result of a healthy directory, changed by `modify`.
+fn directory(modify: impl Fn(&mut DirectoryFinding)) -> DirectoryFinding {
     let mut found = DirectoryFinding {
         file_system: "ext4".to_owned(),
         free: ByteCount(100 << 30),
@@ -15,60 +15,65 @@ fn directory(spoil: impl Fn(&mut DirectoryFinding)) -> DirectoryFinding {
         mounted_at: "/data".to_owned(),
         options: vec!["rw".to_owned(), "relatime".to_owned()],
     };
-    spoil(&mut found);
+    modify(&mut found);
     found
 }
 
 fn check<'a>(
     found: &'a DirectoryFinding,
-    judge: fn(&Place<'a>) -> Finding,
+    checker: fn(&Volume<'a>) -> Finding,
     state: State,
-    words: &str,
+    expected: &str,
 ) {
     let directory = Path::new("/data/thalweg");
-    is(&judge(&Place { directory, found }), state, words);
+    verify(&checker(&Volume { directory, found }), state, expected);
 }
 
-/// It is judged so, and the first command that mends it holds `words`.
-fn is(finding: &Finding, state: State, words: &str) {
+/// Asserts that `finding` has `state` and that its first fix contains `expected`.
+fn verify(finding: &Finding, state: State, expected: &str) {
     assert_eq!(finding.state, state, "{finding:?}");
     assert_eq!(finding.fixes.is_empty(), state == State::Ok, "{finding:?}");
     let first = finding.fixes.first().map_or("", String::as_str);
-    assert!(first.contains(words), "no \"{words}\" in {finding:?}");
+    assert!(first.contains(expected), "no \"{expected}\" in {finding:?}");
 }
 
 #[test]
-fn memory_is_no_place_for_what_must_last_and_others_disks_are_a_risk() {
+fn in_memory_file_systems_are_a_problem_and_remote_ones_get_advice() {
     let on = |kind: &'static str| directory(|found| found.file_system = kind.to_owned());
 
     check(
         &on("tmpfs"),
-        Place::file_system,
+        Volume::file_system,
         State::Problem,
         "--data-dir",
     );
-    check(&on("nfs4"), Place::file_system, State::Advice, "--data-dir");
+    check(
+        &on("nfs4"),
+        Volume::file_system,
+        State::Advice,
+        "--data-dir",
+    );
     check(
         &on("fuse.sshfs"),
-        Place::file_system,
+        Volume::file_system,
         State::Advice,
         "--data-dir",
     );
     check(
         &on("overlay"),
-        Place::file_system,
+        Volume::file_system,
         State::Advice,
         "docker run -v",
     );
-    check(&on("xfs"), Place::file_system, State::Ok, "");
+    check(&on("xfs"), Volume::file_system, State::Ok, "");
 }
 
 #[test]
 fn without_direct_io_a_broker_does_not_start_unless_it_may_buffer() {
     let refused = directory(|found| found.direct_io = DirectIo::Refused { errno: 22 });
 
-    check(&refused, Place::direct_io, State::Problem, "--data-dir");
-    check(&directory(|_| ()), Place::direct_io, State::Ok, "");
+    check(&refused, Volume::direct_io, State::Problem, "--data-dir");
+    check(&directory(|_| ()), Volume::direct_io, State::Ok, "");
 }
 
 #[test]
@@ -77,57 +82,57 @@ fn little_space_is_advised_against_before_producers_are_refused() {
 
     check(
         &free(ByteCount::mib(100)),
-        Place::free_space,
+        Volume::free_space,
         State::Problem,
         "retention.bytes",
     );
     check(
         &free(ByteCount::mib(1_000)),
-        Place::free_space,
+        Volume::free_space,
         State::Advice,
         "retention.bytes",
     );
     check(
         &free(ByteCount(100 << 30)),
-        Place::free_space,
+        Volume::free_space,
         State::Ok,
         "",
     );
 }
 
 #[test]
-fn a_mount_that_does_not_flush_breaks_the_promise() {
+fn a_mount_without_write_barriers_is_a_problem() {
     let with = |option: &'static str| directory(|found| found.options.push(option.to_owned()));
 
     check(
         &with("nobarrier"),
-        Place::mount_options,
+        Volume::mount_options,
         State::Problem,
         "remount,barrier=1 /data",
     );
     check(
         &with("barrier=0"),
-        Place::mount_options,
+        Volume::mount_options,
         State::Problem,
         "remount,barrier=1 /data",
     );
     check(
         &with("data=journal"),
-        Place::mount_options,
+        Volume::mount_options,
         State::Advice,
         "fstab",
     );
     check(
         &with("sync"),
-        Place::mount_options,
+        Volume::mount_options,
         State::Advice,
         "remount,async",
     );
-    check(&with("lazytime"), Place::mount_options, State::Ok, "");
+    check(&with("lazytime"), Volume::mount_options, State::Ok, "");
 }
 
 #[test]
-fn a_device_is_advised_on_by_what_it_says_of_itself() {
+fn scheduler_and_discard_advice_depends_on_the_device_queue() {
     let queue = |scheduler: &str, rotational| QueueFinding {
         scheduler: Some(scheduler.to_owned()),
         rotational: Some(rotational),
@@ -135,51 +140,51 @@ fn a_device_is_advised_on_by_what_it_says_of_itself() {
         discards: true,
     };
 
-    is(
+    verify(
         &scheduler("nvme0n1", &queue("bfq", false)),
         State::Advice,
         "echo none",
     );
-    is(
+    verify(
         &scheduler("vda", &queue("mq-deadline", true)),
         State::Advice,
         "vda/queue/scheduler",
     );
-    is(
+    verify(
         &scheduler("sda", &queue("mq-deadline", true)),
         State::Ok,
         "",
     );
-    is(&scheduler("nvme0n1", &queue("none", false)), State::Ok, "");
-    is(&write_cache("sda", &queue("none", false)), State::Ok, "");
+    verify(&scheduler("nvme0n1", &queue("none", false)), State::Ok, "");
+    verify(&write_cache("sda", &queue("none", false)), State::Ok, "");
     let online = directory(|found| found.options.push("discard".to_owned()));
     let directory = Path::new("/data/thalweg");
     let found = &online;
-    let place = Place { directory, found };
-    is(
-        &place.discard(&queue("none", false)),
+    let volume = Volume { directory, found };
+    verify(
+        &volume.discard(&queue("none", false)),
         State::Advice,
         "fstrim.timer",
     );
 }
 
 #[test]
-fn holes_in_prepared_files_are_advised_against_where_they_mean_something() {
+fn holes_in_prepared_files_get_advice_except_on_sparse_file_systems() {
     let files = PreparedFinding {
         files: 4,
         with_holes: 1,
         bytes: ByteCount::mib(512),
     };
     let directory_of = |kind: &'static str| directory(|found| found.file_system = kind.to_owned());
-    let judge = |found: &DirectoryFinding| {
+    let checker = |found: &DirectoryFinding| {
         let directory = Path::new("/data/thalweg");
-        Place { directory, found }.prepared(files)
+        Volume { directory, found }.prepared(files)
     };
 
-    is(
-        &judge(&directory_of("ext4")),
+    verify(
+        &checker(&directory_of("ext4")),
         State::Advice,
         "cp --sparse=never",
     );
-    is(&judge(&directory_of("btrfs")), State::Ok, "");
+    verify(&checker(&directory_of("btrfs")), State::Ok, "");
 }

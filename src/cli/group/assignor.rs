@@ -1,5 +1,4 @@
-//! What the leader of a consumer group does: it gives out the partitions of every topic that a
-//! member subscribes to, by Kafka's range assignor.
+//! The group leader's partition assignment: Kafka's range assignor over all subscribed topics.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +9,10 @@ use crate::wire::membership::ranges;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::{MetadataRequest, TopicName};
 
-/// The partitions of each topic; a topic that is not there has none.
+/// The partitions of each topic; empty for a topic that does not exist.
 pub type Partitions = BTreeMap<String, Vec<i32>>;
 
-/// Asks for the partitions of `topics`: a coordinator knows them as every broker does.
+/// Fetches the partitions of `topics` with a Metadata request to the coordinator.
 pub fn partitions_of<'a>(
     coordinator: &mut Coordinator,
     topics: impl Iterator<Item = &'a String>,
@@ -26,7 +25,7 @@ pub fn partitions_of<'a>(
     let request = MetadataRequest::default()
         .with_topics(Some(wanted.collect()))
         .with_allow_auto_topic_creation(false);
-    let reply = coordinator.ask(&request, NEWEST, |_| 0)?;
+    let reply = coordinator.call(&request, NEWEST, |_| 0)?;
     for topic in reply.topics {
         let Some(name) = topic.name else { continue };
         let partitions = topic.partitions.iter();
@@ -37,7 +36,7 @@ pub fn partitions_of<'a>(
     Ok(found)
 }
 
-/// Gives each member, by its id, a run of the partitions of each topic that it subscribes to.
+/// Assigns each member a contiguous range of the partitions of each topic it subscribes to.
 pub fn by_range(
     members: &BTreeMap<String, Vec<String>>,
     partitions: &Partitions,
@@ -49,8 +48,8 @@ pub fn by_range(
         let readers: Vec<&String> = readers.map(|(member, _)| member).collect();
         let shares = ranges(partitions, readers.len());
         for (reader, share) in readers.into_iter().zip(shares) {
-            let own = given.entry(reader.clone()).or_default();
-            own.push((topic.clone(), share));
+            let assignment = given.entry(reader.clone()).or_default();
+            assignment.push((topic.clone(), share));
         }
     }
     given

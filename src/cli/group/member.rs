@@ -1,15 +1,15 @@
-//! A member of a consumer group, by the classic protocol (KIP-62), for `consume --group`.
+//! A consumer group member for `consume --group`, using the classic protocol.
 //!
-//! It reads one topic; its heartbeats go on by themselves (`heart`). As the leader it gives out the
-//! topics of all members (`assignor`).
+//! It subscribes to one topic and heartbeats in the background (`heartbeat`, KIP-62). As group
+//! leader it assigns the topics of all members (`assignor`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::assignor::{Partitions, by_range, partitions_of};
-use super::heart::Heart;
-use super::leaver::Leaver;
+use super::heartbeat::HeartbeatThread;
 use super::offsets::{self, Identity};
+use super::shutdown::ShutdownHook;
 use crate::cli::Failure;
 use crate::cli::client::{check, text};
 use crate::cli::cluster::METADATA_AGE_MAX;
@@ -22,71 +22,71 @@ use crate::wire::messages::{
 };
 use crate::wire::{ErrorCode, WireError};
 
-/// Kafka's default is 45 s; a person who ends a command does not wait that long for the next.
-const SESSION: Duration = Duration::from_secs(10);
-const REBALANCE: Duration = Duration::from_secs(30);
-/// Joins in a row that end in another rebalance.
+/// The session timeout. Kafka's default of 45 s is too long a wait when rerunning a command.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of consecutive join attempts that end in another rebalance.
 const JOINS_MAX: u32 = 100;
-/// The newest versions that need none of the fields of KIP-345 and KIP-559.
+/// The JoinGroup and SyncGroup versions used, which need no fields of KIP-345 or KIP-559.
 const JOIN_VERSION: i16 = 4;
 const SYNC_VERSION: i16 = 3;
 
-/// Whether the group goes on as it is.
+/// Whether a member's assignment is still valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Member,
-    /// Partitions are given out anew: join again.
+    /// The group is rebalancing, and the member must rejoin.
     Rebalance,
 }
 
-/// A member that has joined.
+/// A member that has joined a consumer group.
 pub struct Member {
     coordinator: Coordinator,
     topic: String,
-    who: Identity,
-    /// The partitions of the topic that are ours.
+    identity: Identity,
+    /// The partitions assigned to this member.
     pub partitions: Vec<i32>,
-    /// None while we join: no heartbeats are expected then.
-    heart: Option<Heart>,
-    /// What we gave out as the group's leader; empty if another leads it.
-    given_out: Partitions,
-    /// When we last looked whether there is more to give out.
-    looked: Instant,
-    leaver: Leaver,
+    /// The heartbeat thread; `None` while joining.
+    heartbeat: Option<HeartbeatThread>,
+    /// The partitions that this member distributed as group leader; empty if it is not the leader.
+    assigned: Partitions,
+    /// When the partition counts were last checked for changes.
+    refreshed_at: Instant,
+    shutdown: ShutdownHook,
 }
 
 impl Member {
-    /// Joins `group` as a reader of `topic`; `servers` are as `Client::connect` takes them. From
-    /// now on a signal ends this process once the group knows of it.
+    /// Joins `group`, subscribing to `topic`. `servers` is a comma-separated broker list. From then
+    /// on, a signal leaves the group before the process exits.
     pub fn join(servers: &str, group: &str, topic: &str) -> Result<Self, Failure> {
         let coordinator = Coordinator::connect(servers, group)?;
         let mut member = Self {
-            leaver: Leaver::start(coordinator.another())?,
+            shutdown: ShutdownHook::start(coordinator.another())?,
             coordinator,
             topic: topic.to_owned(),
-            who: Identity::nobody(),
+            identity: Identity::nobody(),
             partitions: Vec::new(),
-            heart: None,
-            given_out: Partitions::new(),
-            looked: Instant::now(),
+            heartbeat: None,
+            assigned: Partitions::new(),
+            refreshed_at: Instant::now(),
         };
         member.rejoin()?;
         Ok(member)
     }
 
-    /// Takes part in the next generation.
+    /// Joins the next generation and restarts the heartbeats.
     pub fn rejoin(&mut self) -> Result<(), Failure> {
-        self.heart = None;
+        self.heartbeat = None;
         for _ in 0..JOINS_MAX {
-            let Some(joined) = self.ask_to_join()? else {
+            let Some(joined) = self.join_group()? else {
                 continue;
             };
             if self.sync(&joined)? {
-                let beat = HeartbeatRequest::default()
+                let request = HeartbeatRequest::default()
                     .with_group_id(self.coordinator.group_id())
-                    .with_generation_id(self.who.generation)
-                    .with_member_id(text(&self.who.member_id));
-                self.heart = Some(Heart::start(self.coordinator.another(), beat));
+                    .with_generation_id(self.identity.generation)
+                    .with_member_id(text(&self.identity.member_id));
+                self.heartbeat = Some(HeartbeatThread::start(self.coordinator.another(), request));
                 return Ok(());
             }
         }
@@ -95,66 +95,66 @@ impl Member {
         ))
     }
 
-    /// None: to be asked again, with what was learnt.
-    fn ask_to_join(&mut self) -> Result<Option<JoinGroupResponse>, Failure> {
+    /// Sends JoinGroup. Returns `None` if it must be retried with an updated member id.
+    fn join_group(&mut self) -> Result<Option<JoinGroupResponse>, Failure> {
         let range = JoinGroupRequestProtocol::default()
             .with_name(text(RANGE))
-            .with_metadata(subscription(&[&self.topic]).map_err(unwritable)?);
+            .with_metadata(subscription(&[&self.topic]).map_err(encode_failure)?);
         let request = JoinGroupRequest::default()
             .with_group_id(self.coordinator.group_id())
-            .with_session_timeout_ms(SESSION.as_millis() as i32)
-            .with_rebalance_timeout_ms(REBALANCE.as_millis() as i32)
-            .with_member_id(text(&self.who.member_id))
+            .with_session_timeout_ms(SESSION_TIMEOUT.as_millis() as i32)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT.as_millis() as i32)
+            .with_member_id(text(&self.identity.member_id))
             .with_protocol_type(text("consumer"))
             .with_protocols(vec![range]);
         let reply = self
             .coordinator
-            .ask(&request, JOIN_VERSION, |reply| reply.error_code)?;
+            .call(&request, JOIN_VERSION, |reply| reply.error_code)?;
         match ErrorCode::from_i16(reply.error_code) {
-            // The id is ours from now on; the second try counts (KIP-394).
+            // Retry with the assigned member id (KIP-394).
             Some(ErrorCode::MemberIdRequired) => {
-                self.who.member_id = reply.member_id.to_string();
-                self.leaver.know(&self.who.member_id);
+                self.identity.member_id = reply.member_id.to_string();
+                self.shutdown.set_member_id(&self.identity.member_id);
             }
-            Some(ErrorCode::UnknownMemberId) => self.who = Identity::nobody(),
+            Some(ErrorCode::UnknownMemberId) => self.identity = Identity::nobody(),
             _ => {
                 check(reply.error_code, None, "joining the group")?;
-                self.who.member_id = reply.member_id.to_string();
-                self.who.generation = reply.generation_id;
-                self.leaver.know(&self.who.member_id);
+                self.identity.member_id = reply.member_id.to_string();
+                self.identity.generation = reply.generation_id;
+                self.shutdown.set_member_id(&self.identity.member_id);
                 return Ok(Some(reply));
             }
         }
         Ok(None)
     }
 
-    /// False: another rebalance has begun.
+    /// Sends SyncGroup and stores the assignment. Returns false if another rebalance has started.
     fn sync(&mut self, joined: &JoinGroupResponse) -> Result<bool, Failure> {
-        self.given_out.clear();
+        self.assigned.clear();
         let assignments = match joined.leader == joined.member_id {
-            true => self.give_out(joined)?,
+            true => self.assign(joined)?,
             false => Vec::new(),
         };
         let request = SyncGroupRequest::default()
             .with_group_id(self.coordinator.group_id())
-            .with_generation_id(self.who.generation)
-            .with_member_id(text(&self.who.member_id))
+            .with_generation_id(self.identity.generation)
+            .with_member_id(text(&self.identity.member_id))
             .with_assignments(assignments);
         let reply = self
             .coordinator
-            .ask(&request, SYNC_VERSION, |reply| reply.error_code)?;
-        if self.is_over(reply.error_code) {
+            .call(&request, SYNC_VERSION, |reply| reply.error_code)?;
+        if self.must_rejoin(reply.error_code) {
             return Ok(false);
         }
         check(reply.error_code, None, "the group's assignment")?;
         let given = partitions_in(&reply.assignment).unwrap_or_default();
-        let own = given.into_iter().filter(|(topic, _)| *topic == self.topic);
-        self.partitions = own.map(|(_, partition)| partition).collect();
+        let of_topic = given.into_iter().filter(|(topic, _)| *topic == self.topic);
+        self.partitions = of_topic.map(|(_, partition)| partition).collect();
         Ok(true)
     }
 
-    /// What each member is given, of all the topics that any of them reads.
-    fn give_out(
+    /// Computes every member's assignment, over all subscribed topics.
+    fn assign(
         &mut self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, Failure> {
@@ -162,11 +162,11 @@ impl Member {
         let members: BTreeMap<String, Vec<String>> = members
             .map(|member| (member.member_id.to_string(), topics_in(&member.metadata)))
             .collect();
-        self.looked = Instant::now();
-        self.given_out = partitions_of(&mut self.coordinator, members.values().flatten())?;
-        let shares = by_range(&members, &self.given_out).into_iter();
+        self.refreshed_at = Instant::now();
+        self.assigned = partitions_of(&mut self.coordinator, members.values().flatten())?;
+        let shares = by_range(&members, &self.assigned).into_iter();
         let assignments = shares.map(|(member, share)| {
-            let share = assignment(&share, None).map_err(unwritable)?;
+            let share = assignment(&share, None).map_err(encode_failure)?;
             Ok(SyncGroupRequestAssignment::default()
                 .with_member_id(text(&member))
                 .with_assignment(share))
@@ -174,69 +174,72 @@ impl Member {
         assignments.collect()
     }
 
-    /// Whether we lead the group, and its topics have other partitions than we gave out.
-    fn has_more_to_give_out(&mut self) -> bool {
-        if self.given_out.is_empty() || self.looked.elapsed() < METADATA_AGE_MAX {
+    /// Returns true if this member is the group leader and partitions changed since it assigned
+    /// them.
+    fn have_partitions_changed(&mut self) -> bool {
+        if self.assigned.is_empty() || self.refreshed_at.elapsed() < METADATA_AGE_MAX {
             return false;
         }
-        self.looked = Instant::now();
-        // Without an answer, the next look will do.
-        partitions_of(&mut self.coordinator, self.given_out.keys())
-            .is_ok_and(|partitions| partitions != self.given_out)
+        self.refreshed_at = Instant::now();
+        // On an error, wait for the next check.
+        partitions_of(&mut self.coordinator, self.assigned.keys())
+            .is_ok_and(|partitions| partitions != self.assigned)
     }
 
-    /// Whether the group goes on, as our heartbeats were told.
+    /// Returns whether the member must rejoin, because of a heartbeat response or new partitions.
     pub fn standing(&mut self) -> Result<Standing, Failure> {
-        let heart = self.heart.as_ref();
-        let ended = heart.and_then(|heart| heart.ended.try_recv().ok());
+        let heartbeat = self.heartbeat.as_ref();
+        let ended = heartbeat.and_then(|heartbeat| heartbeat.ended.try_recv().ok());
         if let Some(code) = ended.transpose()? {
-            if self.is_over(code) {
+            if self.must_rejoin(code) {
                 return Ok(Standing::Rebalance);
             }
             check(code, None, "the group's heartbeat")?;
         }
-        Ok(match self.has_more_to_give_out() {
-            // The coordinator begins a rebalance when the leader joins again.
+        Ok(match self.have_partitions_changed() {
+            // The coordinator starts a rebalance when the leader rejoins.
             true => Standing::Rebalance,
             false => Standing::Member,
         })
     }
 
-    /// What the group has committed of our topic, by partition.
+    /// Returns the group's committed offsets for the subscribed topic, by partition.
     pub fn committed(&mut self) -> Result<BTreeMap<i32, i64>, Failure> {
         let all = offsets::committed(&mut self.coordinator)?.into_iter();
-        let own = all.filter(|((topic, _), _)| *topic == self.topic);
-        Ok(own.map(|((_, number), offset)| (number, offset)).collect())
+        let of_topic = all.filter(|((topic, _), _)| *topic == self.topic);
+        Ok(of_topic
+            .map(|((_, number), offset)| (number, offset))
+            .collect())
     }
 
     pub fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<Standing, Failure> {
         let named = |(partition, offset): (&i32, &i64)| ((self.topic.clone(), *partition), *offset);
         let named = offsets.iter().map(named).collect();
-        let code = offsets::commit(&mut self.coordinator, &self.who, &named)?;
-        if self.is_over(code) {
+        let code = offsets::commit(&mut self.coordinator, &self.identity, &named)?;
+        if self.must_rejoin(code) {
             return Ok(Standing::Rebalance);
         }
         check(code, None, "committing the group's offsets")?;
         Ok(Standing::Member)
     }
 
-    /// Whether a signal has asked us to end.
+    /// Returns true if a signal has requested shutdown.
     pub fn is_to_end(&self) -> bool {
-        self.leaver.is_asked()
+        self.shutdown.is_requested()
     }
 
-    /// So that the others get our partitions at once. If a signal has asked us to end, it does now.
+    /// Leaves the group to trigger an immediate rebalance, then exits if a signal was received.
     pub fn leave(mut self) {
-        self.leaver.leave(&mut self.coordinator);
-        self.leaver.end_by_signal();
+        self.shutdown.leave(&mut self.coordinator);
+        self.shutdown.end_by_signal();
     }
 
-    /// Whether this generation is over; forgets who we were, if the coordinator has.
-    fn is_over(&mut self, code: i16) -> bool {
+    /// Returns true if `code` ends this generation. Resets the member id if it is no longer valid.
+    fn must_rejoin(&mut self, code: i16) -> bool {
         match ErrorCode::from_i16(code) {
             Some(ErrorCode::RebalanceInProgress) => true,
             Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                self.who = Identity::nobody();
+                self.identity = Identity::nobody();
                 true
             }
             _ => false,
@@ -244,6 +247,6 @@ impl Member {
     }
 }
 
-fn unwritable(error: WireError) -> Failure {
-    Failure::failed(format!("can not write the subscription: {error:?}"))
+fn encode_failure(error: WireError) -> Failure {
+    Failure::failed(format!("cannot encode the subscription: {error:?}"))
 }

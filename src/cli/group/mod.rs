@@ -1,18 +1,17 @@
-//! `thalweg group`: groups of every kind, their members and their offsets.
+//! `thalweg group`: lists, describes, resets and deletes groups of every type.
 //!
-//! `member` is a member of our own, for `consume --group`, `heart` its heartbeats, `leaver` how a
-//! signal ends it, and `assignor` what it does as a leader; `reset` moves committed offsets,
-//! `streams` and `shares` read what there is to say of streams groups and share groups, and `shown`
-//! is how a group of any kind looks.
+//! `member` implements a group member for `consume --group`, with `heartbeat`, `shutdown` and
+//! `assignor`. `reset` changes committed offsets, `streams` and `shares` describe streams groups
+//! and share groups, and `description` prints a group of any type.
 
 mod assignor;
-mod heart;
-mod leaver;
+mod description;
+mod heartbeat;
 pub mod member;
 pub mod offsets;
 mod reset;
 mod shares;
-mod shown;
+mod shutdown;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -23,18 +22,18 @@ use serde_json::json;
 
 use super::arguments::{Broker, Output};
 use super::client::{NEWEST, check, shown};
-use super::coordinator::{Coordinator, ask_each};
+use super::coordinator::{Coordinator, call_each};
 use super::table::Table;
-use super::{Failure, say};
+use super::{Failure, print_line};
 use crate::wire::ErrorCode;
 use crate::wire::messages::describe_groups_response::DescribedGroupMember;
 use crate::wire::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
     TopicName,
 };
+use description::{GroupDescription, Member, Position, Positions};
 use offsets::PartitionOf;
 pub use reset::Reset;
-use shown::{Described, Member, Standing, Standings};
 
 #[derive(Debug, Subcommand)]
 pub enum Group {
@@ -44,14 +43,14 @@ pub enum Group {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Show a group's members, and how far it is behind in each partition.
+    /// Show a group's members and its lag in each partition.
     #[command(after_help = "Example:\n  thalweg group describe billing")]
     Describe {
         group: String,
         #[command(flatten)]
         broker: Broker,
     },
-    /// Move a group's offsets; without --execute, only show where they would be.
+    /// Reset a group's offsets; without --execute, only show the new offsets.
     #[command(
         after_help = "Example:\n  thalweg group reset-offsets billing --topic orders --to-earliest \
                       --execute"
@@ -67,7 +66,7 @@ pub enum Group {
     },
 }
 
-/// Runs one of the commands.
+/// Runs a `group` subcommand.
 pub fn run(command: &Group) -> Result<u8, Failure> {
     match command {
         Group::List { broker } => list(broker),
@@ -81,8 +80,8 @@ pub fn run(command: &Group) -> Result<u8, Failure> {
 fn list(broker: &Broker) -> Result<(), Failure> {
     let request = ListGroupsRequest::default();
     let mut groups = BTreeMap::new();
-    for answered in ask_each(&broker.bootstrap_server, &request, |reply| reply.error_code)? {
-        let (_, reply) = answered?;
+    for result in call_each(&broker.bootstrap_server, &request, |reply| reply.error_code)? {
+        let (_, reply) = result?;
         for group in reply.groups {
             groups.insert(group.group_id.0.to_string(), group);
         }
@@ -98,7 +97,7 @@ fn list(broker: &Broker) -> Result<(), Failure> {
                     group.protocol_type.to_string(),
                 ]);
             }
-            say(table)
+            print_line(table)
         }
         Output::Json => {
             let groups = groups.iter().map(|(name, group)| {
@@ -109,56 +108,57 @@ fn list(broker: &Broker) -> Result<(), Failure> {
                     "protocol": group.protocol_type.as_str(),
                 })
             });
-            say(json!(groups.collect::<Vec<_>>()))
+            print_line(json!(groups.collect::<Vec<_>>()))
         }
     }
 }
 
 fn describe(group: &str, broker: &Broker) -> Result<(), Failure> {
     let mut coordinator = Coordinator::connect(&broker.bootstrap_server, group)?;
-    let found = described(&mut coordinator, group)?;
-    let mut standings = match found.is_shared {
-        true => shares::standings(&mut coordinator)?,
+    let found = describe_any(&mut coordinator, group)?;
+    let mut positions = match found.is_shared {
+        true => shares::positions(&mut coordinator)?,
         false => {
             let committed = offsets::committed(&mut coordinator)?.into_iter();
-            let standing = |offset| Standing {
+            let position = |offset| Position {
                 offset: Some(offset),
-                ..Standing::default()
+                ..Position::default()
             };
             committed
-                .map(|(at, offset)| (at, standing(offset)))
+                .map(|(at, offset)| (at, position(offset)))
                 .collect()
         }
     };
-    for at in found.held() {
-        standings.entry(at.clone()).or_default();
+    for at in found.assigned() {
+        positions.entry(at.clone()).or_default();
     }
-    find_ends(&mut standings, !found.is_shared, broker);
+    find_ends(&mut positions, !found.is_shared, broker);
     match broker.output {
-        Output::Text => found.print(group, &standings),
-        Output::Json => found.print_json(group, &standings),
+        Output::Text => found.print(group, &positions),
+        Output::Json => found.print_json(group, &positions),
     }
 }
 
-/// `counts`: what is between offset and end is the lag.
-fn find_ends(standings: &mut Standings, counts: bool, broker: &Broker) {
-    let topics = offsets::topics_of(standings.keys()).into_iter();
+/// Fills in the log end offsets and, if `computes_lag`, the lag as end minus offset.
+fn find_ends(positions: &mut Positions, computes_lag: bool, broker: &Broker) {
+    let topics = offsets::topics_of(positions.keys()).into_iter();
     let mut ends = BTreeMap::new();
     for topic in topics {
-        // A topic may be gone that a member still holds: the others are shown all the same.
+        // An assigned topic may have been deleted; still show the others.
         ends.extend(offsets::ends(&broker.bootstrap_server, topic).unwrap_or_default());
     }
-    for (at, standing) in standings {
-        standing.end = ends.get(at).copied();
-        if counts {
-            let both = standing.end.zip(standing.offset);
-            standing.lag = both.map(|(end, offset)| end - offset);
+    for (at, position) in positions {
+        position.end = ends.get(at).copied();
+        if computes_lag {
+            let both = position.end.zip(position.offset);
+            position.lag = both.map(|(end, offset)| end - offset);
         }
     }
 }
 
-/// By the classic protocol's question first, then by that of KIP-848, of KIP-1071, of KIP-932.
-fn described(coordinator: &mut Coordinator, group: &str) -> Result<Described, Failure> {
+/// Describes a group, trying each type: classic, consumer (KIP-848), streams (KIP-1071) and share
+/// (KIP-932).
+fn describe_any(coordinator: &mut Coordinator, group: &str) -> Result<GroupDescription, Failure> {
     for kind in [classic, consumer, streams::described, shares::described] {
         if let Some(found) = kind(coordinator, group)? {
             return Ok(found);
@@ -167,9 +167,12 @@ fn described(coordinator: &mut Coordinator, group: &str) -> Result<Described, Fa
     Err(unknown(group))
 }
 
-fn classic(coordinator: &mut Coordinator, group: &str) -> Result<Option<Described>, Failure> {
+fn classic(
+    coordinator: &mut Coordinator,
+    group: &str,
+) -> Result<Option<GroupDescription>, Failure> {
     let request = DescribeGroupsRequest::default().with_groups(vec![coordinator.group_id()]);
-    let reply = coordinator.ask(&request, NEWEST, |reply| {
+    let reply = coordinator.call(&request, NEWEST, |reply| {
         reply.groups.first().map_or(0, |group| group.error_code)
     })?;
     let absent = ErrorCode::GroupIdNotFound.code();
@@ -183,7 +186,7 @@ fn classic(coordinator: &mut Coordinator, group: &str) -> Result<Option<Describe
         found.error_message.as_deref(),
         &shown(group),
     )?;
-    Ok(Some(Described {
+    Ok(Some(GroupDescription {
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
         members: found.members.iter().map(classic_member).collect(),
@@ -191,7 +194,10 @@ fn classic(coordinator: &mut Coordinator, group: &str) -> Result<Option<Describe
     }))
 }
 
-fn consumer(coordinator: &mut Coordinator, group: &str) -> Result<Option<Described>, Failure> {
+fn consumer(
+    coordinator: &mut Coordinator,
+    group: &str,
+) -> Result<Option<GroupDescription>, Failure> {
     let request =
         ConsumerGroupDescribeRequest::default().with_group_ids(vec![coordinator.group_id()]);
     let found = find(
@@ -201,7 +207,7 @@ fn consumer(coordinator: &mut Coordinator, group: &str) -> Result<Option<Describ
         |reply| &reply.groups,
         |it| (it.error_code, it.error_message.as_deref()),
     )?;
-    Ok(found.map(|found| Described {
+    Ok(found.map(|found| GroupDescription {
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         members: (found.members.iter())
@@ -212,7 +218,7 @@ fn consumer(coordinator: &mut Coordinator, group: &str) -> Result<Option<Describ
                     client: member.client_id.to_string(),
                     host: member.client_host.to_string(),
                     instance: member.instance_id.as_ref().map(ToString::to_string),
-                    partitions: each(topics.map(|it| (&it.topic_name, &it.partitions))),
+                    partitions: flatten(topics.map(|it| (&it.topic_name, &it.partitions))),
                 }
             })
             .collect(),
@@ -220,7 +226,7 @@ fn consumer(coordinator: &mut Coordinator, group: &str) -> Result<Option<Describ
     }))
 }
 
-/// Asks for a group of one of the newer kinds. None: there is none of that kind and name.
+/// Sends a describe request for a non-classic group. Returns `None` if no such group exists.
 fn find<R: Request, G: Clone>(
     coordinator: &mut Coordinator,
     group: &str,
@@ -228,11 +234,13 @@ fn find<R: Request, G: Clone>(
     groups: fn(&R::Response) -> &Vec<G>,
     error: fn(&G) -> (i16, Option<&str>),
 ) -> Result<Option<G>, Failure> {
-    let asked = coordinator.ask(request, NEWEST, |reply| {
+    let result = coordinator.call(request, NEWEST, |reply| {
         groups(reply).first().map_or(0, |found| error(found).0)
     });
-    // A broker that does not know the question has no groups of that kind.
-    let found = asked.ok().and_then(|reply| groups(&reply).first().cloned());
+    // A broker that does not support the API has no groups of that type.
+    let found = result
+        .ok()
+        .and_then(|reply| groups(&reply).first().cloned());
     let absent = ErrorCode::GroupIdNotFound.code();
     let Some(found) = found.filter(|found| error(found).0 != absent) else {
         return Ok(None);
@@ -242,8 +250,8 @@ fn find<R: Request, G: Clone>(
     Ok(Some(found))
 }
 
-/// A member's partitions, from those of each topic.
-fn each<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> Vec<PartitionOf> {
+/// Flattens a per-topic assignment into topic-partition pairs.
+fn flatten<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> Vec<PartitionOf> {
     let partitions = topics.flat_map(|(name, numbers)| {
         let numbers = numbers.iter();
         numbers.map(move |number| (name.0.to_string(), *number))
@@ -253,7 +261,7 @@ fn each<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> Vec<
 
 fn unknown(group: &str) -> Failure {
     Failure::failed(format!(
-        "there is no group {}; 'thalweg group list' shows those there are",
+        "there is no group {}; 'thalweg group list' shows the existing groups",
         shown(group)
     ))
 }
@@ -264,13 +272,13 @@ fn classic_member(member: &DescribedGroupMember) -> Member {
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
         instance: member.group_instance_id.as_ref().map(ToString::to_string),
-        // Members of other kinds than consumers are given what only they can read.
+        // Assignments of other protocol types are opaque.
         partitions: crate::wire::membership::partitions_in(&member.member_assignment)
             .unwrap_or_default(),
     }
 }
 
-/// Where one can not be deleted, the others are all the same.
+/// Deletes each group, continuing after failures, and returns the errors combined.
 fn delete_all(groups: &[String], broker: &Broker) -> Result<(), Failure> {
     let failures = groups.iter().filter_map(|one| delete(one, broker).err());
     let all = failures.reduce(|first, next| Failure {
@@ -283,14 +291,14 @@ fn delete_all(groups: &[String], broker: &Broker) -> Result<(), Failure> {
 fn delete(group: &str, broker: &Broker) -> Result<(), Failure> {
     let mut coordinator = Coordinator::connect(&broker.bootstrap_server, group)?;
     let request = DeleteGroupsRequest::default().with_groups_names(vec![coordinator.group_id()]);
-    let reply = coordinator.ask(&request, NEWEST, |reply| {
+    let reply = coordinator.call(&request, NEWEST, |reply| {
         reply.results.first().map_or(0, |result| result.error_code)
     })?;
     for result in &reply.results {
         check(result.error_code, None, &format!("group {}", shown(group)))?;
     }
     match broker.output {
-        Output::Text => say(format_args!("Deleted group {group}.")),
-        Output::Json => say(json!({ "deleted": group })),
+        Output::Text => print_line(format_args!("Deleted group {group}.")),
+        Output::Json => print_line(json!({ "deleted": group })),
     }
 }

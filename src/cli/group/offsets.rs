@@ -1,4 +1,4 @@
-//! Offsets of a group, and places in a topic.
+//! A group's committed offsets, and offset lookups with ListOffsets.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +15,16 @@ use crate::wire::messages::{
     BrokerId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
 };
 
-/// Topic and number.
+/// A topic name and partition index.
 pub use crate::wire::membership::PartitionOf;
 
-/// The timestamps by which ListOffsets asks for the ends of a partition.
+/// The ListOffsets sentinel timestamps for the latest and the earliest offset.
 pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
-/// The newest version that asks about one group; later ones ask about several.
-const ONE_GROUP: i16 = 7;
+/// The last OffsetFetch version for a single group; later versions are batched.
+const SINGLE_GROUP_VERSION: i16 = 7;
 
-/// A member of a group, as its coordinator knows it.
+/// The member id and generation that identify a group member to its coordinator.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub member_id: String,
@@ -32,7 +32,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Without membership, which may commit for a group that has no members.
+    /// Returns the identity of a non-member, which may commit offsets for an empty group.
     pub fn nobody() -> Self {
         Self {
             member_id: String::new(),
@@ -41,12 +41,12 @@ impl Identity {
     }
 }
 
-/// What a group has committed, all topics.
+/// Fetches a group's committed offsets for all topics.
 pub fn committed(coordinator: &mut Coordinator) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
     let request = OffsetFetchRequest::default()
         .with_group_id(coordinator.group_id())
         .with_topics(None);
-    let reply = coordinator.ask(&request, ONE_GROUP, |reply| reply.error_code)?;
+    let reply = coordinator.call(&request, SINGLE_GROUP_VERSION, |reply| reply.error_code)?;
     check(reply.error_code, None, "the group's offsets")?;
     let mut found = BTreeMap::new();
     for topic in &reply.topics {
@@ -61,15 +61,15 @@ pub fn committed(coordinator: &mut Coordinator) -> Result<BTreeMap<PartitionOf, 
     Ok(found)
 }
 
-/// Commits; the coordinator's code tells whether `who` may.
+/// Commits `offsets` as `member`. Returns the first error code in the response, or 0.
 pub fn commit(
     coordinator: &mut Coordinator,
-    who: &Identity,
+    member: &Identity,
     offsets: &BTreeMap<PartitionOf, i64>,
 ) -> Result<i16, Failure> {
     let topics = topics_of(offsets.keys()).into_iter().map(|topic| {
-        let own = offsets.iter().filter(|((name, _), _)| name == topic);
-        let partitions = own.map(|((_, partition), offset)| {
+        let of_topic = offsets.iter().filter(|((name, _), _)| name == topic);
+        let partitions = of_topic.map(|((_, partition), offset)| {
             OffsetCommitRequestPartition::default()
                 .with_partition_index(*partition)
                 .with_committed_offset(*offset)
@@ -81,10 +81,10 @@ pub fn commit(
     });
     let request = OffsetCommitRequest::default()
         .with_group_id(coordinator.group_id())
-        .with_member_id(text(&who.member_id))
-        .with_generation_id_or_member_epoch(who.generation)
+        .with_member_id(text(&member.member_id))
+        .with_generation_id_or_member_epoch(member.generation)
         .with_topics(topics.collect());
-    let reply = coordinator.ask(&request, NEWEST, |reply| {
+    let reply = coordinator.call(&request, NEWEST, |reply| {
         let all = reply.topics.iter().flat_map(|topic| &topic.partitions);
         let mut codes = all.map(|partition| partition.error_code);
         codes.find(|code| *code != 0).unwrap_or(0)
@@ -94,46 +94,45 @@ pub fn commit(
     Ok(codes.find(|code| *code != 0).unwrap_or(0))
 }
 
-/// Each topic once.
+/// Returns the distinct topics of `partitions`, which must be grouped by topic.
 pub fn topics_of<'a>(partitions: impl Iterator<Item = &'a PartitionOf>) -> Vec<&'a str> {
     let mut topics: Vec<&str> = partitions.map(|(topic, _)| topic.as_str()).collect();
     topics.dedup();
     topics
 }
 
-/// The offset that each partition of `topic` has at a timestamp (or `LATEST`, `EARLIEST`); its end,
-/// where nothing is as young as that.
+/// Returns each partition's offset at `timestamp` (or `LATEST`, `EARLIEST`), or its end offset if
+/// no record is that recent.
 pub fn at(
     bootstrap_server: &str,
     topic: &str,
     timestamp: i64,
 ) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
     let mut cluster = Cluster::connect(bootstrap_server, topic, false)?;
-    let mut places = Places::at(timestamp, cluster.partitions());
-    places.find_all(&mut cluster)?;
-    Ok(places.named(topic))
+    let mut lookup = OffsetLookup::at(timestamp, cluster.partitions());
+    lookup.find_all(&mut cluster)?;
+    Ok(lookup.named(topic))
 }
 
-/// Where the partitions of `topic` end, as far as they have leaders that answer now.
+/// Returns the end offsets of those partitions of `topic` whose leaders respond.
 pub fn ends(bootstrap_server: &str, topic: &str) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
     let mut cluster = Cluster::connect(bootstrap_server, topic, false)?;
-    let mut places = Places::at(LATEST, cluster.partitions());
-    places.ask(&mut cluster, &mut Round::default())?;
-    Ok(places.named(topic))
+    let mut lookup = OffsetLookup::at(LATEST, cluster.partitions());
+    lookup.poll(&mut cluster, &mut Round::default())?;
+    Ok(lookup.named(topic))
 }
 
-/// Offsets in one topic, by partition, which their leaders are asked for: some may be away.
+/// A ListOffsets lookup for partitions of one topic, which may take several rounds.
 #[derive(Debug, Default)]
-pub struct Places {
-    /// The timestamps (or `LATEST`, `EARLIEST`) of those that are not known yet.
+pub struct OffsetLookup {
+    /// The timestamp (or `LATEST`, `EARLIEST`) of each partition that is not resolved yet.
     pub wanted: BTreeMap<i32, i64>,
     pub found: BTreeMap<i32, i64>,
-    /// For who reads committed records only, a partition ends where the first open transaction
-    /// begins.
+    /// The isolation level. With `read_committed`, the latest offset is the last stable offset.
     pub isolation: IsolationLevel,
 }
 
-impl Places {
+impl OffsetLookup {
     pub fn at(timestamp: i64, partitions: Vec<i32>) -> Self {
         let wanted = partitions.into_iter().map(|number| (number, timestamp));
         Self {
@@ -148,36 +147,37 @@ impl Places {
         named.collect()
     }
 
-    /// Asks until every offset is found, and waits for leaders that are away.
+    /// Polls until every offset is resolved, retrying unavailable leaders.
     pub fn find_all(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         while !self.wanted.is_empty() {
             let mut round = Round::default();
-            self.ask(cluster, &mut round)?;
+            self.poll(cluster, &mut round)?;
             cluster.after(round)?;
         }
         Ok(())
     }
 
-    /// Asks each leader once. Where nothing is as young as the timestamp, the end is wanted next.
-    pub fn ask(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<(), Failure> {
+    /// Sends one ListOffsets to each leader. A timestamp after the last record falls back to
+    /// `LATEST` in the next round.
+    pub fn poll(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<(), Failure> {
         let partitions: Vec<i32> = self.wanted.keys().copied().collect();
         for (leader, partitions) in cluster.by_leader(&partitions) {
             let request = self.request(&cluster.topic, &partitions);
-            let asked = cluster.client(leader).and_then(|it| it.call(&request));
-            let Some((_, reply)) = round.note(asked)? else {
+            let result = cluster.client(leader).and_then(|it| it.call(&request));
+            let Some((_, reply)) = round.note(result)? else {
                 continue;
             };
-            for answer in reply.topics.iter().flat_map(|topic| &topic.partitions) {
-                let number = answer.partition_index;
+            for listed in reply.topics.iter().flat_map(|topic| &topic.partitions) {
+                let number = listed.partition_index;
                 let what = format!("{} partition {number}", cluster.topic);
-                if !round.is_served(answer.error_code, &what)? {
+                if !round.is_served(listed.error_code, &what)? {
                     continue;
                 }
-                if answer.offset < 0 {
+                if listed.offset < 0 {
                     self.wanted.insert(number, LATEST);
                 } else {
                     self.wanted.remove(&number);
-                    self.found.insert(number, answer.offset);
+                    self.found.insert(number, listed.offset);
                 }
             }
         }
@@ -185,7 +185,7 @@ impl Places {
     }
 
     fn request(&self, topic: &str, partitions: &[i32]) -> ListOffsetsRequest {
-        let asked = partitions.iter().map(|partition| {
+        let requested = partitions.iter().map(|partition| {
             ListOffsetsPartition::default()
                 .with_partition_index(*partition)
                 .with_current_leader_epoch(-1)
@@ -193,7 +193,7 @@ impl Places {
         });
         let named = ListOffsetsTopic::default()
             .with_name(TopicName(text(topic)))
-            .with_partitions(asked.collect());
+            .with_partitions(requested.collect());
         ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_isolation_level(self.isolation as i8)

@@ -1,21 +1,21 @@
-//! `thalweg group reset-offsets`: where a group will go on reading.
+//! `thalweg group reset-offsets`: changes the offsets at which a group resumes.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use serde_json::json;
 
+use super::description::offset_name;
 use super::offsets::{self, EARLIEST, Identity, LATEST, PartitionOf};
 use super::shares;
-use super::shown::offset_name;
 use crate::cli::arguments::{Broker, Output};
 use crate::cli::client::check;
 use crate::cli::coordinator::Coordinator;
 use crate::cli::table::Table;
 use crate::cli::time::parse_time;
-use crate::cli::{Failure, say};
+use crate::cli::{Failure, print_line};
 
-/// Flags of `group reset-offsets`, by the names that Kafka's own tool has.
+/// Flags of `group reset-offsets`, named as in `kafka-consumer-groups.sh`.
 #[derive(Args, Clone, Debug)]
 #[command(group = clap::ArgGroup::new("where").required(true).args(
     ["to_earliest", "to_latest", "to_offset", "to_datetime", "shift_by", "to_current"]
@@ -27,37 +27,37 @@ use crate::cli::{Failure, say};
 )]
 pub struct Reset {
     pub group: String,
-    /// The topic, or some partitions of it: orders:0,1.
+    /// The topic, optionally with a list of partitions: orders:0,1.
     #[arg(long, value_name = "TOPIC[:PARTITION,...]")]
     #[arg(default_value = ALL_TOPICS, hide_default_value = true)]
     pub topic: String,
-    /// To the oldest record that is kept.
+    /// Reset to the earliest offset.
     #[arg(long)]
     pub to_earliest: bool,
-    /// To the end: only what comes from now on is read.
+    /// Reset to the latest offset, so that only new records are read.
     #[arg(long)]
     pub to_latest: bool,
-    /// To this offset, or to the nearest that there is.
+    /// Reset to this offset, or to the nearest valid one.
     #[arg(long, value_name = "N")]
     pub to_offset: Option<i64>,
-    /// To the first record of that time or later: 2026-11-22T18:30:00Z, 2026-11-22 (UTC, if no zone
-    /// is given), milliseconds since 1970, or -5m for five minutes ago.
+    /// Reset to the first record at or after this time: 2026-11-22T18:30:00Z, 2026-11-22 (UTC if no
+    /// zone is given), milliseconds since 1970, or -5m for five minutes ago.
     #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
     pub to_datetime: Option<i64>,
-    /// By N records forward, or back if N is negative; the group must have offsets there.
+    /// Shift the committed offsets by N, which may be negative; each partition must have one.
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub shift_by: Option<i64>,
-    /// To where the group is: commits that again. Where it has no offset, to the end.
+    /// Recommit the current offsets; partitions without one are reset to the latest offset.
     #[arg(long)]
     pub to_current: bool,
-    /// Do it; without this flag it is only shown.
+    /// Apply the reset; without this flag the new offsets are only shown.
     #[arg(long)]
     pub execute: bool,
     #[command(flatten)]
     pub broker: Broker,
 }
 
-/// Stands for every topic of the group. No topic can have this name.
+/// The `--topic` value for all of the group's topics. It is not a legal topic name.
 const ALL_TOPICS: &str = "*";
 
 type Offsets = BTreeMap<PartitionOf, i64>;
@@ -70,29 +70,29 @@ impl Reset {
         let is_shared = shares::described(&mut coordinator, &self.group)?.is_some();
         let current = match is_shared {
             true => {
-                let standings = shares::standings(&mut coordinator)?.into_iter();
-                let starts = standings.filter_map(|(at, standing)| Some((at, standing.offset?)));
+                let positions = shares::positions(&mut coordinator)?.into_iter();
+                let starts = positions.filter_map(|(at, position)| Some((at, position.offset?)));
                 starts.collect()
             }
             false => offsets::committed(&mut coordinator)?,
         };
-        let mut aim = Offsets::new();
+        let mut targets = Offsets::new();
         for (topic, only) in self.scope(named, &current)? {
-            aim.extend(self.aim_in(topic, &only, &current)?);
+            targets.extend(self.targets_in(topic, &only, &current)?);
         }
-        if self.execute && !aim.is_empty() {
+        if self.execute && !targets.is_empty() {
             let what = format!("group {} (it must have no members)", self.group);
             if is_shared {
-                shares::begin_at(&mut coordinator, &aim, &what)?;
+                shares::alter_offsets(&mut coordinator, &targets, &what)?;
             } else {
-                let code = offsets::commit(&mut coordinator, &Identity::nobody(), &aim)?;
+                let code = offsets::commit(&mut coordinator, &Identity::nobody(), &targets)?;
                 check(code, None, &what)?;
             }
         }
-        self.print(&aim, &current, offset_name(is_shared))
+        self.print(&targets, &current, offset_name(is_shared))
     }
 
-    /// The named partitions, or else those in which the group has offsets.
+    /// Returns the named partitions, or else those in which the group has offsets.
     fn scope<'a>(
         &self,
         named: Option<(&'a str, Vec<i32>)>,
@@ -106,29 +106,29 @@ impl Reset {
         }
         if scope.is_empty() {
             let group = &self.group;
-            let words = format!("group {group} has no offsets; name a topic with --topic");
-            return Err(Failure::failed(words));
+            let message = format!("group {group} has no offsets; name a topic with --topic");
+            return Err(Failure::failed(message));
         }
         Ok(scope)
     }
 
-    /// The new offsets in these partitions of a topic; none: in all.
-    fn aim_in(&self, topic: &str, only: &[i32], current: &Offsets) -> Result<Offsets, Failure> {
+    /// Returns the target offsets for the partitions `only` of a topic, or for all if it is empty.
+    fn targets_in(&self, topic: &str, only: &[i32], current: &Offsets) -> Result<Offsets, Failure> {
         let server = &self.broker.bootstrap_server;
         let mut earliest = offsets::at(server, topic, EARLIEST)?;
         let latest = offsets::at(server, topic, LATEST)?;
-        let is_there = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
-        if let Some(absent) = only.iter().find(|number| !is_there(number)) {
+        let exists = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
+        if let Some(absent) = only.iter().find(|number| !exists(number)) {
             return Err(Failure::failed(format!(
-                "there is no partition {topic}:{absent}; `thalweg topic describe` shows those \
-                 there are"
+                "there is no partition {topic}:{absent}; `thalweg topic describe` shows the \
+                 existing partitions"
             )));
         }
         earliest.retain(|(_, number), _| only.is_empty() || only.contains(number));
-        self.aim(topic, &earliest, &latest, current)
+        self.targets(topic, &earliest, &latest, current)
     }
 
-    fn aim(
+    fn targets(
         &self,
         topic: &str,
         earliest: &Offsets,
@@ -142,9 +142,9 @@ impl Reset {
             Some(time) => offsets::at(&self.broker.bootstrap_server, topic, time)?,
             None => BTreeMap::new(),
         };
-        let aims = earliest.iter().filter_map(|(at, first)| {
+        let targets = earliest.iter().filter_map(|(at, first)| {
             let end = *latest.get(at)?;
-            let aim = if self.to_earliest {
+            let target = if self.to_earliest {
                 *first
             } else if self.to_latest {
                 end
@@ -157,13 +157,12 @@ impl Reset {
             } else {
                 *by_time.get(at)?
             };
-            Some((at.clone(), aim.clamp(*first, end.max(*first))))
+            Some((at.clone(), target.clamp(*first, end.max(*first))))
         });
-        Ok(aims.collect())
+        Ok(targets.collect())
     }
 
-    /// There is nothing to shift from where the group has committed nothing; Kafka's tool refuses
-    /// that, too.
+    /// Rejects `--shift-by` for partitions without a committed offset, as Kafka's tool does.
     fn check_committed(
         &self,
         topic: &str,
@@ -185,18 +184,18 @@ impl Reset {
         )))
     }
 
-    /// `name`: what an offset of such a group is called.
-    fn print(&self, aim: &Offsets, current: &Offsets, name: &str) -> Result<(), Failure> {
+    /// Prints the old and new offsets. `name` is the heading of the old offsets' column.
+    fn print(&self, targets: &Offsets, current: &Offsets, name: &str) -> Result<(), Failure> {
         if self.broker.output == Output::Json {
-            let rows = aim.iter().map(|((topic, partition), offset)| {
+            let rows = targets.iter().map(|((topic, partition), offset)| {
                 let was = current.get(&(topic.clone(), *partition));
                 json!({ "topic": topic, "partition": partition, "was": was, "offset": offset })
             });
             let rows: Vec<_> = rows.collect();
-            return say(json!({ "executed": self.execute, "offsets": rows }));
+            return print_line(json!({ "executed": self.execute, "offsets": rows }));
         }
         let mut table = Table::new(&["topic", "partition", name, "new"]);
-        for ((topic, partition), offset) in aim {
+        for ((topic, partition), offset) in targets {
             let was = current.get(&(topic.clone(), *partition));
             table.row(vec![
                 topic.clone(),
@@ -205,15 +204,15 @@ impl Reset {
                 offset.to_string(),
             ]);
         }
-        say(table)?;
+        print_line(table)?;
         match self.execute {
             true => Ok(()),
-            false => say("Nothing was changed; --execute does it."),
+            false => print_line("Nothing was changed; add --execute to apply the reset."),
         }
     }
 }
 
-/// The topic, and which of its partitions; none: all. A topic's own name has no colon.
+/// Parses `TOPIC[:PARTITION,...]`; an empty list means all. Topic names cannot contain a colon.
 fn parse_partitions(flag: &str) -> Result<(&str, Vec<i32>), Failure> {
     let Some((topic, numbers)) = flag.split_once(':') else {
         return Ok((flag, Vec::new()));
@@ -222,7 +221,7 @@ fn parse_partitions(flag: &str) -> Result<(&str, Vec<i32>), Failure> {
         let number = number.trim();
         number.parse().map_err(|_| {
             Failure::usage(format!(
-                "--topic '{flag}': '{number}' is no partition; write it like orders:0,1"
+                "--topic '{flag}': '{number}' is not a partition number; write it like orders:0,1"
             ))
         })
     });
@@ -241,15 +240,15 @@ mod tests {
         reset: Reset,
     }
 
-    /// Where group g, which has committed 5 in partition 0 only, would be in a topic of two
-    /// partitions that hold 2 to 9.
-    fn aim(flags: &[&str]) -> Result<Vec<i64>, Failure> {
-        let words = [&["reset-offsets", "g", "--topic", "t"], flags].concat();
-        let reset = Flags::parse_from(words).reset;
+    /// Returns the target offsets in two partitions that span offsets 2 to 9, for a group that has
+    /// committed 5 in partition 0 only.
+    fn targets(flags: &[&str]) -> Result<Vec<i64>, Failure> {
+        let args = [&["reset-offsets", "g", "--topic", "t"], flags].concat();
+        let reset = Flags::parse_from(args).reset;
         let all = |offset| Offsets::from([0, 1].map(|number| (("t".to_owned(), number), offset)));
         let current = Offsets::from([(("t".to_owned(), 0), 5)]);
-        let aim = reset.aim("t", &all(2), &all(9), &current)?;
-        Ok(aim.into_values().collect())
+        let targets = reset.targets("t", &all(2), &all(9), &current)?;
+        Ok(targets.into_values().collect())
     }
 
     #[test]
@@ -267,11 +266,11 @@ mod tests {
     }
 
     #[test]
-    fn without_a_committed_offset_nothing_is_shifted_and_the_current_place_is_the_end() {
-        let refused = aim(&["--shift-by", "-1"]).expect_err("partition 1 has none");
+    fn without_a_committed_offset_shift_by_fails_and_to_current_uses_the_end() {
+        let refused = targets(&["--shift-by", "-1"]).expect_err("partition 1 has none");
 
-        let words = "no current committed offset in t partition 1;";
-        assert!(refused.message.contains(words), "{refused:?}");
-        assert_eq!(aim(&["--to-current"]), Ok(vec![5, 9]));
+        let expected = "no current committed offset in t partition 1;";
+        assert!(refused.message.contains(expected), "{refused:?}");
+        assert_eq!(targets(&["--to-current"]), Ok(vec![5, 9]));
     }
 }

@@ -1,10 +1,9 @@
-//! What is shown of a share group: its members, and what its coordinator says of its offsets. And
-//! how it is sent elsewhere.
+//! Describes a share group's members and offsets, and alters its start offsets.
 
 use std::collections::BTreeMap;
 
 use super::offsets::{PartitionOf, topics_of};
-use super::{Described, Member, Standing, check, each, find};
+use super::{GroupDescription, Member, Position, check, find, flatten};
 use crate::cli::Failure;
 use crate::cli::client::{NEWEST, text};
 use crate::cli::coordinator::Coordinator;
@@ -15,11 +14,11 @@ use crate::wire::messages::share_group_describe_response as response;
 use crate::wire::messages::{AlterShareGroupOffsetsRequest, ShareGroupDescribeRequest, TopicName};
 use crate::wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe, Lag};
 
-/// None: there is no such share group.
+/// Describes a share group, or returns `None` if there is none of that name.
 pub(super) fn described(
     coordinator: &mut Coordinator,
     group: &str,
-) -> Result<Option<Described>, Failure> {
+) -> Result<Option<GroupDescription>, Failure> {
     let request = ShareGroupDescribeRequest::default().with_group_ids(vec![coordinator.group_id()]);
     let found = find(
         coordinator,
@@ -28,7 +27,7 @@ pub(super) fn described(
         |reply| &reply.groups,
         |it| (it.error_code, it.error_message.as_deref()),
     )?;
-    Ok(found.map(|found| Described {
+    Ok(found.map(|found| GroupDescription {
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         members: found.members.iter().map(member).collect(),
@@ -36,22 +35,22 @@ pub(super) fn described(
     }))
 }
 
-fn member(own: &response::Member) -> Member {
-    let topics = own.assignment.topic_partitions.iter();
+fn member(described: &response::Member) -> Member {
+    let topics = described.assignment.topic_partitions.iter();
     Member {
-        id: own.member_id.to_string(),
-        client: own.client_id.to_string(),
-        host: own.client_host.to_string(),
+        id: described.member_id.to_string(),
+        client: described.client_id.to_string(),
+        host: described.client_host.to_string(),
         instance: None,
-        partitions: each(topics.map(|it| (&it.topic_name, &it.partitions))),
+        partitions: flatten(topics.map(|it| (&it.topic_name, &it.partitions))),
     }
 }
 
-/// Where the group begins in each partition, and how far it is behind. Some records behind its
-/// first one may be done with, so only the coordinator knows that.
-pub(super) fn standings(
+/// Returns the share group's start offset and lag in each partition. The lag comes from the
+/// coordinator, because records after the start offset may already be acknowledged.
+pub(super) fn positions(
     coordinator: &mut Coordinator,
-) -> Result<BTreeMap<PartitionOf, Standing>, Failure> {
+) -> Result<BTreeMap<PartitionOf, Position>, Failure> {
     let group = GroupToDescribe {
         group_id: coordinator.group_id().0,
         ..Default::default()
@@ -60,7 +59,7 @@ pub(super) fn standings(
         groups: vec![group],
         ..Default::default()
     };
-    let reply = coordinator.ask(&request, NEWEST, |reply| {
+    let reply = coordinator.call(&request, NEWEST, |reply| {
         reply.groups.first().map_or(0, |group| group.error_code)
     })?;
     let mut found = BTreeMap::new();
@@ -74,14 +73,14 @@ pub(super) fn standings(
             for part in &topic.partitions {
                 let known = |number: i64| (number >= 0).then_some(number);
                 let Lag(lag) = part.lag;
-                let standing = Standing {
+                let position = Position {
                     offset: known(part.start_offset),
                     end: None,
                     lag: known(lag),
                 };
                 found.insert(
                     (topic.topic_name.to_string(), part.partition_index),
-                    standing,
+                    position,
                 );
             }
         }
@@ -89,15 +88,15 @@ pub(super) fn standings(
     Ok(found)
 }
 
-/// Lets the group begin there in each of these partitions.
-pub(super) fn begin_at(
+/// Sets the share group's start offsets with AlterShareGroupOffsets.
+pub(super) fn alter_offsets(
     coordinator: &mut Coordinator,
     offsets: &BTreeMap<PartitionOf, i64>,
     what: &str,
 ) -> Result<(), Failure> {
     let topics = topics_of(offsets.keys()).into_iter().map(|topic| {
-        let own = offsets.iter().filter(|((name, _), _)| name == topic);
-        let partitions = own.map(|((_, partition), offset)| {
+        let of_topic = offsets.iter().filter(|((name, _), _)| name == topic);
+        let partitions = of_topic.map(|((_, partition), offset)| {
             AlterShareGroupOffsetsRequestPartition::default()
                 .with_partition_index(*partition)
                 .with_start_offset(*offset)
@@ -109,7 +108,7 @@ pub(super) fn begin_at(
     let request = AlterShareGroupOffsetsRequest::default()
         .with_group_id(coordinator.group_id())
         .with_topics(topics.collect());
-    let reply = coordinator.ask(&request, NEWEST, |reply| reply.error_code)?;
+    let reply = coordinator.call(&request, NEWEST, |reply| reply.error_code)?;
     check(reply.error_code, reply.error_message.as_deref(), what)?;
     for topic in &reply.responses {
         for partition in &topic.partitions {
@@ -117,8 +116,8 @@ pub(super) fn begin_at(
                 "{what}, {}:{}",
                 *topic.topic_name, partition.partition_index
             );
-            let said = partition.error_message.as_deref();
-            check(partition.error_code, said, &at)?;
+            let message = partition.error_message.as_deref();
+            check(partition.error_code, message, &at)?;
         }
     }
     Ok(())

@@ -1,15 +1,15 @@
-//! What is shown of a streams group: of each member the partitions that its active tasks read.
+//! Describes a streams group: each member with the input partitions of its active tasks.
 
-use super::{Described, Member, find};
+use super::{GroupDescription, Member, find};
 use crate::cli::Failure;
 use crate::cli::coordinator::Coordinator;
 use crate::wire::streams::{DescribedMember, DescribedSubtopology, StreamsGroupDescribeRequest};
 
-/// None: there is no such streams group.
+/// Describes a streams group, or returns `None` if there is none of that name.
 pub(super) fn described(
     coordinator: &mut Coordinator,
     group: &str,
-) -> Result<Option<Described>, Failure> {
+) -> Result<Option<GroupDescription>, Failure> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![coordinator.group_id().0],
         ..StreamsGroupDescribeRequest::default()
@@ -26,8 +26,8 @@ pub(super) fn described(
     };
     let topology = found.topology.and_then(|topology| topology.subtopologies);
     let topology = topology.unwrap_or_default();
-    let members = found.members.iter().map(|own| member(own, &topology));
-    Ok(Some(Described {
+    let members = found.members.iter().map(|info| member(info, &topology));
+    Ok(Some(GroupDescription {
         state: found.group_state.to_string(),
         assignor: found.assignor_name.unwrap_or_default().to_string(),
         members: members.collect(),
@@ -35,8 +35,8 @@ pub(super) fn described(
     }))
 }
 
-fn member(own: &DescribedMember, topology: &[DescribedSubtopology]) -> Member {
-    let tasks = own.assignment.active_tasks.iter().flat_map(|tasks| {
+fn member(info: &DescribedMember, topology: &[DescribedSubtopology]) -> Member {
+    let tasks = info.assignment.active_tasks.iter().flat_map(|tasks| {
         let mut all = topology.iter();
         let read = all.find(|one| one.subtopology_id == tasks.subtopology_id);
         let topics = read.into_iter().flat_map(|one| {
@@ -52,10 +52,10 @@ fn member(own: &DescribedMember, topology: &[DescribedSubtopology]) -> Member {
         })
     });
     Member {
-        id: own.member_id.to_string(),
-        client: own.client_id.to_string(),
-        host: own.client_host.to_string(),
-        instance: own.instance_id.as_ref().map(ToString::to_string),
+        id: info.member_id.to_string(),
+        client: info.client_id.to_string(),
+        host: info.client_host.to_string(),
+        instance: info.instance_id.as_ref().map(ToString::to_string),
         partitions: tasks.collect(),
     }
 }

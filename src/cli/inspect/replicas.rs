@@ -1,24 +1,24 @@
-//! What `inspect` tells besides of a node of several: replica sets, what is committed for certain,
-//! and where records were given up for another leader's.
+//! The extra output of `inspect` for a cluster node: replica sets, known high watermarks, and log
+//! truncations.
 //!
-//! All of it is what this disk knows: the others may have decided more since the node stopped.
+//! It reflects only this disk; the cluster may have moved on since the node stopped.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::Names;
+use super::StreamNames;
 use crate::base::NodeId;
 use crate::cli::table::Table;
-use crate::cluster::{Metadata, PartitionPlace, ReplicaSet, SetId};
+use crate::cluster::{Metadata, PartitionLocation, ReplicaSet, SetId};
 use crate::journal::{EntryHead, Index, Replay, StreamFacts, StreamId};
 use crate::shard::Committed;
 
-/// Cuts that a start is told of: those behind the newest checkpoint of their stream.
+/// The truncations replayed during recovery: those after each stream's latest checkpoint.
 #[derive(Debug, Default)]
-pub struct Cuts(Vec<(StreamId, Index)>);
+pub struct Truncations(Vec<(StreamId, Index)>);
 
-impl Replay for Cuts {
+impl Replay for Truncations {
     fn restored(&mut self, _: StreamId, _: Index, _: Index, _: &[u8]) {}
     fn entry(&mut self, _: &EntryHead) {}
     fn trimmed(&mut self, _: StreamId, _: Index) {}
@@ -26,104 +26,107 @@ impl Replay for Cuts {
         self.0.push((stream, end));
     }
     fn dropped(&mut self, stream: StreamId) {
-        self.0.retain(|(own, _)| *own != stream);
+        self.0.retain(|(id, _)| *id != stream);
     }
     fn lost(&mut self, _: StreamId, _: Index) {}
 }
 
-impl Cuts {
-    pub fn lines(&self, names: &Names) -> impl Iterator<Item = String> {
+impl Truncations {
+    pub fn lines(&self, names: &StreamNames) -> impl Iterator<Item = String> {
         self.0.iter().map(|(stream, end)| {
             let (name, from) = (super::name_of(names, *stream), end.0);
-            format!("  CUT: {name} from offset {from} on, for what another leader had there")
+            format!("  CUT: {name} from offset {from} on, truncated to match a new leader's log")
         })
     }
 
-    pub fn to_json(&self, names: &Names) -> Vec<Value> {
-        let cuts = self.0.iter().map(
+    pub fn to_json(&self, names: &StreamNames) -> Vec<Value> {
+        let truncations = self.0.iter().map(
             |(stream, end)| json!({ "partition": super::name_of(names, *stream), "from": end.0 }),
         );
-        cuts.collect()
+        truncations.collect()
     }
 }
 
 /// The replica sets of a cluster, seen from one of its nodes.
 #[derive(Debug)]
 pub struct Replicas {
-    own: NodeId,
-    /// Those that have partitions.
+    local: NodeId,
+    /// The replica sets that have partitions, each with its partition count.
     sets: BTreeMap<SetId, (ReplicaSet, u32)>,
-    of: BTreeMap<StreamId, SetId>,
-    /// As the node knew it when it last stopped in good order.
-    noted: Committed,
+    set_by_stream: BTreeMap<StreamId, SetId>,
+    /// The high watermarks saved at the last clean shutdown.
+    saved: Committed,
 }
 
-/// Up to where records are on enough disks.
+/// A stream's high watermark, as far as this disk shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// All that is here.
+enum HighWatermark {
+    /// The whole local log is committed.
     Known(Index),
-    /// Perhaps more.
+    /// A lower bound: later records may be committed too.
     AtLeast(Index),
 }
 
 impl Replicas {
-    /// None: the node is alone.
-    pub fn of(metadata: &Metadata, own: NodeId, noted: Committed) -> Option<Self> {
-        metadata.member(own)?;
+    /// Builds the view of node `local`, or returns `None` for a standalone node.
+    pub fn of(metadata: &Metadata, local: NodeId, saved: Committed) -> Option<Self> {
+        metadata.member(local)?;
         let used = metadata.sets().filter_map(|set| {
             let load = metadata.set_load(set.id);
             (load > 0).then(|| (set.id, (ReplicaSet::clone(set), load)))
         });
-        let places = metadata.topics().flat_map(|topic| topic.partitions());
-        let of = places.filter_map(|place: PartitionPlace| Some((place.stream, place.set?)));
+        let partitions = metadata.topics().flat_map(|topic| topic.partitions());
+        let of = partitions
+            .filter_map(|partition: PartitionLocation| Some((partition.stream, partition.set?)));
         Some(Self {
-            own,
+            local,
             sets: used.collect(),
-            of: of.collect(),
-            noted,
+            set_by_stream: of.collect(),
+            saved,
         })
     }
 
     fn set_of(&self, stream: StreamId) -> Option<&ReplicaSet> {
-        self.sets.get(self.of.get(&stream)?).map(|(set, _)| set)
+        self.sets
+            .get(self.set_by_stream.get(&stream)?)
+            .map(|(set, _)| set)
     }
 
-    /// Which of the newest records are on enough disks, only the leader knows while it runs, unless
-    /// no other replica counts. What was committed once stays so, and what was deleted had been.
-    fn committed(&self, stream: &StreamFacts) -> End {
+    /// Returns a stream's high watermark. Only a running leader knows it exactly, unless this node
+    /// is the entire ISR. The saved high watermark and the log start offset are lower bounds.
+    fn committed(&self, stream: &StreamFacts) -> HighWatermark {
         let Some(set) = self.set_of(stream.stream) else {
-            return End::Known(stream.end);
+            return HighWatermark::Known(stream.end);
         };
-        let noted = self.noted.get(&stream.stream).copied().unwrap_or_default();
-        let is_alone = set.in_sync == [self.own] && set.has_minimum();
-        match is_alone || noted >= stream.end {
-            true => End::Known(stream.end),
-            false => End::AtLeast(noted.max(stream.first)),
+        let saved = self.saved.get(&stream.stream).copied().unwrap_or_default();
+        let is_alone = set.in_sync == [self.local] && set.has_min_isr();
+        match is_alone || saved >= stream.end {
+            true => HighWatermark::Known(stream.end),
+            false => HighWatermark::AtLeast(saved.max(stream.first)),
         }
     }
 
-    /// Two more columns for the table of streams.
+    /// Returns the replica set and high watermark cells for the table of streams.
     pub fn cells(&self, stream: &StreamFacts) -> [String; 2] {
         let set = self.set_of(stream.stream);
         let committed = self.committed(stream);
         [
             set.map_or("-".to_owned(), |set| set.id.0.to_string()),
             match committed {
-                End::Known(end) => end.0.to_string(),
-                End::AtLeast(end) => format!("at least {}", end.0),
+                HighWatermark::Known(end) => end.0.to_string(),
+                HighWatermark::AtLeast(end) => format!("at least {}", end.0),
             },
         ]
     }
 
     pub fn add_to(&self, stream: &StreamFacts, json: &mut Value) {
         json["replica_set"] = json!(self.set_of(stream.stream).map(|set| set.id.0));
-        let (end, least) = match self.committed(stream) {
-            End::Known(end) => (Some(end.0), end.0),
-            End::AtLeast(end) => (None, end.0),
+        let (end, min) = match self.committed(stream) {
+            HighWatermark::Known(end) => (Some(end.0), end.0),
+            HighWatermark::AtLeast(end) => (None, end.0),
         };
         json["committed_end"] = json!(end);
-        json["committed_at_least"] = json!(least);
+        json["committed_at_least"] = json!(min);
     }
 
     pub fn to_json(&self) -> Vec<Value> {
@@ -173,8 +176,10 @@ impl std::fmt::Display for Replicas {
         }
         write!(
             f,
-            "\nreplica sets, as this node last knew them; where 'at least' so much is committed, \
-             more was written since it last stopped in good order\n{table}"
+            "\n\
+             replica sets, as this node last knew them; 'at least' means that more was written \
+             since its last clean shutdown\n\
+             {table}"
         )
     }
 }
@@ -188,22 +193,25 @@ mod tests {
     use crate::log::test_world::{P, World, batch};
 
     #[test]
-    fn what_a_disk_gave_up_for_another_leader_is_told_by_partition_and_offset() {
+    fn a_truncation_is_reported_by_partition_and_offset() {
         let mut world = World::with(&[]);
         for value in 1..=4 {
-            world.append(&batch(&[value])).expect("there is room");
+            world.append(&batch(&[value])).expect("enough free space");
         }
         world.flush();
-        world.journal.cut(P, Index(3)).expect("there is room");
+        world
+            .journal
+            .truncate(P, Index(3))
+            .expect("enough free space");
         world.flush();
-        let names = Names::from([(P, "orders-0".to_owned())]);
-        let mut cuts = Cuts::default();
+        let names = StreamNames::from([(P, "orders-0".to_owned())]);
+        let mut truncations = Truncations::default();
 
-        world.replay(&mut cuts);
+        world.replay(&mut truncations);
 
         let expected = [json!({ "partition": "orders-0", "from": 3 })];
-        assert_eq!(cuts.to_json(&names), expected);
-        let lines: Vec<String> = cuts.lines(&names).collect();
+        assert_eq!(truncations.to_json(&names), expected);
+        let lines: Vec<String> = truncations.lines(&names).collect();
         assert!(
             lines[0].contains("CUT: orders-0 from offset 3 on"),
             "{lines:?}"
@@ -211,8 +219,8 @@ mod tests {
     }
 
     #[test]
-    fn all_is_committed_where_no_other_replica_counts_or_the_last_stop_knew_it() {
-        let committed = |in_sync: &[u16], min_in_sync: u16, noted: Option<i64>| {
+    fn the_log_is_committed_if_the_isr_is_this_node_or_the_saved_watermark_covers_it() {
+        let committed = |in_sync: &[u16], min_in_sync: u16, saved: Option<i64>| {
             let nodes = vec![NodeId(1), NodeId(2)];
             let kind = SetKind {
                 min_in_sync,
@@ -221,10 +229,10 @@ mod tests {
             let mut set = ReplicaSet::new(SetId(4), ShardId(0), nodes, kind, LeaderEpoch(1));
             set.in_sync = in_sync.iter().copied().map(NodeId).collect();
             let replicas = Replicas {
-                own: NodeId(1),
+                local: NodeId(1),
                 sets: BTreeMap::from([(SetId(4), (set, 1))]),
-                of: BTreeMap::from([(StreamId(16), SetId(4))]),
-                noted: noted
+                set_by_stream: BTreeMap::from([(StreamId(16), SetId(4))]),
+                saved: saved
                     .map(|end| (StreamId(16), Index(end)))
                     .into_iter()
                     .collect(),
@@ -238,10 +246,16 @@ mod tests {
             replicas.committed(&stream)
         };
 
-        assert_eq!(committed(&[1], 1, None), End::Known(Index(7)));
-        assert_eq!(committed(&[1], 2, None), End::AtLeast(Index(2)));
-        assert_eq!(committed(&[1, 2], 1, Some(1)), End::AtLeast(Index(2)));
-        assert_eq!(committed(&[1, 2], 1, Some(5)), End::AtLeast(Index(5)));
-        assert_eq!(committed(&[2], 1, Some(7)), End::Known(Index(7)));
+        assert_eq!(committed(&[1], 1, None), HighWatermark::Known(Index(7)));
+        assert_eq!(committed(&[1], 2, None), HighWatermark::AtLeast(Index(2)));
+        assert_eq!(
+            committed(&[1, 2], 1, Some(1)),
+            HighWatermark::AtLeast(Index(2))
+        );
+        assert_eq!(
+            committed(&[1, 2], 1, Some(5)),
+            HighWatermark::AtLeast(Index(5))
+        );
+        assert_eq!(committed(&[2], 1, Some(7)), HighWatermark::Known(Index(7)));
     }
 }

@@ -1,8 +1,8 @@
-//! `controller.quorum.bootstrap.servers`, Kafka's newer way to name the nodes of a cluster.
+//! `controller.quorum.bootstrap.servers`, Kafka's newer way to list the quorum.
 //!
-//! It has addresses and no numbers, and in Kafka it may leave nodes out: they are found in the
-//! metadata. Here a first start needs all of them. So this node looks for itself in the list, and
-//! its `node.id` gives the others theirs: they count on in the order of the list.
+//! The list has no node ids, and Kafka allows it to be partial. Thalweg needs all nodes at the
+//! first startup. So this node finds itself in the list, and derives the other ids from its
+//! `node.id`, counting in list order.
 
 use std::net::UdpSocket;
 
@@ -17,18 +17,18 @@ use super::topology::{ROLES, has_role};
 
 pub const KEY: &str = "controller.quorum.bootstrap.servers";
 
-/// The same list as `controller.quorum.voters` would have it. None: this node is alone, or leaves
-/// the metadata to others in Kafka (`process.roles`), which is not possible here.
+/// Converts the list to the format of `controller.quorum.voters`. Returns `None` if the node is
+/// standalone, or if `process.roles` lacks `controller`, which Thalweg does not support.
 ///
 /// # Errors
-/// It does not say which nodes there are, or which of them this one is; and what to write instead.
+/// The node ids or this node's entry cannot be determined. The message suggests a fix.
 pub fn voters(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String>, String> {
     numbered(broker, node).map_err(|why| {
         format!(
-            "{KEY}: {why}; name all nodes in it, in the order of their node.id and without a gap; \
-             or each with its number: \
-             controller.quorum.voters=1@HOST:PORT,2@HOST:PORT,3@HOST:PORT; for a node that is \
-             alone leave both out"
+            "{KEY}: {why}; name all nodes in it, in the order of their node.id and without a \
+             gap; or each with its number: \
+             controller.quorum.voters=1@HOST:PORT,2@HOST:PORT,3@HOST:PORT; for a standalone node, \
+             omit both"
         )
     })
 }
@@ -43,13 +43,16 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
     let ports: Vec<u16> = listeners.iter().map(|listener| listener.port).collect();
     // Behind a published port, only the advertised address shows which entry is this node.
     let advertised = controller_listener::addresses(broker, ADVERTISED);
-    let is_own = |server: &&str| {
-        let own = HostPort::read(server).map_err(|why| format!("{server}: {why}"))?;
-        let is_port = ports.is_empty() || ports.contains(&own.port);
-        Ok::<bool, String>(advertised.contains(&own) || is_port && is_here(&own.host))
+    let matches_local = |server: &&str| {
+        let local = HostPort::read(server).map_err(|why| format!("{server}: {why}"))?;
+        let is_port = ports.is_empty() || ports.contains(&local.port);
+        Ok::<bool, String>(advertised.contains(&local) || is_port && is_here(&local.host))
     };
-    let own: Vec<bool> = servers.iter().map(is_own).collect::<Result<_, _>>()?;
-    let Some(place) = place(&own, node) else {
+    let local: Vec<bool> = servers
+        .iter()
+        .map(matches_local)
+        .collect::<Result<_, _>>()?;
+    let Some(index) = position(&local, node) else {
         return Err(format!(
             "none of {list} is known to be this node{}",
             match ports.is_empty() {
@@ -63,10 +66,10 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
     if servers.len() == 1 {
         return Ok(None);
     }
-    let own = node.map_or(place + 1, |node| usize::from(node.0));
-    let first = own
-        .checked_sub(place)
-        .ok_or_else(|| format!("node.id is {own}, and {place} nodes are named before this one"))?;
+    let local_id = node.map_or(index + 1, |node| usize::from(node.0));
+    let first = local_id.checked_sub(index).ok_or_else(|| {
+        format!("node.id is {local_id}, and {index} nodes are named before this one")
+    })?;
     let numbered = (first..).zip(&servers);
     let numbered: Vec<String> = numbered
         .map(|(id, server)| format!("{id}@{server}"))
@@ -74,13 +77,13 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
     Ok(Some(numbered.join(",")))
 }
 
-/// What is said of a list that names only other nodes.
+/// Returns a warning if the list is ignored because this node lacks the controller role.
 pub fn note(broker: &BrokerConfig) -> Option<String> {
     let is_idle = broker.given(KEY).is_some() && !is_controller(broker);
     is_idle.then(|| {
         format!(
             "{KEY} has no effect: by process.roles this node leaves the metadata to others, and \
-             here each node has its part in them; it stays alone"
+             every Thalweg node is also a controller; it stays alone"
         )
     })
 }
@@ -89,22 +92,22 @@ fn is_controller(broker: &BrokerConfig) -> bool {
     has_role(broker.value_of(ROLES).unwrap_or_default(), "controller")
 }
 
-/// Which of the list this node is. Where several could be, as on one machine without listeners for
-/// controllers, the numbers count from 1.
-fn place(own: &[bool], node: Option<NodeId>) -> Option<usize> {
-    let mut all = (0..own.len()).filter(|place| own[*place]);
+/// Returns this node's index in the list. If several entries match, as on one machine without
+/// controller listeners, node ids are assumed to count from 1.
+fn position(is_local: &[bool], node: Option<NodeId>) -> Option<usize> {
+    let mut all = (0..is_local.len()).filter(|position| is_local[*position]);
     let first = all.next()?;
     if all.next().is_none() {
         return Some(first);
     }
     let counted = usize::from(node?.0).checked_sub(1)?;
-    (own.get(counted) == Some(&true)).then_some(counted)
+    (is_local.get(counted) == Some(&true)).then_some(counted)
 }
 
-/// True if this machine has an address of that name.
+/// Returns true if `host` resolves to an address of this machine.
 pub fn is_here(host: &str) -> bool {
     let addresses = resolve(host, 0).unwrap_or_default();
-    // Port 0: any that is free.
+    // Binding an ephemeral port succeeds only on a local address.
     let mut tried = addresses.iter().map(UdpSocket::bind);
     tried.any(|bound| bound.is_ok())
 }
@@ -114,7 +117,7 @@ mod tests {
     use super::*;
     use crate::cli::config_file::set;
 
-    /// With a listener for controllers on this port.
+    /// Resolves the voters for a node whose controller listener is on `port`.
     fn read(list: &str, node: u16, port: u16) -> Result<Option<String>, String> {
         let mut broker = BrokerConfig::default();
         let listeners = format!("PLAINTEXT://:9092,CONTROLLER://:{port}");
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_are_numbered_from_this_nodes_id_and_place() {
+    fn other_node_ids_derive_from_the_local_id_and_list_position() {
         let three = "localhost:19,localhost:29,localhost:39";
         let numbered = |first: u16| {
             let ports = [19, 29, 39];
@@ -159,13 +162,13 @@ mod tests {
         let mut broker = BrokerConfig::default();
         set(&mut broker, KEY, "localhost:19,localhost:29").expect("a list");
 
-        let told = |node| voters(&broker, Some(NodeId(node)));
+        let voters_for = |node| voters(&broker, Some(NodeId(node)));
 
         assert_eq!(
-            told(2),
+            voters_for(2),
             Ok(Some("1@localhost:19,2@localhost:29".to_owned()))
         );
-        assert!(told(3).is_err());
+        assert!(voters_for(3).is_err());
         set(&mut broker, "process.roles", "broker").expect("a role");
         assert_eq!(voters(&broker, Some(NodeId(3))), Ok(None));
     }

@@ -6,14 +6,14 @@ use crate::admin::listener_key::{is_for_controllers, split_listener};
 use crate::admin::listeners::{LISTENERS, MAP, is_plaintext, read_address};
 use crate::cli::listen::HostPort;
 
-/// The addresses of the controller listeners in `listeners` or `advertised.listeners`.
+/// Returns the addresses of the controller listeners in `listeners` or `advertised.listeners`.
 pub fn addresses(broker: &BrokerConfig, key: &str) -> Vec<HostPort> {
-    let own = named(broker, key).filter(|(name, _)| is_for_controllers(name, broker));
-    let addresses = own.filter_map(|(_, address)| read_address(address).ok());
+    let controllers = named(broker, key).filter(|(name, _)| is_for_controllers(name, broker));
+    let addresses = controllers.filter_map(|(_, address)| read_address(address).ok());
     addresses.filter(|address| address.port != 0).collect()
 }
 
-/// The controller listener to bind. Of several, the one with the port that the voters name.
+/// Returns the controller listener to bind, preferring the one on `voter_port`.
 pub fn choose(broker: &BrokerConfig, voter_port: u16) -> Option<HostPort> {
     let all = addresses(broker, LISTENERS);
     let same_port = all.iter().find(|address| address.port == voter_port);
@@ -33,7 +33,7 @@ pub fn is_all_plaintext(broker: &BrokerConfig) -> bool {
     !addresses(broker, LISTENERS).is_empty() && named(broker, LISTENERS).all(is_plain)
 }
 
-/// Name and address of each listener that has a name.
+/// Returns the name and address of each named listener in `key`.
 fn named<'a>(broker: &'a BrokerConfig, key: &str) -> impl Iterator<Item = (&'a str, &'a str)> {
     let all = broker.given(key).unwrap_or_default().split(',');
     let all = all.map(|one| split_listener(one.trim()));

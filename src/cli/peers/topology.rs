@@ -19,26 +19,26 @@ const COMBINED_MODE: &str = "for a cluster, give each node process.roles=broker,
     controller listener, and controller.quorum.voters=1@HOST:PORT,2@HOST:PORT,3@HOST:PORT with all \
     of them";
 
-/// What a configuration says about other nodes.
+/// The parts of a configuration that indicate whether other nodes exist.
 #[derive(Clone, Copy)]
 pub struct Topology<'a> {
     pub broker: &'a BrokerConfig,
     /// The keys of Bitnami's `KAFKA_CFG_*` variables, which are not applied.
     pub bitnami: &'a BTreeMap<String, String>,
-    /// `zookeeper.connect` is set; `broker` does not store it.
+    /// Whether `zookeeper.connect` is set; `broker` does not store it.
     pub has_zookeeper: bool,
 }
 
-/// Why a node must not start as a single node.
+/// The reason why a node must not start standalone.
 #[derive(Debug, PartialEq, Eq)]
-pub struct NotAlone {
-    /// The key that says so.
+pub struct ImpliedCluster {
+    /// The config key that implies a cluster.
     pub key: &'static str,
     pub reason: String,
 }
 
-impl NotAlone {
-    /// The reason, and what to configure instead.
+impl ImpliedCluster {
+    /// Returns the error message: the reason, and what to configure instead.
     pub fn refusal(&self) -> String {
         let remove = match self.key {
             ROLES => "process.roles and the list of controllers",
@@ -50,8 +50,8 @@ impl NotAlone {
 }
 
 impl Topology<'_> {
-    /// For a node that has no peers. None: the configuration describes a single node.
-    pub fn why_not_alone(&self) -> Option<NotAlone> {
+    /// Checks a node without peers. Returns `None` if its configuration describes a single node.
+    pub fn implied_cluster(&self) -> Option<ImpliedCluster> {
         let lists = [VOTERS, bootstrap::KEY].into_iter();
         let mut lists = lists.filter_map(|key| Some((key, self.value(key)?)));
         let Some((key, list)) = lists.next() else {
@@ -63,7 +63,7 @@ impl Topology<'_> {
                 "{ROLES}={roles} leaves the metadata to separate controllers ({list}), which do \
                  not exist in Thalweg"
             );
-            return Some(NotAlone { key: ROLES, reason });
+            return Some(ImpliedCluster { key: ROLES, reason });
         }
         if list.contains(',') {
             let reason = format!(
@@ -71,17 +71,18 @@ impl Topology<'_> {
                  KAFKA_* as for Apache Kafka's image"
             );
             let is_unread = self.broker.given(key).is_none();
-            return is_unread.then_some(NotAlone { key, reason });
+            return is_unread.then_some(ImpliedCluster { key, reason });
         }
         let voter: u16 = list.split_once('@')?.0.parse().ok()?;
         let node = self.node().filter(|node| node.0 != voter)?;
         let reason = format!("the only voter is {list}, and this is node {}", node.0);
-        Some(NotAlone { key, reason })
+        Some(ImpliedCluster { key, reason })
     }
 
-    /// Only ZooKeeper would know the other brokers, so the rest of the configuration has to show
-    /// that there are none. A single Kafka broker must lower the offsets topic's factor from 3.
-    fn zookeeper_cluster(&self) -> Option<NotAlone> {
+    /// Detects a ZooKeeper-based cluster. Only ZooKeeper lists the other brokers, so this relies on
+    /// other configs; for example, a single Kafka broker must lower the offsets topic's replication
+    /// factor from 3.
+    fn zookeeper_cluster(&self) -> Option<ImpliedCluster> {
         if !self.has_zookeeper && !self.bitnami.contains_key(ZOOKEEPER) {
             return None;
         }
@@ -104,7 +105,7 @@ impl Topology<'_> {
              ZooKeeper, which Thalweg does not use"
         );
         let key = ZOOKEEPER;
-        Some(NotAlone { key, reason })
+        Some(ImpliedCluster { key, reason })
     }
 
     fn node(&self) -> Option<NodeId> {
@@ -123,7 +124,7 @@ impl Topology<'_> {
     }
 }
 
-/// Explains why the configuration of a separate controller is refused. None: it is not one.
+/// Returns an error message if the configuration is that of a controller-only node.
 pub fn separate_controller(broker: &BrokerConfig) -> Option<String> {
     let is_separate = !has_role(broker.given(ROLES)?, "broker");
     is_separate.then(|| {

@@ -1,27 +1,27 @@
-//! Lines of the input, read ahead by a thread of their own while requests are under way.
+//! Reads input lines ahead on a separate thread while requests are in flight.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::lines::{Changed, Lines};
+use super::lines::{Conversions, Lines};
 use crate::cli::Failure;
 
-/// Lines may wait in 4 MiB of memory; a longer one waits alone.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+/// Memory limit of the line buffer. A longer line is buffered on its own.
+const BUFFER_BYTES_MAX: usize = 4 << 20;
 
-/// A line, taken apart.
+/// An input line, split into key and value.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Its place in the input, from 1 on.
+    /// The line number, counting from 1.
     pub number: u64,
     pub key: Option<Vec<u8>>,
     pub value: Vec<u8>,
 }
 
 impl Line {
-    /// The key ends at the first `separator`; without one all is value.
+    /// Splits `line` at the first `separator`. Without one, the whole line is the value.
     pub fn split(number: u64, line: &[u8], separator: Option<&[u8]>) -> Self {
         let separator = separator.filter(|separator| !separator.is_empty());
         let at = separator.and_then(|separator| {
@@ -40,7 +40,7 @@ impl Line {
         }
     }
 
-    /// Bytes of its key and its value.
+    /// Returns the combined size of key and value.
     pub fn bytes(&self) -> usize {
         self.value.len() + self.key.as_ref().map_or(0, Vec::len)
     }
@@ -50,37 +50,37 @@ impl Line {
     }
 }
 
-/// What the input had that its user may not know of.
+/// Properties of the input that the user is warned about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Remarks {
-    pub changed: Changed,
-    /// Lines without the separator that was asked for.
+pub struct InputWarnings {
+    pub conversions: Conversions,
+    /// The number of lines without the key separator.
     pub keyless: u64,
-    /// The first of them.
+    /// The line number of the first line without the key separator.
     pub first_keyless: u64,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct LineBuffer {
     lines: VecDeque<Line>,
-    /// Their memory.
+    /// The memory used by `lines`.
     bytes: usize,
-    /// Of all lines so far.
-    remarks: Remarks,
-    /// How the input has ended, once it has.
+    /// The warnings for all lines read so far.
+    warnings: InputWarnings,
+    /// The result of reading, once the input has ended.
     end: Option<std::io::Result<()>>,
 }
 
-/// What the reading thread and the sending one share.
+/// The bounded line buffer shared by the reading and the sending thread.
 #[derive(Default)]
 pub struct Input {
-    waiting: Mutex<Waiting>,
-    /// A line has come where none was, or room where none was.
+    buffer: Mutex<LineBuffer>,
+    /// Signalled when the buffer becomes non-empty or gains free space.
     changed: Condvar,
 }
 
 impl Input {
-    /// Begins to read; `raw` as for `Lines`.
+    /// Starts the reading thread. `raw` disables text conversions (see `Lines`).
     pub fn read(
         separator: Option<Vec<u8>>,
         raw: bool,
@@ -97,43 +97,43 @@ impl Input {
         shared
     }
 
-    /// Waits for a line or the end, but no longer than `limit`. True: neither has come.
-    pub fn is_silent_for(&self, limit: Duration) -> bool {
-        let is_empty = |waiting: &mut Waiting| waiting.lines.is_empty() && waiting.end.is_none();
+    /// Waits up to `limit` for a line or the end of input. Returns true on timeout.
+    pub fn is_idle_for(&self, limit: Duration) -> bool {
+        let is_empty = |buffer: &mut LineBuffer| buffer.lines.is_empty() && buffer.end.is_none();
         let waited = self
             .changed
             .wait_timeout_while(self.lock(), limit, is_empty);
         waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 
-    /// Waits for a line, and takes what has come with it: as many as have at most `bytes_max`
-    /// together, by `bytes_of`, but at least one. None at the end.
+    /// Waits for input, then takes buffered lines up to `bytes_max` as measured by `bytes_of`, but
+    /// at least one. Returns `None` at the end of input.
     pub fn take(
         &self,
         bytes_max: usize,
         bytes_of: impl Fn(&Line) -> usize,
     ) -> Result<Option<Vec<Line>>, Failure> {
-        let is_empty = |waiting: &mut Waiting| waiting.lines.is_empty() && waiting.end.is_none();
-        let waiting = self.changed.wait_while(self.lock(), is_empty);
-        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
-        if let (true, Some(end)) = (waiting.lines.is_empty(), &waiting.end) {
+        let is_empty = |buffer: &mut LineBuffer| buffer.lines.is_empty() && buffer.end.is_none();
+        let buffer = self.changed.wait_while(self.lock(), is_empty);
+        let mut buffer = buffer.unwrap_or_else(PoisonError::into_inner);
+        if let (true, Some(end)) = (buffer.lines.is_empty(), &buffer.end) {
             let unread = |error: &std::io::Error| {
                 let next = match error.kind() {
                     ErrorKind::InvalidData => "",
                     _ => "; give it a file or a pipe that can be read",
                 };
-                Failure::failed(format!("can not read standard input: {error}{next}"))
+                Failure::failed(format!("cannot read standard input: {error}{next}"))
             };
             return end.as_ref().map(|()| None).map_err(unread);
         }
-        let taken = take_front(&mut waiting.lines, bytes_max, bytes_of);
-        waiting.bytes -= taken.iter().map(Line::memory).sum::<usize>();
+        let taken = take_front(&mut buffer.lines, bytes_max, bytes_of);
+        buffer.bytes -= taken.iter().map(Line::memory).sum::<usize>();
         self.changed.notify_one();
         Ok(Some(taken))
     }
 
-    pub fn remarks(&self) -> Remarks {
-        self.lock().remarks
+    pub fn warnings(&self) -> InputWarnings {
+        self.lock().warnings
     }
 
     fn read_to_end(
@@ -145,37 +145,37 @@ impl Input {
         while lines.next_into(&mut text)? {
             let line = Line::split(lines.count, &text, separator);
             let is_keyless = separator.is_some() && line.key.is_none();
-            self.push(line, lines.changed, is_keyless);
+            self.push(line, lines.conversions, is_keyless);
         }
         Ok(())
     }
 
-    /// Waits for room.
-    fn push(&self, line: Line, changed: Changed, is_keyless: bool) {
+    /// Appends a line, blocking while the buffer is full.
+    fn push(&self, line: Line, conversions: Conversions, is_keyless: bool) {
         let bytes = line.memory();
-        let is_full = |waiting: &mut Waiting| {
-            !waiting.lines.is_empty() && waiting.bytes + bytes > WAITING_BYTES_MAX
+        let is_full = |buffer: &mut LineBuffer| {
+            !buffer.lines.is_empty() && buffer.bytes + bytes > BUFFER_BYTES_MAX
         };
-        let waiting = self.changed.wait_while(self.lock(), is_full);
-        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
-        let remarks = &mut waiting.remarks;
-        remarks.changed = changed;
+        let buffer = self.changed.wait_while(self.lock(), is_full);
+        let mut buffer = buffer.unwrap_or_else(PoisonError::into_inner);
+        let warnings = &mut buffer.warnings;
+        warnings.conversions = conversions;
         if is_keyless {
-            remarks.keyless += 1;
-            remarks.first_keyless = match remarks.first_keyless {
+            warnings.keyless += 1;
+            warnings.first_keyless = match warnings.first_keyless {
                 0 => line.number,
                 first => first,
             };
         }
-        waiting.bytes += bytes;
-        waiting.lines.push_back(line);
-        if waiting.lines.len() == 1 {
+        buffer.bytes += bytes;
+        buffer.lines.push_back(line);
+        if buffer.lines.len() == 1 {
             self.changed.notify_one();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, LineBuffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -222,15 +222,15 @@ mod tests {
     }
 
     #[test]
-    fn more_lines_than_may_wait_all_arrive_in_their_order() {
-        let long = vec![b'x'; WAITING_BYTES_MAX / 3];
+    fn input_larger_than_the_buffer_arrives_complete_and_in_order() {
+        let long = vec![b'x'; BUFFER_BYTES_MAX / 3];
         let text = [&long[..], b"", &long, &long, &long, b"last"].join(&b'\n');
 
         let input = Input::read(None, false, std::io::Cursor::new(text));
 
         let mut numbers = Vec::new();
         while let Some(lines) = input.take(1, Line::bytes).expect("readable") {
-            assert!(input.lock().bytes <= WAITING_BYTES_MAX);
+            assert!(input.lock().bytes <= BUFFER_BYTES_MAX);
             numbers.extend(lines.iter().map(|line| (line.number, line.bytes())));
         }
         let long = long.len();
@@ -250,12 +250,12 @@ mod tests {
         }
         let keys: Vec<_> = lines.iter().map(|line| line.key.as_deref()).collect();
         assert_eq!(keys, [Some(&b"1"[..]), None, None, Some(b"3")]);
-        let remarks = input.remarks();
-        assert_eq!((remarks.keyless, remarks.first_keyless), (2, 2));
+        let warnings = input.warnings();
+        assert_eq!((warnings.keyless, warnings.first_keyless), (2, 2));
     }
 
     #[test]
-    fn what_was_read_before_an_error_comes_before_it() {
+    fn lines_read_before_an_error_are_returned_first() {
         struct Broken;
         impl Read for Broken {
             fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {

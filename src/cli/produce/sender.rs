@@ -1,8 +1,7 @@
-//! A producer of one topic, with one batch per partition in flight.
+//! A producer for one topic, with one batch per partition in flight.
 //!
-//! With `--acks all` it is idempotent, as Kafka's own producers are (KIP-98): a partition's leader
-//! knows a batch that it has already by its producer id and its first sequence, so that a batch of
-//! unknown fate can be sent again.
+//! With `--acks all` it is idempotent, like Kafka's producers (KIP-98): the leader deduplicates by
+//! producer id and base sequence, so a batch with an unknown outcome can be resent.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,41 +21,40 @@ use crate::wire::messages::produce_response::PartitionProduceResponse;
 use crate::wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 use crate::wire::partitioner::partition_of;
 
-/// A batch is sent before it would grow beyond this; topics take four times as much by default.
+/// Maximum batch size, a quarter of the default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// What a record has at most besides key, value and headers: seven numbers, which are varints, and
-/// its attributes.
+/// Maximum overhead of a record besides key, value and headers: seven varints and the attributes.
 const RECORD_FRAME_BYTES: usize = 36;
-/// What a header has at most besides its key and its value: their lengths.
+/// Maximum overhead of a header: the lengths of its key and value.
 const HEADER_FRAME_BYTES: usize = 10;
-/// As long a leader may wait for the other replicas.
-const REPLICAS_WAIT: Duration = Duration::from_secs(30);
+/// The Produce timeout: how long the leader may wait for the other replicas.
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Our identity as a producer.
+/// The producer id and epoch, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Identity {
-    /// No leader was reached yet.
-    Unasked,
-    /// We have no id: a batch that is sent twice may be there twice.
-    Nobody,
+    /// No leader has been contacted yet.
+    Uninitialized,
+    /// No producer id: a resent batch may be duplicated.
+    NonIdempotent,
     Producer {
         id: i64,
         epoch: i16,
     },
 }
 
-/// What a partition has yet to take, in its order.
+/// The unacknowledged lines of one partition, in order.
 #[derive(Debug, Default)]
 struct Queue<'a> {
     lines: Vec<&'a Line>,
-    /// How many lines go as one batch. It shrinks only after a refusal for the size: if the fate of
-    /// a batch is unknown, it must be sent again with the same records, or it is another batch.
-    at_once: usize,
+    /// The number of lines per batch. Shrinks only after `MESSAGE_TOO_LARGE`: a batch with an
+    /// unknown outcome must be resent with the same records to be deduplicated.
+    batch_lines: usize,
 }
 
 impl<'a> Queue<'a> {
     fn batch(&self) -> &[&'a Line] {
-        &self.lines[..self.at_once.min(self.lines.len())]
+        &self.lines[..self.batch_lines.min(self.lines.len())]
     }
 }
 
@@ -66,15 +64,14 @@ pub struct Sender<'a> {
     options: &'a Produce,
     headers: Vec<(&'a str, Option<&'a [u8]>)>,
     identity: Identity,
-    /// Per partition that of the next record. It moves when a batch is acknowledged, so that one
-    /// that is sent again has its old sequence.
+    /// The next sequence number of each partition. Advances on acknowledgement, so that a resent
+    /// batch keeps its sequence.
     sequences: BTreeMap<i32, i32>,
-    /// Lines without keys go to the partitions in turn.
-    turn: usize,
-    /// Lines that are sent together have at most this much `bytes_of` in all. It shrinks where the
-    /// topic takes less.
+    /// The round-robin counter that picks the partition for lines without a key.
+    round_robin: usize,
+    /// The limit on the total `bytes_of` of lines sent together. Shrinks if a batch is too large.
     pub batch_bytes_max: usize,
-    /// Records that were acknowledged, or, with `--acks 0`, are on their way.
+    /// The number of records acknowledged or, with `--acks 0`, sent.
     pub sent: u64,
 }
 
@@ -85,28 +82,28 @@ impl<'a> Sender<'a> {
         Self {
             options,
             headers: headers.collect(),
-            identity: Identity::Unasked,
+            identity: Identity::Uninitialized,
             sequences: BTreeMap::new(),
-            turn: 0,
+            round_robin: 0,
             batch_bytes_max: BATCH_BYTES_MAX - BATCH_HEADER_BYTES,
             sent: 0,
         }
     }
 
-    /// The most that `line` takes in a batch, uncompressed.
+    /// Returns an upper bound on the uncompressed size of `line` in a batch.
     pub fn bytes_of(&self, line: &Line) -> usize {
         let headers = self.options.headers.iter();
         let headers = headers.map(|(key, value)| HEADER_FRAME_BYTES + key.len() + value.len());
         RECORD_FRAME_BYTES + line.bytes() + headers.sum::<usize>()
     }
 
-    /// Returns once all `lines` are acknowledged, or, with `--acks 0`, on their way.
+    /// Sends `lines`, and returns once all are acknowledged (or written, with `--acks 0`).
     pub fn send(&mut self, cluster: &mut Cluster, lines: &[Line]) -> Result<(), Failure> {
         cluster.freshen()?;
         let led = cluster.led();
-        let turn = led[self.turn % led.len()];
-        self.turn += 1;
-        let mut queues = self.queues(&cluster.partitions(), turn, lines);
+        let keyless = led[self.round_robin % led.len()];
+        self.round_robin += 1;
+        let mut queues = self.queues(&cluster.partitions(), keyless, lines);
         while !queues.is_empty() {
             let round = self.attempt(cluster, &mut queues)?;
             cluster.after(round)?;
@@ -114,18 +111,18 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Lines without a key go to the partition `turn`.
-    fn queues<'l>(&self, partitions: &[i32], turn: i32, lines: &'l [Line]) -> Queues<'l> {
+    /// Groups `lines` by partition. Lines without a key go to partition `keyless`.
+    fn queues<'l>(&self, partitions: &[i32], keyless: i32, lines: &'l [Line]) -> Queues<'l> {
         let mut queues = Queues::new();
         for line in lines {
             let partition = match (self.options.partition, &line.key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => partitions[partition_of(key, partitions.len())],
-                (None, None) => turn,
+                (None, None) => keyless,
             };
             let queue = queues.entry(partition).or_default();
             queue.lines.push(line);
-            queue.at_once += 1;
+            queue.batch_lines += 1;
         }
         queues
     }
@@ -156,67 +153,69 @@ impl<'a> Sender<'a> {
         queues: &mut Queues<'_>,
         round: &mut Round,
     ) -> Result<(), Failure> {
-        if self.identity == Identity::Unasked {
-            let asked = match self.options.acks {
-                ACKS_ALL => identify(client),
-                _ => Ok(Identity::Nobody),
+        if self.identity == Identity::Uninitialized {
+            let result = match self.options.acks {
+                ACKS_ALL => init_producer_id(client),
+                _ => Ok(Identity::NonIdempotent),
             };
-            let Some(identity) = round.note(asked)? else {
+            let Some(identity) = round.note(result)? else {
                 return Ok(());
             };
             self.identity = identity;
         }
         let request = self.request(topic_id, partitions, queues);
         if self.options.acks == ACKS_NONE {
-            client.tell(&request)?;
+            client.send_only(&request)?;
             for partition in partitions {
-                self.took(*partition, queues);
+                self.complete_batch(*partition, queues);
             }
             round.served = true;
             return Ok(());
         }
-        let reply = match self.may_repeat() {
+        let reply = match self.is_idempotent() {
             true => round.note(client.call(&request))?,
             false => Some(client.call(&request)?),
         };
         let topics = reply.iter().flat_map(|(_, reply)| &reply.responses);
         let mut ended = Ok(());
-        for answer in topics.flat_map(|topic| &topic.partition_responses) {
-            match self.settle(answer, queues) {
+        for response in topics.flat_map(|topic| &topic.partition_responses) {
+            match self.on_response(response, queues) {
                 Ok(None) => round.served = true,
                 Ok(refusal) => round.trouble = refusal,
-                // The others' records are there all the same, and counted.
+                // Keep going: other partitions' records were written and must be counted.
                 Err(failure) => ended = ended.and(Err(failure)),
             }
         }
         ended
     }
 
-    /// Whether a batch of unknown fate may be sent again.
-    fn may_repeat(&self) -> bool {
+    /// Returns true if a batch with an unknown outcome can safely be resent.
+    fn is_idempotent(&self) -> bool {
         matches!(self.identity, Identity::Producer { .. })
     }
 
-    /// Does what the answer for one partition asks for. Some: a refusal that may pass.
-    fn settle(
+    /// Handles one partition's Produce response. Returns `Some` for a retriable error.
+    fn on_response(
         &mut self,
-        answer: &PartitionProduceResponse,
+        response: &PartitionProduceResponse,
         queues: &mut Queues<'_>,
     ) -> Result<Option<Failure>, Failure> {
-        let partition = answer.index;
+        let partition = response.index;
         let Some(queue) = queues.get_mut(&partition) else {
             return Ok(None);
         };
-        let code = ErrorCode::from_i16(answer.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        let is_unsure = matches!(
+        let code =
+            ErrorCode::from_i16(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
+        let is_ambiguous = matches!(
             code,
             ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend
         );
         let mut what = format!("{} partition {partition}", self.options.topic);
         match (code, queue.batch()) {
-            // The latter says that the leader has it, but no longer knows at which offset.
+            // A duplicate sequence means that the leader has the batch but no longer knows its
+            // offset.
             (ErrorCode::None | ErrorCode::DuplicateSequenceNumber, _) => {
-                self.took(partition, queues);
+                self.complete_batch(partition, queues);
                 return Ok(None);
             }
             (ErrorCode::MessageTooLarge, [line]) => {
@@ -226,30 +225,34 @@ impl<'a> Sender<'a> {
             (ErrorCode::MessageTooLarge, batch) => {
                 let bytes: usize = batch.iter().map(|line| self.bytes_of(line)).sum();
                 self.batch_bytes_max = self.batch_bytes_max.min(bytes / 2);
-                queue.at_once = batch.len() / 2;
+                queue.batch_lines = batch.len() / 2;
                 return Ok(None);
             }
-            _ if is_unsure && !self.may_repeat() => {
-                what += ", which may have the records or not: look before you send them again";
+            _ if is_ambiguous && !self.is_idempotent() => {
+                what += ", which may or may not have the records: check before resending them";
             }
-            // Such as one without a key in a compacted topic.
+            // Name the line of an invalid record, such as one without a key in a compacted topic.
             (_, batch) => {
-                let wrong = answer.record_errors.first();
+                let wrong = response.record_errors.first();
                 let wrong = wrong.and_then(|error| batch.get(error.batch_index as usize));
                 if let Some(line) = wrong {
                     what = format!("line {} for {what}", line.number);
                 }
             }
         }
-        let refusal = check(answer.error_code, answer.error_message.as_deref(), &what);
-        match code.is_retriable() && (self.may_repeat() || !is_unsure) {
+        let refusal = check(
+            response.error_code,
+            response.error_message.as_deref(),
+            &what,
+        );
+        match code.is_retriable() && (self.is_idempotent() || !is_ambiguous) {
             true => Ok(refusal.err()),
             false => refusal.map(|()| None),
         }
     }
 
-    /// The next batch of `partition` is done with.
-    fn took(&mut self, partition: i32, queues: &mut Queues<'_>) {
+    /// Removes the first batch from the queue of `partition` and advances its sequence.
+    fn complete_batch(&mut self, partition: i32, queues: &mut Queues<'_>) {
         let Some(queue) = queues.get_mut(&partition) else {
             return;
         };
@@ -294,16 +297,16 @@ impl<'a> Sender<'a> {
             .with_partition_data(data.collect());
         ProduceRequest::default()
             .with_acks(self.options.acks)
-            .with_timeout_ms(REPLICAS_WAIT.as_millis() as i32)
+            .with_timeout_ms(PRODUCE_TIMEOUT.as_millis() as i32)
             .with_topic_data(vec![topic])
     }
 }
 
-/// Asks for a producer id. Old brokers have none to give, and others may refuse one to this user:
-/// then we go on without. One that has just started may have none for some seconds.
-fn identify(client: &mut Client) -> Result<Identity, Failure> {
+/// Requests a producer id. Falls back to non-idempotent mode if the broker is too old or denies it.
+/// Returns retriable errors, which a broker may send for some seconds after startup.
+fn init_producer_id(client: &mut Client) -> Result<Identity, Failure> {
     if client.version_for::<InitProducerIdRequest>().is_err() {
-        return Ok(Identity::Nobody);
+        return Ok(Identity::NonIdempotent);
     }
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
@@ -315,12 +318,12 @@ fn identify(client: &mut Client) -> Result<Identity, Failure> {
             id: reply.producer_id.0,
             epoch: reply.producer_epoch,
         }),
-        Err(failure) if failure.may_pass() => Err(failure),
-        Err(_) => Ok(Identity::Nobody),
+        Err(failure) if failure.is_retriable() => Err(failure),
+        Err(_) => Ok(Identity::NonIdempotent),
     }
 }
 
-/// Sequences go from 0 to `i32::MAX`, and then begin anew.
+/// Adds `count` to a sequence number, wrapping to 0 after `i32::MAX`.
 fn sequence_after(sequence: i32, count: usize) -> i32 {
     sequence.wrapping_add(count as i32) & i32::MAX
 }

@@ -24,11 +24,11 @@ fn identified(options: &Produce) -> Sender<'_> {
     sender
 }
 
-fn answer(code: ErrorCode) -> PartitionProduceResponse {
+fn response(code: ErrorCode) -> PartitionProduceResponse {
     PartitionProduceResponse::default().with_error_code(code.code())
 }
 
-/// The first sequence and the count of the batch that would be sent to partition 0.
+/// Returns the base sequence and record count of the next batch for partition 0.
 fn next_batch(sender: &Sender<'_>, queues: &Queues<'_>) -> (i32, i32) {
     let batch = sender.batch(0, queues[&0].batch());
     let header = BatchHeader::parse(&batch).expect("a batch");
@@ -36,7 +36,7 @@ fn next_batch(sender: &Sender<'_>, queues: &Queues<'_>) -> (i32, i32) {
 }
 
 #[test]
-fn a_batch_is_never_larger_than_its_lines_were_counted() {
+fn a_batch_never_exceeds_its_estimated_size() {
     let many = ["--header", "name=value", "--header", "empty="];
     for flags in [&[][..], &many] {
         let options = options(flags);
@@ -66,11 +66,11 @@ fn a_batch_that_is_too_large_is_sent_in_halves_and_the_next_ones_are_smaller() {
     let mut sent = Vec::new();
     for code in [ErrorCode::MessageTooLarge, ErrorCode::None, ErrorCode::None] {
         sent.push(next_batch(&sender, &queues));
-        let refused = sender.settle(&answer(code), &mut queues);
+        let refused = sender.on_response(&response(code), &mut queues);
         assert_eq!(refused, Ok(None));
     }
     sent.push(next_batch(&sender, &queues));
-    let refused = sender.settle(&answer(ErrorCode::MessageTooLarge), &mut queues);
+    let refused = sender.on_response(&response(ErrorCode::MessageTooLarge), &mut queues);
 
     assert_eq!(sent, [(0, 5), (0, 2), (2, 2), (4, 1)]);
     assert_eq!((sender.sent, sender.batch_bytes_max), (4, counted / 2));
@@ -88,9 +88,9 @@ fn a_record_that_is_refused_is_named_by_its_line() {
     let lines = lines(3);
     let mut queues = sender.queues(&[0], 0, &lines);
     let wrong = BatchIndexAndErrorMessage::default().with_batch_index(1);
-    let answer = answer(ErrorCode::InvalidRecord).with_record_errors(vec![wrong]);
+    let response = response(ErrorCode::InvalidRecord).with_record_errors(vec![wrong]);
 
-    let refused = sender.settle(&answer, &mut queues);
+    let refused = sender.on_response(&response, &mut queues);
 
     let message = refused.expect_err("it has no key").message;
     let head = "line 2 for t partition 0: INVALID_RECORD";
@@ -98,7 +98,7 @@ fn a_record_that_is_refused_is_named_by_its_line() {
 }
 
 #[test]
-fn a_batch_of_unknown_fate_is_sent_again_only_by_an_idempotent_producer() {
+fn only_an_idempotent_producer_resends_a_batch_with_an_unknown_outcome() {
     let options = options(&[]);
     let lines = lines(3);
     let unsure = [
@@ -109,23 +109,23 @@ fn a_batch_of_unknown_fate_is_sent_again_only_by_an_idempotent_producer() {
         let mut sender = identified(&options);
         let mut queues = sender.queues(&[0], 0, &lines);
 
-        let refused = sender.settle(&answer(code), &mut queues);
+        let refused = sender.on_response(&response(code), &mut queues);
         assert!(matches!(refused, Ok(Some(_))), "{refused:?}");
         assert_eq!(next_batch(&sender, &queues), (0, 3));
-        let known = sender.settle(&answer(ErrorCode::DuplicateSequenceNumber), &mut queues);
+        let known = sender.on_response(&response(ErrorCode::DuplicateSequenceNumber), &mut queues);
         assert_eq!((known, sender.sent), (Ok(None), 3));
 
-        sender.identity = Identity::Nobody;
+        sender.identity = Identity::NonIdempotent;
         let mut queues = sender.queues(&[0], 0, &lines);
-        let refused = sender.settle(&answer(code), &mut queues);
+        let refused = sender.on_response(&response(code), &mut queues);
         assert!(refused.is_err(), "{refused:?}");
-        let refused = sender.settle(&answer(ErrorCode::NotLeaderOrFollower), &mut queues);
+        let refused = sender.on_response(&response(ErrorCode::NotLeaderOrFollower), &mut queues);
         assert!(matches!(refused, Ok(Some(_))), "{refused:?}");
     }
 }
 
 #[test]
-fn sequences_begin_anew_after_the_largest() {
+fn sequences_wrap_to_zero_after_the_maximum() {
     assert_eq!(sequence_after(5, 3), 8);
     assert_eq!(sequence_after(i32::MAX, 1), 0);
     assert_eq!(sequence_after(i32::MAX - 1, 4), 2);

@@ -14,7 +14,7 @@ impl Status {
                 )?;
             }
         }
-        if self.nodes.len() > 1 && !self.is_headless && self.named.has_leaderless() {
+        if self.nodes.len() > 1 && !self.has_no_controller && self.named.has_leaderless() {
             writeln!(
                 f,
                 "A partition gets a leader when a node with all of its records returns. If none \
@@ -26,10 +26,9 @@ impl Status {
         if self.has_lost_majority() && empty * 2 >= self.voters.len() {
             writeln!(
                 f,
-                "Most nodes have lost their data, and are not taken in by themselves. Give them \
-                 their disks back; or stop node {}, and run 'thalweg cluster recover' on its data \
-                 directory.",
-                self.numbers.of(self.told_by)
+                "Most nodes have lost their data, and cannot rejoin automatically. Restore their \
+                 disks; or stop node {}, and run 'thalweg cluster recover' on its data directory.",
+                self.numbers.of(self.reported_by)
             )?;
         }
         Ok(())
@@ -42,11 +41,11 @@ mod tests {
     use super::*;
     use crate::wire::messages::metadata_response::MetadataResponsePartition;
 
-    /// As node 1 sees it, which hears no leader of the metadata. 3 is down unless it is empty.
-    fn told(empty: &[i32], shards_needed: Option<i16>) -> String {
+    /// Returns the status text of node 1, which has no controller. Other nodes are down or `empty`.
+    fn status_text(empty: &[i32], shards_needed: Option<i16>) -> String {
         let node = |id: i32| Node {
             id,
-            is_there: id == 1,
+            is_up: id == 1,
             is_empty: empty.contains(&id),
             shards_needed: shards_needed.filter(|_| id == 2),
             ..Node::default()
@@ -54,8 +53,8 @@ mod tests {
         let status = Status {
             nodes: (1..=3).map(|id| (id, node(id))).collect(),
             voters: vec![1, 2, 3],
-            is_headless: true,
-            told_by: 1,
+            has_no_controller: true,
+            reported_by: 1,
             ..Status::default()
         };
         status.to_string()
@@ -63,7 +62,7 @@ mod tests {
 
     #[test]
     fn a_recovery_is_advised_only_if_the_nodes_with_data_are_no_majority() {
-        let (one, two) = (told(&[2], None), told(&[2, 3], None));
+        let (one, two) = (status_text(&[2], None), status_text(&[2, 3], None));
 
         assert!(one.contains("back with an empty disk"), "{one}");
         assert!(!one.contains("recover"), "{one}");
@@ -89,13 +88,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_too_few_shards_is_told_how_to_get_more() {
-        let told = told(&[], Some(4));
+    fn a_node_with_too_few_shards_is_reported_with_the_remedy() {
+        let text = status_text(&[], Some(4));
 
         assert!(
-            told.contains("Node 2 has fewer than the 4 shards"),
-            "{told}"
+            text.contains("Node 2 has fewer than the 4 shards"),
+            "{text}"
         );
-        assert!(told.contains("--cores 4"), "{told}");
+        assert!(text.contains("--cores 4"), "{text}");
     }
 }

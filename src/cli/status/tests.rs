@@ -26,73 +26,76 @@ fn any_node_may_stop_while_all_is_in_sync_and_none_after_one_is_gone() {
 
     let lacking = [partition(1, &[1, 2, 3], &[1, 2])];
     let status = Status::of(&brokers(3), lacking.iter().map(|one| (2, one)));
-    assert_eq!((status.lacking, status.below), (1, 0));
+    assert_eq!((status.under_replicated, status.under_min_isr), (1, 0));
     assert!(status.may_stop().is_empty());
 
-    // Its leader was killed a moment ago, and no other node leads it yet.
+    // The leader was just killed, and no new leader has been elected yet.
     let leaderless = [partition(-1, &[1, 2, 3], &[1, 2, 3])];
     let status = Status::of(&brokers(0), leaderless.iter().map(|one| (2, one)));
     assert!(status.may_stop().is_empty());
 
-    // The third has no vote yet.
+    // Node 3 is not a voter yet.
     let mut status = Status::of(&brokers(0), whole.iter().map(|one| (2, one)));
     status.voters = vec![1, 2];
     assert_eq!(status.may_stop(), [3]);
 
-    let brave = Status::of(&brokers(0), lacking.iter().map(|one| (1, one)));
-    assert_eq!(brave.may_stop(), [1, 2, 3]);
+    let min_isr_one = Status::of(&brokers(0), lacking.iter().map(|one| (1, one)));
+    assert_eq!(min_isr_one.may_stop(), [1, 2, 3]);
 }
 
 #[test]
-fn who_leads_the_metadata_and_since_when_a_node_is_missing_is_told_where_it_is_known() {
+fn the_controller_and_the_time_a_node_went_missing_are_shown_if_known() {
     let mut status = Status::of(&brokers(3), [].into_iter());
     assert!(!status.to_string().contains("since"), "{status}");
-    let heard = |id: i32, at: i64| {
+    let voter = |id: i32, at: i64| {
         ReplicaState::default()
             .with_replica_id(id.into())
             .with_last_fetch_timestamp(at)
     };
-    let voters = vec![heard(1, 1_797_940_260_000), heard(3, 1_797_940_260_999)];
+    let voters = vec![voter(1, 1_797_940_260_000), voter(3, 1_797_940_260_999)];
     let quorum = Quorum::default()
         .with_leader_id(2.into())
         .with_current_voters(voters);
 
-    status.learn(&quorum);
+    status.apply_quorum(&quorum);
 
     let text = status.to_string();
     assert!(
         text.contains("missing since 2026-12-22T11:51:00Z"),
         "{text}"
     );
-    assert!(text.contains("Node 2 leads the metadata."), "{text}");
+    assert!(text.contains("Node 2 is the controller."), "{text}");
     assert_eq!(status.nodes[&1].missing_since, None);
-    status.learn(&Quorum::default().with_leader_id((-1).into()));
-    assert!(status.to_string().contains("No node leads"), "{status}");
+    status.apply_quorum(&Quorum::default().with_leader_id((-1).into()));
+    assert!(
+        status.to_string().contains("There is no controller"),
+        "{status}"
+    );
     assert!(status.may_stop().is_empty());
 }
 
 #[test]
-fn a_node_that_has_lost_the_majority_says_so_and_whom_it_reaches() {
+fn a_node_without_a_majority_reports_that_and_the_nodes_it_reaches() {
     let states = [1, 2, 3].map(|id: i32| ReplicaState::default().with_replica_id(id.into()));
     let quorum = Quorum::default()
         .with_leader_id((-1).into())
         .with_current_voters(states.to_vec());
-    let told = |missing: &[i32]| {
+    let status_text = |missing: &[i32]| {
         let mut brokers = brokers(0);
         for broker in &mut brokers {
             broker.is_fenced = missing.contains(&broker.broker_id.0);
         }
         let mut status = Status::of(&brokers, [].into_iter());
-        status.told_by = 1;
-        status.learn(&quorum);
+        status.reported_by = 1;
+        status.apply_quorum(&quorum);
         status.to_string()
     };
 
-    let alone = told(&[2, 3]);
-    let elects = told(&[3]);
+    let alone = status_text(&[2, 3]);
+    let elects = status_text(&[3]);
 
     assert!(
-        alone.contains("Node 1, which tells this, has lost the majority"),
+        alone.contains("Node 1, which reports this, has lost the majority"),
         "{alone}"
     );
     assert!(alone.contains("reaches no other node"), "{alone}");
@@ -101,7 +104,7 @@ fn a_node_that_has_lost_the_majority_says_so_and_whom_it_reaches() {
 }
 
 #[test]
-fn a_node_whose_disk_takes_nothing_is_there_and_says_so() {
+fn a_node_with_offline_storage_is_shown_as_up_with_a_disk_problem() {
     let mut brokers = brokers(0);
     let tags = &mut brokers[1].unknown_tagged_fields;
     tags.insert(DISK_IN_TROUBLE, bytes::Bytes::new());
@@ -116,7 +119,7 @@ fn a_node_whose_disk_takes_nothing_is_there_and_says_so() {
 }
 
 #[test]
-fn while_one_node_alone_votes_it_must_stay_and_is_named() {
+fn the_only_voter_is_named_and_must_not_stop() {
     let mut brokers = brokers(0);
     for broker in &mut brokers[1..] {
         let tags = &mut broker.unknown_tagged_fields;
@@ -143,7 +146,7 @@ fn a_node_with_the_only_replica_of_a_partition_must_stay() {
     let status = Status::of(&brokers(0), mixed.iter().map(|one| (2, one)));
 
     assert_eq!(status.may_stop(), [1, 3]);
-    assert_eq!((status.lacking, status.below), (1, 1));
+    assert_eq!((status.under_replicated, status.under_min_isr), (1, 1));
     assert!(
         status.to_string().contains("may stop now: 1, 3"),
         "{status}"
@@ -157,24 +160,24 @@ fn a_cluster_is_healthy_only_with_a_controller_all_nodes_and_all_replicas_in_syn
         Status::of(&brokers(missing), [(2, &only)].into_iter()).problems()
     };
     let lacking = "partitions that lack a replica in sync: 1";
-    let below = "partitions that can not be written with acks=all: 1";
+    let below = "partitions that cannot be written with acks=all: 1";
 
     assert!(problems(0, 1, &[1, 2, 3]).is_empty());
     assert_eq!(problems(0, 1, &[1, 2]), [lacking]);
     assert_eq!(problems(0, -1, &[1, 2, 3]), [below]);
     assert_eq!(problems(3, 1, &[1]), ["node 3 is missing", below, lacking]);
-    let mut headless = Status::of(&brokers(0), [].into_iter());
-    headless.learn(&Quorum::default().with_leader_id((-1).into()));
-    assert_eq!(headless.problems(), ["no node leads the metadata"]);
+    let mut no_controller = Status::of(&brokers(0), [].into_iter());
+    no_controller.apply_quorum(&Quorum::default().with_leader_id((-1).into()));
+    assert_eq!(no_controller.problems(), ["no node leads the metadata"]);
 }
 
 #[test]
-fn a_node_without_a_vote_is_a_problem_unless_the_number_of_nodes_leaves_it_none() {
+fn an_observer_is_a_problem_unless_the_node_count_is_even() {
     for (count, voters, expected) in [(3, 3, 0), (3, 2, 1), (3, 1, 2), (2, 1, 0), (4, 3, 0)] {
         let node = |id| Node {
             id,
-            is_there: true,
-            is_without_vote: id > voters,
+            is_up: true,
+            is_observer: id > voters,
             ..Node::default()
         };
         let status = Status {

@@ -1,9 +1,9 @@
-//! Transactions that are open in a partition and that no coordinator knows of: nothing ends them.
-//! The leaders of all partitions are asked for those that are open there.
+//! Finds hanging transactions: open in a partition but unknown to every coordinator, so that
+//! nothing completes them. Sends DescribeProducers to all partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Found;
+use super::TransactionInfo;
 use crate::cli::Failure;
 use crate::cli::client::{Client, address_of};
 use crate::wire::messages::describe_producers_request::TopicRequest;
@@ -11,44 +11,45 @@ use crate::wire::messages::{
     DescribeProducersRequest, DescribeProducersResponse, MetadataRequest, TopicName,
 };
 
-/// How a transaction's state is called that no coordinator knows.
+/// The state shown for a transaction that no coordinator knows.
 pub const HANGING: &str = "Hanging";
-/// Partitions that one request asks about.
-const ASKED_MAX: usize = 10_000;
+/// Maximum number of partitions per DescribeProducers request.
+const REQUEST_PARTITIONS_MAX: usize = 10_000;
 
 /// A transaction that is open in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Open {
+pub struct OpenTransaction {
     topic: TopicName,
     partition: i32,
     producer: (i64, i16),
-    /// The offset of its first record.
+    /// The offset of the transaction's first record.
     first: i64,
 }
 
-/// What is open now, all topics.
-pub fn open(servers: &str) -> Result<BTreeSet<Open>, Failure> {
+/// Returns the open transactions in all partitions.
+pub fn open(servers: &str) -> Result<BTreeSet<OpenTransaction>, Failure> {
     let all = MetadataRequest::default().with_topics(None);
     let (_, metadata) = Client::connect(servers)?.call(&all)?;
     let mut led: BTreeMap<i32, Vec<(TopicName, i32)>> = BTreeMap::new();
     for topic in metadata.topics {
         let Some(name) = topic.name else { continue };
         for partition in topic.partitions {
-            let own = led.entry(partition.leader_id.0).or_default();
-            own.push((name.clone(), partition.partition_index));
+            let partitions = led.entry(partition.leader_id.0).or_default();
+            partitions.push((name.clone(), partition.partition_index));
         }
     }
     let mut found = BTreeSet::new();
     for broker in metadata.brokers {
-        let Some(own) = led.get(&broker.node_id.0) else {
+        let Some(partitions) = led.get(&broker.node_id.0) else {
             continue;
         };
-        let mut client = Client::connect_told(&address_of(broker.host.as_str(), broker.port))?;
+        let mut client =
+            Client::connect_advertised(&address_of(broker.host.as_str(), broker.port))?;
         if client.version_for::<DescribeProducersRequest>().is_err() {
-            // Apache Kafka can be asked since 2.8.
+            // Apache Kafka supports DescribeProducers since 2.8.
             continue;
         }
-        for some in own.chunks(ASKED_MAX) {
+        for some in partitions.chunks(REQUEST_PARTITIONS_MAX) {
             let (_, reply) = client.call(&request(some))?;
             found.extend(read(reply));
         }
@@ -58,22 +59,22 @@ pub fn open(servers: &str) -> Result<BTreeSet<Open>, Failure> {
 
 fn request(partitions: &[(TopicName, i32)]) -> DescribeProducersRequest {
     let topics = partitions.chunk_by(|one, next| one.0 == next.0);
-    let topics = topics.map(|own| {
+    let topics = topics.map(|of_topic| {
         TopicRequest::default()
-            .with_name(own[0].0.clone())
-            .with_partition_indexes(own.iter().map(|(_, number)| *number).collect())
+            .with_name(of_topic[0].0.clone())
+            .with_partition_indexes(of_topic.iter().map(|(_, number)| *number).collect())
     });
     DescribeProducersRequest::default().with_topics(topics.collect())
 }
 
-/// Of partitions that have just moved or gone, nothing is known.
-fn read(reply: DescribeProducersResponse) -> Vec<Open> {
+/// Extracts the open transactions. Partitions that have just moved or been deleted yield none.
+fn read(reply: DescribeProducersResponse) -> Vec<OpenTransaction> {
     let mut found = Vec::new();
     for topic in reply.topics {
         for partition in topic.partitions {
             let open = partition.active_producers.iter();
             let open = open.filter(|producer| producer.current_txn_start_offset >= 0);
-            found.extend(open.map(|producer| Open {
+            found.extend(open.map(|producer| OpenTransaction {
                 topic: topic.name.clone(),
                 partition: partition.partition_index,
                 producer: (producer.producer_id.0, producer.producer_epoch as i16),
@@ -84,27 +85,30 @@ fn read(reply: DescribeProducersResponse) -> Vec<Open> {
     found
 }
 
-/// Those of `open` that none of the transactions in `known` is.
-pub fn unknown(open: BTreeSet<Open>, known: &[Found]) -> BTreeSet<Open> {
-    let is_known = |one: &Open| {
+/// Returns the transactions in `open` that match none of the coordinators' `known` ones.
+pub fn unknown(
+    open: BTreeSet<OpenTransaction>,
+    known: &[TransactionInfo],
+) -> BTreeSet<OpenTransaction> {
+    let is_known = |one: &OpenTransaction| {
         let at = (one.topic.to_string(), one.partition);
-        let mut own = known.iter().filter(|it| it.producer.0 == one.producer.0);
-        own.any(|it| it.is_under_way() && it.partitions.contains(&at))
+        let mut of_producer = known.iter().filter(|it| it.producer.0 == one.producer.0);
+        of_producer.any(|it| it.is_open() && it.partitions.contains(&at))
     };
     open.into_iter().filter(|one| !is_known(one)).collect()
 }
 
-impl From<Open> for Found {
-    fn from(open: Open) -> Self {
+impl From<OpenTransaction> for TransactionInfo {
+    fn from(open: OpenTransaction) -> Self {
         Self {
             id: None,
             state: HANGING.to_owned(),
             client: String::new(),
             producer: open.producer,
             timeout_ms: 0,
-            since: None,
+            start_time_ms: None,
             partitions: vec![(open.topic.to_string(), open.partition)],
-            first: Some(open.first),
+            start_offset: Some(open.first),
         }
     }
 }
@@ -115,17 +119,17 @@ mod tests {
     use crate::cli::client::text;
 
     #[test]
-    fn a_transaction_hangs_where_its_producer_has_none_under_way_with_that_partition() {
-        let open = |partition, producer| Open {
+    fn a_transaction_hangs_if_no_coordinator_has_it_open_for_that_partition() {
+        let open = |partition, producer| OpenTransaction {
             topic: TopicName(text("t")),
             partition,
             producer: (producer, 0),
             first: 5,
         };
-        let known = |producer, state: &str| Found {
+        let known = |producer, state: &str| TransactionInfo {
             id: Some("id".to_owned()),
             state: state.to_owned(),
-            ..Found::from(open(0, producer))
+            ..TransactionInfo::from(open(0, producer))
         };
         let all = BTreeSet::from([open(0, 1), open(1, 1), open(0, 2), open(0, 3)]);
 

@@ -14,21 +14,22 @@ use crate::base::crc::crc32c;
 use crate::base::limits::BATCH_BYTES_MAX;
 use crate::wire::batch::{BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, Record, records};
 
-/// Beyond this many findings of a partition, a new one widens the last of its kind.
+/// Maximum findings per partition. Beyond it, a new finding widens the last one of its kind.
 const FINDINGS_MAX: usize = 100;
 
-/// What a replica returns for an offset.
+/// The result of reading a replica at an offset.
 #[derive(Clone, Debug)]
 pub enum Read {
-    /// Batches from the one that contains the offset on. None at all: it has none before `end`.
+    /// Batches, starting with the one that contains the offset. Empty if there are none before
+    /// `end`.
     Records {
         bytes: Bytes,
         end: i64,
     },
-    /// Its log starts at this later offset.
+    /// The offset is below the replica's log start offset, given here.
     Trimmed(i64),
     Damaged,
-    /// Nothing more can be read from it: `Kind::Deleted` or `Kind::Unavailable`.
+    /// The replica cannot be read any further: `Kind::Deleted` or `Kind::Unavailable`.
     Stopped(Kind),
 }
 
@@ -102,13 +103,13 @@ impl Outcome {
 
 /// The replicas of one partition.
 pub trait Replicas {
-    /// Reads from a node's replica, which is waited for if its high watermark is below `end`.
+    /// Reads from a node's replica, waiting for it if its high watermark is below `end`.
     fn read(&mut self, node: i32, from: i64, end: i64) -> Read;
     /// Returns the highest high watermark that any replica has now. None if it is not known.
     fn current_end(&mut self) -> Option<i64>;
 }
 
-/// Compares offsets below `end`.
+/// Compares the replicas on `nodes` at all offsets below `end`.
 pub fn compare(
     nodes: &[i32],
     end: i64,
@@ -172,7 +173,7 @@ fn compare_compacted(
     for (node, batch) in copies {
         extra.entry(*node).or_default().on_batch(&batch.bytes);
         let Some(all) = batch.records() else {
-            // A producer may have sent it so, before the topic was compacted.
+            // The producer may have sent an undecodable batch before compaction was enabled.
             if copies.iter().any(|(_, other)| other.bytes != batch.bytes) {
                 outcome.note_node(Kind::Damaged, offsets.clone(), *node);
             }
@@ -204,7 +205,7 @@ fn compare_compacted(
     }
 }
 
-/// Reports the values that no later record explains on a replica that was read up to `end`.
+/// Reports a replica's extra values that no later record or abort marker supersedes.
 fn report_extra_values(
     mut cursor: Cursor,
     end: i64,
@@ -226,7 +227,7 @@ fn report_extra_values(
             values.on_record(&batch.header, &record, None);
         }
     }
-    // The explanation of an earlier value may be among records that could not be read.
+    // The record that supersedes an earlier value may be in a range that could not be read.
     let mut values = values.into_offsets().split_off(&cursor.unreadable_end);
     // This replica may have removed a value and its tombstone since the value was read.
     let mut cursor = Cursor::new(node);
@@ -264,7 +265,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// Takes the first batch off `bytes`. None: they hold no whole batch.
+    /// Splits the first batch off `bytes`, or returns `None` if there is no complete batch.
     fn take(bytes: &mut Bytes) -> Option<Self> {
         let header = BatchHeader::parse(bytes).ok()?;
         let size = header.size()?;
@@ -289,7 +290,7 @@ impl Batch {
         crc32c(&self.bytes[BATCH_HEAD_BYTES..]) == self.header.crc
     }
 
-    /// The fields of the header that compaction never changes.
+    /// Returns the header fields that compaction never changes.
     fn origin(&self) -> impl PartialEq + use<> {
         let it = &self.header;
         let producer = (it.producer_id, it.producer_epoch, it.base_sequence);
@@ -298,17 +299,17 @@ impl Batch {
     }
 }
 
-/// How far one replica has been read.
+/// The read position in one replica.
 struct Cursor {
     node: i32,
     /// The offset to read next. None before the first read, which even an empty partition gets.
     next: Option<i64>,
-    /// Read and not compared yet.
+    /// Batches that were read but not yet compared.
     batches: VecDeque<Batch>,
     log_start: i64,
-    /// Offsets that it could not return, and that have their finding already.
+    /// Unreadable offset ranges that already have a finding.
     reported: Vec<Range<i64>>,
-    /// Where the last range ends that it could not return.
+    /// The end of the last unreadable range.
     unreadable_end: i64,
 }
 
@@ -383,7 +384,8 @@ impl Cursor {
         offsets.end
     }
 
-    /// Why this replica has no batch at `offsets`, which another has. None: that is reported.
+    /// Classifies why this replica lacks the batch at `offsets`. Returns `None` if already
+    /// reported.
     fn why_absent(&mut self, offsets: &Range<i64>, is_compacted: bool) -> Option<Kind> {
         self.reported.retain(|range| range.end > offsets.start);
         if self.reported.iter().any(|range| range.start < offsets.end) {
@@ -401,8 +403,8 @@ impl Cursor {
     }
 }
 
-/// The first readable offset after `range.start`, which is damaged; at most `range.end`. Damage may
-/// span millions of offsets, so the step is doubled and then halved.
+/// Returns the first readable offset after the corrupt `range.start`, at most `range.end`. Uses
+/// exponential search, since corruption may span millions of offsets.
 fn end_of_damage(range: Range<i64>, mut is_damaged: impl FnMut(i64) -> bool) -> i64 {
     let (mut damaged, mut step) = (range.start, 1_i64);
     let mut readable = loop {

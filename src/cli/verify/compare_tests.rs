@@ -5,19 +5,19 @@ use bytes::Bytes;
 use super::compare::{Finding, Kind, Outcome, Read, Replicas, compare};
 use crate::wire::batch::{BatchBuilder, BatchHeader, Marker, NewRecord, Thinned, thin};
 
-/// One replica as a test describes it. It returns two batches for each read.
+/// A fake replica that returns two batches per read.
 #[derive(Clone, Default)]
 struct Replica {
     batches: Vec<Bytes>,
     log_start: i64,
     damaged: Range<i64>,
-    /// Reads from this offset on find it unreachable.
+    /// The offset from which reads fail as unreachable.
     stops_at: Option<i64>,
-    /// What compaction leaves of `batches` after the first read.
+    /// The batches that replace `batches` after the first read, to simulate compaction.
     compacted: Option<Vec<Bytes>>,
 }
 
-/// Ten records from `base` on, all with this value.
+/// Builds a batch of ten records with `value`, starting at offset `base`.
 fn batch(base: i64, value: &str) -> Bytes {
     let builder = BatchBuilder::new().base_offset(base);
     let add = |builder: BatchBuilder, time| builder.value(time, value.as_bytes());
@@ -31,7 +31,7 @@ fn without(batch: &Bytes, offset: i64) -> Bytes {
     }
 }
 
-/// Three equal replicas with offsets 0 to 99.
+/// Returns three equal replicas with offsets 0 to 99.
 fn replicas() -> [Replica; 3] {
     [(); 3].map(|()| Replica {
         batches: (0..10).map(|it| batch(it * 10, "value")).collect(),
@@ -93,8 +93,8 @@ fn equal_replicas_have_no_finding_whatever_follows_the_end() {
 #[test]
 fn a_difference_names_its_offsets_and_which_nodes_agree() {
     let mut replicas = replicas();
-    for place in [2, 3, 8] {
-        replicas[1].batches[place] = batch(place as i64 * 10, "other");
+    for index in [2, 3, 8] {
+        replicas[1].batches[index] = batch(index as i64 * 10, "other");
     }
 
     let expected = [20..40, 80..90].map(|it| finding(Kind::Different, it, &[&[1, 3], &[2]]));
@@ -178,7 +178,7 @@ fn damage_is_named_with_its_offsets_and_what_follows_it_is_compared() {
 }
 
 #[test]
-fn a_replica_that_stops_answering_is_no_difference_and_is_named_for_an_empty_partition_too() {
+fn an_unreachable_replica_is_reported_as_unavailable_even_if_the_partition_is_empty() {
     let mut replicas = replicas();
     replicas[1].stops_at = Some(40);
     let expected = [finding(unreachable(), 40..100, &[&[2]])];
@@ -189,7 +189,7 @@ fn a_replica_that_stops_answering_is_no_difference_and_is_named_for_an_empty_par
     assert_eq!(outcome(&replicas, 0, false).findings, expected);
 }
 
-/// One record with a key. Without a value it is a tombstone.
+/// Builds a batch with one keyed record; a tombstone if `value` is `None`.
 fn keyed(mut builder: BatchBuilder, offset: i64, key: &str, value: Option<&str>) -> Bytes {
     builder.push(NewRecord {
         timestamp: 0,
@@ -200,7 +200,7 @@ fn keyed(mut builder: BatchBuilder, offset: i64, key: &str, value: Option<&str>)
     builder.base_offset(offset).build()
 }
 
-/// Replicas with the batches at 10 and 90. Node 2 has `extra` besides.
+/// Returns replicas with batches at offsets 10 and 90, where node 2 also has `extra`.
 fn with_extra(extra: &[&Bytes]) -> [Replica; 3] {
     let mut replicas = replicas();
     for replica in &mut replicas {
@@ -212,14 +212,14 @@ fn with_extra(extra: &[&Bytes]) -> [Replica; 3] {
     replicas
 }
 
-/// The differences below offset 50, in a compacted topic.
+/// Returns the differences below offset 50 in a compacted topic.
 fn differences(replicas: &[Replica; 3]) -> Vec<Finding> {
     let findings = outcome(replicas, 50, true).findings.into_iter();
     findings.filter(|it| it.kind.is_difference()).collect()
 }
 
 #[test]
-fn a_value_that_other_replicas_lack_is_a_difference_unless_a_later_record_has_its_key() {
+fn an_extra_value_is_a_difference_unless_a_later_record_has_its_key() {
     let record = |offset, key, value| keyed(BatchBuilder::new(), offset, key, value);
     let value = record(5, "a", Some("old"));
 
@@ -240,7 +240,7 @@ fn a_value_that_other_replicas_lack_is_a_difference_unless_a_later_record_has_it
 }
 
 #[test]
-fn a_value_that_other_replicas_lack_is_a_difference_only_if_its_transaction_was_committed() {
+fn an_extra_value_is_a_difference_only_if_its_transaction_committed() {
     let builder = BatchBuilder::new().producer(7, 0, 0).transactional();
     let value = keyed(builder, 5, "a", Some("value"));
 

@@ -11,19 +11,19 @@ use sha2::{Digest, Sha256};
 
 use crate::wire::batch::{BatchHeader, Marker, Record};
 
-/// The most values of one replica that wait for their explanation at a time, about 150 MiB. Further
-/// ones are not checked.
+/// Maximum number of extra values tracked per replica, about 150 MiB. Further values are not
+/// checked.
 const VALUES_MAX: usize = 1_000_000;
 
-/// Keys may be long, so only their hashes are kept.
+/// The SHA-256 of a record key, stored instead of the possibly long key.
 type KeyHash = [u8; 32];
 
-/// The values of one replica that another replica lacks, and that nothing explains so far.
+/// Values that one replica has and another lacks, with no superseding record or abort seen yet.
 #[derive(Debug, Default)]
 pub struct ExtraValues {
     /// The offset of the value, and a node that lacks it.
     by_key: BTreeMap<KeyHash, (i64, i32)>,
-    /// Those of transactions whose marker has not been read, by producer id and offset.
+    /// Values in transactions whose marker has not been read yet, by producer id and offset.
     undecided: BTreeSet<(i64, i64, KeyHash)>,
 }
 
@@ -32,15 +32,15 @@ impl ExtraValues {
         self.by_key.is_empty()
     }
 
-    /// Takes the replica's next record, which `lacking` has compacted away.
+    /// Processes the replica's next record. `lacking` is a node that does not have it, if any.
     pub fn on_record(&mut self, header: &BatchHeader, record: &Record, lacking: Option<i32>) {
         let Some(key) = record.key.as_ref().filter(|_| !header.is_control()) else {
             return;
         };
         let key = Sha256::digest(key).into();
         self.by_key.remove(&key);
-        let has_room = self.by_key.len() + self.undecided.len() < VALUES_MAX;
-        if let Some(node) = lacking.filter(|_| record.value.is_some() && has_room) {
+        let has_capacity = self.by_key.len() + self.undecided.len() < VALUES_MAX;
+        if let Some(node) = lacking.filter(|_| record.value.is_some() && has_capacity) {
             self.by_key.insert(key, (record.offset, node));
             if header.is_transactional() {
                 self.undecided
@@ -49,7 +49,7 @@ impl ExtraValues {
         }
     }
 
-    /// Takes the replica's next batch, which may end a transaction.
+    /// Processes the replica's next batch. An abort marker clears that transaction's values.
     pub fn on_batch(&mut self, batch: &Bytes) {
         let Some(marker) = Marker::read(batch) else {
             return;

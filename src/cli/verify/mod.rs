@@ -4,8 +4,8 @@
 //! Knows: how to read from a follower, what retention and compaction may do to one replica.
 //! Must not know: how replicas are stored or replicated. It is an ordinary Kafka client.
 //!
-//! It compares what was committed when it started, so writes that go on change nothing. Begin at
-//! `run`; `compare` and `keys` decide, `nodes` reads, `report` prints.
+//! It compares only records committed before it started, so concurrent writes have no effect. Start
+//! reading at `run`; `compare` and `keys` decide, `nodes` reads, `report` prints.
 
 mod compare;
 #[cfg(test)]
@@ -26,7 +26,7 @@ use crate::wire::messages::{DescribeConfigsRequest, MetadataRequest, MetadataRes
 use super::arguments::{Broker, Output};
 use super::byte_count::parse_bytes;
 use super::client::{Client, check, shown, text};
-use super::{Failure, hint, say};
+use super::{Failure, hint, print_line};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
@@ -34,10 +34,10 @@ use report::Report;
 /// Flags of `cluster verify`.
 #[derive(Args, Clone, Debug)]
 pub struct Verify {
-    /// Only this topic; may be given several times [default: all, internal ones too].
+    /// Verify only this topic; may be repeated [default: all, including internal topics].
     #[arg(long = "topic", value_name = "NAME")]
     pub topics: Vec<String>,
-    /// The most bytes to read per second, from all nodes together.
+    /// Maximum bytes to read per second, across all nodes.
     #[arg(long, value_name = "BYTES", default_value = "50MiB", value_parser = parse_rate)]
     pub rate: u64,
     #[command(flatten)]
@@ -67,13 +67,13 @@ pub fn run(options: &Verify) -> Result<u8, Failure> {
     }
     run.report.bytes_read = run.nodes.bytes_read;
     match options.broker.output {
-        Output::Json => say(run.report.to_json())?,
-        Output::Text => say(&run.report)?,
+        Output::Json => print_line(run.report.to_json())?,
+        Output::Text => print_line(&run.report)?,
     }
     Ok(run.report.exit_code())
 }
 
-/// The metadata of these topics, or of all if none is named, sorted by name and partition.
+/// Returns the metadata of `topics`, or of all topics if empty, sorted by name and partition.
 fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
     let named =
         |name: &String| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
@@ -82,9 +82,9 @@ fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, 
         .with_allow_auto_topic_creation(false);
     let (_, mut metadata) = client.call(&request)?;
     for topic in &mut metadata.topics {
-        // Exit code 1 is kept for replicas that differ.
+        // Exit code 1 is reserved for replicas that differ.
         let checked = check(topic.error_code, None, &shown(name_of(topic)));
-        checked.map_err(|failure| match failure.may_pass() {
+        checked.map_err(|failure| match failure.is_retriable() {
             true => failure,
             false => Failure::usage(failure.message),
         })?;
@@ -181,7 +181,7 @@ impl Run<'_> {
         let (_, response) = self.client.call(&request)?;
         let mut policies = Vec::new();
         for result in &response.results {
-            // Reading a topic that was deleted meanwhile reports that.
+            // A topic that was deleted in the meantime is reported when it is read.
             if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
                 let checked = check(result.error_code, result.error_message.as_deref(), topic);
                 checked.map_err(|failure| Failure::try_again(failure.message))?;

@@ -40,7 +40,7 @@ pub type Partition<'a> = (&'a MetadataResponseTopic, i32);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct End {
     pub offset: i64,
-    /// False: the leader did not answer, so more may be committed.
+    /// Whether the leader responded. If not, more records may be committed.
     pub is_from_leader: bool,
 }
 
@@ -59,11 +59,12 @@ impl Ends {
 pub struct Nodes {
     addresses: BTreeMap<i32, String>,
     clients: BTreeMap<i32, Client>,
-    /// Why a node cannot be reached. It is not tried again, as each attempt may take seconds.
+    /// The error of each unreachable node. Such nodes are not retried, as each attempt may take
+    /// seconds.
     unreachable: BTreeMap<i32, String>,
-    /// Bytes per second.
+    /// The read rate limit in bytes per second.
     rate: u64,
-    /// When the bytes read so far are within the rate.
+    /// The earliest time at which the next fetch stays within the rate limit.
     next_fetch: Instant,
     catch_up_deadline: Instant,
     pub bytes_read: u64,
@@ -84,7 +85,7 @@ impl Nodes {
         }
     }
 
-    /// Asks every replica for its high watermark. A new leader may need a moment to know it.
+    /// Queries every replica's high watermark, retrying briefly for newly elected leaders.
     pub fn ends(&mut self, topics: &[MetadataResponseTopic]) -> Ends {
         let mut hosted: BTreeMap<i32, Vec<(&str, i32)>> = BTreeMap::new();
         let mut leaders = BTreeMap::new();
@@ -111,8 +112,8 @@ impl Nodes {
                     end.is_from_leader |= is_leader;
                 }
                 partitions.retain(|it| leads(*it) && !ends.of(it.0, it.1).is_from_leader);
-                let is_hopeless = self.unreachable.contains_key(&node);
-                if partitions.is_empty() || is_hopeless || Instant::now() >= deadline {
+                let is_unreachable = self.unreachable.contains_key(&node);
+                if partitions.is_empty() || is_unreachable || Instant::now() >= deadline {
                     break;
                 }
                 std::thread::sleep(RETRY_BACKOFF);
@@ -143,7 +144,7 @@ impl Nodes {
                     _ => "the replica is behind".to_owned(),
                 },
                 Some(ErrorCode::CorruptMessage) => return Read::Damaged,
-                // Within the timeout, the node may not have heard of a new topic yet.
+                // Before the timeout, the node's metadata may simply lack a new topic.
                 Some(ErrorCode::UnknownTopicId) if is_last_attempt => {
                     return Read::Stopped(Kind::Deleted);
                 }
@@ -199,7 +200,7 @@ impl Nodes {
         found.first().map(|(_, _, offset)| *offset)
     }
 
-    /// Topic, partition and offset of those partitions for which the node has an answer.
+    /// Returns topic, partition and offset for each partition that the node lists without error.
     fn list_offsets(
         &mut self,
         node: i32,
@@ -226,9 +227,9 @@ impl Nodes {
             .into_iter()
             .flat_map(|it| it.topics)
         {
-            let answered = topic.partitions.iter().filter(|it| it.error_code == 0);
+            let listed = topic.partitions.iter().filter(|it| it.error_code == 0);
             let name = topic.name.as_str();
-            found.extend(answered.map(|it| (name.to_owned(), it.partition_index, it.offset)));
+            found.extend(listed.map(|it| (name.to_owned(), it.partition_index, it.offset)));
         }
         found
     }
@@ -239,14 +240,14 @@ impl Nodes {
             return Err(why.clone());
         }
         let client = self.clients.remove(&node).filter(Client::is_open);
-        let answered = client.map_or_else(|| self.connect(node), Ok);
-        let answered = answered.and_then(|mut client| {
-            let answered = client.call_within(request, VERSION_MAX, RESPONSE_TIMEOUT);
-            let (_, response) = answered.map_err(|failure| cause(&failure.message))?;
+        let result = client.map_or_else(|| self.connect(node), Ok);
+        let result = result.and_then(|mut client| {
+            let result = client.call_within(request, VERSION_MAX, RESPONSE_TIMEOUT);
+            let (_, response) = result.map_err(|failure| cause(&failure.message))?;
             self.clients.insert(node, client);
             Ok(response)
         });
-        answered.inspect_err(|why| drop(self.unreachable.insert(node, why.clone())))
+        result.inspect_err(|why| drop(self.unreachable.insert(node, why.clone())))
     }
 
     fn connect(&self, node: i32) -> Result<Client, String> {
@@ -254,11 +255,11 @@ impl Nodes {
         let first = || NodeId::named_by(node).and_then(|it| self.addresses.get(&it.broker_id()));
         let address = self.addresses.get(&node).or_else(first);
         let address = address.ok_or("the node is missing from the cluster")?;
-        Client::connect_told(address).map_err(|failure| cause(&failure.message))
+        Client::connect_advertised(address).map_err(|failure| cause(&failure.message))
     }
 }
 
-/// A failure's message without the advice that follows its semicolon.
+/// Returns a failure's message without the advice that follows its semicolon.
 fn cause(message: &str) -> String {
     message.split(';').next().unwrap_or(message).to_owned()
 }

@@ -9,7 +9,7 @@ use crate::cli::node_numbers::NodeNumbers;
 use crate::cli::{FAILED, TRY_AGAIN};
 use crate::wire::messages::metadata_response::MetadataResponsePartition;
 
-/// The text lists this many ranges that were not compared. JSON has all of them.
+/// Maximum number of uncompared ranges in text output. JSON lists all.
 const NOT_COMPARED_LINES_MAX: usize = 20;
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub struct Report {
     unreplicated: usize,
     batches_compared: u64,
     pub bytes_read: u64,
-    /// Differences and damage.
+    /// Findings of differing or corrupt records.
     faults: Vec<Entry>,
     not_compared: Vec<Entry>,
 }
@@ -59,7 +59,8 @@ impl Report {
         }
     }
 
-    /// A difference outranks a replica that could not be read: a later run would find it again.
+    /// Returns the exit code. A difference outranks an unreadable replica, since a retry cannot fix
+    /// it.
     pub fn exit_code(&self) -> u8 {
         if !self.faults.is_empty() {
             FAILED
@@ -121,7 +122,7 @@ impl Entry {
         matches!(self.finding.kind, Kind::Unavailable(_))
     }
 
-    /// The kind's name for programs, and what it means.
+    /// Returns the finding's kind as a JSON name and a description.
     fn describe(&self) -> (&'static str, &str) {
         match &self.finding.kind {
             Kind::Different => ("different", "the records differ"),
@@ -160,8 +161,8 @@ impl fmt::Display for Entry {
         if !offsets.is_empty() {
             write!(f, ", offsets {} to {}", offsets.start, offsets.end - 1)?;
         }
-        for (place, group) in nodes.iter().enumerate() {
-            let before = if place == 0 { "," } else { " against" };
+        for (index, group) in nodes.iter().enumerate() {
+            let before = if index == 0 { "," } else { " against" };
             let noun = if group.len() == 1 { "node" } else { "nodes" };
             let numbers = self.numbers.join(group.iter().copied(), " ");
             write!(f, "{before} {noun} {numbers}")?;

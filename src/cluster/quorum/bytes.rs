@@ -1,6 +1,6 @@
-//! Numbers and byte strings, one after the other: how the quorum's records and messages are built.
+//! The binary encoding of integers and byte strings in quorum records and messages.
 
-/// Appends little-endian numbers and counted bytes.
+/// A writer of little-endian integers and length-prefixed byte strings.
 #[derive(Default)]
 pub struct Out(pub Vec<u8>);
 
@@ -27,7 +27,7 @@ impl Out {
     }
 }
 
-/// Takes them apart again. None: the bytes end too early.
+/// A reader for the encoding of `Out`. Its methods return `None` if the input is truncated.
 pub struct In<'a>(pub &'a [u8]);
 
 impl<'a> In<'a> {
@@ -60,7 +60,7 @@ impl<'a> In<'a> {
         Some(taken)
     }
 
-    /// Some if nothing is left.
+    /// Returns `Some` if the input is fully consumed.
     pub fn end(&self) -> Option<()> {
         self.0.is_empty().then_some(())
     }

@@ -1,11 +1,11 @@
-//! Messages and entries as bytes of our own: nothing that a peer sends reaches another decoder.
+//! A custom codec for Raft messages and entries, so that peer input reaches no third-party decoder.
 
 use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
 
 use super::Voters;
 use super::bytes::{In, Out};
 
-/// What one node says to another. A list of its own, so that no local message can be sent.
+/// The message types allowed between nodes. Raft's local message types are excluded.
 const KINDS: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -51,7 +51,7 @@ pub fn read_entries(bytes: &mut In<'_>) -> Option<Vec<Entry>> {
     (0..bytes.u32()?).map(|_| read_entry(bytes)).collect()
 }
 
-/// None: not a message for other nodes.
+/// Encodes a Raft message. Returns `None` for a local message type.
 pub fn encode(message: &Message) -> Option<Vec<u8>> {
     let kind = KINDS
         .iter()
@@ -69,16 +69,16 @@ pub fn encode(message: &Message) -> Option<Vec<u8>> {
     write_entries(&message.entries, &mut out);
     if message.get_msg_type() == MessageType::MsgSnapshot {
         let snapshot = message.get_snapshot();
-        let about = snapshot.get_metadata();
-        out.u64(about.index);
-        out.u64(about.term);
-        Voters::of(about.get_conf_state()).write(&mut out);
+        let header = snapshot.get_metadata();
+        out.u64(header.index);
+        out.u64(header.term);
+        Voters::of(header.get_conf_state()).write(&mut out);
         out.bytes(&snapshot.data);
     }
     Some(out.0)
 }
 
-/// The message, without its sender and receiver. None: malformed.
+/// Decodes a Raft message, leaving sender and receiver unset. Returns `None` if it is malformed.
 pub fn decode(bytes: &[u8]) -> Option<Message> {
     let mut bytes = In(bytes);
     let mut message = Message::default();
@@ -95,10 +95,10 @@ pub fn decode(bytes: &[u8]) -> Option<Message> {
     message.set_entries(read_entries(&mut bytes)?.into());
     if kind == MessageType::MsgSnapshot {
         let mut snapshot = Snapshot::default();
-        let about = snapshot.mut_metadata();
-        about.index = bytes.u64()?;
-        about.term = bytes.u64()?;
-        about.set_conf_state(Voters::read(&mut bytes)?.state());
+        let header = snapshot.mut_metadata();
+        header.index = bytes.u64()?;
+        header.term = bytes.u64()?;
+        header.set_conf_state(Voters::read(&mut bytes)?.state());
         snapshot.data = bytes.bytes()?.to_vec().into();
         message.set_snapshot(snapshot);
     }

@@ -1,10 +1,10 @@
-//! Two nodes get their votes together, while all of them fail in every way.
+//! Tests of promoting two voters by joint consensus under random failures.
 
 use super::*;
 use crate::base::scale::scale_down;
 
 impl World {
-    /// The leader takes the next step towards three voters, if there is one.
+    /// Proposes the next change toward three voters, if there is one.
     fn grow(&mut self) {
         let Some(leader) = self.leader() else {
             return;
@@ -20,7 +20,7 @@ impl World {
         quorum.propose_voters(change);
     }
 
-    /// A node dies. What it had made of the decisions may be less than what it knew of them.
+    /// Crashes a node, possibly with its applied index behind its commit index.
     fn crash_behind(&mut self, id: NodeId) {
         self.crash(id);
         if id == NODES[0] {
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    fn fail_somehow(&mut self) {
+    fn inject_fault(&mut self) {
         let id = NODES[self.random.below(3) as usize];
         let other = NODES[self.random.below(3) as usize];
         match self.random.below(60) {
@@ -43,15 +43,15 @@ impl World {
     }
 }
 
-/// Returns whether a node died while both were joining.
+/// Grows the quorum under random faults. Returns whether a node was down during joint consensus.
 fn grow_through_failures(seed: u64) -> bool {
     // With small limits the leader keeps few entries, so a node that is away needs a snapshot.
     scale_down(Some(seed.is_multiple_of(2)));
-    let mut world = World::founded(seed);
+    let mut world = World::bootstrapped(seed);
     for id in &NODES[1..] {
         world.until(|world| world.quorum(NODES[0]).propose_voters(Change::Learner(*id)));
     }
-    world.until(World::all_have_some);
+    world.until(World::all_have_snapshot);
     let mut is_hit = false;
     for number in 0..400_u32 {
         world.grow();
@@ -60,7 +60,7 @@ fn grow_through_failures(seed: u64) -> bool {
                 world.quorum(leader).propose(number.to_le_bytes().to_vec());
             }
         }
-        world.fail_somehow();
+        world.inject_fault();
         let up = world.nodes.values().filter_map(|node| node.quorum.as_ref());
         let joining = up
             .filter(|quorum| quorum.voters().joining.is_some())
@@ -92,17 +92,17 @@ fn grow_through_failures(seed: u64) -> bool {
 }
 
 #[test]
-fn two_nodes_get_their_votes_together_whatever_fails_meanwhile() {
+fn joint_consensus_completes_despite_random_failures() {
     let hits = (0..300).filter(|seed| grow_through_failures(*seed)).count();
 
-    assert!(hits > 20, "only {hits} stories had a failure in between");
+    assert!(hits > 20, "only {hits} runs had a failure in between");
 }
 
 #[test]
-fn versions_that_know_single_steps_read_both_entries_as_such() {
+fn older_releases_read_joint_consensus_as_two_single_changes() {
     let [one, other] = [NodeId(4), NodeId(7)];
 
-    // A kind and a node: what is behind them they pass over.
+    // Older releases read the kind and one node, and ignore the rest.
     let both = Change::Pair([one, other]).context();
     assert!(both.starts_with(&Change::Voter(one).context()));
 
@@ -118,39 +118,41 @@ fn versions_that_know_single_steps_read_both_entries_as_such() {
     assert_eq!((voters.learners, voters.joining), (vec![], None));
 }
 
-/// Its disk hangs, and the leader falls silent or hands over.
+/// The node's disk hangs while the leader times out or transfers leadership.
 #[test]
-fn a_node_tries_to_lead_only_once_its_snapshot_is_on_the_disk() {
-    let [leader, own, _] = NODES;
-    let said = |kind| Message {
+fn a_node_campaigns_only_once_its_snapshot_is_durable() {
+    let [leader, local_node, _] = NODES;
+    let message_of = |kind| Message {
         msg_type: kind,
         term: 3,
         ..Message::default()
     };
-    let mut snapshot = said(MessageType::MsgSnapshot);
-    let about = snapshot.mut_snapshot().mut_metadata();
-    (about.index, about.term) = (94, 3);
-    about.mut_conf_state().voters = NODES.map(number).to_vec();
-    // It has a vote, and lacks more than the leader has as entries.
-    let mut kept = Kept::default();
+    let mut snapshot = message_of(MessageType::MsgSnapshot);
+    let header = snapshot.mut_snapshot().mut_metadata();
+    (header.index, header.term) = (94, 3);
+    header.mut_conf_state().voters = NODES.map(raft_id).to_vec();
+    // The node is a voter that lags behind the leader's first retained entry.
+    let mut storage = RaftStorage::default();
     let voters = Voters::of(snapshot.get_snapshot().get_metadata().get_conf_state());
-    kept.hard.commit = 1;
-    kept.begin((1, 1), voters);
-    let mut quorum = Quorum::with(own, kept, 1);
-    let hear = |quorum: &mut Quorum, message: &Message| {
-        let bytes = encode(message).expect("nodes say that");
-        quorum.hear(leader, &bytes).expect("it is sound");
+    storage.hard.commit = 1;
+    storage.reset((1, 1), voters);
+    let mut quorum = Quorum::with(local_node, storage, 1);
+    let deliver = |quorum: &mut Quorum, message: &Message| {
+        let bytes = encode(message).expect("the message encodes");
+        quorum
+            .on_message(leader, &bytes)
+            .expect("the message is valid");
     };
-    hear(&mut quorum, &snapshot);
+    deliver(&mut quorum, &snapshot);
     let step = quorum.step().expect("there is a snapshot to keep");
 
-    hear(&mut quorum, &said(MessageType::MsgTimeoutNow));
+    deliver(&mut quorum, &message_of(MessageType::MsgTimeoutNow));
     (0..2 * ELECTION_TICKS).for_each(|_| quorum.tick());
     quorum.leader_is_gone(leader);
-    quorum.try_to_lead();
+    quorum.campaign();
     assert_eq!(quorum.node.raft.state, StateRole::Follower);
 
-    quorum.kept(step.number);
+    quorum.on_persisted(step.number);
     (0..2 * ELECTION_TICKS).for_each(|_| quorum.tick());
     assert_eq!(quorum.node.raft.state, StateRole::PreCandidate);
 }

@@ -1,8 +1,8 @@
 //! Lets the voter with the longest log win an election after a restart.
 //!
-//! With sound disks any winner has every committed entry. A node whose disk was rolled back has
-//! forgotten what it confirmed, and could elect a node that lacks committed entries, although a
-//! third one that has them is running. So nodes announce their logs on every new link. For a
+//! With healthy disks any winner has every committed entry. A node whose disk was rolled back has
+//! lost entries that it acknowledged, and could elect a node that lacks committed entries, although
+//! a third node that has them is running. So nodes announce their logs on every new link. For a
 //! limited time a node without a leader neither campaigns with a log that is shorter than an
 //! announced one, nor votes for such a log.
 
@@ -10,7 +10,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{ELECTION_TICKS, Quorum, node};
 
-/// The voter with the longest log may be unable to win, as it has stopped or reaches no majority.
+/// How long to wait for the voter with the longest log, which may be down or lack a majority.
 const WAIT_TICKS: usize = 3 * ELECTION_TICKS;
 
 /// Term and index of the last entry of a log. Raft compares logs in this order.
@@ -40,8 +40,8 @@ impl Quorum {
         (message.log_term, message.reject_hint) = self.log_end();
     }
 
-    /// Notes an announcement. Returns true if the message is to be ignored, because it asks for
-    /// support for a shorter log.
+    /// Records a log announcement. Returns true for a pre-vote request with a shorter log, which
+    /// must be ignored.
     pub(super) fn is_outranked(&mut self, message: &Message) -> bool {
         let announced = (message.log_term, message.reject_hint);
         match message.get_msg_type() {

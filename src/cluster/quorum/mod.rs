@@ -1,18 +1,18 @@
-//! The quorum: nodes that agree, by majority, on one order of entries (raft).
+//! The Raft quorum that orders metadata changes.
 //!
-//! Only this folder names the `raft` crate, a pure state machine: it is told of ticks and messages,
-//! and answers with steps, each with something to write, to send and to apply. What is written must
-//! be durable before the answers to it leave: `Quorum::kept`.
+//! Only this directory uses the `raft` crate, a pure state machine. It consumes ticks and messages,
+//! and produces steps with data to persist, send and apply. Responses are held until the data that
+//! they acknowledge is durable: see `Quorum::on_persisted`.
 //!
-//! An entry's index is the version of the metadata that it leads to, so the entries of the quorum's
-//! own (a new leader, other voters) count as changes, too.
+//! An entry's index equals the resulting `Metadata::version`, so Raft's control entries (a new
+//! leader, a voter change) also count as changes.
 
 mod bytes;
 mod codec;
-mod kept;
 mod longest;
-mod past;
 mod retention;
+mod storage;
+mod vote_guard;
 mod voters;
 
 use std::collections::VecDeque;
@@ -22,33 +22,32 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 pub use self::bytes::{In, Out};
 use self::codec::{decode, encode};
-use self::kept::Kept;
-pub use self::kept::Standing;
-pub(super) use self::kept::split_record;
 use self::longest::LongestLog;
-use self::past::Past;
 use self::retention::Retention;
+pub use self::storage::RaftLogSummary;
+use self::storage::RaftStorage;
+pub(super) use self::storage::split_record;
+use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
 use crate::base::scale::scaled;
 use crate::base::{NodeId, is_planted};
 
-/// Ticks between two heartbeats of the leader, and without one before another node tries to lead.
+/// The heartbeat interval and the election timeout, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
 const ELECTION_TICKS: usize = 12;
-/// When the leader has surely ended, a node that would take its place asks the others so often at a
-/// quicker pace whether it may try: each of its ticks counts for more. Once it asks for votes it
-/// has the usual time: they take a flush each.
-const HASTY_ATTEMPTS: u8 = 4;
-const HASTY_TICK: usize = 4;
-/// Entries of one message.
+/// After the leader is known to have exited, a node runs this many pre-vote rounds with each tick
+/// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
+const FAST_ATTEMPTS: u8 = 4;
+const FAST_TICK: usize = 4;
+/// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
-/// Far above every term and index that can come about, and far below an overflow.
+/// The highest accepted term or index: far above any real value, and far below an overflow.
 const NUMBER_MAX: u64 = 1 << 60;
 
-/// The crate has no node 0, and Kafka has.
-fn number(node: NodeId) -> u64 {
+/// Maps a node id to a Raft id. The `raft` crate reserves 0, which is a valid node id in Kafka.
+fn raft_id(node: NodeId) -> u64 {
     u64::from(node.0) + 1
 }
 
@@ -56,107 +55,109 @@ fn node(number: u64) -> NodeId {
     NodeId((number - 1) as u16)
 }
 
-/// To whom, and what.
+/// Encoded Raft messages with their destinations.
 type Messages = Vec<(NodeId, Vec<u8>)>;
 
-/// What is to be done next, in this order.
+/// The output of one Raft `Ready`. The caller handles the fields in order.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// To be told to `kept` once `record` is durable; steps are kept in their order.
+    /// The number to pass to `on_persisted` once `record` is durable. Steps persist in order.
     pub number: u64,
-    /// Takes the place of everything that was decided before.
-    pub snapshot: Option<Agreed>,
-    /// None: nothing to write.
+    /// A snapshot from the leader, which replaces all earlier state.
+    pub snapshot: Option<CommittedEntry>,
+    /// The hard state and entries to persist, if any.
     pub record: Option<Vec<u8>>,
-    /// May leave at once.
+    /// Messages that can be sent without waiting for the flush.
     pub messages: Messages,
-    /// Decided for good, in order and without gaps.
-    pub committed: Vec<Agreed>,
+    /// Newly committed entries, in order and without gaps.
+    pub committed: Vec<CommittedEntry>,
 }
 
-/// An entry that most of the voters have; or a snapshot of everything up to one.
+/// A committed Raft entry, or a snapshot of the state up to such an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Agreed {
+pub struct CommittedEntry {
     pub index: u64,
-    /// That of the node which led when it was added.
+    /// The term in which the entry was appended.
     pub term: u64,
-    /// None: the quorum's own.
+    /// The payload, or `None` for a Raft control entry.
     pub data: Option<Vec<u8>>,
 }
 
-/// Why a message was not taken.
+/// The reason why a quorum message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Odd {
-    /// It can not come from a node that works as it should.
+pub enum MessageError {
+    /// No correct node sends this message.
     Malformed,
-    /// The two were told different decisions: most of the cluster's disks are older than one of
-    /// theirs.
-    Parted,
-    /// The sender knows that this node had more than it has: its disk has lost something.
+    /// The committed logs of the two nodes conflict: a majority of the disks was rolled back.
+    Diverged,
+    /// The local disk has lost entries that this node had acknowledged to the sender.
     Lost,
 }
 
-/// One node's part in the quorum.
+/// One node's Raft state machine.
 pub struct Quorum {
-    own: NodeId,
-    node: RawNode<Kept>,
-    /// Answers that wait until what they speak of is durable, with the number of their step.
-    unkept: VecDeque<(u64, Messages)>,
-    /// How far the changes are that were given out.
+    local_node: NodeId,
+    node: RawNode<RaftStorage>,
+    /// Responses that wait until their step is durable, with the step's number.
+    held_responses: VecDeque<(u64, Messages)>,
+    /// The index of the last entry returned to the caller as committed.
     applied: u64,
-    /// Attempts to lead that are made at a quicker pace from now on.
-    hasty_attempts: u8,
-    /// Another node asked whether it may try to lead, while this one still knew a leader.
-    unheeded: Option<Message>,
-    past: Past,
+    /// The remaining pre-vote rounds with a shortened election timeout.
+    fast_attempts: u8,
+    /// A pre-vote request that arrived while this node still had a leader.
+    deferred_pre_vote: Option<Message>,
+    vote_guard: VoteGuard,
     longest: LongestLog,
     retention: Retention,
 }
 
 impl Quorum {
-    /// A cluster begins: `own` alone votes, and everything up to `version` is decided; something
-    /// is, so that others begin with a snapshot, which tells them who votes. The record is to be
-    /// kept before anything else happens.
-    pub fn found(own: NodeId, version: u64) -> (Self, Vec<u8>) {
-        assert!(version > 0, "a cluster has a name before it has a quorum");
-        let mut kept = Kept::default();
+    /// Bootstraps a quorum with `local_node` as the only voter and `version` as the commit index.
+    /// `version` must be positive, so that other nodes start from a snapshot, which lists the
+    /// voters. The caller must persist the returned record first.
+    pub fn bootstrap(local_node: NodeId, version: u64) -> (Self, Vec<u8>) {
+        assert!(
+            version > 0,
+            "the cluster id must be set before the bootstrap"
+        );
+        let mut storage = RaftStorage::default();
         let voters = Voters {
-            voters: vec![own],
+            voters: vec![local_node],
             ..Voters::default()
         };
-        kept.hard.term = 1;
-        kept.hard.commit = version;
-        kept.begin((version, 1), voters.clone());
-        let record = kept.whole_record(version, &voters);
-        (Self::with(own, kept, version), record)
+        storage.hard.term = 1;
+        storage.hard.commit = version;
+        storage.reset((version, 1), voters.clone());
+        let record = storage.checkpoint_record(version, &voters);
+        (Self::with(local_node, storage, version), record)
     }
 
-    /// Has nothing yet, and waits for a leader that takes it in.
-    pub fn joining(own: NodeId) -> Self {
-        Self::with(own, Kept::default(), 0)
+    /// Creates an empty node, which waits for a leader to add it.
+    pub fn joining(local_node: NodeId) -> Self {
+        Self::with(local_node, RaftStorage::default(), 0)
     }
 
-    /// Goes on after a stop. `applied` is the version that is known from elsewhere. None: the
-    /// records do not fit together, or lack something.
-    pub fn restored(own: NodeId, records: &[&[u8]], applied: u64) -> Option<Self> {
-        let mut kept = Kept::default();
+    /// Restores the state from persisted records. `applied` is the index up to which the metadata
+    /// log is applied. Returns `None` if the records are inconsistent or incomplete.
+    pub fn restored(local_node: NodeId, records: &[&[u8]], applied: u64) -> Option<Self> {
+        let mut storage = RaftStorage::default();
         for record in records {
-            kept.follow(record)?;
+            storage.replay(record)?;
         }
-        if !(kept.before.0..=kept.last()).contains(&applied) {
+        if !(storage.before.0..=storage.last()).contains(&applied) {
             return None;
         }
-        kept.settle_voters(applied);
-        kept.hard.commit = kept.hard.commit.clamp(applied, kept.last());
-        Some(Self::with(own, kept, applied))
+        storage.replay_voters(applied);
+        storage.hard.commit = storage.hard.commit.clamp(applied, storage.last());
+        Some(Self::with(local_node, storage, applied))
     }
 
-    fn with(own: NodeId, kept: Kept, applied: u64) -> Self {
+    fn with(local_node: NodeId, storage: RaftStorage, applied: u64) -> Self {
         let config = Config {
-            id: number(own),
+            id: raft_id(local_node),
             election_tick: ELECTION_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
-            // One value only: chance comes from the pace at which the caller ticks.
+            // The timeout is fixed. The caller provides jitter by varying its tick interval.
             min_election_tick: ELECTION_TICKS,
             max_election_tick: ELECTION_TICKS + 1,
             applied,
@@ -166,46 +167,46 @@ impl Quorum {
             pre_vote: true,
             ..Config::default()
         };
-        let is_alone = kept.voters.all().eq([own]);
-        let past = Past::new(kept.hard.term, own, &kept.voters);
+        let is_alone = storage.voters.all().eq([local_node]);
+        let vote_guard = VoteGuard::new(storage.hard.term, local_node, &storage.voters);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let mut node = RawNode::new(&config, kept, &logger).expect("the settings are sound");
+        let mut node = RawNode::new(&config, storage, &logger).expect("the Raft config is valid");
         if is_alone {
-            // Nobody else can be waited for.
+            // A single voter need not wait for an election timeout.
             let _ = node.campaign();
         }
         Self {
-            own,
+            local_node,
             node,
-            unkept: VecDeque::new(),
+            held_responses: VecDeque::new(),
             applied,
-            hasty_attempts: 0,
-            unheeded: None,
-            past,
+            fast_attempts: 0,
+            deferred_pre_vote: None,
+            vote_guard,
             longest: LongestLog::default(),
             retention: Retention::default(),
         }
     }
 
-    /// Time passes; see `ELECTION_TICKS`.
+    /// Advances the heartbeat and election timers by one tick.
     pub fn tick(&mut self) {
         self.retention.tick();
-        if self.awaits_longer_log() || !self.leads() && !self.may_stand() {
+        if self.awaits_longer_log() || !self.leads() && !self.may_campaign() {
             return;
         }
         let raft = &mut self.node.raft;
         if raft.leader_id != raft::INVALID_ID {
-            self.hasty_attempts = 0;
+            self.fast_attempts = 0;
         }
-        if self.hasty_attempts > 0 && raft.state != StateRole::Candidate {
-            raft.election_elapsed += HASTY_TICK - 1;
+        if self.fast_attempts > 0 && raft.state != StateRole::Candidate {
+            raft.election_elapsed += FAST_TICK - 1;
             let is_due = raft.election_elapsed + 1 >= ELECTION_TICKS;
-            self.hasty_attempts -= u8::from(is_due);
+            self.fast_attempts -= u8::from(is_due);
         }
         self.node.tick();
     }
 
-    /// The node that decides, as far as is known.
+    /// Returns the Raft leader, if one is known.
     pub fn leader(&self) -> Option<NodeId> {
         let leader = self.node.raft.leader_id;
         (leader != raft::INVALID_ID).then(|| node(leader))
@@ -223,158 +224,158 @@ impl Quorum {
         &self.node.store().voters
     }
 
-    /// The last entry here, decided or not.
+    /// Returns the index of the last local entry, committed or not.
     pub fn last(&self) -> u64 {
         self.node.raft.raft_log.last_index()
     }
 
-    /// True for a leader that has decided something: then it knows all that was decided before.
+    /// Returns true if this node leads and has applied an entry of its own term, and so all earlier
+    /// ones.
     pub fn may_decide(&self) -> bool {
         let log = &self.node.raft.raft_log;
         self.leads() && log.term(self.applied).is_ok_and(|term| term == self.term())
     }
 
-    /// How far a follower has come, as the leader knows.
-    pub fn reached(&self, follower: NodeId) -> Option<u64> {
-        let progress = self.node.raft.prs().get(number(follower))?;
+    /// Returns a follower's match index, as known to the leader.
+    pub fn match_index(&self, follower: NodeId) -> Option<u64> {
+        let progress = self.node.raft.prs().get(raft_id(follower))?;
         Some(progress.matched)
     }
 
-    /// Adds an entry; false if this node does not lead.
+    /// Proposes an entry. Returns false if this node is not the leader, or Raft drops the proposal.
     pub fn propose(&mut self, data: Vec<u8>) -> bool {
-        assert!(!data.is_empty(), "an empty entry is the quorum's own");
+        assert!(!data.is_empty(), "empty entries are reserved for Raft");
         self.leads() && self.node.propose(Vec::new(), data).is_ok()
     }
 
-    /// Changes who votes; false if it can not now.
+    /// Proposes a voter change. Returns false if it is not possible now.
     pub fn propose_voters(&mut self, change: Change) -> bool {
         let log = &self.node.raft.raft_log;
-        // One at a time: the crate would turn the second into an empty entry.
-        let is_under_way = self.node.raft.pending_conf_index > log.applied;
+        // Only one change may be pending. The crate would turn a second one into an empty entry.
+        let is_pending = self.node.raft.pending_conf_index > log.applied;
         // There are no snapshots while two nodes join, so they must not lack any earlier entry.
-        let lacks = |node: &NodeId| self.reached(*node) != Some(self.last());
+        let lacks = |node: &NodeId| self.match_index(*node) != Some(self.last());
         let is_early = matches!(change, Change::Pair(both) if both.iter().any(lacks));
         let raft = self.voters().change(change);
-        let Some(raft) = raft.filter(|_| self.leads() && !is_under_way && !is_early) else {
+        let Some(raft) = raft.filter(|_| self.leads() && !is_pending && !is_early) else {
             return false;
         };
         let proposed = self.node.propose_conf_change(change.context(), raft);
         proposed.is_ok()
     }
 
-    /// Another node should lead, as this one is about to stop. While one is on its way to that, a
-    /// second would only put an end to it.
+    /// Transfers leadership before a shutdown. Does nothing during a transfer, which a second would
+    /// abort.
     pub fn hand_over(&mut self, to: NodeId) {
         if self.node.raft.lead_transferee.is_none() {
-            self.node.transfer_leader(number(to));
+            self.node.transfer_leader(raft_id(to));
         }
     }
 
-    /// The leader's process has surely ended, so an election can begin at once. All nodes that are
-    /// left notice it together. If they also asked for votes together, each would vote for itself,
-    /// and the next attempt would come only after `ELECTION_TICKS`. So the node with the lowest id
-    /// asks first, and the others a little later. If it asked before this node noticed, it gets its
-    /// answer now.
+    /// Starts an early election, because the leader's process is known to have exited.
+    ///
+    /// All other nodes detect that at the same time, and a split vote would cost `ELECTION_TICKS`.
+    /// So the voter with the lowest id campaigns first, and the others slightly later. A pre-vote
+    /// request that arrived before this call is answered now.
     pub fn leader_is_gone(&mut self, leader: NodeId) {
-        if self.leader() != Some(leader) || leader == self.own {
+        if self.leader() != Some(leader) || leader == self.local_node {
             return;
         }
         let term = self.term();
         let mut others = self.voters().voters.iter().filter(|it| **it != leader);
-        let is_first = others.all(|it| self.own <= *it);
+        let is_first = others.all(|it| self.local_node <= *it);
         self.node.raft.become_follower(term, raft::INVALID_ID);
-        self.hasty_attempts = HASTY_ATTEMPTS;
-        // The longest log may be that of the leader, which has ended.
+        self.fast_attempts = FAST_ATTEMPTS;
+        // The longest announced log may belong to the dead leader.
         self.longest = LongestLog::default();
-        let asked = self.unheeded.take();
-        match asked.filter(|asked| asked.term == term + 1) {
-            Some(asked) if self.could_vote_for(&asked) => {
-                let _ = self.node.step(asked);
+        let request = self.deferred_pre_vote.take();
+        match request.filter(|request| request.term == term + 1) {
+            Some(request) if self.could_vote_for(&request) => {
+                let _ = self.node.step(request);
             }
             None if !is_first => {}
-            _ => self.try_to_lead(),
+            _ => self.campaign(),
         }
     }
 
-    /// True if the candidate has all that this node has.
-    fn could_vote_for(&self, asks: &Message) -> bool {
+    /// Returns true if the candidate's log is at least as up to date as the local log.
+    fn could_vote_for(&self, request: &Message) -> bool {
         let log = &self.node.raft.raft_log;
-        log.is_up_to_date(asks.index, asks.log_term)
+        log.is_up_to_date(request.index, request.log_term)
     }
 
-    /// False while the disk lacks what is no longer in memory as entries, such as a snapshot.
-    /// Before an election the crate would look for these, and panic.
-    fn may_stand(&self) -> bool {
+    /// Returns false while a snapshot, or an entry that was discarded from memory, is not yet
+    /// durable. The crate would read those entries before an election, and panic.
+    fn may_campaign(&self) -> bool {
         self.node.raft.raft_log.applied >= self.node.store().before.0
     }
 
-    fn try_to_lead(&mut self) {
-        if self.voters().voters.contains(&self.own) && self.may_stand() {
+    fn campaign(&mut self) {
+        if self.voters().voters.contains(&self.local_node) && self.may_campaign() {
             let _ = self.node.campaign();
         }
     }
 
-    /// What was sent to this node lately may not have arrived.
+    /// Reports to Raft that recent messages to this node may have been lost.
     pub fn link_was_lost(&mut self, to: NodeId) {
-        self.node.report_unreachable(number(to));
+        self.node.report_unreachable(raft_id(to));
         self.node
-            .report_snapshot(number(to), SnapshotStatus::Failure);
+            .report_snapshot(raft_id(to), SnapshotStatus::Failure);
     }
 
-    /// Tells other nodes at once that this one leads, if it does: one that has just connected would
-    /// learn it only from the next heartbeat.
+    /// Sends heartbeats now if this node leads, so that a newly connected node finds the leader.
     pub fn greet(&mut self) {
         self.node.ping();
     }
 
-    /// Another node says something.
-    pub fn hear(&mut self, from: NodeId, message: &[u8]) -> Result<(), Odd> {
-        let mut message = decode(message).ok_or(Odd::Malformed)?;
-        // Without entries it knows nothing, and may have voted before it lost them.
+    /// Validates and handles a Raft message from another node.
+    pub fn on_message(&mut self, from: NodeId, message: &[u8]) -> Result<(), MessageError> {
+        let mut message = decode(message).ok_or(MessageError::Malformed)?;
+        // An empty node must not vote, because it may have voted before it lost its log.
         let is_vote = matches!(
             message.get_msg_type(),
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
         );
-        // A leader who does not know yet that they are gone speaks of them.
-        let is_of_lost = match message.get_msg_type() {
+        // A leader that is unaware of the loss still refers to the lost entries.
+        let assumes_log = match message.get_msg_type() {
             MessageType::MsgHeartbeat => message.commit > 0,
             kind => kind == MessageType::MsgHeartbeatResponse,
         };
-        if self.last() == 0 && (is_vote || is_of_lost || self.would_count(&message)) {
+        if self.last() == 0 && (is_vote || assumes_log || self.is_voter_in_snapshot(&message)) {
             return Ok(());
         }
         self.check(&message)?;
-        message.from = number(from);
-        message.to = number(self.own);
-        let is_handed_over = message.get_msg_type() == MessageType::MsgTimeoutNow;
+        message.from = raft_id(from);
+        message.to = raft_id(self.local_node);
+        let is_transfer = message.get_msg_type() == MessageType::MsgTimeoutNow;
         if self.is_outranked(&message)
-            || self.was_forgotten(&message)
-            || is_handed_over && !self.may_stand()
+            || self.prevent_double_vote(&message)
+            || is_transfer && !self.may_campaign()
         {
             return Ok(());
         }
-        let is_question = message.get_msg_type() == MessageType::MsgRequestPreVote;
-        if is_question && self.leader().is_some() {
-            self.unheeded = Some(message.clone());
+        let is_pre_vote = message.get_msg_type() == MessageType::MsgRequestPreVote;
+        if is_pre_vote && self.leader().is_some() {
+            self.deferred_pre_vote = Some(message.clone());
         }
-        // It lacks something: of those that are left only this one can win.
-        let must_lead = is_question && self.hasty_attempts > 0 && !self.could_vote_for(&message);
+        // The candidate's log is behind, so of the remaining nodes only this one can win.
+        let must_lead = is_pre_vote && self.fast_attempts > 0 && !self.could_vote_for(&message);
         let candidate =
             (message.get_msg_type() == MessageType::MsgRequestVote).then_some(message.from);
-        // Its errors tell of messages from nodes that are not in the quorum any more.
+        // Errors here only concern messages from nodes that have left the quorum.
         let _ = self.node.step(message);
         if candidate == Some(self.node.raft.vote) {
-            // It has this node's vote, and time to win.
-            self.hasty_attempts = 0;
+            // This node has voted for the candidate, so it allows the full election timeout.
+            self.fast_attempts = 0;
         }
         if must_lead && self.node.raft.state != StateRole::Candidate {
-            self.try_to_lead();
+            self.campaign();
         }
         Ok(())
     }
 
-    /// The crate panics at what a sound node never says; so that is found before.
-    fn check(&self, message: &Message) -> Result<(), Odd> {
+    /// Rejects messages that no correct node sends, because the crate would panic on them.
+    fn check(&self, message: &Message) -> Result<(), MessageError> {
         let log = &self.node.raft.raft_log;
         let numbers = [
             message.term,
@@ -383,45 +384,47 @@ impl Quorum {
             message.commit,
         ];
         if message.term == 0 || numbers.iter().any(|number| *number > NUMBER_MAX) {
-            return Err(Odd::Malformed);
+            return Err(MessageError::Malformed);
         }
-        // What an older leader says is not acted on.
+        // Raft does not act on messages from an older term.
         if message.term < self.term() {
             return Ok(());
         }
-        let follows = |(place, entry): (usize, &Entry)| {
-            entry.index == message.index + 1 + place as u64 && entry.term <= message.term
+        let follows = |(position, entry): (usize, &Entry)| {
+            entry.index == message.index + 1 + position as u64 && entry.term <= message.term
         };
         match message.get_msg_type() {
             MessageType::MsgAppend => {
-                let is_whole = message.entries.iter().enumerate().all(follows);
+                let is_contiguous = message.entries.iter().enumerate().all(follows);
                 let differs = |entry: &Entry| {
-                    let is_decided = entry.index <= log.committed;
+                    let is_committed = entry.index <= log.committed;
                     let known = log.term(entry.index);
-                    is_decided && known.is_ok_and(|term| term != 0 && term != entry.term)
+                    is_committed && known.is_ok_and(|term| term != 0 && term != entry.term)
                 };
                 match message.entries.iter().any(differs) {
-                    _ if !is_whole => Err(Odd::Malformed),
-                    true => Err(Odd::Parted),
+                    _ if !is_contiguous => Err(MessageError::Malformed),
+                    true => Err(MessageError::Diverged),
                     false => Ok(()),
                 }
             }
-            MessageType::MsgHeartbeat if message.commit > log.last_index() => Err(Odd::Lost),
+            MessageType::MsgHeartbeat if message.commit > log.last_index() => {
+                Err(MessageError::Lost)
+            }
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
                 if self.leads() && message.index.max(message.commit) > log.last_index() =>
             {
-                Err(Odd::Parted)
+                Err(MessageError::Diverged)
             }
             MessageType::MsgSnapshot => {
-                let about = message.get_snapshot().get_metadata();
-                let is_sound = about.index > 0 && !about.get_conf_state().voters.is_empty();
-                is_sound.then_some(()).ok_or(Odd::Malformed)
+                let header = message.get_snapshot().get_metadata();
+                let is_valid = header.index > 0 && !header.get_conf_state().voters.is_empty();
+                is_valid.then_some(()).ok_or(MessageError::Malformed)
             }
             _ => Ok(()),
         }
     }
 
-    /// What is to be done next; None: nothing.
+    /// Returns the next batch of work to persist, send and apply, if there is any.
     pub fn step(&mut self) -> Option<Step> {
         if !self.node.has_ready() {
             return None;
@@ -439,48 +442,48 @@ impl Quorum {
             step.messages.extend(encoded(&votes));
         }
         let entries = ready.take_entries();
-        let must_be_kept = ready.must_sync();
+        let must_sync = ready.must_sync();
         let store = self.node.mut_store();
         if let Some(hard) = ready.hs() {
             store.hard = hard.clone();
         }
         let snapshot = ready.snapshot().clone();
         if !snapshot.is_empty() {
-            let about = snapshot.get_metadata();
-            let voters = Voters::of(about.get_conf_state());
-            store.begin((about.index, about.term), voters);
-            self.applied = about.index;
-            step.snapshot = Some(Agreed {
-                index: about.index,
-                term: about.term,
+            let header = snapshot.get_metadata();
+            let voters = Voters::of(header.get_conf_state());
+            store.reset((header.index, header.term), voters);
+            self.applied = header.index;
+            step.snapshot = Some(CommittedEntry {
+                index: header.index,
+                term: header.term,
                 data: Some(snapshot.data.to_vec()),
             });
         }
         store.append(&entries);
         step.record = match &step.snapshot {
-            // Entries may have come behind the snapshot since the last step.
-            Some(snapshot) => Some(store.whole_record(snapshot.index, &store.voters)),
-            None => must_be_kept.then(|| store.step_record(&entries)),
+            // Entries may have followed the snapshot since the last step.
+            Some(snapshot) => Some(store.checkpoint_record(snapshot.index, &store.voters)),
+            None => must_sync.then(|| store.step_record(&entries)),
         };
         self.node.advance_append_async(ready);
         if is_planted("commit without own flush") && self.leads() {
             self.node.on_persist_ready(step.number);
         }
-        step.committed = self.take_decided();
+        step.committed = self.take_committed();
         self.note_applied();
-        self.unkept.push_back((step.number, encoded(&later)));
-        // Two nodes that join cannot catch up by a snapshot, and nothing is decided without them.
+        self.held_responses
+            .push_back((step.number, encoded(&later)));
+        // Two joining voters cannot catch up by a snapshot, and nothing commits without them.
         if self.voters().joining.is_none() {
             let spare = self.retention.discardable(self.applied);
-            self.node.mut_store().forget(spare);
+            self.node.mut_store().compact(spare);
         }
         Some(step)
     }
 
-    /// What most voters have is decided, whether it is on this node's disk or not: one whose disk
-    /// does nothing must still hear who leads in its place. (The core itself gives out only what is
-    /// on both.)
-    fn take_decided(&mut self) -> Vec<Agreed> {
+    /// Returns newly committed entries, even if they are not yet durable locally, which the crate
+    /// would wait for. A node with a hung disk must still learn the new leaders of its partitions.
+    fn take_committed(&mut self) -> Vec<CommittedEntry> {
         let log = &self.node.raft.raft_log;
         let committed = match self.leads() && is_planted("speculative state shown") {
             true => log.last_index(),
@@ -490,26 +493,27 @@ impl Quorum {
         entries.iter().map(|entry| self.apply(entry)).collect()
     }
 
-    fn apply(&mut self, entry: &Entry) -> Agreed {
+    fn apply(&mut self, entry: &Entry) -> CommittedEntry {
         self.applied = entry.index;
         if let Some(change) = Change::of(entry)
             && let Some(raft) = self.voters().change(change)
         {
             let store = self.node.mut_store();
             store.voters.apply(change);
-            // It names those who voted before, and a node that is not among them refuses it.
+            // The cached snapshot lists the old members, and a node that is not listed rejects it.
             store.snapshot = None;
             if let Change::Learner(node) = change {
-                // Who has lost its disk begins anew: what it had confirmed before counts no more.
+                // Reset the node's progress: after a disk loss its earlier acknowledgements are
+                // void.
                 let _ = self.node.apply_conf_change(&removal(node));
             }
             let applied = self.node.apply_conf_change(&raft);
             debug_assert!(applied.is_ok(), "{change:?}: {applied:?}");
         }
-        agreed(entry)
+        to_committed(entry)
     }
 
-    /// Tells the core how far changes are applied, but for a snapshot that is not durable yet.
+    /// Reports the applied index to Raft, unless it is not yet durable.
     fn note_applied(&mut self) {
         let log = &self.node.raft.raft_log;
         if self.applied > log.applied && self.applied <= log.committed.min(log.persisted) {
@@ -517,48 +521,50 @@ impl Quorum {
         }
     }
 
-    /// Everything that steps up to this one had to write is durable. Returns the answers that
-    /// waited for it.
-    pub fn kept(&mut self, number: u64) -> Vec<(NodeId, Vec<u8>)> {
+    /// Marks all steps up to `number` as durable, and returns the responses that waited for them.
+    pub fn on_persisted(&mut self, number: u64) -> Vec<(NodeId, Vec<u8>)> {
         self.node.on_persist_ready(number);
         self.note_applied();
         let mut messages = Vec::new();
-        while let Some((_, later)) = self.unkept.pop_front_if(|(step, _)| *step <= number) {
+        while let Some((_, later)) = self
+            .held_responses
+            .pop_front_if(|(step, _)| *step <= number)
+        {
             messages.extend(later);
         }
         messages
     }
 
-    /// The last change that was given out.
+    /// Returns the index of the last entry that `step` has returned as committed.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// What is behind that: whether it is decided, this node does not know.
-    pub fn rest(&self) -> Vec<Agreed> {
+    /// Returns the entries after the applied index, which may be uncommitted.
+    pub fn rest(&self) -> Vec<CommittedEntry> {
         let entries = self.node.store().between(self.applied, self.last());
-        entries.iter().map(agreed).collect()
+        entries.iter().map(to_committed).collect()
     }
 
-    /// The term in which that was added.
+    /// Returns the term of the last applied entry.
     pub fn applied_term(&self) -> u64 {
         self.node.raft.raft_log.term(self.applied).unwrap_or(0)
     }
 
-    /// A record from which a start can begin without all earlier ones, given that everything up to
-    /// `applied()` is kept elsewhere.
-    pub fn whole_record(&self) -> Vec<u8> {
+    /// Returns a record that replaces all earlier ones, provided that the metadata log is durable
+    /// up to `applied()`.
+    pub fn checkpoint_record(&self) -> Vec<u8> {
         let store = self.node.store();
-        store.whole_record(self.applied, &store.voters)
+        store.checkpoint_record(self.applied, &store.voters)
     }
 
-    /// True if a follower lacks more than what is in memory: `offer_snapshot` is to follow.
+    /// Returns true if a follower needs a snapshot. The caller must then call `offer_snapshot`.
     pub fn wants_snapshot(&self) -> bool {
         self.node.store().is_snapshot_wanted.take()
     }
 
-    /// `data` is everything that was decided up to the last change given out. While two nodes get
-    /// their votes there is none: it could not say so. The follower asks again.
+    /// Provides a snapshot at the applied index for lagging followers. It is ignored during joint
+    /// consensus, which a snapshot cannot represent, and is requested again later.
     pub fn offer_snapshot(&mut self, data: Vec<u8>) {
         if self.voters().joining.is_some() {
             return;
@@ -567,21 +573,21 @@ impl Quorum {
         self.retention.on_snapshot(index);
         let store = self.node.mut_store();
         let mut snapshot = Snapshot::default();
-        let about = snapshot.mut_metadata();
-        about.index = index;
-        about.term = term;
-        about.set_conf_state(store.voters.state());
+        let header = snapshot.mut_metadata();
+        header.index = index;
+        header.term = term;
+        header.set_conf_state(store.voters.state());
         snapshot.data = data.into();
         store.snapshot = Some(snapshot);
     }
 }
 
-fn agreed(entry: &Entry) -> Agreed {
-    let is_own = entry.data.is_empty() || Change::of(entry).is_some();
-    Agreed {
+fn to_committed(entry: &Entry) -> CommittedEntry {
+    let is_control = entry.data.is_empty() || Change::of(entry).is_some();
+    CommittedEntry {
         index: entry.index,
         term: entry.term,
-        data: (!is_own).then(|| entry.data.to_vec()),
+        data: (!is_control).then(|| entry.data.to_vec()),
     }
 }
 

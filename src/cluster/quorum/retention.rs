@@ -1,15 +1,15 @@
-//! Which applied entries stay in memory for followers that lag.
+//! Retention of applied Raft entries in memory, for lagging followers.
 
 use crate::base::scale::scaled;
 
 /// A follower that lags by more entries than this gets a snapshot.
 const ENTRIES_KEPT: u64 = 10_000;
-/// How long the entries after a snapshot are kept beyond that: about a second.
+/// How long the entries after a snapshot are exempt from `ENTRIES_KEPT`: about a second.
 const SNAPSHOT_TICKS: u32 = 20;
 
-/// A follower that installs a snapshot cannot tell which of its proposals were decided, and sends
-/// them all again. If the entries that this adds pushed it out of the log, it would get another
-/// snapshot, without end. So the entries after a snapshot are kept while the follower catches up.
+/// Retains the entries after a snapshot while a follower catches up. A follower that installs a
+/// snapshot cannot know which of its proposals were committed, and resends them all. If the new
+/// entries pushed it out of the log, it would need another snapshot, indefinitely.
 #[derive(Debug, Default)]
 pub struct Retention {
     snapshot_index: u64,

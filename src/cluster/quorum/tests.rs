@@ -3,24 +3,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::base::random::Random;
 
-/// Nodes whose disks keep what was flushed, over a network that loses and delays.
+/// Simulated Raft nodes whose disks keep flushed data, on a network that drops and delays messages.
 struct World {
     random: Random,
     nodes: BTreeMap<NodeId, Node>,
-    /// On their way: when they arrive, from whom, to whom.
+    /// Messages in flight with sender and receiver, keyed by arrival time.
     messages: BTreeMap<(u64, u64), (NodeId, NodeId, Vec<u8>)>,
     time: u64,
     order: u64,
-    /// Connections that are cut, one way.
+    /// The directed links that are partitioned.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// What any node was ever told to be decided, by index.
-    decided: BTreeMap<u64, Option<Vec<u8>>>,
-    loses: u64,
-    /// A planted mistake: votes and entries count before they are on the disk.
+    /// Every entry that any node has seen as committed, by index.
+    committed: BTreeMap<u64, Option<Vec<u8>>>,
+    loss_one_in: u64,
+    /// Planted bug: votes and entries count before they are flushed.
     counts_unflushed: bool,
-    /// Another: what most nodes have is decided, in whatever term it was added.
+    /// Planted bug: an entry on a majority counts as committed, regardless of its term.
     counts_old_terms: bool,
-    /// The leader of each term so far: a second one in the same term is a fault.
+    /// The leader of each term so far, to check that no term has two.
     leaders: BTreeMap<u64, NodeId>,
 }
 
@@ -31,16 +31,16 @@ struct Node {
     disk: Vec<Vec<u8>>,
     /// Steps whose records are being written.
     writing: Vec<(u64, Option<Vec<u8>>)>,
-    /// Everything that is decided, as kept beside the records.
+    /// The applied index, which stands in for the metadata log.
     applied: u64,
 }
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 
 impl World {
-    /// Node 0 founds a cluster and takes the others in: with every other seed both together.
+    /// Bootstraps a quorum on node 0 and adds two voters, by joint consensus for odd seeds.
     fn new(seed: u64) -> Self {
-        let mut world = Self::founded(seed);
+        let mut world = Self::bootstrapped(seed);
         let [_, one, other] = NODES;
         let steps = match seed % 2 {
             0 => [
@@ -58,7 +58,7 @@ impl World {
         };
         for change in steps {
             match change {
-                Change::Pair(_) => world.until(Self::all_have_some),
+                Change::Pair(_) => world.until(Self::all_have_snapshot),
                 Change::Voter(id) => world.until(|world| world.quorum(id).last() > 0),
                 Change::Learner(_) => {}
             }
@@ -68,13 +68,13 @@ impl World {
         world
     }
 
-    /// Each learner has a snapshot on its disk.
-    fn all_have_some(&mut self) -> bool {
+    /// Returns true once every learner has persisted a snapshot.
+    fn all_have_snapshot(&mut self) -> bool {
         let has_some = |node: &Node| node.quorum.as_ref().is_some_and(|it| it.last() > 0);
         (self.nodes.values()).all(|node| has_some(node) && node.writing.is_empty())
     }
 
-    /// As far as all of them know.
+    /// Returns true once every node sees all nodes as voters.
     fn all_vote(&mut self) -> bool {
         let votes = |node: &Node| {
             let quorum = node.quorum.as_ref();
@@ -83,8 +83,8 @@ impl World {
         self.nodes.values().all(votes)
     }
 
-    /// Node 0 alone has a cluster.
-    fn founded(seed: u64) -> Self {
+    /// Creates a quorum with node 0 as its only member.
+    fn bootstrapped(seed: u64) -> Self {
         let mut world = Self {
             random: Random::with_seed(seed),
             nodes: BTreeMap::new(),
@@ -92,13 +92,13 @@ impl World {
             time: 0,
             order: 0,
             cut: BTreeSet::new(),
-            decided: BTreeMap::new(),
-            loses: 0,
+            committed: BTreeMap::new(),
+            loss_one_in: 0,
             counts_unflushed: false,
             counts_old_terms: false,
             leaders: BTreeMap::new(),
         };
-        let (quorum, record) = Quorum::found(NODES[0], 1);
+        let (quorum, record) = Quorum::bootstrap(NODES[0], 1);
         let founder = Node {
             quorum: Some(quorum),
             disk: vec![record],
@@ -125,24 +125,24 @@ impl World {
     }
 
     #[track_caller]
-    fn until(&mut self, mut is_so: impl FnMut(&mut Self) -> bool) {
+    fn until(&mut self, mut condition: impl FnMut(&mut Self) -> bool) {
         for _ in 0..20_000 {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
             self.pass();
         }
-        panic!("it does not come about");
+        panic!("timed out waiting for the condition");
     }
 
-    /// A moment passes.
+    /// Advances the simulation by one time step.
     fn pass(&mut self) {
         self.time += 1;
         while let Some(entry) = self.messages.first_entry()
             && entry.key().0 <= self.time
         {
             let (from, to, message) = entry.remove();
-            let is_cut = self.cut.contains(&(from, to)) || self.random.one_in(self.loses);
+            let is_cut = self.cut.contains(&(from, to)) || self.random.one_in(self.loss_one_in);
             let sender = self
                 .nodes
                 .get_mut(&from)
@@ -156,7 +156,11 @@ impl World {
                 .and_then(|node| node.quorum.as_mut())
                 && !is_cut
             {
-                assert_eq!(quorum.hear(from, &message), Ok(()), "{from:?} to {to:?}");
+                assert_eq!(
+                    quorum.on_message(from, &message),
+                    Ok(()),
+                    "{from:?} to {to:?}"
+                );
             }
         }
         for id in NODES {
@@ -174,7 +178,7 @@ impl World {
             }
             self.steps(id);
             if self.counts_old_terms {
-                self.count(id);
+                self.commit_by_count(id);
             }
             let quorum = self.quorum(id);
             if quorum.leads() {
@@ -192,7 +196,7 @@ impl World {
         for (number, record) in done {
             node.disk.extend(record);
             if !self.counts_unflushed {
-                out.extend(node.quorum.as_mut().expect("it is up").kept(number));
+                out.extend(node.quorum.as_mut().expect("it is up").on_persisted(number));
             }
         }
         self.send(id, out);
@@ -208,19 +212,19 @@ impl World {
                 assert_eq!(snapshot.data, Some(snapshot.index.to_le_bytes().to_vec()));
                 node.applied = snapshot.index;
             }
-            for agreed in step.committed {
-                assert_eq!(agreed.index, node.applied + 1, "{id:?} has a gap");
-                node.applied = agreed.index;
+            for entry in step.committed {
+                assert_eq!(entry.index, node.applied + 1, "{id:?} has a gap");
+                node.applied = entry.index;
                 let before = self
-                    .decided
-                    .entry(agreed.index)
-                    .or_insert(agreed.data.clone());
-                assert_eq!(*before, agreed.data, "{id:?} differs at {}", agreed.index);
+                    .committed
+                    .entry(entry.index)
+                    .or_insert(entry.data.clone());
+                assert_eq!(*before, entry.data, "{id:?} differs at {}", entry.index);
             }
             node.writing.push((step.number, step.record));
             if self.counts_unflushed {
-                let answers = self.quorum(id).kept(step.number);
-                self.send(id, answers);
+                let responses = self.quorum(id).on_persisted(step.number);
+                self.send(id, responses);
             }
             let node = self.nodes.get_mut(&id).expect("it is known");
             let quorum = node.quorum.as_mut().expect("it is up");
@@ -230,17 +234,17 @@ impl World {
         }
     }
 
-    /// The mistake `counts_old_terms`: what a leader would take for decided.
-    fn count(&mut self, id: NodeId) {
+    /// Implements `counts_old_terms`: marks all entries that a majority has as committed.
+    fn commit_by_count(&mut self, id: NodeId) {
         let quorum = self.quorum(id);
         if !quorum.leads() {
             return;
         }
         let others = NODES.into_iter().filter(|other| *other != id);
-        let reached = others.filter_map(|other| quorum.reached(other)).max();
+        let reached = others.filter_map(|other| quorum.match_index(other)).max();
         let rest = quorum.rest().into_iter();
-        for agreed in rest.filter(|agreed| Some(agreed.index) <= reached) {
-            self.decided.insert(agreed.index, agreed.data);
+        for entry in rest.filter(|entry| Some(entry.index) <= reached) {
+            self.committed.insert(entry.index, entry.data);
         }
     }
 
@@ -252,7 +256,7 @@ impl World {
         }
     }
 
-    /// What was not flushed is gone.
+    /// Crashes a node, dropping its unflushed records.
     fn crash(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("it is known");
         node.quorum = None;
@@ -262,7 +266,7 @@ impl World {
     fn start(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("it is known");
         let records: Vec<&[u8]> = node.disk.iter().map(Vec::as_slice).collect();
-        // What is kept elsewhere may be behind, as long as the records go on from there.
+        // The applied index may lag, as long as the records continue from it.
         let restored = Quorum::restored(id, &records, node.applied);
         let restored = restored.or_else(|| {
             let last = (0..node.applied).rev();
@@ -275,13 +279,13 @@ impl World {
         node.quorum = Some(restored.expect("the records are whole"));
         for other in NODES.into_iter().filter(|other| *other != id) {
             if self.nodes[&other].quorum.is_some() {
-                self.quorum(other).tell_term(id);
-                self.quorum(id).tell_term(other);
+                self.quorum(other).announce_term(id);
+                self.quorum(id).announce_term(other);
             }
         }
     }
 
-    /// Nothing comes from this node or to it.
+    /// Partitions a node from all others.
     fn isolate(&mut self, id: NodeId) {
         self.cut.extend(
             NODES
@@ -303,13 +307,13 @@ impl World {
 }
 
 #[test]
-fn what_was_decided_stays_through_crashes_cuts_and_losses() {
+fn committed_entries_survive_crashes_partitions_and_message_loss() {
     (0..60).for_each(|seed| run_seed(seed, false));
 }
 
-/// All at once. `quorum_log_tests` plants the vote alone, and the leader's own entry.
+/// Plants both bugs together. `quorum_log_tests` plants them separately.
 #[test]
-fn votes_and_entries_that_count_before_they_are_on_the_disk_are_noticed() {
+fn counting_unflushed_votes_and_entries_is_detected() {
     let is_caught = |seed| std::panic::catch_unwind(|| run_seed(seed, true)).is_err();
     assert!((0..60).any(is_caught));
 }
@@ -317,7 +321,7 @@ fn votes_and_entries_that_count_before_they_are_on_the_disk_are_noticed() {
 fn run_seed(seed: u64, counts_unflushed: bool) {
     let mut world = World::new(seed);
     world.counts_unflushed = counts_unflushed;
-    world.loses = [0, 50, 10][seed as usize % 3];
+    world.loss_one_in = [0, 50, 10][seed as usize % 3];
     for number in 0..1_500_u32 {
         if let Some(leader) = world.leader() {
             world.quorum(leader).propose(number.to_le_bytes().to_vec());
@@ -340,7 +344,7 @@ fn run_seed(seed: u64, counts_unflushed: bool) {
                 world.cut.insert(pair);
             }
             (5..=8, _) => world.cut.clear(),
-            // Whether it is so or not.
+            // The report may be false.
             (9, _) => {
                 let [one, other] = [(); 2].map(|()| NODES[world.random.below(3) as usize]);
                 if let Some(quorum) = &mut world.nodes.get_mut(&one).expect("known").quorum {
@@ -353,21 +357,21 @@ fn run_seed(seed: u64, counts_unflushed: bool) {
     }
 
     world.cut.clear();
-    world.loses = 0;
+    world.loss_one_in = 0;
     for id in NODES {
         if world.nodes[&id].quorum.is_none() {
             world.start(id);
         }
     }
-    let before = world.decided.len();
+    let before = world.committed.len();
     world.until(|world| {
         let leader = world.leader();
         leader.is_some_and(|leader| world.quorum(leader).propose(b"last".to_vec()))
     });
     world.until(|world| {
-        let last = world.decided.last_key_value().map(|(index, _)| *index);
+        let last = world.committed.last_key_value().map(|(index, _)| *index);
         let all = world.nodes.values().all(|node| Some(node.applied) == last);
-        all && world.decided.len() > before
+        all && world.committed.len() > before
     });
     assert!(
         before > 100,
@@ -375,8 +379,8 @@ fn run_seed(seed: u64, counts_unflushed: bool) {
     );
 }
 
-/// The disk of a node ignores flushes, and the power fails after it has voted. Then the one that it
-/// voted for is cut off, and the third asks for votes in the same term.
+/// Makes a node lose its vote in a power cut. The elected leader is then isolated, and the third
+/// node campaigns in the same term.
 fn forget_a_vote(seed: u64, is_trusted: bool) {
     let mut world = World::new(seed);
     world.until(|world| world.nodes.values().all(|node| node.writing.is_empty()));
@@ -399,7 +403,7 @@ fn forget_a_vote(seed: u64, is_trusted: bool) {
     world.cut.clear();
     world.isolate(leader);
     world.start(forgetful);
-    world.quorum(forgetful).past.is_trusted = is_trusted;
+    world.quorum(forgetful).vote_guard.is_trusted = is_trusted;
     let since = world.time;
     world.until(|world| leads(world, &[leader]).is_some());
     assert!(world.time - since < 1_000, "{} moments", world.time - since);
@@ -412,15 +416,15 @@ fn forget_a_vote(seed: u64, is_trusted: bool) {
 }
 
 #[test]
-fn a_vote_that_a_disk_forgets_is_not_given_twice() {
+fn a_node_that_loses_its_vote_does_not_vote_twice() {
     (0..40).for_each(|seed| forget_a_vote(seed, false));
 
     let is_caught = |seed| std::panic::catch_unwind(|| forget_a_vote(seed, true)).is_err();
-    assert!((0..40).any(is_caught), "the mistake was not noticed");
+    assert!((0..40).any(is_caught), "the planted bug was not detected");
 }
 
-/// One node after the other leads, and none of them reaches the others for long.
-fn take_turns(seed: u64, counts_old_terms: bool) {
+/// Lets nodes lead in turn, and isolates each soon after its election.
+fn rotate_leaders(seed: u64, counts_old_terms: bool) {
     let mut world = World::new(seed);
     world.counts_old_terms = counts_old_terms;
     let is_idle = |world: &mut World| world.nodes.values().all(|node| node.writing.is_empty());
@@ -429,7 +433,7 @@ fn take_turns(seed: u64, counts_old_terms: bool) {
     let leads =
         |world: &World, id: &NodeId| world.nodes[id].quorum.as_ref().is_some_and(Quorum::leads);
     world.isolate(first);
-    // So large that nothing else comes with it.
+    // The entry is so large that it fills a message alone.
     let large = vec![7; MESSAGE_BYTES_MAX as usize];
     assert!(world.quorum(first).propose(large));
     let index = world.quorum(first).last();
@@ -443,7 +447,9 @@ fn take_turns(seed: u64, counts_old_terms: bool) {
     };
     world.cut.clear();
     world.isolate(second);
-    world.until(|world| leads(world, &first) && world.quorum(first).reached(third) == Some(index));
+    world.until(|world| {
+        leads(world, &first) && world.quorum(first).match_index(third) == Some(index)
+    });
     world.cut.clear();
     world.isolate(first);
     world.until(|world| leads(world, &second) && world.nodes[&third].applied > index);
@@ -457,16 +463,16 @@ fn take_turns(seed: u64, counts_old_terms: bool) {
 
 /// A majority has the entry, and the next leader does not.
 #[test]
-fn an_entry_of_an_old_term_is_not_decided_because_most_have_it() {
-    (0..10).for_each(|seed| take_turns(seed, false));
+fn an_entry_of_an_old_term_is_not_committed_by_counting_replicas() {
+    (0..10).for_each(|seed| rotate_leaders(seed, false));
 
-    let is_caught = |seed| std::panic::catch_unwind(|| take_turns(seed, true)).is_err();
+    let is_caught = |seed| std::panic::catch_unwind(|| rotate_leaders(seed, true)).is_err();
     assert!((0..10).all(is_caught));
 }
 
-/// Each may have forgotten a vote for the one that does not come back.
+/// Both nodes may have lost a vote for the node that stays down.
 #[test]
-fn two_nodes_go_on_soon_after_a_power_cut_of_all_three() {
+fn two_nodes_elect_a_leader_soon_after_a_power_cut_of_all_three() {
     for seed in 0..40 {
         let mut world = World::new(seed);
         NODES.into_iter().for_each(|id| world.crash(id));
@@ -475,19 +481,19 @@ fn two_nodes_go_on_soon_after_a_power_cut_of_all_three() {
 
         world.until(|world| world.leader().is_some());
 
-        // A node that hears of no leader tries after about 120.
+        // The election timeout is about 120 time steps.
         let waited = world.time - since;
         assert!(waited < 1_000, "seed {seed}: {waited} moments");
     }
 }
 
 #[test]
-fn one_alone_decides_at_once_and_goes_on_after_a_restart() {
-    let (mut quorum, record) = Quorum::found(NodeId(0), 5);
+fn a_single_voter_commits_immediately_and_continues_after_a_restart() {
+    let (mut quorum, record) = Quorum::bootstrap(NodeId(0), 5);
     let mut disk = vec![record];
 
-    let own = run(&mut quorum, &mut disk);
-    assert_eq!((own[0].index, &own[0].data), (6, &None));
+    let initial = run(&mut quorum, &mut disk);
+    assert_eq!((initial[0].index, &initial[0].data), (6, &None));
     assert!(quorum.may_decide());
     assert!(quorum.propose(b"a".to_vec()));
     let found = run(&mut quorum, &mut disk);
@@ -511,19 +517,19 @@ fn one_alone_decides_at_once_and_goes_on_after_a_restart() {
     );
 }
 
-/// Does all that there is to do, with a disk that takes no time.
-fn run(quorum: &mut Quorum, disk: &mut Vec<Vec<u8>>) -> Vec<Agreed> {
+/// Runs all pending steps with instant flushes, and returns the committed entries.
+fn run(quorum: &mut Quorum, disk: &mut Vec<Vec<u8>>) -> Vec<CommittedEntry> {
     let mut found = Vec::new();
     while let Some(step) = quorum.step() {
         disk.extend(step.record);
-        assert_eq!(quorum.kept(step.number), []);
+        assert_eq!(quorum.on_persisted(step.number), []);
         found.extend(step.committed);
     }
     found
 }
 
 #[test]
-fn what_no_sound_node_says_is_refused_and_harms_nobody() {
+fn corrupt_messages_never_cause_a_panic() {
     let mut random = Random::with_seed(7);
     let mut world = World::new(7);
     let leader = world.leader().expect("there is one");
@@ -548,9 +554,9 @@ fn what_no_sound_node_says_is_refused_and_harms_nobody() {
         }
         let to = if round % 2 == 0 { leader } else { follower };
         let quorum = world.quorum(to);
-        let _ = quorum.hear(from, &message);
+        let _ = quorum.on_message(from, &message);
         while let Some(step) = quorum.step() {
-            quorum.kept(step.number);
+            quorum.on_persisted(step.number);
         }
     }
 }

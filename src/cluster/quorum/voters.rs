@@ -1,46 +1,48 @@
-//! Who votes, and how that changes.
+//! Raft membership and its changes.
 //!
-//! One node at a time gets a vote or loses it, or two get theirs together. Between two such steps
-//! each majority of the nodes that voted before and each of those that vote now have a node in
-//! common. With two that is not so, `{1}` and `{2, 3}` of `{1, 2, 3}`: so for a moment both must
-//! agree (joint consensus), until a second entry ends that.
+//! Either one node is promoted or demoted, or two are promoted together. With a single change,
+//! every old majority overlaps every new one. With two it may not: `{1}`, and `{2, 3}` of `{1, 2,
+//! 3}`. So both majorities must agree (joint consensus), until a second entry completes the change.
 //!
-//! Versions that know only the first kind read the two entries as two steps of one node each. While
-//! they do, their majorities have nodes in common with ours.
+//! Releases without joint consensus read the two entries as two single changes. Their majorities
+//! still overlap with ours.
 
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, EntryType,
 };
 
 use super::bytes::{In, Out};
-use super::number;
+use super::raft_id;
 use crate::base::NodeId;
 
-/// The nodes of the quorum. Learners get its log, but have no vote until they have caught up.
+/// The members of the quorum. Learners replicate the log, but do not vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
-    /// They are getting their votes: most of the voters must agree, and most of all with these two.
+    /// The two nodes being promoted by joint consensus. A commit then needs a majority both with
+    /// and without them.
     pub joining: Option<[NodeId; 2]>,
 }
 
-/// One change of who votes.
+/// A Raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Of two that are joining: both vote from now on.
+    /// Promotes a node to voter. If it is one of a joining pair, leaves joint consensus and
+    /// promotes both.
     Voter(NodeId),
     Learner(NodeId),
-    /// These begin to join. They have every earlier entry: while they join there are no snapshots.
+    /// Enters joint consensus to promote two learners. They must have every earlier entry, because
+    /// no snapshots are sent meanwhile.
     Pair([NodeId; 2]),
 }
 
 impl Voters {
     pub fn contains(&self, node: NodeId) -> bool {
-        self.all().any(|own| own == node) || self.learners.contains(&node)
+        self.all().any(|member| member == node) || self.learners.contains(&node)
     }
 
-    /// Those whose votes count, in some way.
+    /// Returns all voters, including a joining pair.
     pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
         let joining = self.joining.iter().flatten();
         self.voters.iter().chain(joining).copied()
@@ -53,7 +55,7 @@ impl Voters {
         self.joining.is_some_and(|both| both.contains(&node))
     }
 
-    /// The change as the core takes it. None: two nodes are joining, and that is to end first.
+    /// Converts a change for the `raft` crate. Returns `None` if joint consensus must end first.
     pub(super) fn change(&self, change: Change) -> Option<ConfChangeV2> {
         let mut raft = ConfChangeV2::default();
         if self.ends_joining(change) {
@@ -73,7 +75,7 @@ impl Voters {
         Some(raft)
     }
 
-    /// Follows a change that `change` allows.
+    /// Applies a membership change that `Self::change` has accepted.
     pub(super) fn apply(&mut self, change: Change) {
         if self.ends_joining(change) {
             let both = self.joining.take();
@@ -84,8 +86,8 @@ impl Voters {
             Change::Voter(node) | Change::Learner(node) => vec![node],
             Change::Pair(both) => both.to_vec(),
         };
-        self.voters.retain(|own| !nodes.contains(own));
-        self.learners.retain(|own| !nodes.contains(own));
+        self.voters.retain(|member| !nodes.contains(member));
+        self.learners.retain(|member| !nodes.contains(member));
         match change {
             Change::Voter(node) => self.voters.push(node),
             Change::Learner(node) => self.learners.push(node),
@@ -95,7 +97,7 @@ impl Voters {
 }
 
 impl Change {
-    /// None: the entry changes no voters.
+    /// Decodes the membership change in an entry, if it has one.
     pub(super) fn of(entry: &Entry) -> Option<Self> {
         if entry.get_entry_type() != EntryType::EntryConfChangeV2 {
             return None;
@@ -109,7 +111,8 @@ impl Change {
         })
     }
 
-    /// Older versions read the kind and the first node only.
+    /// Encodes the change as the entry's context. Older releases read only the kind and the first
+    /// node.
     pub(super) fn context(self) -> Vec<u8> {
         let mut out = Out::default();
         let (kind, node) = match self {
@@ -128,11 +131,11 @@ impl Change {
 fn single(kind: ConfChangeType, node: NodeId) -> ConfChangeSingle {
     let mut single = ConfChangeSingle::default();
     single.set_change_type(kind);
-    single.node_id = number(node);
+    single.node_id = raft_id(node);
     single
 }
 
-/// The node is in the quorum no more.
+/// Returns the Raft change that removes a node from the quorum.
 pub(super) fn removal(node: NodeId) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
     change.set_changes(vec![single(ConfChangeType::RemoveNode, node)].into());

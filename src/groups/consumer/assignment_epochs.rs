@@ -14,7 +14,7 @@ use crate::groups::topics::{Partitions, contains};
 pub type AssignmentEpochs = BTreeMap<(Uuid, i32), i32>;
 
 impl Member {
-    /// The assignment epochs of this member once it has `next`.
+    /// Returns the member's assignment epochs after it moves to assignment `next`.
     pub fn assignment_epochs_with(&self, next: &Current) -> AssignmentEpochs {
         let epoch_of = |key: (Uuid, i32)| {
             // A partition that was revoked and then assigned again starts over. So do all those of
@@ -29,14 +29,14 @@ impl Member {
         owned.map(epoch_of).collect()
     }
 
-    /// Whether the member has owned the partition from `epoch` until now.
+    /// Returns true if the member has owned the partition from `epoch` until now.
     pub fn has_owned_since(&self, topic: Uuid, partition: i32, epoch: i32) -> bool {
         let assigned_at = self.assignment_epochs.get(&(topic, partition));
         assigned_at.is_some_and(|assigned_at| *assigned_at <= epoch)
     }
 }
 
-/// The assignment epoch of a newly assigned partition, and of one whose record states none.
+/// Returns the assignment epoch of a newly assigned partition, or one whose record has none.
 pub fn default_epoch(member_epoch: i32) -> i32 {
     member_epoch.max(0)
 }

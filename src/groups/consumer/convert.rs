@@ -1,5 +1,5 @@
-//! A classic group as a consumer group, and back: members go on with what they have (KIP-848,
-//! "online migration").
+//! Conversion between classic and consumer groups, preserving assignments (KIP-848 online
+//! migration).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,22 +10,23 @@ use super::classic::CONSUMER;
 use super::embedded::{Subscription, read_assignment};
 use super::group::ConsumerGroup;
 use super::member::{Classic, Current, Member, Profile};
-use super::part::{GroupEpoch, Part};
-use crate::groups::ask::MemberId;
+use super::record::{ConsumerRecord, GroupEpoch};
 use crate::groups::group::Group;
 use crate::groups::member::Member as ClassicMember;
-use crate::groups::newer::Progress;
+use crate::groups::member_assignment::MemberState;
 use crate::groups::records::Change;
+use crate::groups::request::MemberId;
 use crate::groups::state::{State, Unsynced};
 use crate::groups::topics::{Partitions, Topics, contains};
 
 impl ConsumerGroup {
-    /// The same group with the same members. None: some of them speak of what only they understand.
-    pub fn of_classic(group: &Group, topics: &Topics) -> Option<Self> {
-        let mut own = Self::default();
+    /// Converts a classic group. Returns `None` if a member's metadata is malformed or its
+    /// assignment has custom user data.
+    pub fn from_classic(group: &Group, topics: &Topics) -> Option<Self> {
+        let mut consumer = Self::default();
         if group.has_record || group.unwritten > 0 {
             let (group, value) = (group.id.clone(), None);
-            own.note_also(Change::Group { group, value });
+            consumer.queue_change(Change::Group { group, value });
         }
         let epoch = group.generation;
         for member in group.members.values() {
@@ -37,30 +38,33 @@ impl ConsumerGroup {
             };
             let subscription = Subscription::read(&metadata)?;
             let mut assigned = topics.identified(&read_assignment(&member.assignment)?);
-            // A member's own assignor may have given a partition to two.
-            own.leave_free(&mut assigned);
-            let (id, note) = (&member.id, &group.id);
+            // A client-side assignor may have assigned a partition to two members.
+            consumer.retain_unowned(&mut assigned);
+            let (id, group_id) = (&member.id, &group.id);
             let profile = Some(Arc::new(profile_of(member, subscription)));
-            own.note(note, Part::Member(id.clone(), profile));
-            own.note(note, Part::Target(id.clone(), Some(assigned.clone())));
+            consumer.record(group_id, ConsumerRecord::Member(id.clone(), profile));
+            consumer.record(
+                group_id,
+                ConsumerRecord::Target(id.clone(), Some(assigned.clone())),
+            );
             let current = Current {
                 epoch,
                 previous_epoch: epoch,
-                progress: Progress::Stable,
+                progress: MemberState::Stable,
                 assigned,
                 revoking: Partitions::new(),
             };
-            own.note_current(note, id, current);
+            consumer.record_current(group_id, id, current);
         }
-        if !own.members.is_empty() {
+        if !consumer.members.is_empty() {
             let epoch = GroupEpoch { epoch, topics: 0 };
-            own.note(&group.id, Part::Group(Some(epoch)));
-            own.note(&group.id, Part::TargetEpoch(Some(epoch.epoch)));
+            consumer.record(&group.id, ConsumerRecord::Group(Some(epoch)));
+            consumer.record(&group.id, ConsumerRecord::TargetEpoch(Some(epoch.epoch)));
         }
-        Some(own)
+        Some(consumer)
     }
 
-    fn leave_free(&self, assigned: &mut Partitions) {
+    fn retain_unowned(&self, assigned: &mut Partitions) {
         let is_taken = |topic, number| {
             let mut members = self.members.values();
             members.any(|member| contains(&member.current.assigned, topic, number))
@@ -71,35 +75,39 @@ impl ConsumerGroup {
         assigned.retain(|_, numbers| !numbers.is_empty());
     }
 
-    /// Whether all members speak the classic protocol.
-    pub fn is_left_to_classics(&self) -> bool {
+    /// Returns true if the group is non-empty and all members use the classic protocol.
+    pub fn has_only_classic_members(&self) -> bool {
         !self.members.is_empty() && self.members.values().all(Member::is_classic)
     }
 
-    /// Makes `fresh` the classic group of the same members. Returns their assignments.
-    pub fn make_classic(&self, fresh: &mut Group, topics: &Topics) -> BTreeMap<MemberId, Bytes> {
+    /// Populates the classic `group` with this group's members. Returns their assignments.
+    pub fn convert_to_classic(
+        &self,
+        group: &mut Group,
+        topics: &Topics,
+    ) -> BTreeMap<MemberId, Bytes> {
         let mut assignments = BTreeMap::new();
         for (id, member) in self.members.iter() {
             let classic = member.profile.classic.clone().unwrap_or_default();
             let assignment = classic.assignment(&member.current.assigned, topics);
             assignments.insert(id.clone(), assignment.clone());
             if let Some(instance) = &member.profile.instance {
-                fresh.instances.insert(instance.clone(), id.clone());
+                group.instances.insert(instance.clone(), id.clone());
             }
-            // It has it until it joins again, which the next change of protocol must know.
+            // The member owns these partitions until it rejoins, which a later upgrade must know.
             let member = ClassicMember {
                 assignment,
                 ..classic_member(id, &member.profile, classic)
             };
-            fresh.members.insert(id.clone(), member);
+            group.members.insert(id.clone(), member);
         }
-        fresh.generation = self.epoch.epoch;
-        fresh.protocol_type = Some(CONSUMER.into());
-        fresh.protocol = fresh.select_protocol();
-        fresh.leader = fresh.members.keys().next().cloned();
+        group.generation = self.epoch.epoch;
+        group.protocol_type = Some(CONSUMER.into());
+        group.protocol = group.select_protocol();
+        group.leader = group.members.keys().next().cloned();
         let unsynced = Unsynced::default();
-        fresh.state = State::Stable { unsynced };
-        fresh.look_at_subscriptions();
+        group.state = State::Stable { unsynced };
+        group.update_subscriptions();
         assignments
     }
 }
@@ -135,6 +143,6 @@ fn classic_member(id: &MemberId, profile: &Profile, classic: Classic) -> Classic
         syncing: None,
         is_new: false,
         deadline: None,
-        alarm: None,
+        timer: None,
     }
 }

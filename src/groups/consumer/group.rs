@@ -1,4 +1,4 @@
-//! The state of a consumer group, and the one way in which it changes: by `Part`s.
+//! The state of a consumer group, which changes only by applying a `ConsumerRecord`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,56 +8,58 @@ use uuid::Uuid;
 use super::assign::Assignor;
 use super::assignment_epochs::AssignmentEpochs;
 use super::member::{Current, Member, Profile};
-use super::part::{GroupEpoch, Part};
-use crate::groups::ask::{GroupId, MemberId};
-use crate::groups::ledger::Ledger;
+use super::record::{ConsumerRecord, GroupEpoch};
+use crate::groups::member_map::MemberMap;
+use crate::groups::pending_records::PendingRecords;
+use crate::groups::rebalance_reason::RebalanceReason;
 use crate::groups::records::Change;
-use crate::groups::roster::Roster;
-use crate::groups::story::Story;
+use crate::groups::request::{GroupId, MemberId};
 
-/// What a group takes in memory besides its members.
+/// Estimated memory of a group, excluding its members.
 const GROUP_BYTES: usize = 512;
 
 /// A consumer group.
 #[derive(Debug, Default)]
 pub struct ConsumerGroup {
-    /// Grows when partitions are to be given out anew.
+    /// The group epoch, bumped whenever a new target assignment is needed.
     pub epoch: GroupEpoch,
-    /// The group's epoch for which they were given out last.
+    /// The group epoch for which the target assignment was computed.
     pub target_epoch: i32,
-    pub members: Roster<Member>,
-    /// Regular expressions that members subscribe to, and what they stand for.
+    pub members: MemberMap<Member>,
+    /// The subscribed regular expressions and the topics that they match.
     pub patterns: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// How many members name a topic.
-    pub named: BTreeMap<Arc<str>, usize>,
-    /// Who has a partition, or has not let go of it yet.
+    /// The number of members that subscribe to each topic by name.
+    pub subscriber_counts: BTreeMap<Arc<str>, usize>,
+    /// The current owner of each partition, including partitions pending revocation.
     pub owners: BTreeMap<(Uuid, i32), MemberId>,
-    /// The topics as they were when it was last looked whether they have changed.
+    /// The version of the topic metadata at the last check for changes.
     pub topics_version: u64,
     /// Changes that have not been written.
-    ledger: Ledger,
-    /// Some of it is durable: others may be shown it.
+    pending: PendingRecords,
+    /// Whether any record of the group is durable, so that it may be listed.
     pub is_visible: bool,
-    /// Why partitions are being given out anew.
-    pub story: Option<Story>,
+    /// The reason for the rebalance in progress.
+    pub reason: Option<RebalanceReason>,
 }
 
 impl ConsumerGroup {
-    /// The only way to change what is stored of the group.
-    pub fn apply(&mut self, part: &Part) {
-        match part {
-            Part::Group(epoch) => self.epoch = epoch.unwrap_or_default(),
-            Part::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
-            Part::Member(id, Some(profile)) => self.put_profile(id, profile),
-            Part::Member(id, None) => self.remove(id),
-            Part::Target(id, target) => self.members.change(id, target.is_some(), |member| {
-                member.target = target.clone().unwrap_or_default();
-            }),
-            Part::Current(id, current) => self.put_current(id, current.clone()),
-            Part::Pattern(pattern, Some(topics)) => {
+    /// Applies a record. This is the only way to change the group's persistent state.
+    pub fn apply(&mut self, record: &ConsumerRecord) {
+        match record {
+            ConsumerRecord::Group(epoch) => self.epoch = epoch.unwrap_or_default(),
+            ConsumerRecord::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
+            ConsumerRecord::Member(id, Some(profile)) => self.put_profile(id, profile),
+            ConsumerRecord::Member(id, None) => self.remove(id),
+            ConsumerRecord::Target(id, target) => {
+                self.members.change(id, target.is_some(), |member| {
+                    member.target = target.clone().unwrap_or_default();
+                })
+            }
+            ConsumerRecord::Current(id, current) => self.put_current(id, current.clone()),
+            ConsumerRecord::Pattern(pattern, Some(topics)) => {
                 self.patterns.insert(pattern.clone(), topics.clone());
             }
-            Part::Pattern(pattern, None) => {
+            ConsumerRecord::Pattern(pattern, None) => {
                 self.patterns.remove(pattern);
             }
         }
@@ -66,21 +68,21 @@ impl ConsumerGroup {
     fn put_profile(&mut self, id: &MemberId, profile: &Arc<Profile>) {
         let before = self.members.get(id).map(|member| member.profile.clone());
         if let Some(before) = before {
-            self.forget_topics(&before);
+            self.unsubscribe(&before);
         }
         for topic in &profile.topics {
-            *self.named.entry(topic.clone()).or_default() += 1;
+            *self.subscriber_counts.entry(topic.clone()).or_default() += 1;
         }
         let profile = profile.clone();
-        self.members.enroll(id, |member| member.profile = profile);
+        self.members.upsert(id, |member| member.profile = profile);
     }
 
-    fn forget_topics(&mut self, profile: &Profile) {
+    fn unsubscribe(&mut self, profile: &Profile) {
         for topic in &profile.topics {
-            if let Some(count) = self.named.get_mut(topic) {
+            if let Some(count) = self.subscriber_counts.get_mut(topic) {
                 *count -= 1;
                 if *count == 0 {
-                    self.named.remove(topic);
+                    self.subscriber_counts.remove(topic);
                 }
             }
         }
@@ -106,119 +108,128 @@ impl ConsumerGroup {
     fn release(&mut self, id: &MemberId, current: &Current) {
         for (topic, numbers) in current.assigned.iter().chain(&current.revoking) {
             for number in numbers {
-                let place = (*topic, *number);
-                if self.owners.get(&place) == Some(id) {
-                    self.owners.remove(&place);
+                let key = (*topic, *number);
+                if self.owners.get(&key) == Some(id) {
+                    self.owners.remove(&key);
                 }
             }
         }
     }
 
     fn remove(&mut self, id: &MemberId) {
-        if let Some(gone) = self.members.remove(id) {
-            self.release(id, &gone.current);
-            self.forget_topics(&gone.profile);
+        if let Some(removed) = self.members.remove(id) {
+            self.release(id, &removed.current);
+            self.unsubscribe(&removed.profile);
         }
     }
 
-    /// Changes the group, and has that written.
-    pub fn note(&mut self, group: &GroupId, part: Part) {
-        self.apply(&part);
+    /// Applies a record and queues it for writing.
+    pub fn record(&mut self, group: &GroupId, record: ConsumerRecord) {
+        self.apply(&record);
         let group = group.clone();
-        self.ledger.note(Change::Part { group, part });
+        self.pending.push(Change::Part {
+            group,
+            part: record,
+        });
     }
 
-    /// Changes a member's current assignment and its assignment epochs, and has both written.
-    pub fn note_current(&mut self, group: &GroupId, id: &MemberId, next: Current) {
+    /// Updates a member's current assignment and assignment epochs, and queues the record.
+    pub fn record_current(&mut self, group: &GroupId, id: &MemberId, next: Current) {
         if let Some(member) = self.members.get(id) {
             let epochs = member.assignment_epochs_with(&next);
-            self.note(group, Part::Current(id.clone(), Some((next, epochs))));
+            self.record(
+                group,
+                ConsumerRecord::Current(id.clone(), Some((next, epochs))),
+            );
         }
     }
 
-    /// Has something else written with it.
-    pub fn note_also(&mut self, change: Change) {
-        self.ledger.note(change);
+    /// Queues a change to be written with the group's records, without applying it.
+    pub fn queue_change(&mut self, change: Change) {
+        self.pending.push(change);
     }
 
-    pub fn lost(&mut self, change: Change) {
-        self.ledger.lost(change);
+    pub fn on_write_failed(&mut self, change: Change) {
+        self.pending.on_write_failed(change);
     }
 
-    /// What is to be written; everything if the log lacks something.
-    pub fn take_fresh(&mut self, group: &GroupId) -> Vec<Change> {
-        let mut ledger = std::mem::take(&mut self.ledger);
-        let change = |part| Change::Part {
+    /// Takes the records to write: the full group state if an earlier write failed.
+    pub fn take_pending(&mut self, group: &GroupId) -> Vec<Change> {
+        let mut pending = std::mem::take(&mut self.pending);
+        let change = |record| Change::Part {
             group: group.clone(),
-            part,
+            part: record,
         };
-        ledger.take(|| self.parts().map(change).collect())
+        pending.take(|| self.records().map(change).collect())
     }
 
-    /// All that the group is.
-    fn parts(&self) -> impl Iterator<Item = Part> + '_ {
+    /// Returns the records that make up the full group state.
+    fn records(&self) -> impl Iterator<Item = ConsumerRecord> + '_ {
         let patterns = self.patterns.iter();
-        let patterns =
-            patterns.map(|(text, topics)| Part::Pattern(text.clone(), Some(topics.clone())));
+        let patterns = patterns
+            .map(|(text, topics)| ConsumerRecord::Pattern(text.clone(), Some(topics.clone())));
         let members = self.members.iter().flat_map(|(id, member)| {
             let current = (member.current.clone(), member.assignment_epochs.clone());
             [
-                Part::Member(id.clone(), Some(member.profile.clone())),
-                Part::Target(id.clone(), Some(member.target.clone())),
-                Part::Current(id.clone(), Some(current)),
+                ConsumerRecord::Member(id.clone(), Some(member.profile.clone())),
+                ConsumerRecord::Target(id.clone(), Some(member.target.clone())),
+                ConsumerRecord::Current(id.clone(), Some(current)),
             ]
         });
         let epochs = [
-            Part::Group(Some(self.epoch)),
-            Part::TargetEpoch(Some(self.target_epoch)),
+            ConsumerRecord::Group(Some(self.epoch)),
+            ConsumerRecord::TargetEpoch(Some(self.target_epoch)),
         ];
         epochs.into_iter().chain(patterns).chain(members)
     }
 
-    /// What takes all of it out of the log.
+    /// Returns the tombstones that delete the group.
     pub fn tombstones(&self, group: &GroupId) -> Vec<Change> {
         let patterns = self.patterns.keys();
-        let patterns = patterns.map(|text| Part::Pattern(text.clone(), None));
-        let members = self.members.keys().flat_map(removal);
-        let epochs = [Part::TargetEpoch(None), Part::Group(None)];
-        let parts = members.chain(patterns).chain(epochs);
+        let patterns = patterns.map(|text| ConsumerRecord::Pattern(text.clone(), None));
+        let members = self.members.keys().flat_map(member_tombstones);
+        let epochs = [
+            ConsumerRecord::TargetEpoch(None),
+            ConsumerRecord::Group(None),
+        ];
+        let records = members.chain(patterns).chain(epochs);
         let group = || group.clone();
-        parts
-            .map(|part| Change::Part {
+        records
+            .map(|record| Change::Part {
                 group: group(),
-                part,
+                part: record,
             })
             .collect()
     }
 
-    /// The memory that it takes, roughly.
+    /// Returns the group's estimated memory.
     pub fn bytes(&self) -> usize {
         GROUP_BYTES + self.members.bytes()
     }
 
-    /// As Kafka's tools show it.
+    /// Returns the state name used by ConsumerGroupDescribe and ListGroups.
     pub fn state(&self) -> &'static str {
         match () {
             () if self.members.is_empty() => "Empty",
             () if self.epoch.epoch > self.target_epoch => "Assigning",
-            () if self.has_settled() => "Stable",
+            () if self.is_stable() => "Stable",
             () => "Reconciling",
         }
     }
 
-    /// Whether every member has what it is to have.
-    pub fn has_settled(&self) -> bool {
+    /// Returns true if every member has reconciled with an up-to-date target assignment.
+    pub fn is_stable(&self) -> bool {
         let mut members = self.members.values();
         self.epoch.epoch == self.target_epoch
-            && members.all(|member| member.current.has_reached(self.target_epoch))
+            && members.all(|member| member.current.is_reconciled_to(self.target_epoch))
     }
 
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.named.contains_key(topic)
+        self.subscriber_counts.contains_key(topic)
             || self.patterns.values().any(|topics| topics.contains(topic))
     }
 
-    /// The one that most members ask for; otherwise the first of the configured ones.
+    /// Returns the assignor that most members prefer, or `default` if none has a preference.
     pub fn assignor(&self, default: Assignor) -> Assignor {
         let mut votes = BTreeMap::<Assignor, usize>::new();
         let named = self
@@ -228,59 +239,58 @@ impl ConsumerGroup {
         for assignor in named.filter_map(Assignor::named) {
             *votes.entry(assignor).or_default() += 1;
         }
-        let most = votes
+        let winner = votes
             .into_iter()
             .max_by_key(|(assignor, votes)| (*votes, *assignor));
-        most.map_or(default, |(assignor, _)| assignor)
+        winner.map_or(default, |(assignor, _)| assignor)
     }
 
-    /// After a start: members of which only a part was found are none, and who owns what is counted
-    /// anew.
+    /// Finishes loading: removes members with missing records and rebuilds partition ownership.
     pub fn loaded(&mut self, group: &GroupId) {
-        for id in self.members.broken() {
-            self.note_removal(group, &id);
+        for id in self.members.incomplete() {
+            self.record_removal(group, &id);
         }
-        self.settle_claims(group);
+        self.rebuild_owners(group);
     }
 
-    /// A write that failed between others may have left a partition with two members: it is the
-    /// newer one's.
-    fn settle_claims(&mut self, group: &GroupId) {
+    /// Rebuilds `owners`. If a failed write left a partition with two owners, the member with the
+    /// higher epoch keeps it.
+    fn rebuild_owners(&mut self, group: &GroupId) {
         self.owners.clear();
         for id in self.members.newest_first() {
             let Some(member) = self.members.get(&id) else {
                 continue;
             };
             let mut current = member.current.clone();
-            for share in [&mut current.assigned, &mut current.revoking] {
-                for (topic, numbers) in share.iter_mut() {
+            for partitions in [&mut current.assigned, &mut current.revoking] {
+                for (topic, numbers) in partitions.iter_mut() {
                     numbers.retain(|number| !self.owners.contains_key(&(*topic, *number)));
                 }
-                share.retain(|_, numbers| !numbers.is_empty());
+                partitions.retain(|_, numbers| !numbers.is_empty());
             }
             match current == member.current {
                 true => {
                     let epochs = member.assignment_epochs.clone();
                     self.put_current(&id, Some((current, epochs)));
                 }
-                false => self.note_current(group, &id, current),
+                false => self.record_current(group, &id, current),
             }
         }
     }
 
-    /// Takes a member out. Its partitions are free from now on.
-    pub fn note_removal(&mut self, group: &GroupId, id: &MemberId) {
-        for part in removal(id) {
-            self.note(group, part);
+    /// Removes a member, releases its partitions and queues its tombstones.
+    pub fn record_removal(&mut self, group: &GroupId, id: &MemberId) {
+        for record in member_tombstones(id) {
+            self.record(group, record);
         }
     }
 }
 
-/// What takes a member out of the log. The member itself goes last: the others are parts of it.
-fn removal(id: &MemberId) -> [Part; 3] {
+/// Returns a member's tombstones. The member metadata goes last, as the others depend on it.
+fn member_tombstones(id: &MemberId) -> [ConsumerRecord; 3] {
     [
-        Part::Current(id.clone(), None),
-        Part::Target(id.clone(), None),
-        Part::Member(id.clone(), None),
+        ConsumerRecord::Current(id.clone(), None),
+        ConsumerRecord::Target(id.clone(), None),
+        ConsumerRecord::Member(id.clone(), None),
     ]
 }

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::assignment_epochs::AssignmentEpochs;
-use crate::groups::newer;
-use crate::groups::roster::Enrolled;
-use crate::groups::timing::Timing;
+use crate::groups::member_assignment;
+use crate::groups::member_map::GroupMember;
+use crate::groups::member_timers::MemberTimers;
 use crate::groups::topics::Partitions;
 
-/// What a member takes in memory besides its texts and partitions.
+/// Estimated memory of a member, excluding strings and partitions.
 const MEMBER_BYTES: usize = 1_024;
-/// One topic that it subscribes to, besides its name.
+/// Estimated memory of a subscribed topic, excluding its name.
 const TOPIC_BYTES: usize = 128;
-/// One partition, as somebody's share and in the table of owners.
+/// Estimated memory of an assigned partition, including its entry in the owner map.
 const PARTITION_BYTES: usize = 128;
 
-/// What a member says of itself.
+/// The metadata and subscription that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     /// `group.instance.id` of a static member.
@@ -26,20 +26,20 @@ pub struct Profile {
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// The topics that it subscribes to by name.
+    /// The topics subscribed to by name.
     pub topics: BTreeSet<Arc<str>>,
-    /// A regular expression for further ones; never empty.
+    /// The subscribed topic regex, never an empty string.
     pub pattern: Option<Arc<str>>,
-    /// How long it may take to let go of partitions.
+    /// The time allowed for revoking partitions.
     pub rebalance_timeout_ms: i32,
-    /// The assignor that it asks for.
+    /// The member's preferred server-side assignor.
     pub assignor: Option<Arc<str>>,
-    /// Set if it speaks the classic protocol.
+    /// Additional metadata if the member uses the classic protocol.
     pub classic: Option<Classic>,
 }
 
 impl Profile {
-    /// The length of its texts.
+    /// Returns the total length of the variable-size fields.
     pub fn size(&self) -> usize {
         let texts = [&self.instance, &self.rack, &self.pattern, &self.assignor];
         let texts = texts.into_iter().flatten().map(|text| text.len());
@@ -51,26 +51,26 @@ impl Profile {
     }
 }
 
-/// What only members of the classic protocol have.
+/// The metadata specific to a classic protocol member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Classic {
     pub session_timeout_ms: i32,
-    /// Preferred first, never empty.
+    /// The supported protocols in order of preference, never empty.
     pub protocols: Vec<(Arc<str>, Bytes)>,
 }
 
-/// What a member has.
-pub type Current = newer::Current<Partitions>;
+/// A consumer group member's epoch and current assignment.
+pub type Current = member_assignment::CurrentAssignment<Partitions>;
 
-/// One member: what it says, what it has, and what it is to have.
+/// A consumer group member: its metadata, current assignment and target assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     pub profile: Arc<Profile>,
     pub current: Current,
-    /// Of exactly the partitions in `current`.
+    /// The epoch at which each partition in `current` was assigned.
     pub assignment_epochs: AssignmentEpochs,
     pub target: Partitions,
-    pub timing: Timing,
+    pub timing: MemberTimers,
 }
 
 impl Member {
@@ -79,10 +79,12 @@ impl Member {
     }
 }
 
-impl Enrolled for Member {
+impl GroupMember for Member {
     fn bytes(&self) -> usize {
-        let shares = [&self.current.assigned, &self.current.revoking, &self.target];
-        let partitions = shares.into_iter().flat_map(|share| share.values());
+        let assignments = [&self.current.assigned, &self.current.revoking, &self.target];
+        let partitions = assignments
+            .into_iter()
+            .flat_map(|assignment| assignment.values());
         let partitions: usize = partitions.map(|numbers| numbers.len()).sum();
         let topics = self.profile.topics.len();
         MEMBER_BYTES + self.profile.size() + topics * TOPIC_BYTES + partitions * PARTITION_BYTES
@@ -92,7 +94,7 @@ impl Enrolled for Member {
         self.current.epoch
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         *self.profile != Profile::default()
     }
 
@@ -104,7 +106,7 @@ impl Enrolled for Member {
         (&self.profile.client_id, &self.profile.client_host)
     }
 
-    fn timing(&mut self) -> &mut Timing {
+    fn timing(&mut self) -> &mut MemberTimers {
         &mut self.timing
     }
 }

@@ -1,34 +1,32 @@
-//! Groups of the consumer protocol (KIP-848): the coordinator itself gives out the partitions, and
-//! each member moves to its new share in its own time, told by the answers to its heartbeats.
+//! Consumer groups (KIP-848): the coordinator computes a target assignment, and each member
+//! reconciles with it independently through heartbeats.
 //!
-//! Three epochs say how far things are. The *group's* grows when anybody joins, leaves or
-//! subscribes anew, or topics change. The *target's* is the group's epoch for which partitions were
-//! given out. A *member's* becomes the target's once it has let go of what is no longer its own. A
-//! partition is given to its new owner only when the former one has let go of it.
+//! The *group epoch* is bumped when membership, subscriptions or topics change. The *target epoch*
+//! is the group epoch for which the target assignment was computed. A *member epoch* reaches the
+//! target epoch once the member has revoked the partitions it lost. A partition is assigned to its
+//! new owner only after the previous owner has revoked it.
 //!
-//! A group changes by `Part`s alone, each of which is a record: read again after a start, they make
-//! the same group.
+//! A group changes only by applying a `ConsumerRecord`, so replaying the log rebuilds it.
 //!
-//! Members of the classic protocol may be in such a group too (`classic`): so a group changes from
-//! one protocol to the other while it works.
+//! Classic protocol members may belong to the group too (`classic`), which allows online migration.
 //!
-//! Begin at `group`, then `beat`; `reconcile` says what a member may have.
+//! Start reading at `group`, then `heartbeat`; `reconcile` computes a member's next assignment.
 
 pub mod assign;
 pub mod group;
 pub mod member;
-pub mod part;
+pub mod record;
 
 mod assignment_epochs;
-mod beat;
 mod classic;
 mod convert;
 pub mod embedded;
+mod heartbeat;
 mod offsets;
-mod part_codec;
 mod reconcile;
+mod record_codec;
 mod subscribe;
-mod timing;
+mod timeouts;
 
 pub use group::ConsumerGroup;
-pub use part::Part;
+pub use record::ConsumerRecord;

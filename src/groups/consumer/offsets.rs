@@ -1,34 +1,34 @@
-//! Which members may commit and fetch offsets. Administrators may, too: those of an empty group.
+//! Member validation for OffsetCommit and OffsetFetch in consumer groups.
 
 use super::group::ConsumerGroup;
 use super::member::Member;
-use crate::groups::ask::{CommitAsk, MemberId, NewOffset};
 use crate::groups::error::GroupError;
+use crate::groups::request::{CommitRequest, MemberId, NewOffset};
 use crate::groups::topics::Topics;
 
 impl ConsumerGroup {
-    pub fn check_commit(&self, ask: &CommitAsk, topics: &Topics) -> Result<(), GroupError> {
-        if ask.is_open_to_all(self.members.is_empty()) {
+    pub fn check_commit(&self, request: &CommitRequest, topics: &Topics) -> Result<(), GroupError> {
+        if request.is_open_to_all(self.members.is_empty()) {
             return Ok(());
         }
-        let member = self.members.get(&ask.member.member);
+        let member = self.members.get(&request.member.member);
         let member = member.ok_or(GroupError::UnknownMember)?;
-        if ask.held_by.is_none() && !member.is_classic() && !ask.knows_epochs {
+        if request.held_by.is_none() && !member.is_classic() && !request.knows_epochs {
             return Err(GroupError::TooOldForConsumers);
         }
-        let epoch = ask.member.generation;
+        let epoch = request.member.generation;
         let has_owned = |offset: &NewOffset| {
             let (topic, partition) = &offset.place;
             let topic = topics.find(topic);
             topic.is_some_and(|topic| member.has_owned_since(topic.id, *partition, epoch))
         };
-        if epoch < member.current.epoch && ask.offsets.iter().all(has_owned) {
+        if epoch < member.current.epoch && request.offsets.iter().all(has_owned) {
             return Ok(());
         }
         check_epoch(member, epoch)
     }
 
-    /// `member` is None if the request names no member, as those of admin tools do: they may read.
+    /// Validates the member epoch of an OffsetFetch. Admin clients send no member and are accepted.
     pub fn check_fetch(&self, member: Option<&(MemberId, i32)>) -> Result<(), GroupError> {
         let Some((id, epoch)) = member else {
             return Ok(());

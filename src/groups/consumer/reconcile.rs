@@ -1,7 +1,7 @@
-//! What a member may have now, on its way from what it has to what it is to have.
+//! Reconciliation of a member's current assignment with its target assignment.
 //!
-//! First it lets go of what is no longer its own; only then its epoch becomes the target's, and it
-//! gets what is new, as far as nobody else has it still.
+//! The member first revokes the partitions it lost. It then moves to the target epoch and receives
+//! its new partitions as their previous owners release them.
 
 use std::collections::BTreeSet;
 
@@ -9,21 +9,21 @@ use uuid::Uuid;
 
 use super::member::Current;
 use crate::base::is_planted;
-use crate::groups::newer::Progress;
+use crate::groups::member_assignment::MemberState;
 use crate::groups::topics::{Partitions, contains, overlap};
 
-/// What a member is to have, and what it says that it has.
+/// The input of reconciliation: a member's target assignment and reported partitions.
 pub struct Goal<'a> {
-    /// The group's epoch for which partitions were given out.
+    /// The epoch of the target assignment.
     pub epoch: i32,
     pub target: &'a Partitions,
-    /// None: it does not say.
+    /// The partitions that the member reports owning, or `None` if the heartbeat omits them.
     pub owned: Option<&'a Partitions>,
 }
 
-/// The next step of a member; the same as before if there is none. `is_free` tells whether nobody
-/// else has a partition.
-pub fn next_step(
+/// Computes a member's next assignment, which may be unchanged. `is_free` returns true for a
+/// partition that no other member owns.
+pub fn next_assignment(
     current: &Current,
     goal: &Goal<'_>,
     is_free: impl Fn(Uuid, i32) -> bool,
@@ -36,9 +36,9 @@ pub fn next_step(
     let kept = select(&current.assigned, is_kept);
     let revoking = select(&current.assigned, |topic, number| !is_kept(topic, number));
     if !revoking.is_empty() && may_own(&revoking) {
-        return current.stepped(epoch, Progress::Unrevoked, kept, revoking);
+        return current.advanced(epoch, MemberState::Unrevoked, kept, revoking);
     }
-    let (mut assigned, mut progress) = (kept, Progress::Stable);
+    let (mut assigned, mut progress) = (kept, MemberState::Stable);
     for (topic, numbers) in goal.target {
         let may_have = |number: &i32| {
             contains(&assigned, *topic, *number)
@@ -48,13 +48,13 @@ pub fn next_step(
         let (free, held): (BTreeSet<i32>, BTreeSet<i32>) =
             numbers.iter().copied().partition(may_have);
         if !held.is_empty() {
-            progress = Progress::Unreleased;
+            progress = MemberState::Unreleased;
         }
         if !free.is_empty() {
             assigned.insert(*topic, free);
         }
     }
-    current.stepped(goal.epoch, progress, assigned, Partitions::new())
+    current.advanced(goal.epoch, progress, assigned, Partitions::new())
 }
 
 fn select(all: &Partitions, is_wanted: impl Fn(Uuid, i32) -> bool) -> Partitions {

@@ -1,33 +1,32 @@
-//! What the members subscribe to, and what follows: a new epoch of the group, partitions given out
-//! anew, and the step that the asking member can take.
+//! Subscription updates, group epoch bumps and target assignment computation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::assign::Reader;
+use super::assign::Subscriber;
 use super::group::ConsumerGroup;
 use super::member::Profile;
-use super::part::{GroupEpoch, Part};
-use super::reconcile::{Goal, next_step};
+use super::reconcile::{Goal, next_assignment};
+use super::record::{ConsumerRecord, GroupEpoch};
 use crate::base::re2::{self, Alphabet};
-use crate::groups::ask::{GroupId, MemberId};
 use crate::groups::context::Context;
 use crate::groups::error::GroupError;
-use crate::groups::story::{Story, Who, Why};
+use crate::groups::rebalance_reason::{Cause, MemberIdentity, RebalanceReason};
+use crate::groups::request::{GroupId, MemberId};
 use crate::groups::topics::{Partitions, Topics};
 
-/// The topics that a member's regular expression stands for: their whole names must fit.
-pub fn look_up(pattern: &str, topics: &Topics) -> Result<BTreeSet<Arc<str>>, GroupError> {
+/// Returns the topics whose whole name matches `pattern`.
+pub fn resolve_regex(pattern: &str, topics: &Topics) -> Result<BTreeSet<Arc<str>>, GroupError> {
     let regex = re2::compile(pattern, Alphabet::Ascii).ok_or(GroupError::InvalidPattern)?;
-    let fitting = topics.names().filter(|name| regex.is_match(name));
-    Ok(fitting.cloned().collect())
+    let matching = topics.names().filter(|name| regex.is_match(name));
+    Ok(matching.cloned().collect())
 }
 
 impl ConsumerGroup {
-    /// Takes over what a member says of itself. The group rebalances if it has to. `found`: the
-    /// topics of a regular expression that is new.
+    /// Updates a member's metadata and bumps the group epoch if needed. `found` holds the topics
+    /// that a new regex matches.
     pub fn subscribe(
         &mut self,
         group: &GroupId,
@@ -40,27 +39,30 @@ impl ConsumerGroup {
         let is_new = before.is_none();
         let before = before.unwrap_or_default();
         let pattern = profile.pattern.clone();
-        let reads_other = before.topics != profile.topics || before.pattern != pattern;
+        let has_changed = before.topics != profile.topics || before.pattern != pattern;
         if is_new || *before != profile {
-            self.note(group, Part::Member(id.clone(), Some(Arc::new(profile))));
+            self.record(
+                group,
+                ConsumerRecord::Member(id.clone(), Some(Arc::new(profile))),
+            );
         }
         if let (Some(pattern), Some(topics)) = (pattern, found)
             && self.patterns.get(&pattern) != Some(&topics)
         {
-            self.note(group, Part::Pattern(pattern, Some(topics)));
+            self.record(group, ConsumerRecord::Pattern(pattern, Some(topics)));
         }
-        if reads_other {
+        if has_changed {
             self.drop_unused_patterns(group);
         }
-        let has_changed_topics = self.look_for_changed_topics(group, cx.topics);
-        let why = match () {
-            // Who reads nothing takes nothing from the others.
-            () if is_new && (reads_other || self.epoch.epoch == 0) => Why::Joined,
-            () if reads_other => Why::Changed,
-            () if has_changed_topics => Why::Topics,
+        let has_changed_topics = self.refresh_topics(group, cx.topics);
+        let cause = match () {
+            // A new member without subscriptions does not affect the assignment.
+            () if is_new && (has_changed || self.epoch.epoch == 0) => Cause::Joined,
+            () if has_changed => Cause::SubscriptionChanged,
+            () if has_changed_topics => Cause::TopicsChanged,
             () => return,
         };
-        self.begin_rebalance(group, self.members.who(id), why, cx);
+        self.bump_epoch(group, self.members.identity(id), cause, cx);
     }
 
     pub fn drop_unused_patterns(&mut self, group: &GroupId) {
@@ -74,76 +76,82 @@ impl ConsumerGroup {
             .filter(|pattern| !used.contains(pattern));
         let unused: Vec<Arc<str>> = unused.cloned().collect();
         for pattern in unused {
-            self.note(group, Part::Pattern(pattern, None));
+            self.record(group, ConsumerRecord::Pattern(pattern, None));
         }
     }
 
-    /// Whether topics that the group reads have come, grown or gone since this was last asked.
-    fn look_for_changed_topics(&mut self, group: &GroupId, topics: &Topics) -> bool {
+    /// Resolves the regexes again after a metadata change. Returns true if subscribed topics
+    /// changed.
+    fn refresh_topics(&mut self, group: &GroupId, topics: &Topics) -> bool {
         let version = topics.version();
         if std::mem::replace(&mut self.topics_version, version) == version {
             return false;
         }
         let patterns: Vec<Arc<str>> = self.patterns.keys().cloned().collect();
         for pattern in patterns {
-            if let Ok(found) = look_up(&pattern, topics)
+            if let Ok(found) = resolve_regex(&pattern, topics)
                 && self.patterns.get(&pattern) != Some(&found)
             {
-                self.note(group, Part::Pattern(pattern, Some(found)));
+                self.record(group, ConsumerRecord::Pattern(pattern, Some(found)));
             }
         }
         self.checksum(topics) != self.epoch.topics
     }
 
-    /// The next epoch: partitions are to be given out anew.
-    pub fn begin_rebalance(&mut self, group: &GroupId, who: Who, why: Why, cx: &mut Context<'_>) {
+    /// Bumps the group epoch, which triggers a new target assignment.
+    pub fn bump_epoch(
+        &mut self,
+        group: &GroupId,
+        member: MemberIdentity,
+        cause: Cause,
+        cx: &mut Context<'_>,
+    ) {
         let next = GroupEpoch {
             epoch: self.epoch.epoch.saturating_add(1),
             topics: self.checksum(cx.topics),
         };
-        self.note(group, Part::Group(Some(next)));
-        Story::add(&mut self.story, who, why, cx.now.ticks);
+        self.record(group, ConsumerRecord::Group(Some(next)));
+        RebalanceReason::add(&mut self.reason, member, cause, cx.now.ticks);
     }
 
-    /// Changes when topics that the group reads are made, deleted or grow.
+    /// Hashes the ids and partition counts of the subscribed topics.
     fn checksum(&self, topics: &Topics) -> i64 {
         let found = self.patterns.values().flatten();
-        topics.checksum(self.named.keys().chain(found))
+        topics.checksum(self.subscriber_counts.keys().chain(found))
     }
 
-    /// Gives out the partitions of the group's topics, if its epoch has changed since the last
-    /// time.
-    pub fn give_out(&mut self, group: &GroupId, cx: &Context<'_>) {
+    /// Computes a new target assignment if the group epoch is ahead of the target epoch.
+    pub fn update_target(&mut self, group: &GroupId, cx: &Context<'_>) {
         if self.epoch.epoch <= self.target_epoch {
             return;
         }
         let (counts, topics) = self.subscriptions(cx.topics);
-        let readers: Vec<Reader<'_>> = self
+        let subscribers: Vec<Subscriber<'_>> = self
             .members
             .values()
             .zip(topics)
-            .map(|(member, topics)| Reader {
+            .map(|(member, topics)| Subscriber {
                 topics,
                 held: &member.target,
             })
             .collect();
         let assignor = self.assignor(cx.config.consumer.assignor());
-        let shares = assignor.assign(&readers, &counts);
-        let changed: Vec<Part> = self
+        let targets = assignor.assign(&subscribers, &counts);
+        let changed: Vec<ConsumerRecord> = self
             .members
             .iter()
-            .zip(shares)
-            .filter(|((_, member), share)| member.target != *share)
-            .map(|((id, _), share)| Part::Target(id.clone(), Some(share)))
+            .zip(targets)
+            .filter(|((_, member), target)| member.target != *target)
+            .map(|((id, _), target)| ConsumerRecord::Target(id.clone(), Some(target)))
             .collect();
         for part in changed {
-            self.note(group, part);
+            self.record(group, part);
         }
-        self.note(group, Part::TargetEpoch(Some(self.epoch.epoch)));
+        self.record(group, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
     }
 
-    /// How many partitions each topic has that anybody reads, and what each member reads. Most
-    /// members of a group read the same: they share one set.
+    /// Returns the partition count of each subscribed topic, and each member's topic ids. Members
+    /// with equal subscriptions share one set.
     fn subscriptions(&self, topics: &Topics) -> (BTreeMap<Uuid, u32>, Vec<Arc<BTreeSet<Uuid>>>) {
         let mut counts = BTreeMap::new();
         let mut known = BTreeMap::new();
@@ -165,7 +173,7 @@ impl ConsumerGroup {
         (counts, all)
     }
 
-    /// The member takes the step that it can take now. `owned`: what it says that it has.
+    /// Moves a member towards its target assignment. `owned` holds the partitions it reports.
     pub fn reconcile(
         &mut self,
         group: &GroupId,
@@ -181,22 +189,22 @@ impl ConsumerGroup {
             target: &member.target,
             owned,
         };
-        let next = next_step(&member.current, &goal, |topic, number| {
+        let next = next_assignment(&member.current, &goal, |topic, number| {
             let owner = self.owners.get(&(topic, number));
             owner.is_none_or(|owner| owner == id)
         });
         if next != member.current {
-            self.note_current(group, id, next);
+            self.record_current(group, id, next);
             self.watch_revocation(group, id, cx);
         }
-        self.tell_story(group, cx);
+        self.report_rebalance(group, cx);
     }
 
-    /// Says why the group has rebalanced, once that is over.
-    pub fn tell_story(&mut self, group: &GroupId, cx: &mut Context<'_>) {
-        if self.story.is_some() && self.has_settled() {
+    /// Reports the rebalance for logging once the group is stable.
+    pub fn report_rebalance(&mut self, group: &GroupId, cx: &mut Context<'_>) {
+        if self.reason.is_some() && self.is_stable() {
             let now = (self.members.len(), self.epoch.epoch, cx.now.ticks);
-            let ended = Story::end(&mut self.story, group, now);
+            let ended = RebalanceReason::end(&mut self.reason, group, now);
             cx.out.rebalanced.extend(ended);
         }
     }

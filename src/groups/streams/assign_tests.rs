@@ -6,59 +6,64 @@ fn tasks(count: i32) -> Tasks {
     (0..count).map(|number| ("0".into(), number)).collect()
 }
 
-fn work(count: i32, standbys: usize) -> Work {
-    Work {
+fn work(count: i32, standbys: usize) -> TaskSpec {
+    TaskSpec {
         tasks: tasks(count),
         stateful: tasks(count),
         standbys,
     }
 }
 
-/// Threads of processes with what each had before.
-fn given(had: &[(&str, Share)], work: &Work) -> Vec<Share> {
-    let processes: Vec<Arc<str>> = had.iter().map(|(process, _)| (*process).into()).collect();
-    let workers = had.iter().zip(&processes);
-    let workers = workers.map(|((_, had), process)| Worker {
+/// Runs the assignor on members given as process id and previous assignment.
+fn run_assignor(previous: &[(&str, TaskSet)], work: &TaskSpec) -> Vec<TaskSet> {
+    let processes: Vec<Arc<str>> = previous
+        .iter()
+        .map(|(process, _)| (*process).into())
+        .collect();
+    let workers = previous.iter().zip(&processes);
+    let workers = workers.map(|((_, previous), process)| Worker {
         process,
-        had,
+        previous,
         offsets: NONE,
     });
     assign(&workers.collect::<Vec<_>>(), work)
 }
 
-fn new(process: &str) -> (&str, Share) {
-    (process, Share::default())
+fn new(process: &str) -> (&str, TaskSet) {
+    (process, TaskSet::default())
 }
 
-/// Every task is worked on once, followed as often as asked, and never twice in one process.
+/// Asserts that each task has one active and the configured standbys, all in different processes.
 #[track_caller]
-fn check(had: &[(&str, Share)], work: &Work) -> Vec<Share> {
-    let shares = given(had, work);
+fn check(previous: &[(&str, TaskSet)], work: &TaskSpec) -> Vec<TaskSet> {
+    let assignments = run_assignor(previous, work);
     let mut copies = BTreeMap::<&Task, BTreeSet<&str>>::new();
-    for ((process, _), share) in had.iter().zip(&shares) {
-        for task in share.active.iter().chain(&share.standby) {
+    for ((process, _), assignment) in previous.iter().zip(&assignments) {
+        for task in assignment.active.iter().chain(&assignment.standby) {
             assert!(copies.entry(task).or_default().insert(process), "{task:?}");
         }
     }
     for task in &work.tasks {
-        let active = shares.iter().filter(|share| share.active.contains(task));
+        let active = assignments
+            .iter()
+            .filter(|assignment| assignment.active.contains(task));
         assert_eq!((active.count(), copies[task].len()), (1, 1 + work.standbys));
     }
-    shares
+    assignments
 }
 
-fn counts(shares: &[Share]) -> Vec<(usize, usize)> {
-    let counts = shares.iter();
+fn counts(assignments: &[TaskSet]) -> Vec<(usize, usize)> {
+    let counts = assignments.iter();
     counts
-        .map(|share| (share.active.len(), share.standby.len()))
+        .map(|assignment| (assignment.active.len(), assignment.standby.len()))
         .collect()
 }
 
 #[test]
-fn threads_get_equal_shares_and_their_processes_too() {
-    let shares = check(&[new("p"), new("p"), new("q")], &work(6, 0));
-    assert_eq!(counts(&shares), [(2, 0), (2, 0), (2, 0)]);
-    assert_eq!(given(&[], &work(6, 0)), []);
+fn tasks_are_balanced_across_threads_and_processes() {
+    let assignments = check(&[new("p"), new("p"), new("q")], &work(6, 0));
+    assert_eq!(counts(&assignments), [(2, 0), (2, 0), (2, 0)]);
+    assert_eq!(run_assignor(&[], &work(6, 0)), []);
     assert_eq!(
         counts(&check(&[new("p"), new("q")], &work(1, 1))),
         [(1, 0), (0, 1)]
@@ -66,11 +71,11 @@ fn threads_get_equal_shares_and_their_processes_too() {
 }
 
 #[test]
-fn a_newcomer_gets_its_share_and_nothing_else_moves() {
+fn a_new_member_gets_its_quota_and_nothing_else_moves() {
     let before = check(&[new("p"), new("q")], &work(6, 0));
-    let had = [("p", before[0].clone()), ("q", before[1].clone()), new("r")];
+    let previous = [("p", before[0].clone()), ("q", before[1].clone()), new("r")];
 
-    let after = check(&had, &work(6, 0));
+    let after = check(&previous, &work(6, 0));
 
     assert_eq!(counts(&after), [(2, 0); 3]);
     assert!(after[0].active.is_subset(&before[0].active));
@@ -78,38 +83,38 @@ fn a_newcomer_gets_its_share_and_nothing_else_moves() {
 }
 
 #[test]
-fn those_who_follow_a_task_take_it_over_when_its_worker_is_gone() {
-    let share = |active: &[i32], standby: i32| Share {
+fn a_standby_is_promoted_when_the_active_member_leaves() {
+    let assignment = |active: &[i32], standby: i32| TaskSet {
         active: active.iter().map(|number| ("0".into(), *number)).collect(),
         standby: [("0".into(), standby)].into(),
     };
     // Tasks 4 and 5 were with another process.
-    let had = [("p", share(&[0, 1], 5)), ("q", share(&[2, 3], 4))];
+    let previous = [("p", assignment(&[0, 1], 5)), ("q", assignment(&[2, 3], 4))];
 
-    let after = check(&had, &work(6, 1));
+    let after = check(&previous, &work(6, 1));
 
-    assert_eq!(after[0].active, share(&[0, 1, 5], 0).active);
-    assert_eq!(after[1].active, share(&[2, 3, 4], 0).active);
+    assert_eq!(after[0].active, assignment(&[0, 1, 5], 0).active);
+    assert_eq!(after[1].active, assignment(&[2, 3, 4], 0).active);
 }
 
 #[test]
-fn who_says_that_it_has_the_state_gets_the_task() {
+fn a_task_goes_to_the_member_that_reports_its_state() {
     let (p, q): (Arc<str>, Arc<str>) = ("p".into(), "q".into());
     let has_state: BTreeMap<Task, i64> = [(("0".into(), 1), 100)].into();
-    let none = Share::default();
+    let none = TaskSet::default();
     let worker = |process, offsets| Worker {
         process,
-        had: &none,
+        previous: &none,
         offsets,
     };
 
-    let shares = assign(&[worker(&p, NONE), worker(&q, &has_state)], &work(2, 0));
+    let assignments = assign(&[worker(&p, NONE), worker(&q, &has_state)], &work(2, 0));
 
-    assert!(shares[1].active.contains(&("0".into(), 1)));
+    assert!(assignments[1].active.contains(&("0".into(), 1)));
 }
 
 #[test]
-fn without_enough_processes_there_are_fewer_copies() {
-    let shares = given(&[new("p"), new("p")], &work(4, 2));
-    assert_eq!(counts(&shares), [(2, 0), (2, 0)]);
+fn too_few_processes_result_in_fewer_standbys() {
+    let assignments = run_assignor(&[new("p"), new("p")], &work(4, 2));
+    assert_eq!(counts(&assignments), [(2, 0), (2, 0)]);
 }

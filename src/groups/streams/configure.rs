@@ -1,32 +1,32 @@
-//! Whether the topics that there are fit a topology, how many tasks it has, and which internal
-//! topics are to be made, with how many partitions.
+//! Validates a topology against the existing topics, and derives its task counts and the internal
+//! topics to create.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::ask::Status;
+use super::request::Status;
 use super::topology::{InternalTopic, Subtopology, Task, Topology};
 use crate::groups::error::GroupError;
 use crate::groups::topics::Topics;
 
-/// Topics that a message names; it says of the others how many they are.
+/// The maximum number of topics named in a status detail. The rest are only counted.
 const NAMED_MAX: usize = 3;
 
-/// A topology together with the topics that there are.
+/// A topology resolved against the existing topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configured {
-    /// How many tasks each subtopology has. Empty while topics are missing or do not fit.
+    /// The task count of each subtopology. Empty if source topics are missing or counts mismatch.
     pub tasks: BTreeMap<Arc<str>, u32>,
-    /// Internal topics that are to be made, each with its number of partitions.
+    /// The internal topics to create, with their partition counts.
     pub missing: Vec<InternalTopic>,
-    /// Why there are no tasks yet.
-    pub trouble: Option<(Status, String)>,
+    /// The reason that tasks cannot be assigned yet, if any.
+    pub status: Option<(Status, String)>,
 }
 
 impl Configured {
-    /// Tasks can be given out.
+    /// Returns true if tasks can be assigned.
     pub fn is_ready(&self) -> bool {
-        self.trouble.is_none()
+        self.status.is_none()
     }
 
     pub fn has_task(&self, task: &Task) -> bool {
@@ -35,41 +35,41 @@ impl Configured {
     }
 }
 
-/// What keeps a topology from being worked on.
-enum Obstacle {
-    /// Other topics would help.
+/// The reason that a topology cannot be configured.
+enum ConfigureError {
+    /// Topics are missing or incorrectly partitioned.
     Topics(Status, String),
-    /// No topics would.
+    /// The topology is invalid regardless of the topics.
     Topology(GroupError),
 }
 
-/// An error: no topics would fit.
+/// Resolves a topology against `topics`. Fails only if the topology itself is invalid.
 pub fn configure(topology: &Topology, topics: &Topics) -> Result<Configured, GroupError> {
-    match fit(topology, topics) {
+    match resolve(topology, topics) {
         Ok(configured) => Ok(configured),
-        Err(Obstacle::Topology(error)) => Err(error),
-        Err(Obstacle::Topics(status, detail)) => Ok(Configured {
-            trouble: Some((status, detail)),
+        Err(ConfigureError::Topology(error)) => Err(error),
+        Err(ConfigureError::Topics(status, detail)) => Ok(Configured {
+            status: Some((status, detail)),
             ..Configured::default()
         }),
     }
 }
 
-fn fit(topology: &Topology, topics: &Topics) -> Result<Configured, Obstacle> {
+fn resolve(topology: &Topology, topics: &Topics) -> Result<Configured, ConfigureError> {
     let subtopologies = topology.subtopologies.values();
-    let sources = subtopologies.clone().flat_map(|own| &own.sources);
+    let sources = subtopologies.clone().flat_map(|sub| &sub.sources);
     let missing: BTreeSet<_> = sources.filter(|name| topics.find(name).is_none()).collect();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(missing));
-        return Err(Obstacle::Topics(Status::MissingSourceTopics, detail));
+        return Err(ConfigureError::Topics(Status::MissingSourceTopics, detail));
     }
-    let repartitions = subtopologies.clone().flat_map(|own| &own.repartitions);
+    let repartitions = subtopologies.clone().flat_map(|sub| &sub.repartitions);
     let mut counts = Counts {
         topics,
         repartitions: repartitions
-            .map(|own| (&own.name, own.partitions != 0))
+            .map(|sub| (&sub.name, sub.partitions != 0))
             .collect(),
-        decided: decide_repartitions(topology, topics)?,
+        decided: repartition_counts(topology, topics)?,
     };
     for subtopology in subtopologies.clone() {
         let groups = subtopology.copartitioned();
@@ -77,7 +77,7 @@ fn fit(topology: &Topology, topics: &Topics) -> Result<Configured, Obstacle> {
             "A copartition group names topics that are not there.",
         ));
         for group in groups? {
-            counts.equalize(&group)?;
+            counts.enforce_copartitioning(&group)?;
         }
     }
     let mut configured = Configured::default();
@@ -95,29 +95,29 @@ fn fit(topology: &Topology, topics: &Topics) -> Result<Configured, Obstacle> {
     if !configured.missing.is_empty() {
         let names = configured.missing.iter().map(|topic| &topic.name).collect();
         let detail = format!("Internal topics are missing: {}", summary(names));
-        configured.trouble = Some((Status::MissingInternalTopics, detail));
+        configured.status = Some((Status::MissingInternalTopics, detail));
     }
     Ok(configured)
 }
 
-/// Numbers of partitions of topics that there are, and of those to come.
+/// The partition counts of existing topics and of internal topics yet to be created.
 struct Counts<'a> {
     topics: &'a Topics,
-    /// And whether their numbers are fixed.
+    /// The repartition topics, and whether each has a fixed partition count.
     repartitions: BTreeMap<&'a Arc<str>, bool>,
     decided: BTreeMap<Arc<str>, u32>,
 }
 
 impl Counts<'_> {
     fn of(&self, name: &str) -> u32 {
-        let there = self.topics.find(name).map(|facts| facts.partitions);
+        let existing = self.topics.find(name).map(|topic| topic.partitions);
         let decided = self.decided.get(name).copied();
-        there.or(decided).unwrap_or(0)
+        existing.or(decided).unwrap_or(0)
     }
 
-    /// Gives the repartition topics among these as many partitions as the others have, or as the
-    /// largest of them. Numbers that others have fixed must agree.
-    fn equalize(&mut self, group: &BTreeSet<Arc<str>>) -> Result<(), Obstacle> {
+    /// Gives the repartition topics of a copartition group the group's fixed partition count, or
+    /// else the largest one. Fails if fixed counts disagree.
+    fn enforce_copartitioning(&mut self, group: &BTreeSet<Arc<str>>) -> Result<(), ConfigureError> {
         let is_fixed = |name: &&Arc<str>| self.repartitions.get(*name) != Some(&false);
         let fixed: BTreeMap<&Arc<str>, u32> = group
             .iter()
@@ -130,7 +130,7 @@ impl Counts<'_> {
             let list = list.collect::<Vec<_>>().join(", ");
             let detail =
                 format!("Following topics do not have the same number of partitions: [{{{list}}}]");
-            return Err(Obstacle::Topics(
+            return Err(ConfigureError::Topics(
                 Status::IncorrectlyPartitionedTopics,
                 detail,
             ));
@@ -147,14 +147,14 @@ impl Counts<'_> {
     }
 }
 
-/// A repartition topic whose number of partitions is not fixed has as many as the largest topic
-/// that is read by those who write it.
-fn decide_repartitions(
+/// Derives the partition counts of repartition topics. Unless fixed, a count is that of the largest
+/// source topic of the subtopology that writes it.
+fn repartition_counts(
     topology: &Topology,
     topics: &Topics,
-) -> Result<BTreeMap<Arc<str>, u32>, Obstacle> {
+) -> Result<BTreeMap<Arc<str>, u32>, ConfigureError> {
     let subtopologies = topology.subtopologies.values();
-    let repartitions = subtopologies.clone().flat_map(|own| &own.repartitions);
+    let repartitions = subtopologies.clone().flat_map(|sub| &sub.repartitions);
     let fixed = repartitions.clone().filter_map(|topic| {
         let count = u32::try_from(topic.partitions).ok()?;
         (count > 0).then(|| (topic.name.clone(), count))
@@ -162,19 +162,19 @@ fn decide_repartitions(
     let mut counts: BTreeMap<Arc<str>, u32> = fixed.collect();
     loop {
         let (mut has_grown, mut is_open) = (false, false);
-        for own in subtopologies.clone() {
-            let undecided = own.sinks.iter().filter(|sink| !counts.contains_key(*sink));
+        for sub in subtopologies.clone() {
+            let undecided = sub.sinks.iter().filter(|sink| !counts.contains_key(*sink));
             let undecided: Vec<Arc<str>> = undecided.cloned().collect();
             if undecided.is_empty() {
                 continue;
             }
-            let there = own.sources.iter().filter_map(|name| topics.find(name));
-            let there = there.map(|facts| facts.partitions);
-            let known = own
+            let existing = sub.sources.iter().filter_map(|name| topics.find(name));
+            let existing = existing.map(|topic| topic.partitions);
+            let known = sub
                 .repartitions
                 .iter()
                 .filter_map(|it| counts.get(&it.name));
-            match there.chain(known.copied()).max() {
+            match existing.chain(known.copied()).max() {
                 Some(count) => {
                     counts.extend(undecided.into_iter().map(|sink| (sink, count)));
                     has_grown = true;
@@ -202,24 +202,23 @@ fn decide_repartitions(
     ))
 }
 
-/// Internal topics that there are not, with their numbers of partitions. Those that there are must
-/// have as many.
+/// Returns the internal topics to create. Fails if an existing one has the wrong partition count.
 fn missing_internal<'a>(
     subtopologies: impl Iterator<Item = &'a Subtopology>,
     counts: &Counts<'_>,
-) -> Result<Vec<InternalTopic>, Obstacle> {
+) -> Result<Vec<InternalTopic>, ConfigureError> {
     let mut missing = BTreeMap::new();
-    for topic in subtopologies.flat_map(|own| own.repartitions.iter().chain(&own.changelogs)) {
+    for topic in subtopologies.flat_map(|sub| sub.repartitions.iter().chain(&sub.changelogs)) {
         let decided = counts.decided.get(&topic.name).copied().unwrap_or(0);
         match counts.topics.find(&topic.name) {
-            Some(there) if there.partitions == decided => {}
-            Some(there) => {
+            Some(existing) if existing.partitions == decided => {}
+            Some(existing) => {
                 let detail = format!(
                     "Existing topic {} has different number of partitions: expected {decided}, \
                      found {}",
-                    topic.name, there.partitions
+                    topic.name, existing.partitions
                 );
-                return Err(Obstacle::Topics(
+                return Err(ConfigureError::Topics(
                     Status::IncorrectlyPartitionedTopics,
                     detail,
                 ));
@@ -237,8 +236,8 @@ fn missing_internal<'a>(
     Ok(missing.into_values().collect())
 }
 
-fn invalid(why: &'static str) -> Obstacle {
-    Obstacle::Topology(GroupError::InvalidTopology(why))
+fn invalid(reason: &'static str) -> ConfigureError {
+    ConfigureError::Topology(GroupError::InvalidTopology(reason))
 }
 
 fn summary(names: BTreeSet<&Arc<str>>) -> String {

@@ -5,8 +5,8 @@ use crate::groups::streams::topology::Copartitioned;
 
 fn topics(all: &[(&str, u32)]) -> Topics {
     let mut topics = Topics::default();
-    for (place, (name, partitions)) in all.iter().enumerate() {
-        topics.put(&(*name).into(), Uuid::from_u128(place as u128), *partitions);
+    for (index, (name, partitions)) in all.iter().enumerate() {
+        topics.put(&(*name).into(), Uuid::from_u128(index as u128), *partitions);
     }
     topics
 }
@@ -23,7 +23,7 @@ fn names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| (*name).into()).collect()
 }
 
-/// Words are written to a repartition topic, and counted behind it.
+/// Returns a word count topology with a repartition topic and a changelog.
 fn counting() -> Topology {
     let splits = Subtopology {
         sources: names(&["lines"]),
@@ -42,14 +42,14 @@ fn counting() -> Topology {
 }
 
 #[track_caller]
-fn check_trouble(topology: &Topology, there: &[(&str, u32)], expected: (Status, &str)) {
-    let configured = configure(topology, &topics(there)).expect("other topics would fit");
-    let (status, detail) = configured.trouble.expect("trouble");
+fn check_status(topology: &Topology, existing: &[(&str, u32)], expected: (Status, &str)) {
+    let configured = configure(topology, &topics(existing)).expect("other topics would fit");
+    let (status, detail) = configured.status.expect("a status");
     assert_eq!((status, &*detail), expected);
 }
 
 #[test]
-fn internal_topics_have_as_many_partitions_as_what_is_read_before_them() {
+fn internal_topics_inherit_the_partition_count_of_their_sources() {
     let configured = configure(&counting(), &topics(&[("lines", 3)])).expect("it fits");
 
     assert_eq!(
@@ -57,7 +57,7 @@ fn internal_topics_have_as_many_partitions_as_what_is_read_before_them() {
         [internal("counts", 3), internal("words", 3)]
     );
     assert_eq!(configured.tasks, [("0".into(), 3), ("1".into(), 3)].into());
-    let (status, detail) = configured.trouble.expect("they are missing");
+    let (status, detail) = configured.status.expect("they are missing");
     let expected = (
         Status::MissingInternalTopics,
         "Internal topics are missing: counts, words",
@@ -66,9 +66,9 @@ fn internal_topics_have_as_many_partitions_as_what_is_read_before_them() {
 }
 
 #[test]
-fn a_topology_is_ready_once_all_its_topics_are_there() {
-    let there = topics(&[("lines", 3), ("words", 3), ("counts", 3)]);
-    let configured = configure(&counting(), &there).expect("it fits");
+fn a_topology_is_ready_once_all_its_topics_exist() {
+    let existing = topics(&[("lines", 3), ("words", 3), ("counts", 3)]);
+    let configured = configure(&counting(), &existing).expect("it fits");
 
     assert!(configured.is_ready() && configured.missing.is_empty());
     assert!(configured.has_task(&("1".into(), 2)));
@@ -78,21 +78,21 @@ fn a_topology_is_ready_once_all_its_topics_are_there() {
 }
 
 #[test]
-fn missing_and_unfitting_topics_are_told_by_name() {
+fn missing_and_incorrectly_partitioned_topics_are_reported_by_name() {
     let missing = (
         Status::MissingSourceTopics,
         "Source topics lines are missing.",
     );
-    check_trouble(&counting(), &[], missing);
+    check_status(&counting(), &[], missing);
     let others = "Existing topic counts has different number of partitions: expected 3, found 2";
-    check_trouble(
+    check_status(
         &counting(),
         &[("lines", 3), ("words", 3), ("counts", 2)],
         (Status::IncorrectlyPartitionedTopics, others),
     );
 }
 
-/// Joins `a` with `b` and a repartition topic.
+/// Returns a topology that joins `a`, `b` and a repartition topic.
 fn joining(fixed: i32) -> Topology {
     let mut topology = counting();
     let joins = Subtopology {
@@ -114,13 +114,13 @@ fn topics_that_are_joined_have_equal_numbers_of_partitions() {
     assert_eq!(configured.expect("it fits").missing, [internal("words", 4)]);
 
     let uneven = "Following topics do not have the same number of partitions: [{a=4, b=5}]";
-    check_trouble(
+    check_status(
         &joining(0),
         &[("lines", 3), ("a", 4), ("b", 5)],
         (Status::IncorrectlyPartitionedTopics, uneven),
     );
     let fixed = "Following topics do not have the same number of partitions: [{a=4, b=4, words=6}]";
-    check_trouble(
+    check_status(
         &joining(6),
         &[("lines", 3), ("a", 4), ("b", 4)],
         (Status::IncorrectlyPartitionedTopics, fixed),
@@ -128,23 +128,23 @@ fn topics_that_are_joined_have_equal_numbers_of_partitions() {
 }
 
 #[test]
-fn topologies_that_no_topics_would_fit_are_refused() {
-    let there = topics(&[("lines", 3), ("a", 1), ("b", 1)]);
+fn inherently_invalid_topologies_are_rejected() {
+    let existing = topics(&[("lines", 3), ("a", 1), ("b", 1)]);
     let mut unwritten = counting();
     unwritten.subtopologies.remove("0");
     let mut circular = counting();
-    let own = circular.subtopologies.get_mut("0").expect("it is there");
-    own.sources.clear();
-    own.repartitions.push(internal("words", 0));
+    let sub = circular.subtopologies.get_mut("0").expect("it is there");
+    sub.sources.clear();
+    sub.repartitions.push(internal("words", 0));
     let mut misplaced = joining(0);
-    let own = misplaced.subtopologies.get_mut("1").expect("it is there");
-    own.copartitioned[0].sources.push(2);
+    let sub = misplaced.subtopologies.get_mut("1").expect("it is there");
+    sub.copartitioned[0].sources.push(2);
     let mut idle = counting();
     idle.subtopologies
         .insert("2".into(), Subtopology::default());
 
     for topology in [unwritten, circular, misplaced, idle] {
-        let refused = configure(&topology, &there);
+        let refused = configure(&topology, &existing);
         assert!(
             matches!(refused, Err(GroupError::InvalidTopology(_))),
             "{refused:?}"

@@ -1,66 +1,68 @@
-//! The state of a streams group, and the one way in which it changes: by `Part`s.
+//! The state of a streams group, which changes only by applying a `StreamsRecord`.
 
 use std::sync::Arc;
 
 use super::configure::Configured;
 use super::member::{Current, Member, Profile};
-use super::part::{GroupEpoch, Part, TargetEpoch};
 use super::reconcile::Owners;
+use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::topology::Topology;
 use crate::base::Ticks;
-use crate::groups::ask::{GroupId, MemberId};
-use crate::groups::ledger::Ledger;
+use crate::groups::member_map::MemberMap;
+use crate::groups::pending_records::PendingRecords;
+use crate::groups::rebalance_reason::RebalanceReason;
 use crate::groups::records::Change;
-use crate::groups::roster::Roster;
-use crate::groups::story::Story;
+use crate::groups::request::{GroupId, MemberId};
 
-/// What a group takes in memory besides its members and its topology.
+/// Estimated memory of a group, excluding its members and topology.
 const GROUP_BYTES: usize = 1_024;
 
 /// A streams group.
 #[derive(Debug, Default)]
 pub struct StreamsGroup {
-    /// Grows when tasks are to be given out anew.
+    /// The group epoch, bumped whenever a new target assignment is needed.
     pub epoch: GroupEpoch,
     pub target: TargetEpoch,
-    /// What the application said when its first member joined.
+    /// The topology sent by the first member.
     pub topology: Option<Arc<Topology>>,
-    pub members: Roster<Member>,
+    pub members: MemberMap<Member>,
     pub owners: Owners,
 
-    /// The topology with the topics as they were when that was last looked at. What follows is not
-    /// stored: a new coordinator finds it out again.
+    /// The configured topology and the topic metadata version it is based on. This and the
+    /// following fields are not persisted.
     pub configured: Option<(u64, Configured)>,
-    /// Until then tasks are not given out: more members may come.
+    /// The end of the initial rebalance delay.
     pub delayed_until: Option<Ticks>,
-    /// The member that wants the application to end.
+    /// The member that requested an application shutdown.
     pub shut_down_by: Option<MemberId>,
-    /// Grows when others have to be asked for the state of some task.
+    /// The endpoint information epoch, bumped when an endpoint or its tasks change.
     pub endpoints_epoch: i32,
 
-    ledger: Ledger,
-    /// Some of it is durable: others may be shown it.
+    pending: PendingRecords,
+    /// Whether any record of the group is durable, so that it may be listed.
     pub is_visible: bool,
-    /// Why tasks are being given out anew.
-    pub story: Option<Story>,
+    /// The reason for the rebalance in progress.
+    pub reason: Option<RebalanceReason>,
 }
 
 impl StreamsGroup {
-    /// The only way to change what is stored of the group.
-    pub fn apply(&mut self, part: &Part) {
-        match part {
-            Part::Group(epoch) => self.epoch = epoch.unwrap_or_default(),
-            Part::TargetEpoch(epoch) => self.target = epoch.unwrap_or_default(),
-            Part::Topology(topology) => {
+    /// Applies a record. This is the only way to change the group's persistent state.
+    pub fn apply(&mut self, record: &StreamsRecord) {
+        match record {
+            StreamsRecord::Group(epoch) => self.epoch = epoch.unwrap_or_default(),
+            StreamsRecord::TargetEpoch(epoch) => self.target = epoch.unwrap_or_default(),
+            StreamsRecord::Topology(topology) => {
                 self.topology.clone_from(topology);
                 self.configured = None;
             }
-            Part::Member(id, Some(profile)) => self.put_profile(id, profile),
-            Part::Member(id, None) => self.remove(id),
-            Part::Target(id, target) => self.members.change(id, target.is_some(), |member| {
-                member.target = target.clone().unwrap_or_default();
-            }),
-            Part::Current(id, current) => self.put_current(id, current.clone()),
+            StreamsRecord::Member(id, Some(profile)) => self.put_profile(id, profile),
+            StreamsRecord::Member(id, None) => self.remove(id),
+            StreamsRecord::Target(id, target) => {
+                self.members.change(id, target.is_some(), |member| {
+                    member.target = target.clone().unwrap_or_default();
+                })
+            }
+            StreamsRecord::Current(id, current) => self.put_current(id, current.clone()),
         }
         if self.members.is_empty() {
             self.shut_down_by = None;
@@ -69,14 +71,14 @@ impl StreamsGroup {
 
     fn put_profile(&mut self, id: &MemberId, profile: &Arc<Profile>) {
         if let Some(before) = self.members.get(id) {
-            // Its tasks go with it to another process.
+            // Move the ownership of the member's tasks to its new process.
             for held in [&before.current.assigned, &before.current.revoking] {
                 self.owners.remove(held, &before.profile.process);
                 self.owners.add(held, &profile.process);
             }
         }
         let profile = profile.clone();
-        self.members.enroll(id, |member| member.profile = profile);
+        self.members.upsert(id, |member| member.profile = profile);
     }
 
     fn put_current(&mut self, id: &MemberId, current: Option<Current>) {
@@ -85,14 +87,14 @@ impl StreamsGroup {
                 self.owners.remove(held, &member.profile.process);
             }
         }
-        let makes = current.is_some();
-        self.members.change(id, makes, |member| {
+        let create = current.is_some();
+        self.members.change(id, create, |member| {
             member.current = current.unwrap_or_default()
         });
         self.claim(id);
     }
 
-    /// Notes whose tasks the member's are.
+    /// Registers the member's process as the owner of its tasks.
     fn claim(&mut self, id: &MemberId) {
         if let Some(member) = self.members.get(id) {
             for held in [&member.current.assigned, &member.current.revoking] {
@@ -102,78 +104,81 @@ impl StreamsGroup {
     }
 
     fn remove(&mut self, id: &MemberId) {
-        if let Some(gone) = self.members.remove(id) {
-            for held in [&gone.current.assigned, &gone.current.revoking] {
-                self.owners.remove(held, &gone.profile.process);
+        if let Some(removed) = self.members.remove(id) {
+            for held in [&removed.current.assigned, &removed.current.revoking] {
+                self.owners.remove(held, &removed.profile.process);
             }
         }
     }
 
-    /// Changes the group, and has that written.
-    pub fn note(&mut self, group: &GroupId, part: Part) {
-        self.apply(&part);
+    /// Applies a record and queues it for writing.
+    pub fn record(&mut self, group: &GroupId, record: StreamsRecord) {
+        self.apply(&record);
         let group = group.clone();
-        self.ledger.note(Change::Streams { group, part });
+        self.pending.push(Change::Streams {
+            group,
+            part: record,
+        });
     }
 
-    pub fn lost(&mut self, change: Change) {
-        self.ledger.lost(change);
+    pub fn on_write_failed(&mut self, change: Change) {
+        self.pending.on_write_failed(change);
     }
 
-    /// What is to be written; everything if the log lacks something.
-    pub fn take_fresh(&mut self, group: &GroupId) -> Vec<Change> {
-        let mut ledger = std::mem::take(&mut self.ledger);
-        let change = |part| Change::Streams {
+    /// Takes the records to write: the full group state if an earlier write failed.
+    pub fn take_pending(&mut self, group: &GroupId) -> Vec<Change> {
+        let mut pending = std::mem::take(&mut self.pending);
+        let change = |record| Change::Streams {
             group: group.clone(),
-            part,
+            part: record,
         };
-        ledger.take(|| self.parts().map(change).collect())
+        pending.take(|| self.records().map(change).collect())
     }
 
-    /// All that is stored of the group.
-    fn parts(&self) -> impl Iterator<Item = Part> + '_ {
+    /// Returns the records that make up the full group state.
+    fn records(&self) -> impl Iterator<Item = StreamsRecord> + '_ {
         let members = self.members.iter().flat_map(|(id, member)| {
             [
-                Part::Member(id.clone(), Some(member.profile.clone())),
-                Part::Target(id.clone(), Some(member.target.clone())),
-                Part::Current(id.clone(), Some(member.current.clone())),
+                StreamsRecord::Member(id.clone(), Some(member.profile.clone())),
+                StreamsRecord::Target(id.clone(), Some(member.target.clone())),
+                StreamsRecord::Current(id.clone(), Some(member.current.clone())),
             ]
         });
-        let own = [
-            Part::Topology(self.topology.clone()),
-            Part::Group(Some(self.epoch)),
-            Part::TargetEpoch(Some(self.target)),
+        let metadata = [
+            StreamsRecord::Topology(self.topology.clone()),
+            StreamsRecord::Group(Some(self.epoch)),
+            StreamsRecord::TargetEpoch(Some(self.target)),
         ];
-        own.into_iter().chain(members)
+        metadata.into_iter().chain(members)
     }
 
-    /// What takes all of it out of the log.
+    /// Returns the tombstones that delete the group.
     pub fn tombstones(&self, group: &GroupId) -> Vec<Change> {
-        let members = self.members.keys().flat_map(removal);
-        let own = [
-            Part::TargetEpoch(None),
-            Part::Group(None),
-            Part::Topology(None),
+        let members = self.members.keys().flat_map(member_tombstones);
+        let metadata = [
+            StreamsRecord::TargetEpoch(None),
+            StreamsRecord::Group(None),
+            StreamsRecord::Topology(None),
         ];
-        let parts = members.chain(own);
+        let records = members.chain(metadata);
         let group = || group.clone();
-        parts
-            .map(|part| Change::Streams {
+        records
+            .map(|record| Change::Streams {
                 group: group(),
-                part,
+                part: record,
             })
             .collect()
     }
 
-    /// The last record of a deleted group has been read.
-    pub fn is_gone(&self) -> bool {
+    /// Returns true once all tombstones of a deleted group have been applied.
+    pub fn is_deleted(&self) -> bool {
         self.members.is_empty()
             && self.topology.is_none()
             && self.epoch == GroupEpoch::default()
             && self.target == TargetEpoch::default()
     }
 
-    /// The memory that it takes, roughly.
+    /// Returns the group's estimated memory.
     pub fn bytes(&self) -> usize {
         let topology = self
             .topology
@@ -182,44 +187,44 @@ impl StreamsGroup {
         GROUP_BYTES + self.members.bytes() + 2 * topology
     }
 
-    /// As Kafka's tools show it.
+    /// Returns the state name used by StreamsGroupDescribe and ListGroups.
     pub fn state(&self) -> &'static str {
         let topology = self.topology.as_ref().map(|topology| topology.epoch);
         match () {
             () if self.members.is_empty() => "Empty",
             () if topology != Some(self.epoch.validated) => "NotReady",
             () if self.epoch.epoch > self.target.epoch => "Assigning",
-            () if self.has_settled() => "Stable",
+            () if self.is_stable() => "Stable",
             () => "Reconciling",
         }
     }
 
-    /// Whether every member has what it is to have.
-    pub fn has_settled(&self) -> bool {
+    /// Returns true if every member has reconciled with an up-to-date target assignment.
+    pub fn is_stable(&self) -> bool {
         let mut members = self.members.values();
         self.epoch.epoch == self.target.epoch
-            && members.all(|member| member.current.has_reached(self.target.epoch))
+            && members.all(|member| member.current.is_reconciled_to(self.target.epoch))
     }
 
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         let topology = self.topology.as_ref().filter(|_| !self.members.is_empty());
         topology.is_some_and(|topology| {
             let mut subtopologies = topology.subtopologies.values();
-            subtopologies.any(|own| own.reads().any(|read| &**read == topic))
+            subtopologies.any(|sub| sub.reads().any(|read| &**read == topic))
         })
     }
 
-    /// After a start: members of which only a part was found are none.
+    /// Finishes loading: removes members with missing records and rebuilds task ownership.
     pub fn loaded(&mut self, group: &GroupId) {
-        for id in self.members.broken() {
-            self.note_removal(group, &id);
+        for id in self.members.incomplete() {
+            self.record_removal(group, &id);
         }
-        self.settle_claims(group);
+        self.rebuild_owners(group);
     }
 
-    /// A write that failed between others may have left an active task with two members: it is the
-    /// newer one's.
-    fn settle_claims(&mut self, group: &GroupId) {
+    /// Rebuilds `owners`. If a failed write left an active task with two owners, the member with
+    /// the higher epoch keeps it.
+    fn rebuild_owners(&mut self, group: &GroupId) {
         self.owners.clear();
         for id in self.members.newest_first() {
             let Some(member) = self.members.get(&id) else {
@@ -228,13 +233,16 @@ impl StreamsGroup {
             let mut current = member.current.clone();
             for held in [&mut current.assigned, &mut current.revoking] {
                 held.active
-                    .retain(|task, _| self.owners.runs(task).is_none());
+                    .retain(|task, _| self.owners.active_owner(task).is_none());
             }
             let is_changed = current != member.current;
             if is_changed {
-                let part = Part::Current(id.clone(), Some(current.clone()));
+                let record = StreamsRecord::Current(id.clone(), Some(current.clone()));
                 let group = group.clone();
-                self.ledger.note(Change::Streams { group, part });
+                self.pending.push(Change::Streams {
+                    group,
+                    part: record,
+                });
             }
             self.members
                 .change(&id, false, |member| member.current = current);
@@ -242,19 +250,19 @@ impl StreamsGroup {
         }
     }
 
-    /// Takes a member out. Its tasks are free from now on.
-    pub fn note_removal(&mut self, group: &GroupId, id: &MemberId) {
-        for part in removal(id) {
-            self.note(group, part);
+    /// Removes a member, releases its tasks and queues its tombstones.
+    pub fn record_removal(&mut self, group: &GroupId, id: &MemberId) {
+        for record in member_tombstones(id) {
+            self.record(group, record);
         }
     }
 }
 
-/// What takes a member out of the log. The member itself goes last: the others are parts of it.
-fn removal(id: &MemberId) -> [Part; 3] {
+/// Returns a member's tombstones. The member metadata goes last, as the others depend on it.
+fn member_tombstones(id: &MemberId) -> [StreamsRecord; 3] {
     [
-        Part::Current(id.clone(), None),
-        Part::Target(id.clone(), None),
-        Part::Member(id.clone(), None),
+        StreamsRecord::Current(id.clone(), None),
+        StreamsRecord::Target(id.clone(), None),
+        StreamsRecord::Member(id.clone(), None),
     ]
 }

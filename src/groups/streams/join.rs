@@ -1,86 +1,107 @@
-//! How a member comes into a streams group, and how it leaves.
+//! Joining and leaving a streams group.
 
 use std::sync::Arc;
 
-use super::ask::{StreamsBeat, StreamsBeaten};
 use super::group::StreamsGroup;
 use super::member::{Member, Profile};
-use super::part::{GroupEpoch, Part, TargetEpoch};
-use crate::groups::ask::{GroupId, MemberId};
+use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
+use super::request::{StreamsHeartbeat, StreamsHeartbeatResult};
 use crate::groups::context::Context;
 use crate::groups::error::GroupError;
-use crate::groups::newer::AWAY;
-use crate::groups::story::{Story, Why};
-use crate::groups::timing::Whose;
+use crate::groups::member_assignment::STATIC_LEAVE_EPOCH;
+use crate::groups::member_timers::MemberKey;
+use crate::groups::rebalance_reason::{Cause, RebalanceReason};
+use crate::groups::request::{GroupId, MemberId};
 
-/// How the sender stands to the group.
-pub(super) enum Standing {
+/// The relation of a heartbeat's sender to the group.
+pub(super) enum Membership {
     New,
     Known,
-    /// A static member is back, mostly under a new member id.
+    /// A static member that rejoins, replacing the given member id.
     Replaces(MemberId),
 }
 
 impl StreamsGroup {
-    pub(super) fn standing(&self, ask: &StreamsBeat) -> Result<Standing, GroupError> {
-        let known = self.members.known(&ask.member, ask.instance.as_ref());
+    pub(super) fn membership(&self, request: &StreamsHeartbeat) -> Result<Membership, GroupError> {
+        let known = self
+            .members
+            .resolve(&request.member, request.instance.as_ref());
         let Some((known, member)) = known else {
-            let joins = ask.epoch == 0;
+            let joins = request.epoch == 0;
             return joins
-                .then_some(Standing::New)
+                .then_some(Membership::New)
                 .ok_or(GroupError::UnknownMember);
         };
-        if ask.epoch != 0 {
-            return match *known == ask.member {
-                true => check_epoch(member, ask).map(|()| Standing::Known),
+        if request.epoch != 0 {
+            return match *known == request.member {
+                true => check_epoch(member, request).map(|()| Membership::Known),
                 false => Err(GroupError::FencedInstance),
             };
         }
-        // A static member that has not said that it leaves may be at work.
-        match ask.instance {
-            Some(_) if member.current.epoch != AWAY => Err(GroupError::UnreleasedInstance),
-            Some(_) => Ok(Standing::Replaces(known.clone())),
-            None => Ok(Standing::Known),
+        // A static member that has not left may still be running its tasks.
+        match request.instance {
+            Some(_) if member.current.epoch != STATIC_LEAVE_EPOCH => {
+                Err(GroupError::UnreleasedInstance)
+            }
+            Some(_) => Ok(Membership::Replaces(known.clone())),
+            None => Ok(Membership::Known),
         }
     }
 
-    /// A static member that is back gets what it had.
-    pub(super) fn replace(&mut self, ask: &StreamsBeat, old: &MemberId, cx: &mut Context<'_>) {
+    /// Transfers a static member's state and assignment to its new member id.
+    pub(super) fn replace(
+        &mut self,
+        request: &StreamsHeartbeat,
+        old: &MemberId,
+        cx: &mut Context<'_>,
+    ) {
         let Some(member) = self.members.get(old).cloned() else {
             return;
         };
-        let (group, id) = (&ask.group, &ask.member);
-        let whose = Whose { group, member: old };
-        self.members.forget_alarms(whose, cx);
-        self.note_removal(group, old);
-        self.note(group, Part::Member(id.clone(), Some(member.profile)));
-        self.note(group, Part::Target(id.clone(), Some(member.target)));
-        self.note(
+        let (group, id) = (&request.group, &request.member);
+        let key = MemberKey { group, member: old };
+        self.members.cancel_timers(key, cx);
+        self.record_removal(group, old);
+        self.record(
             group,
-            Part::Current(id.clone(), Some(member.current.back())),
+            StreamsRecord::Member(id.clone(), Some(member.profile)),
+        );
+        self.record(
+            group,
+            StreamsRecord::Target(id.clone(), Some(member.target)),
+        );
+        self.record(
+            group,
+            StreamsRecord::Current(id.clone(), Some(member.current.after_static_rejoin())),
         );
     }
 
-    pub(super) fn depart(
+    pub(super) fn leave(
         &mut self,
-        ask: &StreamsBeat,
+        request: &StreamsHeartbeat,
         cx: &mut Context<'_>,
-    ) -> Result<StreamsBeaten, GroupError> {
-        let member = self.members.sender(&ask.member, ask.instance.as_ref())?;
-        let away = member.current.clone().away();
-        if ask.shuts_down {
-            self.shut_down_by.get_or_insert_with(|| ask.member.clone());
+    ) -> Result<StreamsHeartbeatResult, GroupError> {
+        let member = self
+            .members
+            .sender(&request.member, request.instance.as_ref())?;
+        let away = member.current.clone().after_static_leave();
+        if request.shuts_down {
+            self.shut_down_by
+                .get_or_insert_with(|| request.member.clone());
         }
-        if ask.epoch == AWAY {
-            // It keeps its tasks for a session's time.
-            self.note(&ask.group, Part::Current(ask.member.clone(), Some(away)));
-            self.watch_revocation(&ask.group, &ask.member, cx);
+        if request.epoch == STATIC_LEAVE_EPOCH {
+            // The static member keeps its tasks until its session expires.
+            self.record(
+                &request.group,
+                StreamsRecord::Current(request.member.clone(), Some(away)),
+            );
+            self.watch_revocation(&request.group, &request.member, cx);
         } else {
-            self.dismiss(&ask.group, &ask.member, Why::Left, cx);
+            self.remove_member(&request.group, &request.member, Cause::Left, cx);
         }
-        Ok(StreamsBeaten {
-            member: ask.member.clone(),
-            epoch: ask.epoch,
+        Ok(StreamsHeartbeatResult {
+            member: request.member.clone(),
+            epoch: request.epoch,
             interval_ms: 0,
             offsets_interval_ms: 0,
             acceptable_lag: 0,
@@ -92,62 +113,69 @@ impl StreamsGroup {
         })
     }
 
-    /// A member is gone: the others get its tasks.
-    pub fn dismiss(&mut self, group: &GroupId, id: &MemberId, why: Why, cx: &mut Context<'_>) {
-        let who = self.members.who(id);
-        self.members.forget_alarms(Whose { group, member: id }, cx);
-        self.note_removal(group, id);
+    /// Removes a member and bumps the group epoch, so that its tasks are reassigned.
+    pub fn remove_member(
+        &mut self,
+        group: &GroupId,
+        id: &MemberId,
+        cause: Cause,
+        cx: &mut Context<'_>,
+    ) {
+        let identity = self.members.identity(id);
+        self.members
+            .cancel_timers(MemberKey { group, member: id }, cx);
+        self.record_removal(group, id);
         let epoch = self.epoch.epoch.saturating_add(1);
-        self.note(
+        self.record(
             group,
-            Part::Group(Some(GroupEpoch {
+            StreamsRecord::Group(Some(GroupEpoch {
                 epoch,
                 ..self.epoch
             })),
         );
         if self.members.is_empty() {
-            // The group is empty: there is no one to give tasks to. Time 0 lets the next member
-            // that joins have its tasks at once, without the delay between two assignments.
+            // An empty group needs no assignment. Timestamp 0 exempts the next member from the
+            // assignment interval.
             let target = TargetEpoch { epoch, at: 0 };
-            self.note(group, Part::TargetEpoch(Some(target)));
-            self.story = None;
+            self.record(group, StreamsRecord::TargetEpoch(Some(target)));
+            self.reason = None;
         } else {
-            Story::add(&mut self.story, who, why, cx.now.ticks);
+            RebalanceReason::add(&mut self.reason, identity, cause, cx.now.ticks);
         }
     }
 }
 
-fn check_epoch(member: &Member, ask: &StreamsBeat) -> Result<(), GroupError> {
-    member.current.check_epoch(ask.epoch, || {
-        let owned = ask.owned.as_ref().filter(|_| !ask.owns_warmups);
+fn check_epoch(member: &Member, request: &StreamsHeartbeat) -> Result<(), GroupError> {
+    member.current.check_epoch(request.epoch, || {
+        let owned = request.owned.as_ref().filter(|_| !request.owns_warmups);
         owned.is_some_and(|owned| member.current.assigned.includes(owned))
     })
 }
 
-/// What the member says of itself now. What it leaves out is as before.
-pub(super) fn updated(before: Profile, ask: &StreamsBeat) -> Profile {
-    let topology = ask.topology.as_ref();
+/// Merges a heartbeat into the member's metadata. Omitted fields keep their values.
+pub(super) fn updated_profile(before: Profile, request: &StreamsHeartbeat) -> Profile {
+    let topology = request.topology.as_ref();
     Profile {
-        instance: ask.instance.clone().or(before.instance),
-        rack: ask.rack.clone().or(before.rack),
-        client_id: ask.client_id.clone(),
-        client_host: ask.client_host.clone(),
-        rebalance_timeout_ms: match ask.rebalance_timeout_ms {
+        instance: request.instance.clone().or(before.instance),
+        rack: request.rack.clone().or(before.rack),
+        client_id: request.client_id.clone(),
+        client_host: request.client_host.clone(),
+        rebalance_timeout_ms: match request.rebalance_timeout_ms {
             -1 => before.rebalance_timeout_ms,
             ms => ms,
         },
-        topology_epoch: topology.map_or(before.topology_epoch, |own| own.epoch),
-        process: ask.process.clone().unwrap_or(before.process),
-        endpoint: match ask.epoch {
-            0 => ask.endpoint.clone(),
-            _ => ask.endpoint.clone().or(before.endpoint),
+        topology_epoch: topology.map_or(before.topology_epoch, |it| it.epoch),
+        process: request.process.clone().unwrap_or(before.process),
+        endpoint: match request.epoch {
+            0 => request.endpoint.clone(),
+            _ => request.endpoint.clone().or(before.endpoint),
         },
-        tags: ask.tags.clone().unwrap_or(before.tags),
+        tags: request.tags.clone().unwrap_or(before.tags),
     }
 }
 
-/// Whether a member's coming back, or what it says of itself, asks for other shares.
-pub(super) fn changes_shares(before: &Arc<Profile>, now: &Profile) -> bool {
+/// Returns true if a change of member metadata requires a new target assignment.
+pub(super) fn affects_assignment(before: &Arc<Profile>, now: &Profile) -> bool {
     match now.instance {
         Some(_) => !before.is_alike(now),
         None => **before != *now,

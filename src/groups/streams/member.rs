@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::ask::Endpoint;
+use super::request::Endpoint;
 use super::topology::{Task, Tasks};
-use crate::groups::newer;
-use crate::groups::roster::Enrolled;
-use crate::groups::timing::Timing;
+use crate::groups::member_assignment;
+use crate::groups::member_map::GroupMember;
+use crate::groups::member_timers::MemberTimers;
 
-/// What a member takes in memory besides its texts and tasks.
+/// Estimated memory of a member, excluding strings and tasks.
 const MEMBER_BYTES: usize = 1_024;
-/// What one task of a member takes in memory: in the member's share and in the group's table of
-/// who owns which task.
+/// Estimated memory of an assigned task, including its entry in the owner map.
 const TASK_BYTES: usize = 128;
 
-/// What a member says of itself.
+/// The metadata that a streams group member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     /// `group.instance.id` of a static member.
@@ -23,7 +22,7 @@ pub struct Profile {
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// How long it may take to let go of tasks.
+    /// The time allowed for revoking tasks.
     pub rebalance_timeout_ms: i32,
     pub topology_epoch: i32,
     pub process: Arc<str>,
@@ -32,7 +31,7 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// The length of its texts.
+    /// Returns the total length of the variable-size fields.
     pub fn size(&self) -> usize {
         let texts = [&self.instance, &self.rack].into_iter().flatten();
         let host = self.endpoint.as_ref().map(|(host, _)| host);
@@ -42,7 +41,7 @@ impl Profile {
         names + texts.chain(tags).sum::<usize>()
     }
 
-    /// Whether others get other tasks when this static member comes back so.
+    /// Returns true if the fields that affect task assignment are equal.
     pub fn is_alike(&self, other: &Self) -> bool {
         self.topology_epoch == other.topology_epoch
             && self.rack == other.rack
@@ -51,14 +50,14 @@ impl Profile {
     }
 }
 
-/// Tasks of both kinds.
+/// A set of active and standby tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Share {
+pub struct TaskSet {
     pub active: Tasks,
     pub standby: Tasks,
 }
 
-impl Share {
+impl TaskSet {
     pub fn is_empty(&self) -> bool {
         self.active.is_empty() && self.standby.is_empty()
     }
@@ -68,15 +67,15 @@ impl Share {
     }
 }
 
-/// The tasks that a member has.
+/// The tasks that a member owns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
-    /// With the epoch in which the member got each: it may commit in no earlier one.
+pub struct OwnedTasks {
+    /// The active tasks with their assignment epochs. Commits with an earlier epoch are rejected.
     pub active: BTreeMap<Task, i32>,
     pub standby: Tasks,
 }
 
-impl Held {
+impl OwnedTasks {
     pub fn is_empty(&self) -> bool {
         self.active.is_empty() && self.standby.is_empty()
     }
@@ -85,48 +84,48 @@ impl Held {
         self.active.len() + self.standby.len()
     }
 
-    pub fn share(&self) -> Share {
-        Share {
+    pub fn to_task_set(&self) -> TaskSet {
+        TaskSet {
             active: self.active.keys().cloned().collect(),
             standby: self.standby.clone(),
         }
     }
 
-    /// Whether these are its tasks, all and no others.
-    pub fn equals(&self, other: &Share) -> bool {
+    /// Returns true if `other` has exactly the same tasks.
+    pub fn equals(&self, other: &TaskSet) -> bool {
         self.active.keys().eq(&other.active) && self.standby == other.standby
     }
 
-    /// Whether it has each of these.
-    pub fn includes(&self, some: &Share) -> bool {
+    /// Returns true if `some` is a subset of these tasks.
+    pub fn includes(&self, some: &TaskSet) -> bool {
         let has = |task| self.active.contains_key(task);
         some.active.iter().all(has) && some.standby.is_subset(&self.standby)
     }
 
-    /// Whether they have a task of one kind in common.
-    pub fn overlaps(&self, other: &Share) -> bool {
+    /// Returns true if `other` has any of these tasks in the same role.
+    pub fn overlaps(&self, other: &TaskSet) -> bool {
         let has = |task| self.active.contains_key(task);
         other.active.iter().any(has) || !self.standby.is_disjoint(&other.standby)
     }
 }
 
-/// What a member has.
-pub type Current = newer::Current<Held>;
+/// A streams group member's epoch and current assignment.
+pub type Current = member_assignment::CurrentAssignment<OwnedTasks>;
 
-/// One member: what it says, what it has, and what it is to have.
+/// A streams group member: its metadata, current assignment and target assignment.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     pub profile: Arc<Profile>,
     pub current: Current,
-    pub target: Share,
-    /// How far it has come with the state of tasks, and where that ends. Not stored: it will say so
-    /// again.
+    pub target: TaskSet,
+    /// The changelog offset of each task. Not persisted, because the member reports it
+    /// periodically.
     pub offsets: BTreeMap<Task, i64>,
     pub end_offsets: BTreeMap<Task, i64>,
-    pub timing: Timing,
+    pub timing: MemberTimers,
 }
 
-impl Enrolled for Member {
+impl GroupMember for Member {
     fn bytes(&self) -> usize {
         let held = self.current.assigned.len() + self.current.revoking.len();
         let offsets = self.offsets.len() + self.end_offsets.len();
@@ -138,7 +137,7 @@ impl Enrolled for Member {
         self.current.epoch
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         *self.profile != Profile::default()
     }
 
@@ -150,7 +149,7 @@ impl Enrolled for Member {
         (&self.profile.client_id, &self.profile.client_host)
     }
 
-    fn timing(&mut self) -> &mut Timing {
+    fn timing(&mut self) -> &mut MemberTimers {
         &mut self.timing
     }
 }

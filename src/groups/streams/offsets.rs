@@ -1,30 +1,32 @@
-//! Which members may commit and fetch offsets. Administrators may, too: those of an empty group.
+//! Member validation for OffsetCommit and OffsetFetch in streams groups.
 
 use super::group::StreamsGroup;
 use super::member::Member;
-use crate::groups::ask::{CommitAsk, MemberId};
 use crate::groups::error::GroupError;
+use crate::groups::request::{CommitRequest, MemberId};
 
 impl StreamsGroup {
-    pub fn check_commit(&self, ask: &CommitAsk) -> Result<(), GroupError> {
-        if ask.is_open_to_all(self.members.is_empty()) {
+    pub fn check_commit(&self, request: &CommitRequest) -> Result<(), GroupError> {
+        if request.is_open_to_all(self.members.is_empty()) {
             return Ok(());
         }
-        let member = self.members.get(&ask.member.member);
+        let member = self.members.get(&request.member.member);
         let member = member.ok_or(GroupError::UnknownMember)?;
-        if ask.held_by.is_none() && !ask.knows_epochs {
+        if request.held_by.is_none() && !request.knows_epochs {
             return Err(GroupError::TooOldForConsumers);
         }
-        if ask.member.generation == member.current.epoch || self.had_since(member, ask) {
+        if request.member.generation == member.current.epoch
+            || self.has_owned_since(member, request)
+        {
             return Ok(());
         }
         Err(GroupError::StaleMemberEpoch)
     }
 
-    /// A member may not know its newest epoch yet. What it commits is right all the same if it had
-    /// the tasks by the epoch that it names, and has them still.
-    fn had_since(&self, member: &Member, ask: &CommitAsk) -> bool {
-        let epoch = ask.member.generation;
+    /// Returns true if a commit with an older epoch is valid, because the member has owned all its
+    /// tasks since that epoch.
+    fn has_owned_since(&self, member: &Member, request: &CommitRequest) -> bool {
+        let epoch = request.member.generation;
         let Some(topology) = self
             .topology
             .as_ref()
@@ -33,7 +35,7 @@ impl StreamsGroup {
             return false;
         };
         let readers = topology.readers();
-        ask.offsets.iter().all(|offset| {
+        request.offsets.iter().all(|offset| {
             let (topic, partition) = &offset.place;
             let Some(subtopology) = readers.get(topic) else {
                 return false;
@@ -45,7 +47,7 @@ impl StreamsGroup {
         })
     }
 
-    /// `member` is None if the request names no member, as those of admin tools do: they may read.
+    /// Validates the member epoch of an OffsetFetch. Admin clients send no member and are accepted.
     pub fn check_fetch(&self, member: Option<&(MemberId, i32)>) -> Result<(), GroupError> {
         let Some((id, epoch)) = member else {
             return Ok(());

@@ -1,18 +1,18 @@
-//! What a member may have now, on its way from what it has to what it is to have.
+//! Reconciliation of a member's current tasks with its target assignment.
 //!
-//! First it lets go of what is no longer its own; only then its epoch becomes the target's, and it
-//! gets what is new, as far as nobody else has it still. A process never has a task twice, not even
-//! an active and a standby one, for both would keep their state in one place. Only the member that
-//! has the one may get the other at once: it turns it into the other kind.
+//! The member first revokes the tasks it lost. It then moves to the target epoch and receives its
+//! new tasks as their previous owners release them. A process never has a task twice, even as
+//! active and standby, because both would use the same state directory. Only the member that has a
+//! task can switch its role directly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::member::{Current, Held, Share};
+use super::member::{Current, OwnedTasks, TaskSet};
 use super::topology::{Task, Tasks};
-use crate::groups::newer::Progress;
+use crate::groups::member_assignment::MemberState;
 
-/// Who has a task, or has not let go of it yet, by processes.
+/// The processes that own each task, including tasks pending revocation.
 #[derive(Debug, Default)]
 pub struct Owners {
     active: BTreeMap<Task, Arc<str>>,
@@ -20,7 +20,7 @@ pub struct Owners {
 }
 
 impl Owners {
-    pub fn add(&mut self, held: &Held, process: &Arc<str>) {
+    pub fn add(&mut self, held: &OwnedTasks, process: &Arc<str>) {
         let active = held.active.keys().cloned();
         self.active
             .extend(active.map(|task| (task, process.clone())));
@@ -30,7 +30,7 @@ impl Owners {
         }
     }
 
-    pub fn remove(&mut self, held: &Held, process: &Arc<str>) {
+    pub fn remove(&mut self, held: &OwnedTasks, process: &Arc<str>) {
         for task in held.active.keys() {
             if self.active.get(task) == Some(process) {
                 self.active.remove(task);
@@ -40,8 +40,8 @@ impl Owners {
             let Some(owners) = self.standby.get_mut(task) else {
                 continue;
             };
-            if let Some(place) = owners.iter().position(|owner| owner == process) {
-                owners.swap_remove(place);
+            if let Some(index) = owners.iter().position(|owner| owner == process) {
+                owners.swap_remove(index);
             }
             if owners.is_empty() {
                 self.standby.remove(task);
@@ -53,75 +53,77 @@ impl Owners {
         *self = Self::default();
     }
 
-    pub fn runs(&self, task: &Task) -> Option<&Arc<str>> {
+    pub fn active_owner(&self, task: &Task) -> Option<&Arc<str>> {
         self.active.get(task)
     }
 
-    pub fn follows(&self, task: &Task, process: &Arc<str>) -> bool {
+    pub fn has_standby(&self, task: &Task, process: &Arc<str>) -> bool {
         let owners = self.standby.get(task);
         owners.is_some_and(|owners| owners.contains(process))
     }
 }
 
-/// What a member is to have, and what it says that it has.
+/// The input of reconciliation: a member's target assignment and reported tasks.
 pub struct Goal<'a> {
-    /// The group's epoch for which tasks were given out.
+    /// The epoch of the target assignment.
     pub epoch: i32,
-    pub target: &'a Share,
-    /// None: it does not say.
-    pub owned: Option<&'a Share>,
+    pub target: &'a TaskSet,
+    /// The tasks that the member reports owning, or `None` if the heartbeat omits them.
+    pub owned: Option<&'a TaskSet>,
     pub process: &'a Arc<str>,
     pub owners: &'a Owners,
 }
 
-/// The next step of a member, if there is one.
-pub fn next_step(current: &Current, goal: &Goal<'_>) -> Option<Current> {
-    let may_own = |held: &Held| goal.owned.is_none_or(|owned| held.overlaps(owned));
+/// Computes a member's next assignment, or returns `None` if it is unchanged.
+pub fn next_assignment(current: &Current, goal: &Goal<'_>) -> Option<Current> {
+    let may_own = |held: &OwnedTasks| goal.owned.is_none_or(|owned| held.overlaps(owned));
     let epoch = current.next_epoch(goal.epoch, may_own)?;
-    let had = &current.assigned;
-    let (active, lost_active): (BTreeMap<Task, i32>, BTreeMap<Task, i32>) = had
+    let previous = &current.assigned;
+    let (active, lost_active): (BTreeMap<Task, i32>, BTreeMap<Task, i32>) = previous
         .active
         .iter()
         .map(|(task, epoch)| (task.clone(), *epoch))
         .partition(|(task, _)| goal.target.active.contains(task));
-    // A standby copy that is to become active stays what it is until then.
-    let (mut standby, lost_standby): (Tasks, Tasks) = had
+    // A standby that will be promoted is kept until the active task is released.
+    let (mut standby, lost_standby): (Tasks, Tasks) = previous
         .standby
         .iter()
         .cloned()
         .partition(|it| goal.target.standby.contains(it) || goal.target.active.contains(it));
-    // Who is to follow what it has worked on does so at once.
+    // An active task that is demoted becomes a standby immediately.
     let demoted = lost_active.keys();
     standby.extend(
         demoted
             .filter(|it| goal.target.standby.contains(*it))
             .cloned(),
     );
-    let kept = Held { active, standby };
-    let revoking = Held {
+    let kept = OwnedTasks { active, standby };
+    let revoking = OwnedTasks {
         active: lost_active,
         standby: lost_standby,
     };
     if !revoking.is_empty() && may_own(&revoking) {
-        let next = current.stepped(epoch, Progress::Unrevoked, kept, revoking);
+        let next = current.advanced(epoch, MemberState::Unrevoked, kept, revoking);
         return Some(next).filter(|next| next != current);
     }
-    let (assigned, progress) = goal.grant(kept, had);
-    let next = current.stepped(goal.epoch, progress, assigned, Held::default());
+    let (assigned, progress) = goal.grant(kept, previous);
+    let next = current.advanced(goal.epoch, progress, assigned, OwnedTasks::default());
     Some(next).filter(|next| next != current)
 }
 
 impl Goal<'_> {
-    /// Adds what is new and free.
-    fn grant(&self, mut kept: Held, had: &Held) -> (Held, Progress) {
-        let mut progress = Progress::Stable;
+    /// Adds the target tasks that no longer have a conflicting owner.
+    fn grant(&self, mut kept: OwnedTasks, previous: &OwnedTasks) -> (OwnedTasks, MemberState) {
+        let mut progress = MemberState::Stable;
         for task in &self.target.active {
             if kept.active.contains_key(task) {
                 continue;
             }
-            let is_followed = self.owners.follows(task, self.process);
-            if self.owners.runs(task).is_some() || is_followed && !had.standby.contains(task) {
-                progress = Progress::Unreleased;
+            let has_standby = self.owners.has_standby(task, self.process);
+            if self.owners.active_owner(task).is_some()
+                || has_standby && !previous.standby.contains(task)
+            {
+                progress = MemberState::Unreleased;
             } else {
                 kept.active.insert(task.clone(), self.epoch);
                 kept.standby.remove(task);
@@ -131,9 +133,9 @@ impl Goal<'_> {
             if kept.standby.contains(task) {
                 continue;
             }
-            let runs_here = self.owners.runs(task) == Some(self.process);
-            if runs_here || self.owners.follows(task, self.process) {
-                progress = Progress::Unreleased;
+            let runs_here = self.owners.active_owner(task) == Some(self.process);
+            if runs_here || self.owners.has_standby(task, self.process) {
+                progress = MemberState::Unreleased;
             } else {
                 kept.standby.insert(task.clone());
             }

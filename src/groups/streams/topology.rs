@@ -1,4 +1,4 @@
-//! What a streams application reads and writes, as it says it itself.
+//! The topology that a Kafka Streams application reports: the topics it reads and writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,36 +10,36 @@ pub type Tasks = BTreeSet<Task>;
 /// A streams application: subtopologies that share no state, by their ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
-    /// Grows when the application changes.
+    /// The topology epoch, incremented when the application's topology changes.
     pub epoch: i32,
     pub subtopologies: BTreeMap<Arc<str>, Subtopology>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subtopology {
-    /// Topics that others make and fill.
+    /// The external source topics.
     pub sources: Vec<Arc<str>>,
-    /// Topics with the changes of its state.
+    /// The changelog topics of the state stores.
     pub changelogs: Vec<InternalTopic>,
-    /// Repartition topics that it writes.
+    /// The repartition sink topics.
     pub sinks: Vec<Arc<str>>,
-    /// Repartition topics that it reads.
+    /// The repartition source topics.
     pub repartitions: Vec<InternalTopic>,
     pub copartitioned: Vec<Copartitioned>,
 }
 
-/// A topic that the coordinator makes.
+/// A changelog or repartition topic, which the coordinator creates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InternalTopic {
     pub name: Arc<str>,
-    /// 0: as many as follow from the rest of the topology.
+    /// The partition count, or 0 to derive it from the topology.
     pub partitions: i32,
-    /// 0: the broker's default.
+    /// The replication factor, or 0 for the broker's default.
     pub replicas: i16,
     pub configs: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// Topics that must have equal numbers of partitions: places in the lists of the subtopology.
+/// Topics that must have equal partition counts, as indexes into the subtopology's lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copartitioned {
     pub sources: Vec<i16>,
@@ -47,35 +47,35 @@ pub struct Copartitioned {
 }
 
 impl Topology {
-    /// Each topic that it reads, with the subtopology that does.
+    /// Maps each source and repartition topic to the subtopology that reads it.
     pub fn readers(&self) -> BTreeMap<&Arc<str>, &Arc<str>> {
         let all = self.subtopologies.iter();
-        let topics = all.flat_map(|(id, own)| own.reads().map(move |topic| (topic, id)));
+        let topics = all.flat_map(|(id, sub)| sub.reads().map(move |topic| (topic, id)));
         topics.collect()
     }
 
-    /// All topics that must be there before there are tasks. Some may be named twice.
+    /// Iterates over the topics that must exist before tasks are assigned. May yield duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<str>> + Clone {
-        self.subtopologies.values().flat_map(|own| {
-            let changelogs = own.changelogs.iter().map(|topic| &topic.name);
-            own.reads().chain(changelogs)
+        self.subtopologies.values().flat_map(|sub| {
+            let changelogs = sub.changelogs.iter().map(|topic| &topic.name);
+            sub.reads().chain(changelogs)
         })
     }
 
-    /// The memory that it takes, roughly.
+    /// Returns the topology's estimated memory.
     pub fn bytes(&self) -> usize {
         let of_topic = |topic: &InternalTopic| {
             let configs = topic.configs.iter();
             let configs = configs.map(|(key, value)| 64 + key.len() + value.len());
             128 + topic.name.len() + configs.sum::<usize>()
         };
-        let subtopologies = self.subtopologies.iter().map(|(id, own)| {
-            let names = own.sources.iter().chain(&own.sinks);
+        let subtopologies = self.subtopologies.iter().map(|(id, sub)| {
+            let names = sub.sources.iter().chain(&sub.sinks);
             let names = names.map(|name| 32 + name.len()).sum::<usize>();
-            let internal = own.changelogs.iter().chain(&own.repartitions);
-            let places = own.copartitioned.iter();
-            let places = places.map(|own| 64 + 2 * (own.sources.len() + own.repartitions.len()));
-            256 + id.len() + names + internal.map(of_topic).sum::<usize>() + places.sum::<usize>()
+            let internal = sub.changelogs.iter().chain(&sub.repartitions);
+            let groups = sub.copartitioned.iter();
+            let groups = groups.map(|it| 64 + 2 * (it.sources.len() + it.repartitions.len()));
+            256 + id.len() + names + internal.map(of_topic).sum::<usize>() + groups.sum::<usize>()
         });
         subtopologies.sum()
     }
@@ -87,15 +87,15 @@ impl Subtopology {
         self.sources.iter().chain(repartitions)
     }
 
-    /// Names of topics with equal numbers of partitions. None: a place is in none of the lists.
+    /// Resolves the copartition groups to topic names. Returns `None` if an index is out of range.
     pub fn copartitioned(&self) -> Option<Vec<BTreeSet<Arc<str>>>> {
         let groups = self.copartitioned.iter().map(|group| {
-            let sources = group.sources.iter().map(|place| {
-                let source = self.sources.get(usize::try_from(*place).ok()?);
+            let sources = group.sources.iter().map(|index| {
+                let source = self.sources.get(usize::try_from(*index).ok()?);
                 source.cloned()
             });
-            let repartitions = group.repartitions.iter().map(|place| {
-                let topic = self.repartitions.get(usize::try_from(*place).ok()?);
+            let repartitions = group.repartitions.iter().map(|index| {
+                let topic = self.repartitions.get(usize::try_from(*index).ok()?);
                 topic.map(|topic| topic.name.clone())
             });
             sources.chain(repartitions).collect()
@@ -103,7 +103,7 @@ impl Subtopology {
         groups.collect()
     }
 
-    /// Tasks with state have standby copies.
+    /// Returns true if the subtopology has changelogs, so that its tasks get standbys.
     pub fn is_stateful(&self) -> bool {
         !self.changelogs.is_empty()
     }

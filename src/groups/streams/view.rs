@@ -1,11 +1,11 @@
-//! What StreamsGroupDescribe shows, and where the state of tasks can be asked for.
+//! StreamsGroupDescribe results and interactive query endpoints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::ask::{DescribedMember, DescribedStreams, EndpointOf};
 use super::assign;
 use super::group::StreamsGroup;
+use super::request::{DescribedMember, DescribedStreams, EndpointOf};
 use super::topology::{Task, Topology};
 use crate::groups::topics::Topics;
 
@@ -17,7 +17,7 @@ impl StreamsGroup {
             epoch: member.current.epoch,
             offsets: member.offsets.clone(),
             end_offsets: member.end_offsets.clone(),
-            active: member.current.assigned.share().active,
+            active: member.current.assigned.to_task_set().active,
             standby: member.current.assigned.standby.clone(),
             target: member.target.clone(),
         });
@@ -31,27 +31,26 @@ impl StreamsGroup {
         }
     }
 
-    /// The topology, with the numbers of partitions that its internal topics have once all are
-    /// there.
+    /// Returns the topology, with the partition counts of its internal topics once all exist.
     fn counted_topology(&self, topics: &Topics) -> Arc<Topology> {
         let configured = self.configured.as_ref();
         let is_ready = configured.is_some_and(|(_, configured)| configured.is_ready());
         let mut topology = self.topology.clone().unwrap_or_default();
         if is_ready {
-            let own = Arc::make_mut(&mut topology).subtopologies.values_mut();
+            let sub = Arc::make_mut(&mut topology).subtopologies.values_mut();
             let internal =
-                own.flat_map(|own| own.repartitions.iter_mut().chain(&mut own.changelogs));
+                sub.flat_map(|sub| sub.repartitions.iter_mut().chain(&mut sub.changelogs));
             for topic in internal {
-                let there = topics
+                let existing = topics
                     .find(&topic.name)
                     .map(|facts| facts.partitions as i32);
-                topic.partitions = there.unwrap_or(topic.partitions);
+                topic.partitions = existing.unwrap_or(topic.partitions);
             }
         }
         topology
     }
 
-    /// For each member with an endpoint the partitions that its tasks read.
+    /// Returns the source partitions of each member that has an endpoint.
     pub fn endpoints(&self, topics: &Topics) -> Vec<EndpointOf> {
         let members = self.members.values().filter_map(|member| {
             let assigned = &member.current.assigned;
@@ -72,8 +71,8 @@ impl StreamsGroup {
         let mut partitions = BTreeMap::<Arc<str>, Vec<i32>>::new();
         let topology = self.topology.as_ref();
         for (subtopology, number) in tasks {
-            let own = topology.and_then(|topology| topology.subtopologies.get(subtopology));
-            for topic in own.iter().flat_map(|own| own.reads()) {
+            let sub = topology.and_then(|topology| topology.subtopologies.get(subtopology));
+            for topic in sub.iter().flat_map(|sub| sub.reads()) {
                 let count = topics
                     .find(topic)
                     .map_or(0, |facts| facts.partitions as i32);

@@ -1,27 +1,27 @@
-//! Ids of share groups: no other group gets them, and none loses its own.
+//! Tests that share groups and other group types cannot take each other's ids.
 
 use super::*;
 
 fn claim(world: &mut World) -> Result<(), GroupError> {
-    match world.ask(Ask::Claim { group: "g".into() }) {
-        Answer::Claimed(claimed) => claimed,
+    match world.call(GroupRequest::Claim { group: "g".into() }) {
+        GroupResponse::Claimed(claimed) => claimed,
         other => panic!("{other:?}"),
     }
 }
 
-fn end(world: &mut World, ask: fn(GroupId) -> Ask) -> Result<(), GroupError> {
-    match world.ask(ask("g".into())) {
-        Answer::Deleted(deleted) => deleted,
+fn end(world: &mut World, request: fn(GroupId) -> GroupRequest) -> Result<(), GroupError> {
+    match world.call(request("g".into())) {
+        GroupResponse::Deleted(deleted) => deleted,
         other => panic!("{other:?}"),
     }
 }
 
 fn joined_with(world: &mut World) -> Option<GroupError> {
-    joined(world.ask(join("", None, &["range"]))).error
+    joined(world.call(join("", None, &["range"]))).error
 }
 
 #[test]
-fn the_id_of_a_share_group_is_no_consumers_until_that_group_is_gone() {
+fn consumers_cannot_use_a_share_groups_id_until_it_is_released() {
     let mut world = World::new();
     assert_eq!(claim(&mut world), Ok(()));
     assert_eq!(claim(&mut world), Ok(()), "another member joins");
@@ -36,7 +36,7 @@ fn the_id_of_a_share_group_is_no_consumers_until_that_group_is_gone() {
         world = world.restart();
     }
 
-    let release = |group| Ask::Release { group };
+    let release = |group| GroupRequest::Release { group };
     assert_eq!(end(&mut world, release), Ok(()));
     world = world.restart();
     assert_eq!(world.commit("", -1, 1), Ok(()));
@@ -49,25 +49,34 @@ fn a_share_group_does_not_get_the_id_of_another_group() {
 
     assert_eq!(claim(&mut world), Err(GroupError::OtherKind));
 
-    // It was never claimed: nothing happens to the group that has it.
-    assert_eq!(end(&mut world, |group| Ask::Release { group }), Ok(()));
+    // Releasing an unclaimed id does not affect the group that uses it.
+    assert_eq!(
+        end(&mut world, |group| GroupRequest::Release { group }),
+        Ok(())
+    );
     assert_eq!(world.fetched(), [(("t".into(), 0), 1)]);
-    assert_eq!(end(&mut world, |group| Ask::Delete { group }), Ok(()));
+    assert_eq!(
+        end(&mut world, |group| GroupRequest::Delete { group }),
+        Ok(())
+    );
     assert_eq!(claim(&mut world), Ok(()));
-    assert_eq!(end(&mut world, |group| Ask::Delete { group }), Ok(()));
+    assert_eq!(
+        end(&mut world, |group| GroupRequest::Delete { group }),
+        Ok(())
+    );
     assert_eq!(world.commit("", -1, 1), Ok(()));
 }
 
 #[test]
-fn a_claim_that_is_not_durable_is_none() {
+fn a_claim_is_rolled_back_if_its_write_fails() {
     let mut world = World::new();
-    let first = world.send(Ask::Claim { group: "g".into() });
-    let second = world.send(Ask::Claim { group: "g".into() });
+    let first = world.send(GroupRequest::Claim { group: "g".into() });
+    let second = world.send(GroupRequest::Claim { group: "g".into() });
     assert_eq!(world.take(first), None);
 
-    world.settle(Err(GroupError::NotAvailable));
+    world.complete_writes(Err(GroupError::NotAvailable));
 
-    let failed = Some(Answer::Claimed(Err(GroupError::NotAvailable)));
+    let failed = Some(GroupResponse::Claimed(Err(GroupError::NotAvailable)));
     assert_eq!(
         (world.take(first), world.take(second)),
         (failed.clone(), failed)
@@ -81,16 +90,16 @@ fn a_claim_that_is_not_durable_is_none() {
 }
 
 #[test]
-fn an_id_can_not_be_claimed_while_it_is_given_back() {
+fn an_id_cannot_be_claimed_while_it_is_being_released() {
     let mut world = World::new();
     assert_eq!(claim(&mut world), Ok(()));
-    let release = world.send(Ask::Release { group: "g".into() });
+    let release = world.send(GroupRequest::Release { group: "g".into() });
 
-    let early = world.send(Ask::Claim { group: "g".into() });
+    let early = world.send(GroupRequest::Claim { group: "g".into() });
 
-    let refused = Answer::Claimed(Err(GroupError::NotAvailable));
+    let refused = GroupResponse::Claimed(Err(GroupError::NotAvailable));
     assert_eq!(world.take(early), Some(refused));
     world.flush();
-    assert_eq!(world.take(release), Some(Answer::Deleted(Ok(()))));
+    assert_eq!(world.take(release), Some(GroupResponse::Deleted(Ok(()))));
     assert_eq!(claim(&mut world), Ok(()));
 }

@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848): what single members are told.
+//! Tests of consumer group heartbeats, commits and migration (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,16 @@ pub fn topic(world: &mut World, partitions: u32) {
     world.groups.topics.put(&"t".into(), TOPIC, partitions);
 }
 
-pub fn share(numbers: &[i32]) -> Partitions {
+pub fn partitions_of(numbers: &[i32]) -> Partitions {
     match numbers {
         [] => Partitions::new(),
         numbers => [(TOPIC, numbers.iter().copied().collect())].into(),
     }
 }
 
-/// A full heartbeat, as members send them when they join.
-pub fn beat(member: &str, epoch: i32, owned: &[i32]) -> BeatAsk {
-    BeatAsk {
+/// Builds a full heartbeat, as sent by a joining member.
+pub fn heartbeat(member: &str, epoch: i32, owned: &[i32]) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
         group: "g".into(),
         member: member.into(),
         epoch,
@@ -31,57 +31,62 @@ pub fn beat(member: &str, epoch: i32, owned: &[i32]) -> BeatAsk {
         client_host: "/127.0.0.1".into(),
         rebalance_timeout_ms: REBALANCE_MS,
         topics: Some(["t".into()].into()),
-        owned: Some(share(owned)),
+        owned: Some(partitions_of(owned)),
         names_itself: true,
-        ..BeatAsk::default()
+        ..ConsumerHeartbeat::default()
     }
 }
 
-fn away(member: &str, instance: &str) -> BeatAsk {
-    BeatAsk {
+fn away(member: &str, instance: &str) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
         epoch: -2,
         instance: Some(instance.into()),
-        ..beat(member, 0, &[])
+        ..heartbeat(member, 0, &[])
     }
 }
 
 impl World {
-    fn beat(&mut self, ask: BeatAsk) -> Result<Beaten, GroupError> {
-        match self.ask(Ask::Beat(Box::new(ask))) {
-            Answer::Beaten(beaten) => beaten,
+    fn send_heartbeat(
+        &mut self,
+        request: ConsumerHeartbeat,
+    ) -> Result<HeartbeatResult, GroupError> {
+        match self.call(GroupRequest::Beat(Box::new(request))) {
+            GroupResponse::Beaten(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
-    /// The epoch and the partitions that a member is told; empty if they are as before.
-    fn told(&mut self, member: &str, epoch: i32, owned: &[i32]) -> (i32, Vec<i32>) {
-        let beaten = self.beat(beat(member, epoch, owned)).expect("a member");
-        let assigned = beaten.assigned.expect("a full answer to a full request");
+    /// Sends a full heartbeat and returns the member's epoch and assigned partitions.
+    fn reconcile(&mut self, member: &str, epoch: i32, owned: &[i32]) -> (i32, Vec<i32>) {
+        let result = self
+            .send_heartbeat(heartbeat(member, epoch, owned))
+            .expect("a member");
+        let assigned = result.assigned.expect("a full answer to a full request");
         let numbers = assigned.into_values().flatten().collect();
-        (beaten.epoch, numbers)
+        (result.epoch, numbers)
     }
 
     fn consumers(&mut self) -> DescribedConsumers {
-        let ask = Ask::DescribeConsumers { group: "g".into() };
-        match self.ask(ask) {
-            Answer::DescribedConsumers(Ok(described)) => described,
+        let request = GroupRequest::DescribeConsumers { group: "g".into() };
+        match self.call(request) {
+            GroupResponse::DescribedConsumers(Ok(described)) => described,
             other => panic!("{other:?}"),
         }
     }
 }
 
 #[test]
-fn a_partition_is_given_to_its_new_owner_when_the_former_one_has_let_go() {
+fn a_partition_is_reassigned_only_after_its_previous_owner_revoked_it() {
     let mut world = World::new();
     topic(&mut world, 2);
-    assert_eq!(world.told("a", 0, &[]), (1, vec![0, 1]));
+    assert_eq!(world.reconcile("a", 0, &[]), (1, vec![0, 1]));
 
-    assert_eq!(world.told("b", 0, &[]), (2, vec![]));
-    assert_eq!(world.told("a", 1, &[0, 1]), (1, vec![0]));
-    assert_eq!(world.told("b", 2, &[]), (2, vec![]));
+    assert_eq!(world.reconcile("b", 0, &[]), (2, vec![]));
+    assert_eq!(world.reconcile("a", 1, &[0, 1]), (1, vec![0]));
+    assert_eq!(world.reconcile("b", 2, &[]), (2, vec![]));
     assert_eq!(world.consumers().state, "Reconciling");
-    assert_eq!(world.told("a", 1, &[0]), (2, vec![0]));
-    assert_eq!(world.told("b", 2, &[]), (2, vec![1]));
+    assert_eq!(world.reconcile("a", 1, &[0]), (2, vec![0]));
+    assert_eq!(world.reconcile("b", 2, &[]), (2, vec![1]));
 
     assert_eq!(world.consumers().state, "Stable");
     let lines = &world.rebalanced;
@@ -92,23 +97,23 @@ fn a_partition_is_given_to_its_new_owner_when_the_former_one_has_let_go() {
 }
 
 #[test]
-fn members_get_new_partitions_and_topics_that_fit_their_expression_with_the_next_heartbeat() {
+fn new_partitions_and_regex_matches_are_assigned_on_the_next_heartbeat() {
     let mut world = World::new();
     topic(&mut world, 1);
-    let by_pattern = BeatAsk {
+    let by_pattern = ConsumerHeartbeat {
         topics: None,
         pattern: Some(r"\Qt\E|new-[\w-.]{1,249}".into()),
-        ..beat("a", 0, &[])
+        ..heartbeat("a", 0, &[])
     };
-    assert_eq!(world.beat(by_pattern).expect("a member").epoch, 1);
-    let short = BeatAsk {
+    assert_eq!(world.send_heartbeat(by_pattern).expect("a member").epoch, 1);
+    let short = ConsumerHeartbeat {
         epoch: 1,
         rebalance_timeout_ms: -1,
         topics: None,
         owned: None,
-        ..beat("a", 0, &[])
+        ..heartbeat("a", 0, &[])
     };
-    let unchanged = world.beat(short.clone()).expect("a member");
+    let unchanged = world.send_heartbeat(short.clone()).expect("a member");
     assert_eq!((unchanged.epoch, unchanged.assigned), (1, None));
 
     topic(&mut world, 2);
@@ -119,162 +124,183 @@ fn members_get_new_partitions_and_topics_that_fit_their_expression_with_the_next
         .topics
         .put(&"another-new-topic".into(), Uuid::from_u128(79), 1);
 
-    let grown = world.beat(short).expect("a member");
-    let mut expected = share(&[0, 1]);
+    let grown = world.send_heartbeat(short).expect("a member");
+    let mut expected = partitions_of(&[0, 1]);
     expected.insert(new, [0].into());
     assert_eq!((grown.epoch, grown.assigned), (2, Some(expected)));
-    let broken = BeatAsk {
+    let broken = ConsumerHeartbeat {
         pattern: Some("(".into()),
-        ..beat("b", 0, &[])
+        ..heartbeat("b", 0, &[])
     };
-    assert_eq!(world.beat(broken), Err(GroupError::InvalidPattern));
+    assert_eq!(
+        world.send_heartbeat(broken),
+        Err(GroupError::InvalidPattern)
+    );
     assert_eq!(world.consumers().members.len(), 1);
 }
 
 #[test]
-fn a_static_member_that_is_back_in_time_gets_what_it_had_and_nobody_else_notices() {
+fn a_static_member_that_rejoins_in_time_keeps_its_assignment_without_a_rebalance() {
     let mut world = World::new();
     topic(&mut world, 2);
-    let named = |member| BeatAsk {
+    let named = |member| ConsumerHeartbeat {
         instance: Some("one".into()),
-        ..beat(member, 0, &[])
+        ..heartbeat(member, 0, &[])
     };
-    assert_eq!(world.beat(named("a")).expect("a member").epoch, 1);
+    assert_eq!(world.send_heartbeat(named("a")).expect("a member").epoch, 1);
 
-    assert_eq!(world.beat(named("b")), Err(GroupError::UnreleasedInstance));
-    assert_eq!(world.beat(away("a", "one")).expect("away").epoch, -2);
-    world.pass_ms(44_000);
-    let back = world.beat(named("b")).expect("it is back");
-    assert_eq!((back.epoch, back.assigned), (1, Some(share(&[0, 1]))));
-    let old = BeatAsk {
+    assert_eq!(
+        world.send_heartbeat(named("b")),
+        Err(GroupError::UnreleasedInstance)
+    );
+    assert_eq!(
+        world.send_heartbeat(away("a", "one")).expect("away").epoch,
+        -2
+    );
+    world.advance_ms(44_000);
+    let back = world.send_heartbeat(named("b")).expect("it is back");
+    assert_eq!(
+        (back.epoch, back.assigned),
+        (1, Some(partitions_of(&[0, 1])))
+    );
+    let old = ConsumerHeartbeat {
         epoch: 1,
         ..named("a")
     };
-    assert_eq!(world.beat(old), Err(GroupError::FencedInstance));
+    assert_eq!(world.send_heartbeat(old), Err(GroupError::FencedInstance));
 
-    assert_eq!(world.beat(away("b", "one")).expect("away").epoch, -2);
-    world.pass_ms(46_000);
+    assert_eq!(
+        world.send_heartbeat(away("b", "one")).expect("away").epoch,
+        -2
+    );
+    world.advance_ms(46_000);
     assert_eq!(world.consumers().state, "Empty");
 }
 
 #[test]
-fn who_has_another_epoch_than_the_coordinator_lets_go_and_joins_again() {
+fn a_member_with_a_wrong_epoch_is_fenced_and_can_rejoin() {
     let mut world = World::new();
     topic(&mut world, 2);
-    world.told("a", 0, &[]);
-    world.told("b", 0, &[]);
-    world.told("a", 1, &[0, 1]);
-    assert_eq!(world.told("a", 1, &[0]).0, 2);
+    world.reconcile("a", 0, &[]);
+    world.reconcile("b", 0, &[]);
+    world.reconcile("a", 1, &[0, 1]);
+    assert_eq!(world.reconcile("a", 1, &[0]).0, 2);
 
-    // The answer with epoch 2 was lost.
-    assert_eq!(world.told("a", 1, &[0]).0, 2);
+    // The response with epoch 2 was lost.
+    assert_eq!(world.reconcile("a", 1, &[0]).0, 2);
     let fenced = Err(GroupError::FencedMemberEpoch);
-    assert_eq!(world.beat(beat("a", 1, &[0, 1])), fenced);
-    assert_eq!(world.beat(beat("a", 3, &[0])), fenced);
+    assert_eq!(world.send_heartbeat(heartbeat("a", 1, &[0, 1])), fenced);
+    assert_eq!(world.send_heartbeat(heartbeat("a", 3, &[0])), fenced);
     assert_eq!(
-        world.beat(beat("c", 2, &[])),
+        world.send_heartbeat(heartbeat("c", 2, &[])),
         Err(GroupError::UnknownMember)
     );
-    assert_eq!(world.told("a", 0, &[]), (2, vec![0]));
+    assert_eq!(world.reconcile("a", 0, &[]), (2, vec![0]));
 }
 
 #[test]
-fn who_is_silent_or_does_not_let_go_in_time_is_no_member_any_more() {
+fn a_member_is_removed_on_session_or_revocation_timeout() {
     let mut world = World::new();
     topic(&mut world, 2);
-    world.told("a", 0, &[]);
-    world.told("b", 0, &[]);
-    assert_eq!(world.told("a", 1, &[0, 1]), (1, vec![0]));
+    world.reconcile("a", 0, &[]);
+    world.reconcile("b", 0, &[]);
+    assert_eq!(world.reconcile("a", 1, &[0, 1]), (1, vec![0]));
     for _ in 0..3 {
-        world.pass_ms(21_000);
-        world.told("b", 2, &[]);
-        let _ = world.beat(beat("a", 1, &[0, 1]));
+        world.advance_ms(21_000);
+        world.reconcile("b", 2, &[]);
+        let _ = world.send_heartbeat(heartbeat("a", 1, &[0, 1]));
     }
 
     let unknown = Err(GroupError::UnknownMember);
-    assert_eq!(world.beat(beat("a", 1, &[0, 1])), unknown);
-    assert_eq!(world.told("b", 2, &[]), (3, vec![0, 1]));
-    world.pass_ms(45_001);
-    assert_eq!(world.beat(beat("b", 3, &[0, 1])), unknown);
+    assert_eq!(world.send_heartbeat(heartbeat("a", 1, &[0, 1])), unknown);
+    assert_eq!(world.reconcile("b", 2, &[]), (3, vec![0, 1]));
+    world.advance_ms(45_001);
+    assert_eq!(world.send_heartbeat(heartbeat("b", 3, &[0, 1])), unknown);
 }
 
 #[test]
-fn a_new_coordinator_goes_on_with_the_same_group() {
+fn a_new_coordinator_restores_the_group() {
     let mut world = World::new();
     topic(&mut world, 3);
-    world.told("a", 0, &[]);
-    world.told("b", 0, &[]);
-    world.told("a", 1, &[0, 1, 2]);
+    world.reconcile("a", 0, &[]);
+    world.reconcile("b", 0, &[]);
+    world.reconcile("a", 1, &[0, 1, 2]);
     let before = world.consumers();
 
     let mut world = world.restart();
 
     assert_eq!(world.consumers(), before);
-    assert_eq!(world.told("a", 1, &[0, 1]), (2, vec![0, 1]));
-    assert_eq!(world.told("b", 2, &[]), (2, vec![2]));
-    let gone = BeatAsk {
+    assert_eq!(world.reconcile("a", 1, &[0, 1]), (2, vec![0, 1]));
+    assert_eq!(world.reconcile("b", 2, &[]), (2, vec![2]));
+    let leaving = ConsumerHeartbeat {
         epoch: -1,
-        ..beat("a", 0, &[])
+        ..heartbeat("a", 0, &[])
     };
-    assert_eq!(world.beat(gone.clone()).expect("it leaves").epoch, -1);
-    let gone = BeatAsk {
-        member: "b".into(),
-        ..gone
-    };
-    assert_eq!(world.beat(gone).expect("it leaves").epoch, -1);
     assert_eq!(
-        world.ask(Ask::Delete { group: "g".into() }),
-        Answer::Deleted(Ok(()))
+        world
+            .send_heartbeat(leaving.clone())
+            .expect("it leaves")
+            .epoch,
+        -1
+    );
+    let leaving = ConsumerHeartbeat {
+        member: "b".into(),
+        ..leaving
+    };
+    assert_eq!(world.send_heartbeat(leaving).expect("it leaves").epoch, -1);
+    assert_eq!(
+        world.call(GroupRequest::Delete { group: "g".into() }),
+        GroupResponse::Deleted(Ok(()))
     );
     assert!(world.groups.groups.is_empty() && world.restart().groups.groups.is_empty());
 }
 
 #[test]
-fn offsets_are_for_members_of_the_current_epoch() {
+fn offset_requests_need_the_current_member_epoch() {
     let mut world = World::new();
     topic(&mut world, 1);
-    world.told("a", 0, &[]);
+    world.reconcile("a", 0, &[]);
 
     assert_eq!(world.commit("a", 1, 5), Ok(()));
     assert_eq!(world.commit("a", 0, 6), Err(GroupError::StaleMemberEpoch));
     assert_eq!(world.commit("b", 1, 6), Err(GroupError::UnknownMember));
     assert_eq!(world.commit("", -1, 6), Err(GroupError::UnknownMember));
     assert_eq!(world.fetched(), [(("t".into(), 0), 5)]);
-    let fetch = Ask::Fetch {
+    let fetch = GroupRequest::Fetch {
         group: "g".into(),
         member: Some(("a".into(), 2)),
         places: None,
     };
-    let stale = Answer::Fetched(Err(GroupError::StaleMemberEpoch));
-    assert_eq!(world.ask(fetch), stale);
+    let stale = GroupResponse::Fetched(Err(GroupError::StaleMemberEpoch));
+    assert_eq!(world.call(fetch), stale);
     assert_eq!(world.described(), Err(GroupError::OtherKind));
 }
 
-/// Commits offsets of these partitions, plainly and in a transaction. Both have the same result.
+/// Commits these partitions with and without a transaction, asserting equal results.
 fn commit_of(
     world: &mut World,
     member: &str,
     epoch: i32,
     partitions: &[i32],
 ) -> Result<(), GroupError> {
-    let Ask::Commit(mut ask) = commit(member, epoch, "t", 5) else {
+    let GroupRequest::Commit(mut request) = commit(member, epoch, "t", 5) else {
         unreachable!()
     };
     let of_partition = |partition: &i32| NewOffset {
         place: ("t".into(), *partition),
-        ..ask.offsets[0].clone()
+        ..request.offsets[0].clone()
     };
-    ask.offsets = partitions.iter().map(of_partition).collect();
-    let plain = world.ask(Ask::Commit(ask.clone()));
-    ask.held_by = Some(Holder {
+    request.offsets = partitions.iter().map(of_partition).collect();
+    let plain = world.call(GroupRequest::Commit(request.clone()));
+    request.held_by = Some(TxnProducer {
         producer: 9,
         epoch: 0,
         id: "tx".into(),
         joins: false,
     });
-    assert_eq!(world.ask(Ask::Commit(ask)), plain);
+    assert_eq!(world.call(GroupRequest::Commit(request)), plain);
     match plain {
-        Answer::Committed(results) => results.into_iter().collect(),
+        GroupResponse::Committed(results) => results.into_iter().collect(),
         other => panic!("{other:?}"),
     }
 }
@@ -284,17 +310,19 @@ fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
     let stale = Err(GroupError::StaleMemberEpoch);
     let mut world = World::new();
     topic(&mut world, 2);
-    world.told("a", 0, &[]);
-    world.told("b", 0, &[]);
-    world.told("a", 1, &[0, 1]);
-    assert_eq!(world.told("a", 1, &[0]), (2, vec![0]));
+    world.reconcile("a", 0, &[]);
+    world.reconcile("b", 0, &[]);
+    world.reconcile("a", 1, &[0, 1]);
+    assert_eq!(world.reconcile("a", 1, &[0]), (2, vec![0]));
 
     assert_eq!(commit_of(&mut world, "a", 1, &[0]), Ok(()));
     assert_eq!(commit_of(&mut world, "a", 1, &[0, 1]), stale, "revoked");
     assert_eq!(commit_of(&mut world, "a", 3, &[0]), stale, "a future epoch");
 
-    world.beat(beat("b", -1, &[])).expect("it leaves");
-    assert_eq!(world.told("a", 2, &[0]), (3, vec![0, 1]));
+    world
+        .send_heartbeat(heartbeat("b", -1, &[]))
+        .expect("it leaves");
+    assert_eq!(world.reconcile("a", 2, &[0]), (3, vec![0, 1]));
     world.compact();
     let mut world = world.restart();
     assert_eq!(commit_of(&mut world, "a", 1, &[0]), Ok(()));
@@ -306,19 +334,19 @@ fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
 fn offset_fetch_with_the_former_member_epoch_is_stale() {
     let mut world = World::new();
     topic(&mut world, 2);
-    world.told("a", 0, &[]);
-    world.told("b", 0, &[]);
-    world.told("a", 1, &[0, 1]);
-    assert_eq!(world.told("a", 1, &[0]), (2, vec![0]));
+    world.reconcile("a", 0, &[]);
+    world.reconcile("b", 0, &[]);
+    world.reconcile("a", 1, &[0, 1]);
+    assert_eq!(world.reconcile("a", 1, &[0]), (2, vec![0]));
 
     let errors = [Some(2), Some(1), None].map(|epoch| {
-        let fetch = Ask::Fetch {
+        let fetch = GroupRequest::Fetch {
             group: "g".into(),
             member: epoch.map(|epoch| ("a".into(), epoch)),
             places: None,
         };
-        match world.ask(fetch) {
-            Answer::Fetched(result) => result.err(),
+        match world.call(fetch) {
+            GroupResponse::Fetched(result) => result.err(),
             other => panic!("{other:?}"),
         }
     });
@@ -331,22 +359,26 @@ fn offset_fetch_with_the_former_member_epoch_is_stale() {
 fn a_transactional_commit_needs_no_member_id_in_a_group_with_members() {
     let mut world = World::new();
     topic(&mut world, 1);
-    world.told("a", 0, &[]);
+    world.reconcile("a", 0, &[]);
 
     for (member, epoch, expected) in [("", -1, Ok(())), ("b", 1, Err(GroupError::UnknownMember))] {
-        let Ask::Commit(mut ask) = commit(member, epoch, "t", 5) else {
+        let GroupRequest::Commit(mut request) = commit(member, epoch, "t", 5) else {
             unreachable!()
         };
-        ask.held_by = Some(Holder {
+        request.held_by = Some(TxnProducer {
             producer: 9,
             epoch: 0,
             id: "tx".into(),
             joins: false,
         });
 
-        let answer = world.ask(Ask::Commit(ask));
+        let response = world.call(GroupRequest::Commit(request));
 
-        assert_eq!(answer, Answer::Committed(vec![expected]), "{member:?}");
+        assert_eq!(
+            response,
+            GroupResponse::Committed(vec![expected]),
+            "{member:?}"
+        );
     }
 }
 
@@ -354,23 +386,23 @@ fn a_transactional_commit_needs_no_member_id_in_a_group_with_members() {
 fn an_older_epoch_commits_a_partition_that_is_pending_revocation() {
     let mut world = World::new();
     topic(&mut world, 2);
-    world.told("a", 0, &[]);
+    world.reconcile("a", 0, &[]);
     topic(&mut world, 3);
-    assert_eq!(world.told("a", 1, &[0, 1]), (2, vec![0, 1, 2]));
-    world.told("b", 0, &[]);
-    world.told("c", 0, &[]);
+    assert_eq!(world.reconcile("a", 1, &[0, 1]), (2, vec![0, 1, 2]));
+    world.reconcile("b", 0, &[]);
+    world.reconcile("c", 0, &[]);
 
-    assert_eq!(world.told("a", 2, &[0, 1, 2]), (2, vec![0]));
+    assert_eq!(world.reconcile("a", 2, &[0, 1, 2]), (2, vec![0]));
 
     assert_eq!(commit_of(&mut world, "a", 1, &[0, 1]), Ok(()));
     let stale = Err(GroupError::StaleMemberEpoch);
     assert_eq!(commit_of(&mut world, "a", 1, &[2]), stale);
 }
 
-/// What a classic member is given in a consumer group.
+/// Sends SyncGroup for a classic member and returns its partitions.
 fn synced(world: &mut World, member: &str, generation: i32) -> Vec<i32> {
-    match world.ask(sync(member, generation, Vec::new())) {
-        Answer::Synced(Synced {
+    match world.call(sync(member, generation, Vec::new())) {
+        GroupResponse::Synced(Synced {
             error: None,
             assignment,
             ..
@@ -383,18 +415,17 @@ fn synced(world: &mut World, member: &str, generation: i32) -> Vec<i32> {
 }
 
 #[test]
-fn a_classic_group_becomes_a_consumer_group_and_back_while_it_works() {
+fn a_classic_group_is_upgraded_and_downgraded_online() {
     let mut world = World::new();
     topic(&mut world, 2);
-    let (old, name) = world.join_new(&["range"]);
-    world.pass_ms(4_000);
-    let generation = world.joined(name).generation;
+    let (old, token) = world.join_new(&["range"]);
+    world.advance_ms(4_000);
+    let generation = world.joined(token).generation;
     let all = write_assignment(1, &vec![("t".into(), vec![0, 1])]);
-    world.ask(sync(&old, generation, vec![(old.clone(), all)]));
+    world.call(sync(&old, generation, vec![(old.clone(), all)]));
 
-    // The first member of the newer protocol: nothing is taken from the classic one before it joins
-    // again.
-    assert_eq!(world.told("new", 0, &[]), (2, vec![]));
+    // The first KIP-848 member gets nothing until the classic member rejoins.
+    assert_eq!(world.reconcile("new", 0, &[]), (2, vec![]));
     assert_eq!(
         world.heartbeat(&old, 1),
         Err(GroupError::RebalanceInProgress)
@@ -404,16 +435,16 @@ fn a_classic_group_becomes_a_consumer_group_and_back_while_it_works() {
     assert_eq!(world.joined(again).generation, 2);
     assert_eq!(synced(&mut world, &old, 2), [0]);
     assert_eq!(world.heartbeat(&old, 2), Ok(()));
-    assert_eq!(world.told("new", 2, &[]), (2, vec![1]));
+    assert_eq!(world.reconcile("new", 2, &[]), (2, vec![1]));
     assert_eq!(world.consumers().members.len(), 2);
     let mut world = world.restart();
     assert_eq!(world.consumers().state, "Stable");
 
-    let leaves = BeatAsk {
+    let leaves = ConsumerHeartbeat {
         epoch: -1,
-        ..beat("new", 0, &[])
+        ..heartbeat("new", 0, &[])
     };
-    assert!(world.beat(leaves).is_ok());
+    assert!(world.send_heartbeat(leaves).is_ok());
     assert_eq!(world.state(), "PreparingRebalance");
     let again = world.rejoin(&old);
     world.flush();
@@ -424,67 +455,70 @@ fn a_classic_group_becomes_a_consumer_group_and_back_while_it_works() {
         .groups
         .groups
         .values()
-        .map(|own| own.consumer.is_some())
+        .map(|group| group.consumer.is_some())
         .collect();
     assert_eq!(kinds, [false].into());
 }
 
 #[test]
-fn a_request_that_contradicts_itself_is_refused_whatever_the_group() {
+fn an_invalid_heartbeat_is_rejected_regardless_of_group_state() {
     let mut world = World::new();
     let refused = [
         (
-            BeatAsk {
+            ConsumerHeartbeat {
                 member: "".into(),
-                ..beat("a", 0, &[])
+                ..heartbeat("a", 0, &[])
             },
             "MemberId",
         ),
         (
-            BeatAsk {
+            ConsumerHeartbeat {
                 group: "".into(),
-                ..beat("a", 0, &[])
+                ..heartbeat("a", 0, &[])
             },
             "GroupId",
         ),
         (
-            BeatAsk {
+            ConsumerHeartbeat {
                 instance: Some("".into()),
-                ..beat("a", 0, &[])
+                ..heartbeat("a", 0, &[])
             },
             "InstanceId",
         ),
         (
-            BeatAsk {
+            ConsumerHeartbeat {
                 rebalance_timeout_ms: -1,
-                ..beat("a", 0, &[])
+                ..heartbeat("a", 0, &[])
             },
             "RebalanceTimeoutMs",
         ),
-        (beat("a", 0, &[1]), "TopicPartitions"),
+        (heartbeat("a", 0, &[1]), "TopicPartitions"),
         (
-            BeatAsk {
+            ConsumerHeartbeat {
                 topics: None,
-                ..beat("a", 0, &[])
+                ..heartbeat("a", 0, &[])
             },
             "Either",
         ),
-        (beat("a", -2, &[]), "InstanceId"),
-        (beat("a", -3, &[]), "MemberEpoch"),
+        (heartbeat("a", -2, &[]), "InstanceId"),
+        (heartbeat("a", -3, &[]), "MemberEpoch"),
     ];
-    for (ask, word) in refused {
-        let Err(GroupError::InvalidRequest(why)) = world.beat(ask.clone()) else {
-            panic!("accepted: {ask:?}");
+    for (request, word) in refused {
+        let Err(GroupError::InvalidRequest(reason)) = world.send_heartbeat(request.clone()) else {
+            panic!("accepted: {request:?}");
         };
-        assert!(why.starts_with(word), "{why}: {ask:?}");
+        assert!(reason.starts_with(word), "{reason}: {request:?}");
     }
-    let sticky = BeatAsk {
+    let sticky = ConsumerHeartbeat {
         assignor: Some("sticky".into()),
-        ..beat("a", 0, &[])
+        ..heartbeat("a", 0, &[])
     };
-    assert_eq!(world.beat(sticky), Err(GroupError::UnsupportedAssignor));
     assert_eq!(
-        world.beat(beat("a", 1, &[])),
+        world.send_heartbeat(sticky),
+        Err(GroupError::UnsupportedAssignor)
+    );
+    assert_eq!(
+        world.send_heartbeat(heartbeat("a", 1, &[])),
         Err(GroupError::GroupNotFound)
     );
     assert!(world.groups.groups.is_empty());

@@ -1,17 +1,17 @@
-//! Members of both protocols join, leave, die and miss answers, topics grow, writes fail, and other
-//! coordinators take over: no partition is ever with two members, and all are given out in the end.
+//! Randomized test with members of both protocols, crashes, lost responses, growing topics, write
+//! failures and failovers: no partition ever has two owners, and all are eventually assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::consumer::embedded::{Named, read_assignment, write_assignment};
-use super::consumer::{TOPIC, beat, share, topic};
+use super::consumer::{TOPIC, heartbeat, partitions_of, topic};
 use super::*;
 
 const WALKS: u64 = 300;
 const STEPS_PER_WALK: u64 = 250;
 const MEMBERS_MAX: usize = 6;
 
-/// A client that does what the protocol asks of it.
+/// A simulated client that follows the protocol.
 #[derive(Clone, Debug, Default)]
 struct Client {
     is_classic: bool,
@@ -19,14 +19,14 @@ struct Client {
     /// Member epoch or generation.
     epoch: i32,
     owned: BTreeSet<i32>,
-    /// The request that it waits for.
-    asked: Option<u64>,
+    /// The token of the request in flight.
+    in_flight: Option<u64>,
     next: Next,
-    /// All members, if it is the leader of a classic group.
+    /// The group's members, if this client is the leader of a classic group.
     led: Vec<MemberId>,
 }
 
-/// What a classic client sends next.
+/// The next request of a classic client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Next {
     #[default]
@@ -43,27 +43,27 @@ struct Walk {
 }
 
 impl Client {
-    fn request(&self, partitions: u32) -> Ask {
+    fn request(&self, partitions: u32) -> GroupRequest {
         if !self.is_classic {
             let owned: Vec<i32> = self.owned.iter().copied().collect();
-            return Ask::Beat(Box::new(beat(&self.id, self.epoch, &owned)));
+            return GroupRequest::Beat(Box::new(heartbeat(&self.id, self.epoch, &owned)));
         }
         match self.next {
             Next::Join => join(&self.id, None, &["range"]),
             Next::Sync => {
                 let count = self.led.len() as i32;
-                let given = self.led.iter().zip(0..).map(|(id, place)| {
-                    let own = (0..partitions as i32).filter(|number| number % count == place);
-                    let named: Named = vec![("t".into(), own.collect())];
+                let given = self.led.iter().zip(0..).map(|(id, index)| {
+                    let assigned = (0..partitions as i32).filter(|number| number % count == index);
+                    let named: Named = vec![("t".into(), assigned.collect())];
                     (id.clone(), write_assignment(1, &named))
                 });
                 sync(&self.id, self.epoch, given.collect())
             }
-            Next::Heartbeat => Ask::Heartbeat(of(&self.id, None, self.epoch)),
+            Next::Heartbeat => GroupRequest::Heartbeat(member_ref(&self.id, None, self.epoch)),
         }
     }
 
-    /// It has to begin anew, and lets go of everything.
+    /// Drops all partitions and prepares to rejoin.
     fn restart(&mut self, keeps_id: bool) {
         self.owned.clear();
         self.epoch = 0;
@@ -73,28 +73,28 @@ impl Client {
         }
     }
 
-    fn hear(&mut self, answer: Answer) {
-        match answer {
-            Answer::Beaten(Ok(beaten)) => {
-                self.epoch = beaten.epoch;
-                if let Some(assigned) = beaten.assigned {
+    fn on_response(&mut self, response: GroupResponse) {
+        match response {
+            GroupResponse::Beaten(Ok(result)) => {
+                self.epoch = result.epoch;
+                if let Some(assigned) = result.assigned {
                     self.owned = assigned.into_values().flatten().collect();
                 }
             }
-            Answer::Beaten(Err(GroupError::NotAvailable)) => {}
-            Answer::Beaten(Err(_)) => self.restart(true),
-            Answer::Joined(joined) => match joined.error {
+            GroupResponse::Beaten(Err(GroupError::NotAvailable)) => {}
+            GroupResponse::Beaten(Err(_)) => self.restart(true),
+            GroupResponse::Joined(joined) => match joined.error {
                 None => {
                     self.id = joined.member.to_string();
                     self.epoch = joined.generation;
-                    self.led = joined.members.into_iter().map(|own| own.member).collect();
+                    self.led = joined.members.into_iter().map(|it| it.member).collect();
                     self.next = Next::Sync;
                 }
                 Some(GroupError::MemberIdRequired) => self.id = joined.member.to_string(),
                 Some(GroupError::RebalanceInProgress) => {}
                 Some(_) => self.restart(false),
             },
-            Answer::Synced(synced) => match synced.error {
+            GroupResponse::Synced(synced) => match synced.error {
                 None => {
                     let named = read_assignment(&synced.assignment).expect("an assignment");
                     self.owned = named.into_iter().flat_map(|(_, numbers)| numbers).collect();
@@ -103,9 +103,9 @@ impl Client {
                 Some(GroupError::RebalanceInProgress) => self.restart(true),
                 Some(_) => self.restart(false),
             },
-            // Members of this assignor let go of everything before they join again.
-            Answer::Heartbeat(Err(GroupError::RebalanceInProgress)) => self.restart(true),
-            Answer::Heartbeat(Err(_)) => self.restart(false),
+            // With the eager protocol, members revoke everything before they rejoin.
+            GroupResponse::Heartbeat(Err(GroupError::RebalanceInProgress)) => self.restart(true),
+            GroupResponse::Heartbeat(Err(_)) => self.restart(false),
             _ => {}
         }
     }
@@ -125,17 +125,17 @@ impl Walk {
 
     fn step(&mut self, random: &mut Random) {
         match random.below(40) {
-            0..3 if self.clients.len() < MEMBERS_MAX => self.begin(random.below(3) == 0),
-            3 => self.end(random, true),
-            4 => self.end(random, false),
+            0..3 if self.clients.len() < MEMBERS_MAX => self.add_client(random.below(3) == 0),
+            3 => self.remove_client(random, true),
+            4 => self.remove_client(random, false),
             5 if self.partitions < 9 => {
                 self.partitions += 1;
                 topic(&mut self.world, self.partitions);
             }
-            6 => self.world.settle(Err(GroupError::NotAvailable)),
-            7 => self.lose_answer(random),
+            6 => self.world.complete_writes(Err(GroupError::NotAvailable)),
+            7 => self.drop_response(random),
             8 if random.below(4) == 0 => self.move_coordinator(),
-            9 => self.pass(),
+            9 => self.advance(),
             10..20 => self.world.flush(),
             _ => {
                 if let Some(name) = self.any(random) {
@@ -143,15 +143,15 @@ impl Walk {
                 }
             }
         }
-        self.listen();
+        self.deliver();
     }
 
     fn any(&self, random: &mut Random) -> Option<u32> {
-        let place = random.below(self.clients.len().max(1) as u64) as usize;
-        self.clients.keys().nth(place).copied()
+        let index = random.below(self.clients.len().max(1) as u64) as usize;
+        self.clients.keys().nth(index).copied()
     }
 
-    fn begin(&mut self, is_classic: bool) {
+    fn add_client(&mut self, is_classic: bool) {
         self.names += 1;
         let id = match is_classic {
             true => String::new(),
@@ -165,17 +165,17 @@ impl Walk {
         self.clients.insert(self.names, client);
     }
 
-    /// A client leaves, or dies without a word.
-    fn end(&mut self, random: &mut Random, leaves: bool) {
-        let gone = self.any(random).and_then(|name| self.clients.remove(&name));
-        let Some(gone) = gone.filter(|gone| leaves && !gone.id.is_empty()) else {
+    /// Removes a random client, which either leaves the group or crashes.
+    fn remove_client(&mut self, random: &mut Random, leaves: bool) {
+        let removed = self.any(random).and_then(|name| self.clients.remove(&name));
+        let Some(removed) = removed.filter(|removed| leaves && !removed.id.is_empty()) else {
             return;
         };
-        let mut leave_for_good = beat(&gone.id, 0, &[]);
+        let mut leave_for_good = heartbeat(&removed.id, 0, &[]);
         leave_for_good.epoch = -1;
-        self.world.send(match gone.is_classic {
-            true => leave(&gone.id, None),
-            false => Ask::Beat(Box::new(leave_for_good)),
+        self.world.send(match removed.is_classic {
+            true => leave(&removed.id, None),
+            false => GroupRequest::Beat(Box::new(leave_for_good)),
         });
     }
 
@@ -183,37 +183,37 @@ impl Walk {
         if let Some(client) = self
             .clients
             .get_mut(&name)
-            .filter(|own| own.asked.is_none())
+            .filter(|it| it.in_flight.is_none())
         {
             if client.is_classic && client.next == Next::Join {
                 client.owned.clear();
             }
-            client.asked = Some(self.world.send(client.request(self.partitions)));
+            client.in_flight = Some(self.world.send(client.request(self.partitions)));
         }
     }
 
-    /// Members of the newer protocol ask again.
-    fn lose_answer(&mut self, random: &mut Random) {
+    /// Drops the response to a KIP-848 member, which then retries.
+    fn drop_response(&mut self, random: &mut Random) {
         let name = self.any(random);
         let client = name.and_then(|name| self.clients.get_mut(&name));
         if let Some(client) = client.filter(|client| !client.is_classic) {
-            client.asked = None;
+            client.in_flight = None;
         }
     }
 
-    /// What is not durable is lost, with the answers that wait for it.
+    /// Fails over, losing the pending writes and the responses that wait for them.
     fn move_coordinator(&mut self) {
-        self.world.move_on();
+        self.world.fail_over();
         for client in self.clients.values_mut() {
-            client.asked = None;
+            client.in_flight = None;
         }
     }
 
-    /// Time passes, in which all that live send something.
-    fn pass(&mut self) {
+    /// Has every client send a request, then advances the clock.
+    fn advance(&mut self) {
         self.round();
-        self.world.pass_ms(2_500);
-        self.listen();
+        self.world.advance_ms(2_500);
+        self.deliver();
     }
 
     fn round(&mut self) {
@@ -221,28 +221,30 @@ impl Walk {
         for name in names {
             self.act(name);
             self.world.flush();
-            self.listen();
+            self.deliver();
         }
     }
 
-    /// Each client hears its answer. Nobody may have what another has.
-    fn listen(&mut self) {
-        let mut answers: BTreeMap<u64, Answer> = std::mem::take(&mut self.world.answers)
+    /// Delivers the responses and asserts that no partition has two owners.
+    fn deliver(&mut self) {
+        let mut responses: BTreeMap<u64, GroupResponse> = std::mem::take(&mut self.world.responses)
             .into_iter()
-            .map(|(caller, answer)| (caller.token, answer))
+            .map(|(caller, response)| (caller.token, response))
             .collect();
         for client in self.clients.values_mut() {
-            let answer = client.asked.and_then(|asked| answers.remove(&asked));
-            if let Some(answer) = answer {
-                client.asked = None;
-                client.hear(answer);
+            let response = client
+                .in_flight
+                .and_then(|in_flight| responses.remove(&in_flight));
+            if let Some(response) = response {
+                client.in_flight = None;
+                client.on_response(response);
             }
         }
         let mut owners = BTreeMap::new();
         for (name, client) in &self.clients {
             for number in &client.owned {
                 let other = owners.insert(*number, name);
-                assert_eq!(other, None, "{number} is with two: {:#?}", self.clients);
+                assert_eq!(other, None, "{number} has two owners: {:#?}", self.clients);
             }
         }
     }
@@ -254,10 +256,10 @@ impl Walk {
         all
     }
 
-    /// Everybody goes on for a while, without further trouble.
+    /// Runs without faults for a while, then asserts that all partitions are assigned.
     fn settle(&mut self) {
         for _ in 0..60 {
-            self.pass();
+            self.advance();
         }
         self.round();
         if self.clients.is_empty() {
@@ -270,12 +272,12 @@ impl Walk {
             "not all have owners: {:#?}",
             self.clients
         );
-        assert_eq!(share(&all)[&TOPIC].len(), all.len());
+        assert_eq!(partitions_of(&all)[&TOPIC].len(), all.len());
     }
 }
 
 #[test]
-fn no_partition_is_with_two_members_and_all_are_given_out_in_the_end() {
+fn no_partition_has_two_owners_and_all_are_eventually_assigned() {
     let mut random = Random::for_fuzz("consumer groups in any order");
     let mut kinds = BTreeSet::new();
     for walk in 0..WALKS {

@@ -1,6 +1,6 @@
 //! Invariants of every group, checked after every step of the tests here.
 
-use super::super::context::What;
+use super::super::context::TimerKind;
 use super::super::group::Group;
 use super::super::state::State;
 use super::*;
@@ -12,15 +12,15 @@ pub fn check(groups: &Groups) {
     }
     let bytes: usize = groups.groups.values().map(Group::bytes).sum();
     let bytes = bytes + groups.claims.bytes();
-    assert_eq!(groups.usage.bytes, bytes, "memory that nobody has");
+    assert_eq!(groups.usage.bytes, bytes, "wrong memory accounting");
 }
 
 fn check_members(group: &Group) {
     for (id, member) in &group.members {
         assert_eq!(*id, member.id, "a member under another's id: {group:#?}");
         assert!(
-            !group.invited.contains_key(id),
-            "both in and invited: {group:#?}"
+            !group.pending_members.contains_key(id),
+            "both joined and pending: {group:#?}"
         );
         if let Some(instance) = &member.instance {
             assert_eq!(
@@ -32,9 +32,9 @@ fn check_members(group: &Group) {
     }
     for (instance, id) in &group.instances {
         let member = group.members.get(id);
-        let own = member.and_then(|member| member.instance.as_ref());
+        let actual = member.and_then(|member| member.instance.as_ref());
         assert_eq!(
-            own,
+            actual,
             Some(instance),
             "an instance without its member: {group:#?}"
         );
@@ -46,11 +46,11 @@ fn check_members(group: &Group) {
         !group.members.is_empty(),
         "led by no member: {group:#?}"
     );
-    assert_eq!(leader.is_some(), is_led, "led by a stranger: {group:#?}");
+    assert_eq!(leader.is_some(), is_led, "unknown leader: {group:#?}");
 }
 
 fn check_state(group: &Group, groups: &Groups) {
-    let is_set = |at, what| groups.alarms.is_set(at, &group.id, what);
+    let is_set = |at, what| groups.timers.is_set(at, &group.id, what);
     let joining = group.joining_count();
     let members = group.members.values();
     let syncing = members.filter(|member| member.syncing.is_some()).count();
@@ -63,8 +63,8 @@ fn check_state(group: &Group, groups: &Groups) {
         }
         State::PreparingRebalance { ends_at, .. } => {
             assert!(
-                is_set(*ends_at, What::Join),
-                "joins without end: {group:#?}"
+                is_set(*ends_at, TimerKind::Join),
+                "no join timer: {group:#?}"
             );
             assert_eq!(
                 syncing, 0,
@@ -80,12 +80,12 @@ fn check_state(group: &Group, groups: &Groups) {
             let mut late = unsynced.members.iter();
             assert!(
                 late.all(|id| group.members.contains_key(id)),
-                "awaits a stranger: {group:#?}"
+                "unknown unsynced member: {group:#?}"
             );
             let is_awaited = !unsynced.members.is_empty();
             assert!(
-                !is_awaited || is_set(unsynced.ends_at, What::Sync),
-                "syncs without end: {group:#?}"
+                !is_awaited || is_set(unsynced.ends_at, TimerKind::Sync),
+                "no sync timer: {group:#?}"
             );
         }
     }

@@ -1,24 +1,24 @@
-//! Groups alone: in a world where the test sets the time and says when records are durable.
+//! Unit tests of the group coordinator, with test-controlled time and write completion.
 
 mod any_order;
 mod claims;
 mod consumer;
 mod consumer_any_order;
-mod held;
 mod invariants;
 mod offsets;
 mod rebalance;
 mod restart;
-mod statics;
+mod static_members;
 mod streams;
 mod streams_any_order;
+mod txn_offsets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ask::*;
+use super::request::*;
 use super::*;
 use crate::base::random::Random;
 use crate::base::{Now, Span, Ticks, WallMs};
@@ -31,10 +31,10 @@ struct World {
     groups: Groups,
     now: Now,
     next: u64,
-    answers: Vec<(Caller, Answer)>,
-    /// Written and not yet said to be durable.
+    responses: Vec<(Caller, GroupResponse)>,
+    /// The writes that have not been completed yet.
     writes: Vec<Write>,
-    /// All that is durable, in order.
+    /// The durable records, in log order.
     log: Vec<records::Record>,
     rebalanced: Vec<String>,
 }
@@ -54,7 +54,7 @@ impl World {
                 wall: WallMs(1_760_000_000_000),
             },
             next: 0,
-            answers: Vec::new(),
+            responses: Vec::new(),
             writes: Vec::new(),
             log: Vec::new(),
             rebalanced: Vec::new(),
@@ -68,30 +68,30 @@ impl World {
         let mut out = Effects::default();
         act(&mut self.groups, self.now, &mut out);
         invariants::check(&self.groups);
-        self.answers.append(&mut out.answers);
+        self.responses.append(&mut out.answers);
         self.writes.append(&mut out.writes);
-        let told = out.rebalanced.into_iter().map(|told| told.to_string());
-        self.rebalanced.extend(told);
+        let report = out.rebalanced.into_iter().map(|report| report.to_string());
+        self.rebalanced.extend(report);
     }
 
-    /// Asks; returns the token under which the answer will come.
-    fn send(&mut self, ask: Ask) -> u64 {
+    /// Sends a request and returns the token of its response.
+    fn send(&mut self, request: GroupRequest) -> u64 {
         self.next += 1;
         let caller = Caller {
             shard: Default::default(),
             token: self.next,
             part: 0,
         };
-        self.act(|groups, now, out| groups.ask(caller, PARTITION, ask, now, out));
+        self.act(|groups, now, out| groups.handle(caller, PARTITION, request, now, out));
         self.next
     }
 
-    /// Everything that was written is durable, and what follows from it.
+    /// Completes all pending writes successfully, including those that they trigger.
     fn flush(&mut self) {
-        self.settle(Ok(()));
+        self.complete_writes(Ok(()));
     }
 
-    fn settle(&mut self, result: Result<(), GroupError>) {
+    fn complete_writes(&mut self, result: Result<(), GroupError>) {
         while !self.writes.is_empty() {
             let write = self.writes.remove(0);
             if result.is_ok() {
@@ -101,23 +101,23 @@ impl World {
         }
     }
 
-    fn take(&mut self, name: u64) -> Option<Answer> {
-        let place = self
-            .answers
+    fn take(&mut self, token: u64) -> Option<GroupResponse> {
+        let index = self
+            .responses
             .iter()
-            .position(|(caller, _)| caller.token == name)?;
-        Some(self.answers.remove(place).1)
+            .position(|(caller, _)| caller.token == token)?;
+        Some(self.responses.remove(index).1)
     }
 
-    /// Asks, lets the records become durable, and takes the answer, which must be there.
-    fn ask(&mut self, ask: Ask) -> Answer {
-        let name = self.send(ask);
+    /// Sends a request, flushes, and returns the response, which must be ready.
+    fn call(&mut self, request: GroupRequest) -> GroupResponse {
+        let token = self.send(request);
         self.flush();
-        self.take(name).expect("an answer")
+        self.take(token).expect("an answer")
     }
 
-    /// Lets time pass, alarm by alarm.
-    fn pass_ms(&mut self, ms: u64) {
+    /// Advances the clock, firing each timer at its due time.
+    fn advance_ms(&mut self, ms: u64) {
         let until = self.now.ticks + Span::millis(ms);
         while let Some(at) = self.groups.wake_at().filter(|at| *at <= until) {
             self.set_time(at.max(self.now.ticks));
@@ -127,7 +127,7 @@ impl World {
         self.set_time(until);
     }
 
-    /// Lets the periodic check for expired offsets run.
+    /// Runs the periodic check for expired offsets.
     fn check_expiry(&mut self) {
         for _ in 0..2 {
             self.set_time(self.now.ticks + Span::seconds(601));
@@ -142,33 +142,34 @@ impl World {
         self.now.ticks = ticks;
     }
 
-    /// A new member's JoinGroup, through the id that it is given first.
+    /// Joins a new member through the MEMBER_ID_REQUIRED exchange. Returns its id and request
+    /// token.
     fn join_new(&mut self, protocols: &[&str]) -> (MemberId, u64) {
-        let first = joined(self.ask(join("", None, protocols)));
+        let first = joined(self.call(join("", None, protocols)));
         assert_eq!(first.error, Some(GroupError::MemberIdRequired));
-        let name = self.send(join(&first.member, None, protocols));
-        (first.member, name)
+        let token = self.send(join(&first.member, None, protocols));
+        (first.member, token)
     }
 
     fn rejoin(&mut self, member: &str) -> u64 {
         self.send(join(member, None, &["range"]))
     }
 
-    fn joined(&mut self, name: u64) -> Joined {
-        joined(self.take(name).expect("the join phase is over"))
+    fn joined(&mut self, token: u64) -> Joined {
+        joined(self.take(token).expect("the join phase is over"))
     }
 
-    /// A stable group of `count` members, in the order of their joining.
+    /// Creates a stable group of `count` members and returns their ids in join order.
     fn stable(&mut self, count: usize) -> Vec<MemberId> {
         let joining: Vec<_> = (0..count).map(|_| self.join_new(&["range"])).collect();
-        self.pass_ms(4_000 * count as u64);
+        self.advance_ms(4_000 * count as u64);
         let names: Vec<u64> = joining.iter().map(|(_, name)| *name).collect();
         let members: Vec<MemberId> = joining.into_iter().map(|(member, _)| member).collect();
         self.sync_all(&names);
         members
     }
 
-    /// Ends a join phase that all have joined: the leader assigns to each its own name.
+    /// Completes the sync phase, assigning each member its own name. Returns the generation.
     fn sync_all(&mut self, names: &[u64]) -> i32 {
         let joined: Vec<Joined> = names.iter().map(|name| self.joined(*name)).collect();
         let generation = joined[0].generation;
@@ -184,7 +185,7 @@ impl World {
         }
         self.flush();
         for (member, name) in syncs {
-            let Some(Answer::Synced(synced)) = self.take(name) else {
+            let Some(GroupResponse::Synced(synced)) = self.take(name) else {
                 panic!("no assignment for {member}");
             };
             assert_eq!(
@@ -196,27 +197,29 @@ impl World {
     }
 
     fn heartbeat(&mut self, member: &str, generation: i32) -> Result<(), GroupError> {
-        match self.ask(Ask::Heartbeat(of(member, None, generation))) {
-            Answer::Heartbeat(result) => result,
+        match self.call(GroupRequest::Heartbeat(member_ref(
+            member, None, generation,
+        ))) {
+            GroupResponse::Heartbeat(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
     fn commit(&mut self, member: &str, generation: i32, offset: i64) -> Result<(), GroupError> {
-        match self.ask(commit(member, generation, "t", offset)) {
-            Answer::Committed(results) => results[0],
+        match self.call(commit(member, generation, "t", offset)) {
+            GroupResponse::Committed(results) => results[0],
             other => panic!("{other:?}"),
         }
     }
 
-    fn fetched(&mut self) -> Vec<(Place, i64)> {
-        let ask = Ask::Fetch {
+    fn fetched(&mut self) -> Vec<(TopicPartition, i64)> {
+        let request = GroupRequest::Fetch {
             group: "g".into(),
             member: None,
             places: None,
         };
-        match self.ask(ask) {
-            Answer::Fetched(Ok(found)) => found
+        match self.call(request) {
+            GroupResponse::Fetched(Ok(found)) => found
                 .into_iter()
                 .map(|found| (found.place, found.offset))
                 .collect(),
@@ -225,8 +228,8 @@ impl World {
     }
 
     fn described(&mut self) -> Result<Described, GroupError> {
-        match self.ask(Ask::Describe { group: "g".into() }) {
-            Answer::Described(described) => described,
+        match self.call(GroupRequest::Describe { group: "g".into() }) {
+            GroupResponse::Described(described) => described,
             other => panic!("{other:?}"),
         }
     }
@@ -235,19 +238,19 @@ impl World {
         self.described().map_or("gone", |described| described.state)
     }
 
-    /// A compaction has left what is newest of the log.
+    /// Compacts the log, keeping the newest record of each key and dropping tombstones.
     fn compact(&mut self) {
         let keys = self.log.iter().map(|record| record.key.clone());
         let newest: BTreeMap<_, usize> = keys.zip(0..).collect();
-        let mut place = 0..;
+        let mut index = 0..;
         self.log.retain(|record| {
-            let is_newest = place.next() == newest.get(&record.key).copied();
+            let is_newest = index.next() == newest.get(&record.key).copied();
             is_newest && record.value.is_some()
         });
     }
 
-    /// Another coordinator reads what a compaction has left, and goes on with the same clients.
-    fn move_on(&mut self) {
+    /// Moves to a new coordinator that loads the compacted log and serves the same clients.
+    fn fail_over(&mut self) {
         let mut before = std::mem::replace(self, Self::new());
         before.compact();
         let next = before.next;
@@ -255,10 +258,10 @@ impl World {
         self.next = next;
     }
 
-    /// Another process reads what is durable.
+    /// Returns a new coordinator that has replayed the durable log.
     fn restart(self) -> Self {
         let mut next = Self::with(|_| {});
-        // Ids must not be drawn again.
+        // Use a new seed, so that member ids do not repeat.
         next.groups = Groups::new(GroupConfig::default(), Random::with_seed(8 + self.next));
         next.now = self.now;
         next.groups.topics = self.groups.topics;
@@ -277,9 +280,9 @@ impl World {
     }
 }
 
-fn joined(answer: Answer) -> Joined {
-    match answer {
-        Answer::Joined(joined) => *joined,
+fn joined(response: GroupResponse) -> Joined {
+    match response {
+        GroupResponse::Joined(joined) => *joined,
         other => panic!("{other:?}"),
     }
 }
@@ -288,16 +291,16 @@ fn assignment(member: &str) -> Bytes {
     Bytes::from(format!("for {member}"))
 }
 
-/// A subscription to the topic `t`.
+/// Returns an encoded subscription to topic `t`.
 fn subscription() -> Bytes {
     Bytes::from_static(b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff")
 }
 
-fn join(member: &str, instance: Option<&str>, protocols: &[&str]) -> Ask {
+fn join(member: &str, instance: Option<&str>, protocols: &[&str]) -> GroupRequest {
     let protocols = protocols
         .iter()
         .map(|name| (Arc::from(*name), subscription()));
-    Ask::Join(Box::new(JoinAsk {
+    GroupRequest::Join(Box::new(JoinRequest {
         group: "g".into(),
         member: member.into(),
         instance: instance.map(Arc::from),
@@ -312,8 +315,8 @@ fn join(member: &str, instance: Option<&str>, protocols: &[&str]) -> Ask {
     }))
 }
 
-fn of(member: &str, instance: Option<&str>, generation: i32) -> MemberAsk {
-    MemberAsk {
+fn member_ref(member: &str, instance: Option<&str>, generation: i32) -> MemberRef {
+    MemberRef {
         group: "g".into(),
         member: member.into(),
         instance: instance.map(Arc::from),
@@ -321,29 +324,29 @@ fn of(member: &str, instance: Option<&str>, generation: i32) -> MemberAsk {
     }
 }
 
-fn sync(member: &str, generation: i32, assignments: Vec<(MemberId, Bytes)>) -> Ask {
-    Ask::Sync(Box::new(SyncAsk {
-        member: of(member, None, generation),
+fn sync(member: &str, generation: i32, assignments: Vec<(MemberId, Bytes)>) -> GroupRequest {
+    GroupRequest::Sync(Box::new(SyncRequest {
+        member: member_ref(member, None, generation),
         protocol_type: Some("consumer".into()),
         protocol: Some("range".into()),
         assignments,
     }))
 }
 
-fn leave(member: &str, instance: Option<&str>) -> Ask {
+fn leave(member: &str, instance: Option<&str>) -> GroupRequest {
     let leaver = Leaver {
         member: member.into(),
         instance: instance.map(Arc::from),
     };
-    Ask::Leave {
+    GroupRequest::Leave {
         group: "g".into(),
         members: vec![leaver],
     }
 }
 
-fn commit(member: &str, generation: i32, topic: &str, offset: i64) -> Ask {
-    Ask::Commit(CommitAsk {
-        member: of(member, None, generation),
+fn commit(member: &str, generation: i32, topic: &str, offset: i64) -> GroupRequest {
+    GroupRequest::Commit(CommitRequest {
+        member: member_ref(member, None, generation),
         knows_epochs: true,
         retention_ms: None,
         held_by: None,

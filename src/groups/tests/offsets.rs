@@ -1,21 +1,27 @@
 use super::*;
 
 #[test]
-fn a_commit_is_answered_and_visible_when_it_is_durable_and_not_before() {
+fn a_commit_is_acknowledged_and_visible_only_once_durable() {
     let mut world = World::new();
 
-    let name = world.send(commit("", -1, "t", 5));
-    assert!(world.take(name).is_none());
-    let fetch = Ask::Fetch {
+    let token = world.send(commit("", -1, "t", 5));
+    assert!(world.take(token).is_none());
+    let fetch = GroupRequest::Fetch {
         group: "g".into(),
         member: None,
         places: None,
     };
     let early = world.send(fetch);
-    assert_eq!(world.take(early), Some(Answer::Fetched(Ok(Vec::new()))));
+    assert_eq!(
+        world.take(early),
+        Some(GroupResponse::Fetched(Ok(Vec::new())))
+    );
     world.flush();
 
-    assert_eq!(world.take(name), Some(Answer::Committed(vec![Ok(())])));
+    assert_eq!(
+        world.take(token),
+        Some(GroupResponse::Committed(vec![Ok(())]))
+    );
     assert_eq!(world.fetched(), [(("t".into(), 0), 5)]);
 }
 
@@ -39,9 +45,9 @@ fn generations_and_members_are_checked_as_kafka_does() {
 #[test]
 fn a_member_that_has_no_assignment_yet_cannot_commit() {
     let mut world = World::with(|config| config.initial_rebalance_delay_ms = 0);
-    let (member, name) = world.join_new(&["range"]);
-    world.pass_ms(0);
-    let generation = world.joined(name).generation;
+    let (member, token) = world.join_new(&["range"]);
+    world.advance_ms(0);
+    let generation = world.joined(token).generation;
 
     let refused = world.commit(&member, generation, 1);
 
@@ -49,9 +55,9 @@ fn a_member_that_has_no_assignment_yet_cannot_commit() {
 }
 
 #[test]
-fn metadata_is_returned_and_too_much_of_it_refused_for_its_partition_alone() {
+fn metadata_is_returned_and_oversized_metadata_fails_only_its_partition() {
     let mut world = World::new();
-    let Ask::Commit(mut ask) = commit("", -1, "t", 1) else {
+    let GroupRequest::Commit(mut request) = commit("", -1, "t", 1) else {
         unreachable!()
     };
     let offset = |partition, bytes: usize| NewOffset {
@@ -60,19 +66,19 @@ fn metadata_is_returned_and_too_much_of_it_refused_for_its_partition_alone() {
         leader_epoch: 3,
         metadata: Some("m".repeat(bytes).into()),
     };
-    ask.offsets = vec![offset(0, 4_096), offset(1, 4_097), offset(2, 0)];
+    request.offsets = vec![offset(0, 4_096), offset(1, 4_097), offset(2, 0)];
 
-    let answer = world.ask(Ask::Commit(ask));
+    let response = world.call(GroupRequest::Commit(request));
 
     let expected = vec![Ok(()), Err(GroupError::MetadataTooLarge), Ok(())];
-    assert_eq!(answer, Answer::Committed(expected));
+    assert_eq!(response, GroupResponse::Committed(expected));
     let places = (0..3).map(|partition| ("t".into(), partition)).collect();
-    let fetch = Ask::Fetch {
+    let fetch = GroupRequest::Fetch {
         group: "g".into(),
         member: None,
         places: Some(places),
     };
-    let Answer::Fetched(Ok(found)) = world.ask(fetch) else {
+    let GroupResponse::Fetched(Ok(found)) = world.call(fetch) else {
         panic!("nothing found");
     };
     let length = |found: &Fetched| found.metadata.as_ref().map_or(0, |text| text.len());
@@ -85,53 +91,56 @@ fn offsets_of_subscribed_topics_are_not_deleted_and_others_are() {
     let mut world = World::new();
     let members = world.stable(1);
     assert_eq!(world.commit(&members[0], 1, 6), Ok(()));
-    let Answer::Committed(_) = world.ask(commit(&members[0], 1, "other", 7)) else {
+    let GroupResponse::Committed(_) = world.call(commit(&members[0], 1, "other", 7)) else {
         panic!("not committed");
     };
 
     let places = vec![("t".into(), 0), ("other".into(), 0), ("none".into(), 0)];
     let group: GroupId = "g".into();
-    let answer = world.ask(Ask::DeleteOffsets { group, places });
+    let response = world.call(GroupRequest::DeleteOffsets { group, places });
 
     let expected = vec![Err(GroupError::SubscribedToTopic), Ok(()), Ok(())];
-    assert_eq!(answer, Answer::OffsetsDeleted(Ok(expected)));
+    assert_eq!(response, GroupResponse::OffsetsDeleted(Ok(expected)));
     assert_eq!(world.fetched(), [(("t".into(), 0), 6)]);
 }
 
 #[test]
-fn offsets_of_a_deleted_topic_go_with_it_after_commits_that_were_on_their_way() {
+fn deleting_a_topic_deletes_its_offsets_including_commits_in_flight() {
     let mut world = World::new();
-    let name = world.send(commit("", -1, "t", 5));
+    let token = world.send(commit("", -1, "t", 5));
     world.send(commit("", -1, "kept", 6));
 
     world.act(|groups, now, out| groups.topic_deleted("t", now, out));
     world.flush();
 
-    assert_eq!(world.take(name), Some(Answer::Committed(vec![Ok(())])));
+    assert_eq!(
+        world.take(token),
+        Some(GroupResponse::Committed(vec![Ok(())]))
+    );
     assert_eq!(world.fetched(), [(("kept".into(), 0), 6)]);
     assert_eq!(world.restart().fetched(), [(("kept".into(), 0), 6)]);
 }
 
 #[test]
-fn offsets_expire_seven_days_after_the_group_became_empty_and_never_while_it_is_subscribed() {
+fn offsets_expire_seven_days_after_the_group_empties_and_never_while_subscribed() {
     const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
     let mut world = World::new();
     let members = world.stable(1);
     assert_eq!(world.commit(&members[0], 1, 6), Ok(()));
-    // A long life of heartbeats, of which only the clocks take notice.
+    // Advance the clock without firing timers, as if the member had kept sending heartbeats.
     let later = world.now.ticks + Span::millis(8 * DAY_MS);
     world.set_time(later);
     world.check_expiry();
     assert_eq!(world.fetched().len(), 1, "expired though subscribed");
 
     assert_eq!(
-        world.ask(leave(&members[0], None)),
-        Answer::Left(Ok(vec![Ok(())]))
+        world.call(leave(&members[0], None)),
+        GroupResponse::Left(Ok(vec![Ok(())]))
     );
-    world.pass_ms(7 * DAY_MS - 3_600_000);
+    world.advance_ms(7 * DAY_MS - 3_600_000);
     world.check_expiry();
     assert_eq!(world.fetched().len(), 1, "expired too early");
-    world.pass_ms(3_600_000);
+    world.advance_ms(3_600_000);
     world.check_expiry();
 
     assert_eq!(world.fetched(), []);
@@ -139,12 +148,12 @@ fn offsets_expire_seven_days_after_the_group_became_empty_and_never_while_it_is_
 }
 
 #[test]
-fn when_memory_is_full_new_offsets_are_refused_and_known_ones_move_on() {
+fn at_the_memory_limit_new_offsets_are_rejected_but_existing_ones_advance() {
     let mut world = World::with(|config| config.memory = crate::base::ByteCount::kib(4));
     let mut refused = None;
     for number in 0..100 {
         let topic = format!("topic-{number}");
-        if let Answer::Committed(results) = world.ask(commit("", -1, &topic, 1))
+        if let GroupResponse::Committed(results) = world.call(commit("", -1, &topic, 1))
             && let Err(error) = results[0]
         {
             refused = Some(error);
@@ -153,82 +162,82 @@ fn when_memory_is_full_new_offsets_are_refused_and_known_ones_move_on() {
     }
 
     assert_eq!(refused, Some(GroupError::CommitTooLarge));
-    let moved = world.ask(commit("", -1, "topic-0", 2));
-    assert_eq!(moved, Answer::Committed(vec![Ok(())]));
-    let turned_away = joined(world.ask(join("", None, &["range"])));
-    assert_eq!(turned_away.error, Some(GroupError::GroupFull));
+    let moved = world.call(commit("", -1, "topic-0", 2));
+    assert_eq!(moved, GroupResponse::Committed(vec![Ok(())]));
+    let rejected = joined(world.call(join("", None, &["range"])));
+    assert_eq!(rejected.error, Some(GroupError::GroupFull));
 }
 
-/// The group commits an offset for each of `partitions` partitions of one topic.
-fn keep(world: &mut World, partitions: i32) {
-    let Ask::Commit(mut ask) = commit("", -1, "t", 1) else {
+/// Commits an offset for each of the first `partitions` partitions of topic `t`.
+fn commit_partitions(world: &mut World, partitions: i32) {
+    let GroupRequest::Commit(mut request) = commit("", -1, "t", 1) else {
         unreachable!()
     };
-    let offset = ask.offsets.remove(0);
+    let offset = request.offsets.remove(0);
     for partition in 0..partitions {
         let mut offset = offset.clone();
         offset.place.1 = partition;
-        ask.offsets.push(offset);
+        request.offsets.push(offset);
     }
-    world.ask(Ask::Commit(ask));
+    world.call(GroupRequest::Commit(request));
 }
 
-fn delete() -> Ask {
-    Ask::Delete { group: "g".into() }
+fn delete() -> GroupRequest {
+    GroupRequest::Delete { group: "g".into() }
 }
 
 #[test]
-fn a_group_with_many_offsets_is_deleted_in_batches_that_its_topic_takes() {
+fn a_group_with_many_offsets_is_deleted_in_several_batches() {
     let mut world = World::new();
-    keep(&mut world, 2_500);
+    commit_partitions(&mut world, 2_500);
 
-    let name = world.send(delete());
+    let token = world.send(delete());
 
     let lengths: Vec<usize> = world.writes.iter().map(|it| it.records.len()).collect();
     assert_eq!(lengths, [1_000, 1_000, 501]);
     world.flush();
-    assert_eq!(world.take(name), Some(Answer::Deleted(Ok(()))));
+    assert_eq!(world.take(token), Some(GroupResponse::Deleted(Ok(()))));
     assert!(world.restart().fetched().is_empty());
 }
 
 #[test]
 fn a_group_stays_if_any_of_its_tombstones_could_not_be_written() {
     let mut world = World::new();
-    keep(&mut world, 1_500);
-    let name = world.send(delete());
+    commit_partitions(&mut world, 1_500);
+    let token = world.send(delete());
     let rest = world.writes.split_off(1);
 
-    world.settle(Err(GroupError::NotAvailable));
+    world.complete_writes(Err(GroupError::NotAvailable));
     world.writes = rest;
     world.flush();
 
-    let failed = Answer::Deleted(Err(GroupError::NotAvailable));
-    assert_eq!(world.take(name), Some(failed));
+    let failed = GroupResponse::Deleted(Err(GroupError::NotAvailable));
+    assert_eq!(world.take(token), Some(failed));
     assert_eq!(world.fetched().len(), 1_000);
-    assert_eq!(world.ask(delete()), Answer::Deleted(Ok(())));
+    assert_eq!(world.call(delete()), GroupResponse::Deleted(Ok(())));
     assert!(world.fetched().is_empty());
 }
 
 #[test]
-fn a_deleted_group_begins_anew_though_somebody_was_invited_to_it() {
+fn a_deleted_group_starts_from_scratch_despite_a_pending_member() {
     let mut world = World::new();
-    keep(&mut world, 1);
-    let invited = joined(world.ask(join("", None, &["range"])));
-    assert_eq!(invited.error, Some(GroupError::MemberIdRequired));
+    commit_partitions(&mut world, 1);
+    let pending = joined(world.call(join("", None, &["range"])));
+    assert_eq!(pending.error, Some(GroupError::MemberIdRequired));
 
-    assert_eq!(world.ask(delete()), Answer::Deleted(Ok(())));
+    assert_eq!(world.call(delete()), GroupResponse::Deleted(Ok(())));
 
     assert_eq!(world.commit("", -1, 5), Ok(()));
-    let name = world.rejoin(&invited.member);
-    world.pass_ms(8_000);
-    assert_eq!(world.joined(name).generation, 1);
+    let token = world.rejoin(&pending.member);
+    world.advance_ms(8_000);
+    assert_eq!(world.joined(token).generation, 1);
 }
 
 #[test]
 fn a_group_outlives_its_last_offset_until_it_is_deleted_or_expires() {
     for expires in [false, true] {
         let mut world = World::new();
-        keep(&mut world, 1);
+        commit_partitions(&mut world, 1);
 
         world.act(|groups, now, out| groups.topic_deleted("t", now, out));
         world.flush();
@@ -236,7 +245,7 @@ fn a_group_outlives_its_last_offset_until_it_is_deleted_or_expires() {
         assert_eq!((world.state(), world.fetched().len()), ("Empty", 0));
         match expires {
             true => world.check_expiry(),
-            false => assert_eq!(world.ask(delete()), Answer::Deleted(Ok(()))),
+            false => assert_eq!(world.call(delete()), GroupResponse::Deleted(Ok(()))),
         }
         assert_eq!(world.state(), "gone");
     }
@@ -250,12 +259,12 @@ fn a_new_topic_inherits_no_offset_whose_tombstone_was_not_written() {
     };
     let mut world = World::new();
     create(&mut world, 1);
-    keep(&mut world, 1);
+    commit_partitions(&mut world, 1);
     world = world.restart();
     assert_eq!(world.fetched().len(), 1);
 
     world.act(|groups, now, out| groups.topic_deleted("t", now, out));
-    world.settle(Err(GroupError::NotAvailable));
+    world.complete_writes(Err(GroupError::NotAvailable));
     create(&mut world, 2);
 
     assert_eq!(world.fetched(), []);

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_stable_group_is_stable_after_a_restart_and_its_members_go_on() {
+fn a_stable_group_keeps_its_state_and_members_after_a_restart() {
     let mut world = World::new();
     let members = world.stable(2);
     assert_eq!(world.commit(&members[0], 1, 42), Ok(()));
@@ -13,30 +13,33 @@ fn a_stable_group_is_stable_after_a_restart_and_its_members_go_on() {
     assert_eq!(world.heartbeat(&members[1], 1), Ok(()));
     assert_eq!(world.commit(&members[0], 1, 43), Ok(()));
     assert_eq!(world.fetched(), [(("t".into(), 0), 43)]);
-    // No member sends anything any more.
-    world.pass_ms(SESSION_MS as u64 + 1);
+    // All members stop sending heartbeats.
+    world.advance_ms(SESSION_MS as u64 + 1);
     assert_eq!(world.state(), "Empty");
 }
 
 #[test]
-fn nothing_is_answered_for_before_the_log_has_been_read() {
+fn requests_other_than_heartbeats_are_rejected_during_loading() {
     let mut world = World::new();
     world.groups.open(PARTITION);
 
-    let refused = joined(world.ask(join("", None, &["range"])));
+    let refused = joined(world.call(join("", None, &["range"])));
 
     assert_eq!(refused.error, Some(GroupError::Loading));
     assert_eq!(world.commit("", -1, 1), Err(GroupError::Loading));
     assert_eq!(world.heartbeat("m", 1), Ok(()));
-    let list = Ask::List {
+    let list = GroupRequest::List {
         states: Vec::new(),
         types: Vec::new(),
     };
-    assert_eq!(world.ask(list), Answer::Listed(Err(GroupError::Loading)));
+    assert_eq!(
+        world.call(list),
+        GroupResponse::Listed(Err(GroupError::Loading))
+    );
 }
 
 #[test]
-fn an_old_offset_does_not_expire_while_newer_ones_may_still_be_read() {
+fn offsets_do_not_expire_during_loading() {
     let mut world = World::new();
     assert_eq!(world.commit("", -1, 1), Ok(()));
     let old = world.log.pop().expect("the commit's record");

@@ -1,9 +1,11 @@
-//! Streams groups (KIP-1071): what the threads of an application are told.
+//! Tests of streams group heartbeats, commits and recovery (KIP-1071).
 
 use uuid::Uuid;
 
-use super::super::streams::ask::{DescribedStreams, Status, StreamsBeat, StreamsBeaten};
-use super::super::streams::member::Share;
+use super::super::streams::member::TaskSet;
+use super::super::streams::request::{
+    DescribedStreams, Status, StreamsHeartbeat, StreamsHeartbeatResult,
+};
 use super::super::streams::topology::{InternalTopic, Subtopology, Tasks, Topology};
 use super::*;
 
@@ -14,7 +16,7 @@ fn internal(name: &str) -> InternalTopic {
     }
 }
 
-/// Counts what is in `t`.
+/// Returns a topology that counts the records of topic `t`.
 fn topology() -> Arc<Topology> {
     let counts = Subtopology {
         sources: vec!["t".into()],
@@ -32,30 +34,30 @@ fn tasks(numbers: &[i32]) -> Tasks {
     numbers.map(|number| ("0".into(), *number)).collect()
 }
 
-fn share(active: &[i32], standby: &[i32]) -> Share {
-    Share {
+fn task_set(active: &[i32], standby: &[i32]) -> TaskSet {
+    TaskSet {
         active: tasks(active),
         standby: tasks(standby),
     }
 }
 
-/// Each member is a process of its own.
-pub fn joining(member: &str) -> StreamsBeat {
-    StreamsBeat {
+/// Builds the first heartbeat of a member that runs in its own process.
+pub fn joining(member: &str) -> StreamsHeartbeat {
+    StreamsHeartbeat {
         group: "g".into(),
         member: member.into(),
         client_id: "client".into(),
         client_host: "/127.0.0.1".into(),
         rebalance_timeout_ms: REBALANCE_MS,
         topology: Some(topology()),
-        owned: Some(Share::default()),
+        owned: Some(TaskSet::default()),
         process: Some(member.into()),
-        ..StreamsBeat::default()
+        ..StreamsHeartbeat::default()
     }
 }
 
-pub fn beat(member: &str, epoch: i32, owned: &Share) -> StreamsBeat {
-    StreamsBeat {
+pub fn heartbeat(member: &str, epoch: i32, owned: &TaskSet) -> StreamsHeartbeat {
+    StreamsHeartbeat {
         epoch,
         owned: Some(owned.clone()),
         topology: None,
@@ -65,222 +67,237 @@ pub fn beat(member: &str, epoch: i32, owned: &Share) -> StreamsBeat {
     }
 }
 
-/// A broker with all topics of the application, that gives out tasks at once.
+/// Creates a coordinator with all the application's topics and no assignment delays.
 pub fn ready(standbys: i32) -> World {
     let mut world = World::with(|config| {
         config.streams.initial_delay_ms = 0;
         config.streams.assignment_interval_ms = 0;
         config.streams.standby_replicas = standbys;
     });
-    for (place, name) in ["t", "counts"].into_iter().enumerate() {
-        let id = Uuid::from_u128(place as u128 + 1);
+    for (index, name) in ["t", "counts"].into_iter().enumerate() {
+        let id = Uuid::from_u128(index as u128 + 1);
         world.groups.topics.put(&name.into(), id, 2);
     }
     world
 }
 
 impl World {
-    fn beat_streams(&mut self, ask: StreamsBeat) -> Result<StreamsBeaten, GroupError> {
-        match self.ask(Ask::StreamsBeat(Box::new(ask))) {
-            Answer::StreamsBeaten(beaten) => beaten.map(|beaten| *beaten),
+    fn streams_heartbeat(
+        &mut self,
+        request: StreamsHeartbeat,
+    ) -> Result<StreamsHeartbeatResult, GroupError> {
+        match self.call(GroupRequest::StreamsBeat(Box::new(request))) {
+            GroupResponse::StreamsBeaten(result) => result.map(|result| *result),
             other => panic!("{other:?}"),
         }
     }
 
-    /// The epoch and the tasks that a member has after a heartbeat.
-    fn works(&mut self, member: &str, epoch: i32, owned: &Share) -> (i32, Share) {
-        let ask = match epoch {
+    /// Sends a heartbeat and returns the member's epoch and tasks.
+    fn reconcile_tasks(&mut self, member: &str, epoch: i32, owned: &TaskSet) -> (i32, TaskSet) {
+        let request = match epoch {
             0 => joining(member),
-            epoch => beat(member, epoch, owned),
+            epoch => heartbeat(member, epoch, owned),
         };
-        let beaten = self.beat_streams(ask).expect("a member");
-        (beaten.epoch, beaten.assigned.unwrap_or(owned.clone()))
+        let result = self.streams_heartbeat(request).expect("a member");
+        (result.epoch, result.assigned.unwrap_or(owned.clone()))
     }
 
     fn streams(&mut self) -> DescribedStreams {
-        match self.ask(Ask::DescribeStreams { group: "g".into() }) {
-            Answer::DescribedStreams(Ok(described)) => described,
+        match self.call(GroupRequest::DescribeStreams { group: "g".into() }) {
+            GroupResponse::DescribedStreams(Ok(described)) => described,
             other => panic!("{other:?}"),
         }
     }
 }
 
-fn statuses(beaten: &StreamsBeaten) -> Vec<Status> {
-    beaten.status.iter().map(|(status, _)| *status).collect()
+fn statuses(result: &StreamsHeartbeatResult) -> Vec<Status> {
+    result.status.iter().map(|(status, _)| *status).collect()
 }
 
 #[test]
-fn threads_share_the_tasks_and_take_over_those_of_who_leaves() {
+fn members_divide_the_tasks_and_take_over_those_of_a_leaving_member() {
     let mut world = ready(0);
-    let (all, none) = (share(&[0, 1], &[]), Share::default());
-    assert_eq!(world.works("a", 0, &none), (2, all.clone()));
+    let (all, none) = (task_set(&[0, 1], &[]), TaskSet::default());
+    assert_eq!(world.reconcile_tasks("a", 0, &none), (2, all.clone()));
 
-    assert_eq!(world.works("b", 0, &none), (3, none.clone()));
-    let (epoch, kept) = world.works("a", 2, &all);
+    assert_eq!(world.reconcile_tasks("b", 0, &none), (3, none.clone()));
+    let (epoch, kept) = world.reconcile_tasks("a", 2, &all);
     assert_eq!((epoch, kept.len()), (2, 1));
     assert_eq!(world.streams().state, "Reconciling");
-    assert_eq!(world.works("a", 2, &kept), (3, kept.clone()));
-    let (_, given) = world.works("b", 3, &none);
+    assert_eq!(world.reconcile_tasks("a", 2, &kept), (3, kept.clone()));
+    let (_, given) = world.reconcile_tasks("b", 3, &none);
     assert_eq!(world.streams().state, "Stable");
     assert!(given.active.is_disjoint(&kept.active) && given.len() == 1);
 
-    let leaving = beat("b", -1, &none);
-    assert_eq!(world.beat_streams(leaving).expect("it leaves").epoch, -1);
-    assert_eq!(world.works("a", 3, &kept), (4, all.clone()));
-    world.pass_ms(45_000);
+    let leaving = heartbeat("b", -1, &none);
+    assert_eq!(
+        world.streams_heartbeat(leaving).expect("it leaves").epoch,
+        -1
+    );
+    assert_eq!(world.reconcile_tasks("a", 3, &kept), (4, all.clone()));
+    world.advance_ms(45_000);
     assert_eq!(world.streams().state, "Empty");
     let lines = &world.rebalanced;
-    let who = "member 'b' (client 'client' at 127.0.0.1)";
-    assert!(lines[1].contains(&format!("{who} joined")), "{lines:?}");
-    assert!(lines[2].contains(&format!("{who} left")), "{lines:?}");
+    let member = "member 'b' (client 'client' at 127.0.0.1)";
+    assert!(lines[1].contains(&format!("{member} joined")), "{lines:?}");
+    assert!(lines[2].contains(&format!("{member} left")), "{lines:?}");
 }
 
 #[test]
-fn internal_topics_are_asked_for_and_tasks_given_out_once_they_are_there() {
+fn internal_topics_are_requested_and_tasks_are_assigned_once_they_exist() {
     let mut world = ready(0);
     world.groups.topics.remove("counts");
 
-    let first = world.beat_streams(joining("a")).expect("a member");
+    let first = world.streams_heartbeat(joining("a")).expect("a member");
     let counts = InternalTopic {
         partitions: 2,
         ..internal("counts")
     };
     assert_eq!(first.missing, [counts]);
     assert_eq!(statuses(&first), [Status::MissingInternalTopics]);
-    assert_eq!(first.assigned, Some(Share::default()));
+    assert_eq!(first.assigned, Some(TaskSet::default()));
     assert_eq!(world.streams().state, "NotReady");
 
     let id = Uuid::from_u128(9);
     world.groups.topics.put(&"counts".into(), id, 2);
-    let told = world.works("a", first.epoch, &Share::default());
-    assert_eq!(told, (3, share(&[0, 1], &[])));
+    let response = world.reconcile_tasks("a", first.epoch, &TaskSet::default());
+    assert_eq!(response, (3, task_set(&[0, 1], &[])));
     assert_eq!(world.streams().state, "Stable");
 }
 
 #[test]
-fn the_first_member_of_a_group_waits_for_others_and_is_told_so() {
+fn the_initial_rebalance_delay_postpones_assignment_and_is_reported() {
     let mut world = ready(0);
     world.groups.streams.plain.initial_delay_ms = 3_000;
-    let first = world.beat_streams(joining("a")).expect("a member");
+    let first = world.streams_heartbeat(joining("a")).expect("a member");
     assert_eq!(
         (first.epoch, statuses(&first)),
         (1, vec![Status::AssignmentDelayed])
     );
-    world.pass_ms(2_999);
-    let second = world.beat_streams(joining("b")).expect("a member");
+    world.advance_ms(2_999);
+    let second = world.streams_heartbeat(joining("b")).expect("a member");
     assert_eq!(
         (second.epoch, statuses(&second)),
         (1, vec![Status::AssignmentDelayed])
     );
 
-    world.pass_ms(1);
-    let (epoch, given) = world.works("a", 1, &Share::default());
+    world.advance_ms(1);
+    let (epoch, given) = world.reconcile_tasks("a", 1, &TaskSet::default());
 
     assert_eq!((epoch, given.len()), (3, 1));
-    assert_eq!(world.works("b", 1, &Share::default()).1.len(), 1);
+    assert_eq!(
+        world.reconcile_tasks("b", 1, &TaskSet::default()).1.len(),
+        1
+    );
 }
 
 #[test]
-fn tasks_are_given_out_anew_once_in_an_interval() {
+fn tasks_are_reassigned_at_most_once_per_assignment_interval() {
     let mut world = ready(0);
     world.groups.streams.plain.assignment_interval_ms = 1_000;
-    world.works("a", 0, &Share::default());
+    world.reconcile_tasks("a", 0, &TaskSet::default());
 
-    let early = world.beat_streams(joining("b")).expect("a member");
+    let early = world.streams_heartbeat(joining("b")).expect("a member");
     assert_eq!(
         (early.epoch, statuses(&early)),
         (2, vec![Status::AssignmentDelayed])
     );
-    world.pass_ms(1_000);
-    assert_eq!(world.works("b", 2, &Share::default()).0, 3);
+    world.advance_ms(1_000);
+    assert_eq!(world.reconcile_tasks("b", 2, &TaskSet::default()).0, 3);
 }
 
 #[test]
 fn standby_tasks_are_in_other_processes_and_take_over() {
     let mut world = ready(1);
-    let none = Share::default();
-    let (_, all) = world.works("a", 0, &none);
-    assert_eq!(all, share(&[0, 1], &[]));
-    world.works("b", 0, &none);
-    let (_, kept) = world.works("a", 2, &all);
-    let (_, first) = world.works("a", 2, &kept);
-    let (_, second) = world.works("b", 3, &none);
+    let none = TaskSet::default();
+    let (_, all) = world.reconcile_tasks("a", 0, &none);
+    assert_eq!(all, task_set(&[0, 1], &[]));
+    world.reconcile_tasks("b", 0, &none);
+    let (_, kept) = world.reconcile_tasks("a", 2, &all);
+    let (_, first) = world.reconcile_tasks("a", 2, &kept);
+    let (_, second) = world.reconcile_tasks("b", 3, &none);
     assert_eq!((first.active.len(), second.active.len()), (1, 1));
     assert_eq!(
         (&first.active, &first.standby),
         (&second.standby, &second.active)
     );
 
-    let gone = beat("a", -1, &none);
-    world.beat_streams(gone).expect("it leaves");
-    assert_eq!(world.works("b", 3, &second), (4, share(&[0, 1], &[])));
+    let removed = heartbeat("a", -1, &none);
+    world.streams_heartbeat(removed).expect("it leaves");
+    assert_eq!(
+        world.reconcile_tasks("b", 3, &second),
+        (4, task_set(&[0, 1], &[]))
+    );
 }
 
 #[test]
 fn the_group_is_the_same_after_a_restart_and_gone_after_its_deletion() {
     let mut world = ready(1);
-    let (_, all) = world.works("a", 0, &Share::default());
+    let (_, all) = world.reconcile_tasks("a", 0, &TaskSet::default());
     let mut world = world.restart();
     world.groups.streams.plain.standby_replicas = 1;
 
     let described = world.streams();
     assert_eq!((described.state, described.epoch), ("Stable", 2));
     assert_eq!(described.members[0].active, all.active);
-    assert_eq!(world.works("a", 2, &all), (2, all));
-    let delete = || Ask::Delete { group: "g".into() };
-    let in_use = Answer::Deleted(Err(GroupError::NonEmptyGroup));
-    assert_eq!(world.ask(delete()), in_use);
+    assert_eq!(world.reconcile_tasks("a", 2, &all), (2, all));
+    let delete = || GroupRequest::Delete { group: "g".into() };
+    let in_use = GroupResponse::Deleted(Err(GroupError::NonEmptyGroup));
+    assert_eq!(world.call(delete()), in_use);
 
-    world.pass_ms(45_000);
-    assert_eq!(world.ask(delete()), Answer::Deleted(Ok(())));
+    world.advance_ms(45_000);
+    assert_eq!(world.call(delete()), GroupResponse::Deleted(Ok(())));
     let mut world = world.restart();
-    let gone = Answer::DescribedStreams(Err(GroupError::GroupNotFound));
-    assert_eq!(world.ask(Ask::DescribeStreams { group: "g".into() }), gone);
+    let removed = GroupResponse::DescribedStreams(Err(GroupError::GroupNotFound));
+    assert_eq!(
+        world.call(GroupRequest::DescribeStreams { group: "g".into() }),
+        removed
+    );
     assert_eq!(world.groups.memory_bytes(), 0);
 }
 
 #[test]
-fn a_static_member_that_is_back_in_time_gets_what_it_had() {
+fn a_static_member_that_rejoins_in_time_keeps_its_tasks() {
     let mut world = ready(0);
-    let named = |member: &str, epoch| StreamsBeat {
+    let named = |member: &str, epoch| StreamsHeartbeat {
         instance: Some("one".into()),
         process: Some("p".into()),
         epoch,
         ..joining(member)
     };
-    let first = world.beat_streams(named("a", 0)).expect("a member");
+    let first = world.streams_heartbeat(named("a", 0)).expect("a member");
     assert_eq!(
-        world.beat_streams(named("b", 0)),
+        world.streams_heartbeat(named("b", 0)),
         Err(GroupError::UnreleasedInstance)
     );
-    let away = StreamsBeat {
+    let away = StreamsHeartbeat {
         topology: None,
         ..named("a", -2)
     };
-    assert_eq!(world.beat_streams(away).expect("it is away").epoch, -2);
+    assert_eq!(world.streams_heartbeat(away).expect("it is away").epoch, -2);
 
-    let second = world.beat_streams(named("b", 0)).expect("it is back");
+    let second = world.streams_heartbeat(named("b", 0)).expect("it is back");
 
     assert_eq!((second.epoch, &second.assigned), (2, &first.assigned));
-    let stranger = StreamsBeat {
+    let fenced = StreamsHeartbeat {
         topology: None,
         ..named("a", 2)
     };
     assert_eq!(
-        world.beat_streams(stranger),
+        world.streams_heartbeat(fenced),
         Err(GroupError::FencedInstance)
     );
 }
 
 #[test]
-fn offsets_are_committed_by_those_who_have_the_task_in_an_epoch_since_they_got_it() {
+fn an_older_epoch_commits_only_tasks_that_the_member_has_owned_since() {
     let mut world = ready(0);
-    let none = Share::default();
-    let (_, all) = world.works("a", 0, &none);
-    world.works("b", 0, &none);
-    let (_, kept) = world.works("a", 2, &all);
-    world.works("a", 2, &kept);
-    let (_, given) = world.works("b", 3, &none);
+    let none = TaskSet::default();
+    let (_, all) = world.reconcile_tasks("a", 0, &none);
+    world.reconcile_tasks("b", 0, &none);
+    let (_, kept) = world.reconcile_tasks("a", 2, &all);
+    world.reconcile_tasks("a", 2, &kept);
+    let (_, given) = world.reconcile_tasks("b", 3, &none);
     let (of_a, of_b) = match kept.active.contains(&("0".into(), 0)) {
         true => ("a", "b"),
         false => ("b", "a"),
@@ -288,7 +305,7 @@ fn offsets_are_committed_by_those_who_have_the_task_in_an_epoch_since_they_got_i
     assert_eq!(given.len(), 1);
 
     assert_eq!(world.commit(of_a, 3, 5), Ok(()));
-    // It has had partition 0 since epoch 2, whatever its own is now.
+    // Epoch 2 is still valid if `a` has owned partition 0 since then.
     let older = world.commit("a", 2, 6);
     let expected = if of_a == "a" {
         Ok(())
@@ -302,58 +319,61 @@ fn offsets_are_committed_by_those_who_have_the_task_in_an_epoch_since_they_got_i
 }
 
 #[test]
-fn a_group_has_one_kind_while_it_has_members() {
+fn a_non_empty_group_cannot_change_to_or_from_streams() {
     let mut world = ready(0);
-    world.works("a", 0, &Share::default());
-    let refused = joined(world.ask(join("", None, &["range"])));
+    world.reconcile_tasks("a", 0, &TaskSet::default());
+    let refused = joined(world.call(join("", None, &["range"])));
     assert_eq!(refused.error, Some(GroupError::InconsistentProtocol));
-    let consumer = BeatAsk {
+    let consumer = ConsumerHeartbeat {
         topics: Some(["t".into()].into()),
-        ..super::consumer::beat("c", 0, &[])
+        ..super::consumer::heartbeat("c", 0, &[])
     };
-    let other = Answer::Beaten(Err(GroupError::OtherKind));
-    assert_eq!(world.ask(Ask::Beat(Box::new(consumer))), other);
+    let other = GroupResponse::Beaten(Err(GroupError::OtherKind));
+    assert_eq!(world.call(GroupRequest::Beat(Box::new(consumer))), other);
     assert_eq!(world.commit("", -1, 1), Err(GroupError::UnknownMember));
 
-    world.pass_ms(45_000);
+    world.advance_ms(45_000);
     assert_eq!(world.commit("", -1, 1), Ok(()));
     world.stable(1);
-    assert_eq!(world.beat_streams(joining("a")), Err(GroupError::OtherKind));
+    assert_eq!(
+        world.streams_heartbeat(joining("a")),
+        Err(GroupError::OtherKind)
+    );
     let mut world = world.restart();
     assert_eq!(world.state(), "Stable");
     assert_eq!(world.fetched(), [(("t".into(), 0), 1)]);
 }
 
 #[test]
-fn members_with_another_topology_are_refused_or_told() {
+fn an_older_topology_is_reported_stale_and_a_changed_one_is_rejected() {
     let mut world = ready(0);
     let newer = Topology {
         epoch: 1,
         ..(*topology()).clone()
     };
-    let first = StreamsBeat {
+    let first = StreamsHeartbeat {
         topology: Some(Arc::new(newer)),
         ..joining("a")
     };
-    world.beat_streams(first).expect("a member");
+    world.streams_heartbeat(first).expect("a member");
 
-    let older = world.beat_streams(joining("b")).expect("it may stay");
+    let older = world.streams_heartbeat(joining("b")).expect("it may stay");
     assert_eq!(statuses(&older), [Status::StaleTopology]);
     let other = Topology {
         epoch: 1,
         subtopologies: [("1".into(), topology().subtopologies["0"].clone())].into(),
     };
-    let other = StreamsBeat {
+    let other = StreamsHeartbeat {
         topology: Some(Arc::new(other)),
         ..joining("c")
     };
-    let refused = world.beat_streams(other);
+    let refused = world.streams_heartbeat(other);
     assert!(
         matches!(refused, Err(GroupError::InvalidRequest(_))),
         "{refused:?}"
     );
-    let unknown_task = beat("a", 2, &share(&[7], &[]));
-    let refused = world.beat_streams(unknown_task);
+    let unknown_task = heartbeat("a", 2, &task_set(&[7], &[]));
+    let refused = world.streams_heartbeat(unknown_task);
     assert!(
         matches!(refused, Err(GroupError::InvalidRequest(_))),
         "{refused:?}"
@@ -361,30 +381,33 @@ fn members_with_another_topology_are_refused_or_told() {
 }
 
 #[test]
-fn all_members_hear_of_endpoints_and_of_a_shutdown() {
+fn all_members_receive_endpoints_and_shutdown_requests() {
     let mut world = ready(0);
-    let reachable = StreamsBeat {
+    let reachable = StreamsHeartbeat {
         endpoint: Some(("here".into(), 7)),
         ..joining("a")
     };
-    let first = world.beat_streams(reachable).expect("a member");
-    let second = world.beat_streams(joining("b")).expect("a member");
+    let first = world.streams_heartbeat(reachable).expect("a member");
+    let second = world.streams_heartbeat(joining("b")).expect("a member");
     let endpoints = second.endpoints.expect("it knows none");
     assert_eq!(endpoints[0].endpoint, ("here".into(), 7));
     assert_eq!(endpoints[0].active["t"], [0, 1]);
-    let knows = StreamsBeat {
+    let knows = StreamsHeartbeat {
         endpoints_epoch: first.endpoints_epoch,
-        ..beat("b", 3, &Share::default())
+        ..heartbeat("b", 3, &TaskSet::default())
     };
-    assert_eq!(world.beat_streams(knows).expect("a member").endpoints, None);
+    assert_eq!(
+        world.streams_heartbeat(knows).expect("a member").endpoints,
+        None
+    );
 
-    let fails = StreamsBeat {
+    let fails = StreamsHeartbeat {
         shuts_down: true,
-        ..beat("b", -1, &Share::default())
+        ..heartbeat("b", -1, &TaskSet::default())
     };
-    world.beat_streams(fails).expect("it leaves");
-    let told = world
-        .beat_streams(beat("a", 2, &share(&[0, 1], &[])))
+    world.streams_heartbeat(fails).expect("it leaves");
+    let response = world
+        .streams_heartbeat(heartbeat("a", 2, &task_set(&[0, 1], &[])))
         .expect("a member");
-    assert_eq!(statuses(&told), [Status::ShutdownApplication]);
+    assert_eq!(statuses(&response), [Status::ShutdownApplication]);
 }

@@ -1,11 +1,11 @@
-//! Threads of an application join, leave, die and miss answers, writes fail, and other coordinators
-//! take over: no task is ever worked on twice or twice in one process, and all are in the end.
+//! Randomized test with joins, crashes, lost responses, write failures and failovers: no task is
+//! ever active twice or in one process twice, and all are eventually assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::streams::member::Share;
+use super::super::streams::member::TaskSet;
 use super::super::streams::topology::Task;
-use super::streams::{beat, joining, ready};
+use super::streams::{heartbeat, joining, ready};
 use super::*;
 
 const WALKS: u64 = 200;
@@ -14,13 +14,13 @@ const MEMBERS_MAX: usize = 6;
 const PROCESSES: u32 = 3;
 const TASKS: usize = 2;
 
-/// A thread that does what the protocol asks of it.
+/// A simulated stream thread that follows the protocol.
 #[derive(Debug, Default)]
 struct Thread {
     epoch: i32,
-    owned: Share,
-    /// The request that it waits for.
-    asked: Option<u64>,
+    owned: TaskSet,
+    /// The token of the request in flight.
+    in_flight: Option<u64>,
 }
 
 struct Walk {
@@ -48,17 +48,17 @@ impl Walk {
                 self.names += 1;
                 self.threads.insert(self.names, Thread::default());
             }
-            3 => self.end(random, true),
-            4 => self.end(random, false),
-            5 => self.world.settle(Err(GroupError::NotAvailable)),
+            3 => self.remove_thread(random, true),
+            4 => self.remove_thread(random, false),
+            5 => self.world.complete_writes(Err(GroupError::NotAvailable)),
             6 => {
                 let name = self.any(random);
                 if let Some(thread) = name.and_then(|name| self.threads.get_mut(&name)) {
-                    thread.asked = None;
+                    thread.in_flight = None;
                 }
             }
             7 if random.below(4) == 0 => self.move_coordinator(),
-            8 => self.pass(),
+            8 => self.advance(),
             9..20 => self.world.flush(),
             _ => {
                 if let Some(name) = self.any(random) {
@@ -66,81 +66,88 @@ impl Walk {
                 }
             }
         }
-        self.listen();
+        self.deliver();
     }
 
     fn any(&self, random: &mut Random) -> Option<u32> {
-        let place = random.below(self.threads.len().max(1) as u64) as usize;
-        self.threads.keys().nth(place).copied()
+        let index = random.below(self.threads.len().max(1) as u64) as usize;
+        self.threads.keys().nth(index).copied()
     }
 
-    /// A thread leaves, or dies without a word.
-    fn end(&mut self, random: &mut Random, leaves: bool) {
+    /// Removes a random thread, which either leaves the group or crashes.
+    fn remove_thread(&mut self, random: &mut Random, leaves: bool) {
         let name = self.any(random);
         if let Some(name) = name.filter(|name| self.threads.remove(name).is_some() && leaves) {
-            let leaving = beat(&name.to_string(), -1, &Share::default());
-            self.world.send(Ask::StreamsBeat(Box::new(leaving)));
+            let leaving = heartbeat(&name.to_string(), -1, &TaskSet::default());
+            self.world
+                .send(GroupRequest::StreamsBeat(Box::new(leaving)));
         }
     }
 
     fn act(&mut self, name: u32) {
         let thread = self.threads.get_mut(&name);
-        let Some(thread) = thread.filter(|thread| thread.asked.is_none()) else {
+        let Some(thread) = thread.filter(|thread| thread.in_flight.is_none()) else {
             return;
         };
         let id = name.to_string();
-        let mut ask = match thread.epoch {
+        let mut request = match thread.epoch {
             0 => joining(&id),
-            epoch => beat(&id, epoch, &thread.owned),
+            epoch => heartbeat(&id, epoch, &thread.owned),
         };
-        ask.process = ask.process.map(|_| process(name).into());
-        thread.asked = Some(self.world.send(Ask::StreamsBeat(Box::new(ask))));
+        request.process = request.process.map(|_| process(name).into());
+        thread.in_flight = Some(
+            self.world
+                .send(GroupRequest::StreamsBeat(Box::new(request))),
+        );
     }
 
-    /// What is not durable is lost, with the answers that wait for it.
+    /// Fails over, losing the pending writes and the responses that wait for them.
     fn move_coordinator(&mut self) {
-        self.world.move_on();
+        self.world.fail_over();
         for thread in self.threads.values_mut() {
-            thread.asked = None;
+            thread.in_flight = None;
         }
     }
 
-    /// Time passes, in which all that live send something.
-    fn pass(&mut self) {
+    /// Has every thread send a heartbeat, then advances the clock.
+    fn advance(&mut self) {
         let names: Vec<u32> = self.threads.keys().copied().collect();
         for name in names {
             self.act(name);
             self.world.flush();
-            self.listen();
+            self.deliver();
         }
-        self.world.pass_ms(2_500);
-        self.listen();
+        self.world.advance_ms(2_500);
+        self.deliver();
     }
 
-    /// Each thread hears its answer. Nobody may have what another has.
-    fn listen(&mut self) {
-        let answers = std::mem::take(&mut self.world.answers).into_iter();
-        let mut answers: BTreeMap<u64, Answer> = answers
-            .map(|(caller, answer)| (caller.token, answer))
+    /// Delivers the responses and asserts that no task has conflicting owners.
+    fn deliver(&mut self) {
+        let responses = std::mem::take(&mut self.world.responses).into_iter();
+        let mut responses: BTreeMap<u64, GroupResponse> = responses
+            .map(|(caller, response)| (caller.token, response))
             .collect();
         for thread in self.threads.values_mut() {
-            match thread.asked.and_then(|asked| answers.remove(&asked)) {
-                Some(Answer::StreamsBeaten(Ok(beaten))) => {
-                    thread.epoch = beaten.epoch;
-                    thread.owned = beaten.assigned.unwrap_or(std::mem::take(&mut thread.owned));
+            match thread
+                .in_flight
+                .and_then(|in_flight| responses.remove(&in_flight))
+            {
+                Some(GroupResponse::StreamsBeaten(Ok(result))) => {
+                    thread.epoch = result.epoch;
+                    thread.owned = result.assigned.unwrap_or(std::mem::take(&mut thread.owned));
                 }
-                Some(Answer::StreamsBeaten(Err(GroupError::NotAvailable))) => {}
+                Some(GroupResponse::StreamsBeaten(Err(GroupError::NotAvailable))) => {}
                 Some(_) => *thread = Thread::default(),
                 None => continue,
             }
-            thread.asked = None;
+            thread.in_flight = None;
         }
         let (mut working, mut having) = (BTreeSet::new(), BTreeSet::new());
         for (name, thread) in &self.threads {
             for task in &thread.owned.active {
                 assert!(
                     working.insert(task),
-                    "{task:?} is worked on twice: {:#?}",
+                    "{task:?} is active twice: {:#?}",
                     self.threads
                 );
             }
@@ -155,12 +162,12 @@ impl Walk {
         }
     }
 
-    /// Everybody goes on for a while, without further trouble.
+    /// Runs without faults for a while, then asserts that all tasks are active.
     fn settle(&mut self) {
         for _ in 0..60 {
-            self.pass();
+            self.advance();
         }
-        let active = self.threads.values().flat_map(|own| &own.owned.active);
+        let active = self.threads.values().flat_map(|it| &it.owned.active);
         let active: BTreeSet<&Task> = active.collect();
         let expected = if self.threads.is_empty() { 0 } else { TASKS };
         assert_eq!(active.len(), expected, "{:#?}", self.threads);
@@ -168,7 +175,7 @@ impl Walk {
 }
 
 #[test]
-fn no_task_is_worked_on_twice_and_all_are_in_the_end() {
+fn no_task_is_active_twice_and_all_are_eventually_assigned() {
     let mut random = Random::for_fuzz("streams groups in any order");
     for walk in 0..WALKS {
         let mut random = random.fork(walk);

@@ -1,16 +1,16 @@
-//! Making room: live entries are carried out of old segments, whose files are then free.
+//! Space reclamation: live entries are relocated out of old segments, whose files are then freed.
 //!
-//! Knows: which segments are worth cleaning, which parts of streams to carry together, and what is
-//! made anew by the caller on the way.
+//! Knows: which segments are worth cleaning, which parts of streams to merge, and which entries the
+//! caller rewrites on the way.
 //! Must not know: recovery.
 //! May use: `format`, `index`, `files`, `write`, `read`.
 //!
-//! Begin at `cleaner`.
+//! Start reading at `cleaner`.
 
 pub mod cleaner;
 pub mod phase;
 
-mod joining;
+mod merging;
 mod rewriting;
 mod split;
 mod sweep;

@@ -1,4 +1,4 @@
-//! What the cleaner is doing, and what it carries. Plain state: `Cleaner` acts on it.
+//! The cleaner's phases and jobs. Plain data that `Cleaner` acts on.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -15,7 +15,7 @@ pub struct Victims {
 }
 
 impl Victims {
-    fn hold(self, segment: u32) -> bool {
+    fn contains(self, segment: u32) -> bool {
         self.range().contains(&segment)
     }
 
@@ -24,34 +24,34 @@ impl Victims {
     }
 }
 
-/// What is done with neighbouring parts of a stream.
+/// The operation to apply to adjacent parts of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aim {
-    /// They are carried to the tail, where they are one.
-    Join,
-    /// The same, and the caller makes their entries anew on the way (`rewriting`).
+pub enum MergeMode {
+    /// Relocate the parts to the tail, where they form one part.
+    Relocate,
+    /// Relocate the parts and let the caller rewrite their entries on the way (`rewriting`).
     Rewrite,
-    /// Folded ones are taken apart, and all stay where they are.
+    /// Unfold the folded parts without moving any data.
     Unfold,
 }
 
-/// All parts of a stream between two indexes.
+/// An operation on all parts of a stream in `first..end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Join {
+pub struct Merge {
     pub stream: StreamId,
     pub first: Index,
     pub end: Index,
-    pub aim: Aim,
+    pub mode: MergeMode,
 }
 
-impl Join {
-    /// None without parts.
-    pub fn of(stream: StreamId, parts: &[Part], aim: Aim) -> Option<Self> {
+impl Merge {
+    /// Returns a merge of `parts`, or `None` if the slice is empty.
+    pub fn of(stream: StreamId, parts: &[Part], mode: MergeMode) -> Option<Self> {
         Some(Self {
             stream,
             first: parts.first()?.first,
             end: parts.last()?.end,
-            aim,
+            mode,
         })
     }
 
@@ -60,25 +60,25 @@ impl Join {
     }
 }
 
-/// What is carried to the tail.
+/// The set of entries that the cleaner relocates to the tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Load {
-    /// All that is still kept in some segments.
+pub enum Job {
+    /// All live entries of the segments being cleaned.
     Victims(Victims),
     /// Neighbouring parts of one stream.
-    Parts(Join),
+    Parts(Merge),
 }
 
-impl Load {
+impl Job {
     pub fn holds(self, stream: StreamId, part: &Part) -> bool {
         match self {
-            Self::Victims(victims) => victims.hold(part.segment),
-            Self::Parts(join) => join.holds(stream, part),
+            Self::Victims(victims) => victims.contains(part.segment),
+            Self::Parts(merge) => merge.holds(stream, part),
         }
     }
 
     pub fn is_rewritten(self) -> bool {
-        matches!(self, Self::Parts(join) if join.aim == Aim::Rewrite)
+        matches!(self, Self::Parts(merge) if merge.mode == MergeMode::Rewrite)
     }
 
     pub fn first_segment(self) -> Option<u32> {
@@ -89,21 +89,21 @@ impl Load {
     }
 }
 
-/// How far the cleaner has read its load.
+/// The cleaner's read position within its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reached {
-    pub load: Load,
+pub struct Cursor {
+    pub job: Job,
     /// The stream's slot, and the first of its indexes not yet read.
     pub slot: u32,
     pub from: Index,
 }
 
-/// How far victims are taken out of folded parts.
+/// The progress of splitting victim segments out of folded parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Split {
     pub victims: Victims,
     pub segment: u32,
-    /// The next run of that segment.
+    /// The next run of `segment` to examine.
     pub run: u32,
 }
 
@@ -117,76 +117,76 @@ impl Split {
     }
 }
 
-/// What the cleaner does.
+/// The cleaner's current activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    Rest,
-    /// Takes victims out of folded parts.
+    Idle,
+    /// Splitting the victim segments out of folded parts.
     Splitting(Split),
-    /// Waits for a page of a footer that this takes.
+    /// Waiting for a footer page needed for splitting.
     Paging(Split),
-    /// Prepares parts to be joined.
-    Joining(Join),
-    /// Waits for a page of a footer that this takes.
-    JoinPaging(Join),
-    /// Looks for a stream that has something to be carried.
-    Looking(Reached),
-    /// Waits for entries of a part.
-    Reading(Reached),
-    /// Stages what was gathered.
-    Staging(Reached),
-    /// The same, after the last stream.
-    Ending(Load),
+    /// Preparing parts for a merge.
+    Merging(Merge),
+    /// Waiting for a footer page needed for a merge.
+    MergePaging(Merge),
+    /// Scanning for a stream with entries to relocate.
+    Scanning(Cursor),
+    /// Waiting for a read of entries.
+    Reading(Cursor),
+    /// Staging the gathered entries.
+    Staging(Cursor),
+    /// Staging the remaining entries after the last stream was read.
+    Ending(Job),
 }
 
-/// How far a rewriting is.
+/// The state of a rewrite.
 #[derive(Debug)]
-pub enum Stage {
+pub enum RewriteState {
     Idle,
-    /// It begins when the cleaner rests.
-    Wanted(RewriteRequest),
-    /// Entries are read, made anew by the caller, and staged, all at the same time.
-    UnderWay(Flow),
-    /// The caller is to hear of it: up to where; None: it was given up.
+    /// The rewrite starts when the cleaner is idle.
+    Requested(RewriteRequest),
+    /// Entries are being read, rewritten by the caller and staged, in a pipeline.
+    InProgress(Pipeline),
+    /// The result, not yet reported: the index reached, or `None` if the rewrite was aborted.
     Ended(Option<Index>),
 }
 
-/// The entries of a rewriting that the caller has, or gave back.
+/// The entries of a rewrite that are with the caller or waiting to be staged.
 #[derive(Debug)]
-pub struct Flow {
-    pub load: Load,
-    /// The caller has some.
-    pub is_away: bool,
-    /// What came back and is not yet staged.
-    pub anew: VecDeque<Slice>,
-    pub anew_bytes: u64,
+pub struct Pipeline {
+    pub job: Job,
+    /// Whether the caller is currently rewriting entries.
+    pub awaits_caller: bool,
+    /// Rewritten entries that are not yet staged.
+    pub output: VecDeque<Slice>,
+    pub output_bytes: u64,
 }
 
-impl Flow {
-    pub fn new(load: Load) -> Self {
+impl Pipeline {
+    pub fn new(job: Job) -> Self {
         Self {
-            load,
-            is_away: false,
-            anew: VecDeque::new(),
-            anew_bytes: 0,
+            job,
+            awaits_caller: false,
+            output: VecDeque::new(),
+            output_bytes: 0,
         }
     }
 
-    /// Whether the caller may have the next entries: only while at most `left` bytes of what it
-    /// gave back wait to be staged. So a busy device slows it down, and memory stays bounded.
-    pub fn may_take(&self, left: u64) -> bool {
-        !self.is_away && self.anew_bytes <= left
+    /// Returns whether the caller may take more entries, which requires that at most `backlog_max`
+    /// rewritten bytes wait to be staged. This back-pressure bounds memory when the device is busy.
+    pub fn may_take(&self, backlog_max: u64) -> bool {
+        !self.awaits_caller && self.output_bytes <= backlog_max
     }
 
     pub fn is_done(&self) -> bool {
-        !self.is_away && self.anew.is_empty()
+        !self.awaits_caller && self.output.is_empty()
     }
 }
 
-impl Stage {
-    /// The cleaner has left its work as it was.
-    pub fn given_up(&mut self) {
-        if matches!(self, Self::UnderWay(_)) {
+impl RewriteState {
+    /// Marks a rewrite in progress as aborted.
+    pub fn abort(&mut self) {
+        if matches!(self, Self::InProgress(_)) {
             *self = Self::Ended(None);
         }
     }

@@ -1,155 +1,162 @@
-//! Rewriting: entries of one stream are read, made anew by the caller, and staged at the tail in
-//! the place of what was read. The caller decides by payloads; here are numbers only.
+//! Rewriting: entries of one stream are read, transformed by the caller, and staged at the tail to
+//! replace the originals. Only the caller interprets payloads.
 //!
-//! A stretch of neighbouring parts is taken at a time, in the way of `joining`: so segments can be
-//! cleaned between two, and those that were left go on to be needed by others. An entry may come
-//! back smaller, or several as one hole. What is staged is right whenever a crash comes: the stream
-//! is then partly made anew.
+//! A range of adjacent parts is processed at a time, as in `merging`, so segments can be cleaned
+//! between ranges, and the source segments remain for other streams. An entry may come back
+//! smaller, or several as one hole. A crash at any point leaves a valid, partly rewritten stream.
 
 use crate::journal::entry::{Slice, StreamId};
 use crate::journal::files::next::Need;
-use crate::journal::index::book::Book;
+use crate::journal::index::catalog::Catalog;
 use crate::journal::index::parts::Part;
 use crate::journal::requests::{RewriteRequest, Rewriting};
 use crate::journal::write::writer::Writer;
 
-use super::cleaner::{Cleaner, SLICE_BYTES, Tools, UNWRITTEN_BYTES_MAX, weight};
-use super::phase::{Aim, Flow, Join, Load, Phase, Stage};
+use super::cleaner::{Cleaner, Context, SLICE_BYTES, UNWRITTEN_BYTES_MAX, weight};
+use super::phase::{Job, Merge, MergeMode, Phase, Pipeline, RewriteState};
 
-/// A stretch has at most half a segment, or one part.
-const STRETCH_SHARE: u64 = 2;
+/// One rewrite covers at most half a segment, or a single part.
+const RANGE_SHARE: u64 = 2;
 
 impl Cleaner {
-    /// Asks for a rewriting. There must be no other.
+    /// Requests a rewrite. No other may be in progress.
     pub fn rewrite(&mut self, request: RewriteRequest) {
-        debug_assert!(matches!(self.rewriting, Stage::Idle), "one at a time");
-        self.rewriting = Stage::Wanted(request);
+        debug_assert!(
+            matches!(self.rewriting, RewriteState::Idle),
+            "one at a time"
+        );
+        self.rewriting = RewriteState::Requested(request);
     }
 
-    /// How far it is; what is told once is not told again.
+    /// Polls the rewrite. Entries and the final result are returned only once.
     pub fn rewriting(&mut self) -> Rewriting {
         let is_gathered = matches!(self.phase, Phase::Staging(_) | Phase::Ending(_));
         match &mut self.rewriting {
-            Stage::UnderWay(flow)
+            RewriteState::InProgress(flow)
                 if is_gathered && !self.gathered.is_empty() && flow.may_take(SLICE_BYTES.0) =>
             {
-                flow.is_away = true;
+                flow.awaits_caller = true;
                 self.gathered_bytes = 0;
-                if let Phase::Staging(reached) = self.phase {
-                    // The next ones are read meanwhile.
-                    self.phase = Phase::Looking(reached);
+                if let Phase::Staging(cursor) = self.phase {
+                    // Read ahead while the caller works.
+                    self.phase = Phase::Scanning(cursor);
                 }
                 Rewriting::Entries(self.gathered.drain(..).collect())
             }
-            Stage::Ended(end) => {
+            RewriteState::Ended(end) => {
                 let end = *end;
-                self.rewriting = Stage::Idle;
-                end.map_or(Rewriting::GivenUp, Rewriting::Done)
+                self.rewriting = RewriteState::Idle;
+                end.map_or(Rewriting::Aborted, Rewriting::Done)
             }
-            Stage::Idle => Rewriting::GivenUp,
-            Stage::Wanted(_) | Stage::UnderWay(_) => Rewriting::UnderWay,
+            RewriteState::Idle => Rewriting::Aborted,
+            RewriteState::Requested(_) | RewriteState::InProgress(_) => Rewriting::InProgress,
         }
     }
 
-    /// What the caller made of the entries that it got last: together they cover the same indexes.
+    /// Accepts the caller's replacements for the last entries. They must cover the same indexes.
     pub fn rewritten(&mut self, slices: Vec<Slice>) {
-        if let Stage::UnderWay(flow) = &mut self.rewriting {
-            flow.is_away = false;
-            flow.anew_bytes += slices.iter().map(weight).sum::<u64>();
-            flow.anew.extend(slices);
+        if let RewriteState::InProgress(flow) = &mut self.rewriting {
+            flow.awaits_caller = false;
+            flow.output_bytes += slices.iter().map(weight).sum::<u64>();
+            flow.output.extend(slices);
         }
     }
 
-    /// Stages a slice of what came back.
-    pub fn stage_anew(&mut self, writer: &mut Writer) {
-        let Stage::UnderWay(flow) = &mut self.rewriting else {
+    /// Stages the next portion of the rewritten entries.
+    pub fn stage_rewritten(&mut self, writer: &mut Writer) {
+        let RewriteState::InProgress(flow) = &mut self.rewriting else {
             return;
         };
-        if flow.anew.is_empty() {
+        if flow.output.is_empty() {
             return;
         }
-        if writer.files.is_short() {
-            // Cleaning would make space, and waits for this to end.
-            self.is_overtaken = true;
+        if writer.files.is_disk_full() {
+            // Yield to segment cleaning, which frees space.
+            self.must_abort = true;
             return;
         }
-        let (load, mut anew) = (flow.load, std::mem::take(&mut flow.anew));
-        let staged = self.stage(load, &mut anew, writer);
-        if let Stage::UnderWay(flow) = &mut self.rewriting {
-            flow.anew = anew;
-            flow.anew_bytes -= staged;
+        let (job, mut output) = (flow.job, std::mem::take(&mut flow.output));
+        let staged = self.stage(job, &mut output, writer);
+        if let RewriteState::InProgress(flow) = &mut self.rewriting {
+            flow.output = output;
+            flow.output_bytes -= staged;
         }
     }
 
-    /// True if the caller has given back all, and all of it is staged.
-    pub fn is_made_anew(&self) -> bool {
+    /// Returns whether the caller has returned all entries and they are all staged.
+    pub fn is_rewrite_staged(&self) -> bool {
         let flow = match &self.rewriting {
-            Stage::UnderWay(flow) => flow,
-            Stage::Idle | Stage::Wanted(_) | Stage::Ended(_) => return true,
+            RewriteState::InProgress(flow) => flow,
+            RewriteState::Idle | RewriteState::Requested(_) | RewriteState::Ended(_) => {
+                return true;
+            }
         };
         self.gathered.is_empty() && flow.is_done()
     }
 
-    /// True if the cleaner goes on in the next turn though nothing happens: it should come at once.
+    /// Returns whether the cleaner has work ready, so the next turn should run without waiting.
     pub fn wants_turn(&self, writer: &Writer) -> bool {
-        let may_stage = || writer.spares_a_slice(UNWRITTEN_BYTES_MAX.0, self.slice_in);
+        let may_stage = || writer.admits_background(UNWRITTEN_BYTES_MAX.0, self.slice_in);
         let flow = match &self.rewriting {
-            Stage::Idle => return matches!(self.phase, Phase::Looking(_)),
-            Stage::Ended(_) => return true,
-            Stage::Wanted(_) => None,
-            Stage::UnderWay(flow) if !flow.anew.is_empty() && may_stage() => return true,
-            Stage::UnderWay(flow) => Some(flow),
+            RewriteState::Idle => return matches!(self.phase, Phase::Scanning(_)),
+            RewriteState::Ended(_) => return true,
+            RewriteState::Requested(_) => None,
+            RewriteState::InProgress(flow) if !flow.output.is_empty() && may_stage() => {
+                return true;
+            }
+            RewriteState::InProgress(flow) => Some(flow),
         };
         match (self.phase, flow) {
-            (Phase::Paging(_) | Phase::JoinPaging(_) | Phase::Reading(_), _) => false,
+            (Phase::Paging(_) | Phase::MergePaging(_) | Phase::Reading(_), _) => false,
             (Phase::Staging(_) | Phase::Ending(_), Some(flow)) => match self.gathered.is_empty() {
                 true => flow.is_done(),
                 false => flow.may_take(SLICE_BYTES.0),
             },
             (Phase::Staging(_) | Phase::Ending(_), None) => may_stage(),
-            (Phase::Rest, _) => {
+            (Phase::Idle, _) => {
                 let files = &writer.files;
-                files.has_prepared(Need::Data) || files.is_short()
+                files.has_prepared(Need::Data) || files.is_disk_full()
             }
-            (Phase::Splitting(_) | Phase::Joining(_) | Phase::Looking(_), _) => true,
+            (Phase::Splitting(_) | Phase::Merging(_) | Phase::Scanning(_), _) => true,
         }
     }
 
-    /// As in `Journal::spare`.
-    pub fn spare(&mut self, streams: Vec<StreamId>, book: &Book) {
+    /// Exempts `streams` from relocation until the next call, because they are about to be
+    /// rewritten.
+    pub fn set_exempt(&mut self, streams: Vec<StreamId>, catalog: &Catalog) {
         let known = streams.iter();
-        let known = known.filter_map(|stream| book.streams.get(*stream));
+        let known = known.filter_map(|stream| catalog.streams.get(*stream));
         let parts = known.flat_map(|stream| &stream.parts);
-        self.spared_segments = parts.flat_map(Part::segments).collect();
-        self.spared = streams;
+        self.exempt_segments = parts.flat_map(Part::segments).collect();
+        self.exempt = streams;
     }
 
-    /// Begins with the rewriting that is wanted, if one is.
-    pub fn begin_rewriting(&mut self, tools: &mut Tools<'_>) {
-        let Stage::Wanted(request) = self.rewriting else {
+    /// Starts the requested rewrite, if any.
+    pub fn start_rewrite(&mut self, context: &mut Context<'_>) {
+        let RewriteState::Requested(request) = self.rewriting else {
             return;
         };
-        if tools.writer.files.is_short() {
-            self.rewriting = Stage::Ended(None);
+        if context.writer.files.is_disk_full() {
+            self.rewriting = RewriteState::Ended(None);
             return;
         }
-        if !tools.writer.files.has_prepared(Need::Data) {
+        if !context.writer.files.has_prepared(Need::Data) {
             return;
         }
-        match self.stretch(request, tools.writer) {
-            Some(join) => {
-                self.rewriting = Stage::UnderWay(Flow::new(Load::Parts(join)));
-                self.join(join, tools);
+        match self.next_range(request, context.writer) {
+            Some(merge) => {
+                self.rewriting = RewriteState::InProgress(Pipeline::new(Job::Parts(merge)));
+                self.merge(merge, context);
             }
-            None => self.rewriting = Stage::Ended(Some(request.from)),
+            None => self.rewriting = RewriteState::Ended(Some(request.from)),
         }
     }
 
-    /// The next parts to be taken together.
-    fn stretch(&self, request: RewriteRequest, writer: &Writer) -> Option<Join> {
+    /// Selects the next range of parts to rewrite.
+    fn next_range(&self, request: RewriteRequest, writer: &Writer) -> Option<Merge> {
         let replay_from = writer.replay_from();
-        let bytes_max = writer.settings.segment_bytes.0 / STRETCH_SHARE;
-        let stream = writer.book.streams.get(request.stream)?;
+        let bytes_max = writer.settings.segment_bytes.0 / RANGE_SHARE;
+        let stream = writer.catalog.streams.get(request.stream)?;
         let from = request.from.max(stream.first);
         let known = stream.parts.partition_point(|part| part.end <= from);
         let parts = &stream.parts[known..];
@@ -160,6 +167,6 @@ impl Cleaner {
             let fits = is_first || bytes <= bytes_max;
             fits && part.end <= request.until && self.is_settled(part, replay_from)
         });
-        Join::of(request.stream, &parts[..taken.count()], Aim::Rewrite)
+        Merge::of(request.stream, &parts[..taken.count()], MergeMode::Rewrite)
     }
 }

@@ -1,51 +1,51 @@
-//! Taking a segment out of the folded parts that lie in it, so that it can be cleaned.
+//! Splitting a segment out of the folded parts that span it, so that it can be cleaned.
 //!
-//! Its footer says of each of its runs all that there is to know: the range, and the run before it
-//! in its stream. Then the states of the streams that this concerned are staged, before any of
-//! their entries: a restart must know of a piece by itself before it hears that some of it moved.
+//! The segment's footer has all that is needed: each run's range and its predecessor in the stream.
+//! The states of the affected streams are then staged before any of their entries: recovery must
+//! know a piece as a separate part before it replays a move out of it.
 
 use crate::journal::format::pages::{PageId, RunId, RunRecord};
-use crate::journal::index::book::Book;
+use crate::journal::index::catalog::Catalog;
 use crate::journal::index::parts::{NONE, Part};
-use crate::journal::read::plan::Asked;
+use crate::journal::read::plan::Query;
 
-use super::cleaner::{Cleaner, Tools, UNWRITTEN_BYTES_MAX};
+use super::cleaner::{Cleaner, Context, UNWRITTEN_BYTES_MAX};
 use super::phase::{Phase, Split};
 
-/// Runs looked at in one turn.
+/// Runs examined per turn.
 const RUNS_PER_TURN: u32 = 1024;
 /// Streams whose parts are split in one turn.
 const STREAMS_PER_TURN: u32 = 256;
-/// States staged in one turn.
+/// Stream states staged per turn.
 const STATES_PER_TURN: usize = 32;
 impl Cleaner {
-    /// Goes on with the splitting; after the last victim, with the cleaning itself.
-    pub fn split(&mut self, mut split: Split, tools: &mut Tools<'_>) {
+    /// Continues splitting, and starts relocation after the last victim.
+    pub fn split(&mut self, mut split: Split, context: &mut Context<'_>) {
         self.phase = Phase::Splitting(split);
-        let writer = &*tools.writer;
-        if !writer.spares_a_slice(UNWRITTEN_BYTES_MAX.0, self.slice_in) {
+        let writer = &*context.writer;
+        if !writer.admits_background(UNWRITTEN_BYTES_MAX.0, self.slice_in) {
             return;
         }
         self.slice_in = writer.staged();
-        while !is_folded(split.segment, &tools.writer.book) {
+        while !is_folded(split.segment, &context.writer.catalog) {
             self.found.clear();
             if split.segment >= split.victims.last {
-                if self.save_split(tools) {
-                    self.begin_gathering(split.victims, tools);
+                if self.save_split(context) {
+                    self.start_gathering(split.victims, context);
                 }
                 return;
             }
             (split.segment, split.run) = (split.segment + 1, 0);
         }
         for _ in 0..RUNS_PER_TURN {
-            let Some(record) = self.run_of(split, tools) else {
+            let Some(record) = self.run_of(split, context) else {
                 return;
             };
             let Some(record) = record else {
-                self.split_found(split, &mut tools.writer.book);
+                self.split_found(split, &mut context.writer.catalog);
                 return;
             };
-            if folded_over(&record, split.segment, &tools.writer.book).is_some() {
+            if folded_over(&record, split.segment, &context.writer.catalog).is_some() {
                 let found = self.found.entry(record.stream).or_default();
                 found.push((record, split.run));
             }
@@ -54,48 +54,52 @@ impl Cleaner {
         }
     }
 
-    /// Splits parts by the runs that were found, of some streams; gives the victims up if that can
-    /// not be done with certainty, or is not enough.
-    fn split_found(&mut self, split: Split, book: &mut Book) {
+    /// Splits the parts of some streams at the runs found. Abandons the victims if the split is
+    /// ambiguous or leaves folded parts in the segment.
+    fn split_found(&mut self, split: Split, catalog: &mut Catalog) {
         for _ in 0..STREAMS_PER_TURN {
             let Some((stream, found)) = self.found.pop_first() else {
                 break;
             };
-            if !are_alone(&found, split.segment, book) {
-                self.keep_as_it_is(split.segment, book);
+            if !are_unambiguous(&found, split.segment, catalog) {
+                self.skip_ambiguous(split.segment, catalog);
                 return;
             }
             for (record, run) in &found {
-                if let Some(number) = folded_over(record, split.segment, book) {
-                    let place = RunId {
+                if let Some(number) = folded_over(record, split.segment, catalog) {
+                    let run_id = RunId {
                         segment: split.segment,
                         run: *run,
                     };
-                    split_part(number, record, place, book);
+                    split_part(number, record, run_id, catalog);
                 }
             }
             self.split.insert(stream);
         }
-        if self.found.is_empty() && is_folded(split.segment, book) {
-            self.keep_as_it_is(split.segment, book);
+        if self.found.is_empty() && is_folded(split.segment, catalog) {
+            self.skip_ambiguous(split.segment, catalog);
         }
     }
 
-    pub fn keep_as_it_is(&mut self, segment: u32, book: &mut Book) {
+    pub fn skip_ambiguous(&mut self, segment: u32, catalog: &mut Catalog) {
         tracing::error!(
             segment,
-            "an old segment's index does not tell what still lies in it; it is kept as it is"
+            "an old segment's index does not show which entries are live; it is kept as it is"
         );
-        self.give_up(segment, book);
+        self.mark_stuck(segment, catalog);
     }
 
     /// Stages the states of the streams whose parts were split; true if none is left.
-    fn save_split(&mut self, tools: &mut Tools<'_>) -> bool {
+    fn save_split(&mut self, context: &mut Context<'_>) -> bool {
         for _ in 0..STATES_PER_TURN {
             let Some(stream) = self.split.first().copied() else {
                 return true;
             };
-            if tools.writer.stage_state(tools.snapshots, stream).is_err() {
+            if context
+                .writer
+                .stage_state(context.snapshots, stream)
+                .is_err()
+            {
                 return false;
             }
             self.split.remove(&stream);
@@ -103,43 +107,44 @@ impl Cleaner {
         self.split.is_empty()
     }
 
-    /// The run that is looked at next, Some(None) behind the last; None if it is not in memory, or
-    /// if there is no index: then the victims are kept as they are.
-    fn run_of(&mut self, split: Split, tools: &mut Tools<'_>) -> Option<Option<RunRecord>> {
-        let segment = tools.writer.book.segments.get(&split.segment);
+    /// Returns the next run to examine, or `Some(None)` after the last. Returns `None` if its page
+    /// must be read first, or if the segment has no footer, in which case the victims are
+    /// abandoned.
+    fn run_of(&mut self, split: Split, context: &mut Context<'_>) -> Option<Option<RunRecord>> {
+        let segment = context.writer.catalog.segments.get(&split.segment);
         let Some(footer) = segment.and_then(|segment| segment.good_footer()) else {
-            self.keep_as_it_is(split.segment, &mut tools.writer.book);
+            self.skip_ambiguous(split.segment, &mut context.writer.catalog);
             return None;
         };
         if split.run >= footer.runs {
             return Some(None);
         }
-        let (page, place) = footer.run(split.run);
+        let (page, offset) = footer.run(split.run);
         let id = PageId {
             segment: split.segment,
             page,
         };
-        if let Some(page) = tools.reads.pages.get(id) {
-            return Some(Some(RunRecord::read(&page[place..])));
+        if let Some(page) = context.reads.pages.get(id) {
+            return Some(Some(RunRecord::read(&page[offset..])));
         }
         self.phase = Phase::Paging(split);
-        if tools.ask(Asked::Page(id)).is_some() {
-            // It turned out to be unreadable just now.
+        if context.start_query(Query::Page(id)).is_some() {
+            // The footer just turned out to be unreadable.
             self.phase = Phase::Splitting(split);
         }
         None
     }
 }
 
-/// True if folded parts lie in the segment.
-fn is_folded(segment: u32, book: &Book) -> bool {
-    let segment = book.segments.get(&segment);
+/// Returns whether any folded part spans the segment.
+fn is_folded(segment: u32, catalog: &Catalog) -> bool {
+    let segment = catalog.segments.get(&segment);
     segment.is_some_and(|segment| segment.folded > 0)
 }
 
-/// The folded part of the run's stream that the run is in, and the segment with it.
-fn folded_over(record: &RunRecord, segment: u32, book: &Book) -> Option<usize> {
-    let stream = book.streams.get(record.stream)?;
+/// Returns the position of the folded part that overlaps the run and spans `segment`.
+fn folded_over(record: &RunRecord, segment: u32, catalog: &Catalog) -> Option<usize> {
+    let stream = catalog.streams.get(record.stream)?;
     stream.parts.iter().position(|part| {
         part.older.is_some()
             && part.first < record.end
@@ -148,16 +153,16 @@ fn folded_over(record: &RunRecord, segment: u32, book: &Book) -> Option<usize> {
     })
 }
 
-/// True if each run of a stream is all that one of its parts has in the segment. Two runs in one
-/// part, or one where others should be: entries were moved away and a crash came before the rest
-/// followed. Then it can not be known which.
-fn are_alone(found: &[(RunRecord, u32)], segment: u32, book: &Book) -> bool {
+/// Returns whether each run is the only one that its part has in the segment. Two runs in one part,
+/// or a run where others should be, mean that a crash interrupted a relocation, and the live run
+/// cannot be identified.
+fn are_unambiguous(found: &[(RunRecord, u32)], segment: u32, catalog: &Catalog) -> bool {
     let mut numbers = Vec::with_capacity(found.len());
     for (record, _) in found {
-        let number = folded_over(record, segment, book);
-        let stream = book.streams.get(record.stream);
+        let number = folded_over(record, segment, catalog);
+        let stream = catalog.streams.get(record.stream);
         let part = stream.and_then(|stream| stream.parts.get(number?));
-        if part.is_some_and(|part| part.leaves_no_other(record, segment)) {
+        if part.is_some_and(|part| part.conflicts_with(record, segment)) {
             return false;
         }
         numbers.extend(number);
@@ -166,28 +171,28 @@ fn are_alone(found: &[(RunRecord, u32)], segment: u32, book: &Book) -> bool {
     numbers.windows(2).all(|pair| pair[0] != pair[1])
 }
 
-fn split_part(number: usize, record: &RunRecord, place: RunId, book: &mut Book) {
-    if let Some(stream) = book.streams.get(record.stream) {
-        let pieces = stream.parts[number].split_at(record, place);
-        book.replace(record.stream, number, pieces);
+fn split_part(number: usize, record: &RunRecord, run_id: RunId, catalog: &mut Catalog) {
+    if let Some(stream) = catalog.streams.get(record.stream) {
+        let pieces = stream.parts[number].split_at(record, run_id);
+        catalog.replace(record.stream, number, pieces);
     }
 }
 
 impl Part {
-    /// True if the run, which lies in one of its segments, leaves nothing for those on one side.
-    fn leaves_no_other(&self, record: &RunRecord, segment: u32) -> bool {
+    /// Returns whether the run reaches an end of the part although more segments lie on that side.
+    fn conflicts_with(&self, record: &RunRecord, segment: u32) -> bool {
         (record.end >= self.end && segment < self.segment)
             || (record.first <= self.first && segment > self.lowest())
     }
 
-    /// The part as up to three: what is older than the run, the run, and what is newer.
-    fn split_at(&self, record: &RunRecord, place: RunId) -> Vec<Self> {
+    /// Splits the part into up to three: before the run, the run, and after it.
+    fn split_at(&self, record: &RunRecord, run_id: RunId) -> Vec<Self> {
         let piece = Self {
             first: record.first.max(self.first),
             end: record.end.min(self.end),
-            ..Self::of_run(record, place)
+            ..Self::of_run(record, run_id)
         };
-        let below = self.segments().take_while(|it| *it < place.segment).last();
+        let below = self.segments().take_while(|it| *it < run_id.segment).last();
         let link = (Some(record.link.segment) == below).then_some(record.link.run);
         let [older, newer] = self.without(&piece, link.unwrap_or(NONE));
         [older, Some(piece), newer].into_iter().flatten().collect()

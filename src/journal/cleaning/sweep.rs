@@ -6,13 +6,13 @@ use crate::journal::write::writer::Writer;
 use super::cleaner::Cleaner;
 
 impl Cleaner {
-    /// Frees the segments that are needed no more. What emptied them must be durable first: else a
+    /// Frees unneeded segments. The write group that emptied a segment must be durable first, or a
     /// crash would bring back streams without their data.
     pub fn sweep(&mut self, writer: &mut Writer, reads: &mut Reads) {
-        if std::mem::take(&mut writer.book.sweep_due) {
+        if std::mem::take(&mut writer.catalog.sweep_due) {
             let staged = writer.newest_staged();
             let replay_from = writer.replay_from();
-            for (number, segment) in writer.book.segments.range_mut(..replay_from) {
+            for (number, segment) in writer.catalog.segments.range_mut(..replay_from) {
                 if segment.parts == 0 && segment.emptied.is_none() {
                     segment.emptied = Some(staged);
                     self.emptied.push(*number);
@@ -23,9 +23,10 @@ impl Cleaner {
     }
 }
 
-/// Makes a segment's file spare, if nothing stands in the way; true if it is gone.
+/// Turns a segment's file into a spare if nothing still uses it. Returns true if the segment is
+/// gone.
 fn free(number: u32, writer: &mut Writer, reads: &mut Reads) -> bool {
-    let Some(segment) = writer.book.segments.get(&number) else {
+    let Some(segment) = writer.catalog.segments.get(&number) else {
         return true;
     };
     let emptied = segment.emptied;

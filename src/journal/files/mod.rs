@@ -1,4 +1,4 @@
-//! Files for the segments to come.
+//! Preallocation and recycling of segment files.
 //!
 //! Knows: which files are prepared, spare or in reserve, how far they are zeroed, and what a full
 //! disk still allows.

@@ -1,13 +1,13 @@
-//! The file of the next segment: asked for ahead of need, and where it comes from on a full disk.
+//! Preparing the next segment's file in advance, including on a full disk.
 //!
-//! It is prepared as soon as a segment begins. When writers have been quiet for a while, it is
-//! given back, and prepared again once half of the open segment is full.
+//! The file is prepared as soon as a segment starts. When writers have been idle for a while it is
+//! released, and prepared again once the open segment is half full.
 
 use crate::base::limits::JOURNAL_SPACE_WAIT;
 use crate::base::{ByteCount, IdMap, Now, Ticks};
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{SegmentPosition, UNIT};
-use crate::journal::index::book::Tail;
+use crate::journal::index::catalog::Tail;
 use crate::journal::requests::Settings;
 use crate::journal::tickets::Tickets;
 use crate::runtime::{
@@ -17,58 +17,58 @@ use crate::runtime::{
 use super::spares::{Spare, Spares};
 use super::zeroing::Zeroing;
 
-/// What an operation under way is for.
+/// The purpose of a file operation in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    /// Whether there is space for the next segment.
+    /// A check for enough space for the next segment.
     Space,
-    /// How much space there is, for metrics and warnings only.
+    /// A free-space query for metrics and warnings only.
     Survey,
     Prepare(FileId),
-    /// As `Prepare`, for `Reserve`.
+    /// The preparation of a file from the free-space reserve.
     Reserve(FileId),
     /// A step of `Zeroing`.
     Zeroes,
     Remove,
 }
 
-/// The file that the next segment will use.
+/// The state of the next segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
-    /// Not asked for yet.
+    /// Not requested yet.
     None,
-    /// There was one, and it was given back: there is space for another.
-    Resting,
-    /// There is no space; ask again then.
+    /// The file was released while the journal was idle. There is space for another.
+    Released,
+    /// The disk is full; check again at this time.
     Short(Ticks),
-    Asking,
-    /// There is space for it.
+    Pending,
+    /// There is space, and the file is to be prepared.
     Wanted,
     Ready(FileId),
 }
 
-/// What room is asked for, when there is hardly any.
+/// The purpose of a write, which decides whether it may use the free-space reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     Data,
-    /// Entries are carried out of a segment that will be free then.
+    /// Relocation of entries out of a segment that can then be freed.
     Cleaning,
-    /// Without this nothing could be given up.
+    /// A write without which no data could be deleted.
     Removal,
 }
 
-/// A file out of the space that is kept free, for all but `Need::Data`.
+/// The state of a file allocated from the free-space reserve. `Need::Data` may not use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reserve {
     Untouched,
     Wanted,
-    Asking,
+    Pending,
     Ready(FileId),
 }
 
-/// A file is made out of the reserve for removals only if 2 segments of space are left: one stays.
+/// Deletions get a file from the reserve only if 2 segments of space are left, so that one remains.
 const RESERVE_FOR_REMOVAL: u64 = 2;
-/// And for entries that are carried only if 3 are left: removals may need another one later.
+/// Cleaning gets a file from the reserve only if 3 segments are left: deletions may need one later.
 const RESERVE_FOR_CLEANING: u64 = 3;
 
 /// With less usable space than 8 segments, no files are kept for later.
@@ -77,32 +77,31 @@ const SHORT_SEGMENTS: u64 = 8;
 /// All files that one shard keeps for later take at most 1/32 of the usable space.
 const SPARES_SHARE: u64 = 32;
 
-/// An idle journal prepares the next file once 1/2 of the open segment is full: 64 MiB are left
-/// then. On a busy machine that took 2 to 83 ms, in which writers filled 6 MiB at most (ext4, 2
-/// cores, 70 files, 2026-12-24).
-const RESTING_SHARE: u64 = 2;
+/// An idle journal prepares the next file once 1/2 of the open segment is full, with 64 MiB left.
+/// On a busy machine preparation took 2 to 83 ms, in which writers filled at most 6 MiB (ext4, 2
+/// cores, 70 files).
+const IDLE_SHARE: u64 = 2;
 
-/// Of a used file the first 1/64 is zeroed.
+/// The first 1/64 of a recycled file is zeroed.
 const USED_HEAD_SHARE: u64 = 64;
 
-/// How much of a used file is zeroed before the next segment begins in it: a start knows a file by
-/// its first write group, which may not have reached the device, and must not find the old one's
-/// there.
+/// Returns how much of a recycled file is zeroed before reuse. Recovery identifies a file by its
+/// first write group, and must not find the old segment's if the new one never reached the device.
 fn used_head(segment: ByteCount) -> ByteCount {
     ByteCount((segment.0 / USED_HEAD_SHARE).next_multiple_of(UNIT as u64))
 }
 
-/// What a start finds of the files: those that hold nothing, and the numbers to go on with.
+/// The file state found by recovery: unused files, and the next segment and file numbers.
 #[derive(Debug)]
 pub struct FilesFound {
     pub spare: Vec<FileId>,
-    /// Where the log goes on.
+    /// The open segment's file.
     pub open: FileId,
     pub next_segment: u32,
     pub next_file: u32,
 }
 
-/// Files that hold no segment yet, or no more.
+/// The manager of files that hold no segment: the next file, spares and the reserve.
 #[derive(Debug)]
 pub struct Files {
     segment_bytes: ByteCount,
@@ -110,16 +109,16 @@ pub struct Files {
     spares: Spares,
     next: Next,
     reserve: Reserve,
-    /// The open segment came out of the reserve. A restart forgets it: what the segment has left is
-    /// then for all.
+    /// Whether the open segment was allocated from the reserve. Not persisted: after a restart any
+    /// write may use the rest of the segment.
     in_reserve: bool,
     zeroing: Zeroing,
     next_segment: u32,
     next_file: u32,
-    /// What the file system had when it was last asked, and whether to ask again.
+    /// The result of the last free-space query, and whether another is due.
     space: Option<DiskSpace>,
     survey_due: bool,
-    under_way: IdMap<Ticket, Purpose>,
+    in_flight: IdMap<Ticket, Purpose>,
 }
 
 impl Files {
@@ -136,45 +135,43 @@ impl Files {
             next_file: found.next_file,
             space: None,
             survey_due: false,
-            under_way: IdMap::default(),
+            in_flight: IdMap::default(),
         }
     }
 
-    /// There is a file to go on in, or there will be as soon as it may be needed.
+    /// Returns whether a file for the next segment is ready, or will be when it is needed.
     pub fn has_prepared(&self, need: Need) -> bool {
         let reserve = matches!(self.reserve, Reserve::Ready(_));
-        matches!(self.next, Next::Ready(_) | Next::Resting) || need != Need::Data && reserve
+        matches!(self.next, Next::Ready(_) | Next::Released) || need != Need::Data && reserve
     }
 
-    /// A segment is to begin now: true if there is a file for it. One that was given back is
-    /// prepared again.
-    pub fn may_begin(&mut self, need: Need) -> bool {
-        if self.next == Next::Resting {
+    /// Returns whether a new segment can start now. Requests the file again if it was released.
+    pub fn may_roll(&mut self, need: Need) -> bool {
+        if self.next == Next::Released {
             self.next = Next::None;
         }
         self.has_prepared(need)
     }
 
-    /// True if the open segment lies in the space that is kept free.
+    /// Returns whether the open segment was allocated from the free-space reserve.
     pub fn is_in_reserve(&self) -> bool {
         self.in_reserve
     }
 
-    /// What gives up data is at the end of its room: another segment is made out of what is kept
-    /// free, if enough stays.
-    pub fn want_reserve(&mut self, need: Need) {
-        let least = match need {
+    /// Requests a segment from the reserve for deletions or cleaning, if enough space would remain.
+    pub fn request_reserve(&mut self, need: Need) {
+        let min = match need {
             Need::Data | Need::Cleaning => RESERVE_FOR_CLEANING,
             Need::Removal => RESERVE_FOR_REMOVAL,
         };
         let free = self.space.map_or(0, |space| space.usable.0);
-        let is_short = self.is_short() && free >= least * self.segment_bytes.0;
+        let is_short = self.is_disk_full() && free >= min * self.segment_bytes.0;
         if self.reserve == Reserve::Untouched && is_short {
             self.reserve = Reserve::Wanted;
         }
     }
 
-    /// The file made out of the reserve, as the one for the next segment.
+    /// Takes the reserve file, if ready, for use as the next segment.
     fn take_reserve(&mut self) -> Option<FileId> {
         let Reserve::Ready(file) = self.reserve else {
             return None;
@@ -184,22 +181,22 @@ impl Files {
         Some(file)
     }
 
-    /// There is no space for another segment, as far as is known.
-    pub fn is_short(&self) -> bool {
+    /// Returns whether the last check found no space for another segment.
+    pub fn is_disk_full(&self) -> bool {
         matches!(self.next, Next::Short(_))
     }
 
-    /// Why there is no segment to go on in.
+    /// Returns the error for a write that needs a new segment when none is ready.
     pub fn why_no_segment(&self) -> JournalError {
         match self.next {
             Next::Short(_) => JournalError::Full,
-            Next::None | Next::Resting | Next::Asking | Next::Wanted | Next::Ready(_) => {
+            Next::None | Next::Released | Next::Pending | Next::Wanted | Next::Ready(_) => {
                 JournalError::Busy
             }
         }
     }
 
-    /// The prepared file and the number of the segment that it becomes.
+    /// Takes the prepared file and assigns its segment number.
     pub fn take_prepared(&mut self) -> (u32, FileId) {
         self.in_reserve = !matches!(self.next, Next::Ready(_));
         let file = match self.next {
@@ -209,48 +206,48 @@ impl Files {
             }
             _ => self.take_reserve().expect("a file is prepared"),
         };
-        self.zeroing.begins();
+        self.zeroing.on_roll();
         self.next_segment += 1;
         (self.next_segment - 1, file)
     }
 
-    /// A segment's file that is needed no more.
+    /// Adds a freed segment's file to the spares.
     pub fn add_used(&mut self, file: FileId) {
         self.spares.add_used(file);
     }
 
-    /// True while an operation is under way.
+    /// Returns whether a file operation is in flight.
     pub fn is_busy(&self) -> bool {
-        !self.under_way.is_empty()
+        !self.in_flight.is_empty()
     }
 
-    /// The next time that `prepare` has something to do though nothing happens.
+    /// Returns when `prepare` must next run even without events.
     pub fn wake_at(&self, tail: SegmentPosition) -> Option<Ticks> {
         let next = match self.next {
             Next::Short(until) => Some(until),
-            Next::Ready(_) if self.may_rest(tail) => Some(self.spares.awaited_until()),
-            Next::None | Next::Resting | Next::Asking | Next::Wanted | Next::Ready(_) => None,
+            Next::Ready(_) if self.may_release(tail) => Some(self.spares.awaited_until()),
+            Next::None | Next::Released | Next::Pending | Next::Wanted | Next::Ready(_) => None,
         };
         Ticks::earliest([next, self.spares.wake_at()])
     }
 
-    /// Has the file system asked at the end of this turn what it has and can still give.
+    /// Schedules a free-space query for the end of this turn.
     pub fn survey(&mut self) {
         self.survey_due = true;
     }
 
-    /// What it said when it was last asked; None before the first answer.
+    /// Returns the result of the last free-space query, or `None` before the first completes.
     pub fn space(&self) -> Option<DiskSpace> {
         self.space
     }
 
     fn begin(&mut self, purpose: Purpose, tickets: &mut Tickets) -> Ticket {
-        let ticket = tickets.draw();
-        self.under_way.insert(ticket, purpose);
+        let ticket = tickets.allocate();
+        self.in_flight.insert(ticket, purpose);
         ticket
     }
 
-    /// Asks for the next segment's file ahead of need, and removes one that is not needed.
+    /// Prepares the next segment's file in advance, and deletes a surplus spare.
     pub fn prepare(
         &mut self,
         now: Now,
@@ -258,65 +255,65 @@ impl Files {
         tickets: &mut Tickets,
         disk: &mut Vec<DiskOp>,
     ) {
-        self.rest_or_wake(now.ticks, tail);
+        self.release_or_request(now.ticks, tail);
         self.remove_spare(now, tickets, disk);
         if std::mem::take(&mut self.survey_due) {
             let ticket = self.begin(Purpose::Survey, tickets);
             disk.push(DiskOp::Space { ticket });
         }
         if self.reserve == Reserve::Wanted {
-            self.reserve = Reserve::Asking;
-            self.begin_file(Purpose::Reserve, tickets, disk);
+            self.reserve = Reserve::Pending;
+            self.prepare_file(Purpose::Reserve, tickets, disk);
         }
         let (due, has_file) = match self.next {
             Next::Wanted => (true, true),
-            // A segment has just filled it, so that no space is needed.
+            // A recycled file is already allocated, so it needs no space check.
             Next::None => (true, self.spares.have_used()),
             Next::Short(until) => (now.ticks >= until, false),
-            Next::Resting | Next::Asking | Next::Ready(_) => (false, false),
+            Next::Released | Next::Pending | Next::Ready(_) => (false, false),
         };
         if due && has_file {
-            self.next = Next::Asking;
-            self.spares.begins(now.ticks);
-            self.begin_file(Purpose::Prepare, tickets, disk);
+            self.next = Next::Pending;
+            self.spares.on_roll(now.ticks);
+            self.prepare_file(Purpose::Prepare, tickets, disk);
         } else if due {
-            self.next = Next::Asking;
+            self.next = Next::Pending;
             let ticket = self.begin(Purpose::Space, tickets);
             disk.push(DiskOp::Space { ticket });
         }
     }
 
-    /// Gives the next segment's file back when it is not needed for long, and asks for it again
-    /// when it may be needed soon.
-    fn rest_or_wake(&mut self, now: Ticks, tail: SegmentPosition) {
-        if self.is_tight() {
+    /// Releases the next segment's file while idle, and requests it again when it may be needed
+    /// soon.
+    fn release_or_request(&mut self, now: Ticks, tail: SegmentPosition) {
+        if self.is_space_low() {
             self.spares.keep_one(now);
         }
-        let may_rest = self.may_rest(tail);
+        let may_release = self.may_release(tail);
         match self.next {
-            Next::Ready(file) if may_rest && now >= self.spares.awaited_until() => {
+            Next::Ready(file) if may_release && now >= self.spares.awaited_until() => {
                 self.zeroing.withdrawn();
                 self.spares.add_used(file);
-                self.next = Next::Resting;
+                self.next = Next::Released;
             }
-            Next::Resting if !may_rest => self.next = Next::None,
+            Next::Released if !may_release => self.next = Next::None,
             _ => {}
         }
     }
 
-    /// The open segment will do for a while.
-    fn may_rest(&self, tail: SegmentPosition) -> bool {
-        u64::from(tail.at) < self.segment_bytes.0 / RESTING_SHARE && !self.is_tight()
+    /// Returns whether the open segment has enough space left to do without a next file.
+    fn may_release(&self, tail: SegmentPosition) -> bool {
+        u64::from(tail.at) < self.segment_bytes.0 / IDLE_SHARE && !self.is_space_low()
     }
 
-    /// There is so little space that others may take what is given back.
-    fn is_tight(&self) -> bool {
-        let least = self.reserve_bytes.0 + SHORT_SEGMENTS * self.segment_bytes.0;
-        self.space.is_some_and(|space| space.usable.0 < least)
+    /// Returns whether free space is so low that a released file might not be obtained again.
+    fn is_space_low(&self) -> bool {
+        let min = self.reserve_bytes.0 + SHORT_SEGMENTS * self.segment_bytes.0;
+        self.space.is_some_and(|space| space.usable.0 < min)
     }
 
-    /// Makes a file ready for a segment, the best that there is.
-    fn begin_file(
+    /// Starts preparing a file for a segment, preferring a recycled one.
+    fn prepare_file(
         &mut self,
         purpose: fn(FileId) -> Purpose,
         tickets: &mut Tickets,
@@ -355,7 +352,7 @@ impl Files {
 
     fn remove_spare(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let kept_max = match self.space.map(|space| space.usable.0) {
-            _ if self.is_tight() => 0,
+            _ if self.is_space_low() => 0,
             Some(usable) => (usable / SPARES_SHARE / self.segment_bytes.0) as usize,
             None => usize::MAX,
         };
@@ -365,12 +362,12 @@ impl Files {
         }
     }
 
-    /// False: `write_zeroes` has nothing to do for this tail.
-    pub fn may_owe_zeroes(&self, tail: Tail) -> bool {
+    /// Returns false if `write_zeroes` certainly has nothing to do at this tail.
+    pub fn may_need_zeroes(&self, tail: Tail) -> bool {
         self.zeroing.may_be_due(tail)
     }
 
-    /// A step of zeroes ahead of the tail, if one is due. `beside`: see `Zeroing::next`.
+    /// Issues a zeroing write ahead of the tail, if one is due. See `Zeroing::next` for `beside`.
     pub fn write_zeroes(
         &mut self,
         tail: Tail,
@@ -388,19 +385,20 @@ impl Files {
             file: step.file,
             at: step.at,
             data: step.data,
-            // Else they could still land on the records after a loss of power.
+            // Otherwise the zeroes could still overwrite records after a power cut.
             durable: true,
         });
     }
 
-    /// True while zeroes are on their way that a write at the tail may meet: see `Zeroing`.
-    pub fn is_reached_by_zeroes(&self, tail: Tail) -> bool {
-        self.zeroing.is_reached(tail)
+    /// Returns whether a write at the tail could overlap a zeroing write in flight.
+    pub fn overlaps_zeroing(&self, tail: Tail) -> bool {
+        self.zeroing.overlaps(tail)
     }
 
-    /// Takes the end of an operation, if it is one of these.
+    /// Handles the completion of a file operation. Returns `done` if it belongs to another
+    /// component.
     pub fn completed(&mut self, now: Now, done: DiskDone) -> Option<DiskDone> {
-        let Some(purpose) = self.under_way.remove(&done.ticket) else {
+        let Some(purpose) = self.in_flight.remove(&done.ticket) else {
             return Some(done);
         };
         match purpose {
@@ -422,7 +420,7 @@ impl Files {
                 }
             }
             Purpose::Zeroes => match done.result {
-                // Where a write of them ended short, zeroes were before.
+                // A short write is harmless: the remainder already reads as zeroes.
                 Ok(_) => self.zeroing.ended(),
                 Err(error) => {
                     tracing::warn!(?error, "a file could not be zeroed ahead of its records");
@@ -439,21 +437,21 @@ impl Files {
         }
     }
 
-    /// What is to come next, now that `free` bytes are known to be.
+    /// Returns the next file's state, given `free` bytes of usable space.
     fn next_for(&mut self, now: Ticks, free: ByteCount) -> Next {
         let (segment, kept) = (self.segment_bytes.0, self.reserve_bytes.0);
-        // These have taken their space already, perhaps out of the reserve.
-        let spares = self.spares.whole();
+        // Spare files are already allocated, possibly from the reserve.
+        let spares = self.spares.allocated();
         if free.0.saturating_add(spares * segment) >= segment + kept {
             return self.take_reserve().map_or(Next::Wanted, Next::Ready);
         }
         match self.reserve {
-            // Others have filled the disk; what comes free is enough to go on.
+            // Something else has filled the disk, but recycled files suffice to continue.
             Reserve::Ready(_) if spares > 0 => return Next::Wanted,
-            // Some of the reserve is used, so the first file that comes free is for it: else it
-            // would be eaten up in time, and nothing could be given up any more.
+            // The reserve is partly used, so the first freed file replenishes it. Otherwise it
+            // would run out eventually, and no data could be deleted any more.
             Reserve::Untouched if spares > 0 => self.reserve = Reserve::Wanted,
-            Reserve::Untouched | Reserve::Wanted | Reserve::Asking | Reserve::Ready(_) => {}
+            Reserve::Untouched | Reserve::Wanted | Reserve::Pending | Reserve::Ready(_) => {}
         }
         Next::Short(now + JOURNAL_SPACE_WAIT)
     }
@@ -475,7 +473,7 @@ impl Files {
     }
 
     fn reserve_prepared(&mut self, file: FileId, result: &Result<DiskOutput, DiskError>) {
-        // There is less space now than was known.
+        // The cached free-space figure is now too high.
         self.survey_due = true;
         self.reserve = match result {
             Ok(_) => Reserve::Ready(file),

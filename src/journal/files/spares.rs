@@ -1,16 +1,14 @@
-//! Files that hold nothing, kept for the segments to come.
+//! Spare files, kept for reuse by future segments.
 //!
-//! A file that a segment has filled is better than a new one: its blocks are there, so that no
-//! write of a group changes metadata of the file system, and only its front has to be zeroed first,
-//! where a new file costs the device up to as much again as the records (`zeroing`). What its last
-//! segment left in it stays until it is written over: a group names its segment and its place, so
-//! that it can not be taken for one of the new segment's.
+//! A recycled file is better than a new one. Its blocks are allocated and written, so group writes
+//! change no file system metadata, and only its front must be zeroed, whereas a new file can double
+//! the bytes written (`zeroing`). Old contents stay until overwritten: a group records its segment
+//! and position, so it cannot be mistaken for one of the new segment.
 //!
-//! Retention frees segments in bursts, so as many files are kept as segments have begun of late.
-//! One at least is kept while another segment is awaited: for twice the time that the last one
-//! took, so that a steady writer goes on in the files that it has, however slow it is. The others
-//! are removed one at a time, with a pause: each costs a commit of the file system (and a discard,
-//! where it is mounted so), which flushed writes wait for.
+//! Retention frees segments in bursts, so as many files are kept as segments were started recently.
+//! At least one is kept for twice the time that the last segment took to fill, so a steady writer
+//! reuses its files however slow it is. The rest are deleted one at a time, with a pause: each
+//! deletion costs a file system commit (and a discard, if so mounted), which delays flushes.
 
 use std::collections::VecDeque;
 
@@ -18,36 +16,36 @@ use crate::base::limits::{JOURNAL_REMOVE_WAIT, JOURNAL_SPARES_SPAN};
 use crate::base::{Span, Ticks};
 use crate::runtime::FileId;
 
-/// No segment is awaited for longer than ten minutes. A writer that is slower has a file removed
-/// and made anew with each segment, which is too seldom to be felt.
+/// The longest time that a spare is kept for the next segment. A slower writer has a file deleted
+/// and created per segment, which is too rare to matter.
 const AWAITED_MAX: Span = Span::seconds(600);
 
 /// A file for the next segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spare {
-    /// A segment has filled it: its blocks are there.
+    /// A recycled file, whose blocks are already allocated and written.
     Used(FileId),
-    /// Found by a start, or its preparation failed: all of it is to be prepared.
+    /// A file found at startup or whose preparation failed. It must be prepared in full.
     Found(FileId),
 }
 
 #[derive(Debug)]
 pub struct Spares {
-    /// Each was a segment's, or was prepared for one, of the full length.
+    /// Full-length files that held a segment or were prepared for one.
     used: VecDeque<FileId>,
-    /// By a start. A crash may have cut the preparation of one short.
+    /// Files found at startup. A crash may have interrupted their preparation.
     found: Vec<FileId>,
-    /// Their preparation failed, so that they may lack some of their blocks.
+    /// Files whose preparation failed, and which may lack some blocks.
     failed: Vec<FileId>,
-    /// When the segments of the last `JOURNAL_SPARES_SPAN` began.
+    /// The start times of segments within the last `JOURNAL_SPARES_SPAN`.
     begun: VecDeque<Ticks>,
-    /// When the last of all began, or this start.
+    /// When the newest segment was started, or the journal was opened.
     begun_last: Ticks,
-    /// At the rate of late, another one begins before that.
+    /// The time by which the next segment is expected, at the recent write rate.
     awaited_until: Ticks,
-    /// One is being removed.
+    /// Whether a file deletion is in flight.
     removing: bool,
-    /// The next one may be removed then.
+    /// The earliest time for the next file deletion.
     remove_at: Ticks,
 }
 
@@ -65,13 +63,13 @@ impl Spares {
         }
     }
 
-    /// A segment can begin without any space.
+    /// Returns whether a recycled file is available, so that a new segment needs no free space.
     pub fn have_used(&self) -> bool {
         !self.used.is_empty()
     }
 
-    /// How many have the blocks of a segment.
-    pub fn whole(&self) -> u64 {
+    /// Returns the number of spares that have a full segment's blocks allocated.
+    pub fn allocated(&self) -> u64 {
         (self.used.len() + self.found.len()) as u64
     }
 
@@ -79,19 +77,19 @@ impl Spares {
         self.used.len() + self.found.len() + self.failed.len()
     }
 
-    /// The file of a segment that is needed no more, or one that was prepared and is not needed.
+    /// Adds the file of a freed segment, or a prepared file that is not needed.
     pub fn add_used(&mut self, file: FileId) {
         self.used.push_back(file);
     }
 
-    /// A file that could not be prepared.
+    /// Adds a file whose preparation failed.
     pub fn add_failed(&mut self, file: FileId) {
         self.failed.push(file);
     }
 
-    /// A segment needs a file: the best there is.
+    /// Takes a file for a new segment, preferring a recycled one.
     pub fn take(&mut self) -> Option<Spare> {
-        // The oldest first: what dropped a stream is written over after what was of it.
+        // Oldest first, so that a stream's drop row is overwritten only after its entries.
         let used = self.used.pop_front().map(Spare::Used);
         used.or_else(|| self.take_other().map(Spare::Found))
     }
@@ -100,15 +98,15 @@ impl Spares {
         self.found.pop().or_else(|| self.failed.pop())
     }
 
-    /// A segment is about to begin.
-    pub fn begins(&mut self, now: Ticks) {
+    /// Records that a new segment is about to start.
+    pub fn on_roll(&mut self, now: Ticks) {
         let twice = Span(2 * now.since(self.begun_last).0);
         self.awaited_until = now + twice.clamp(JOURNAL_SPARES_SPAN, AWAITED_MAX);
         self.begun_last = now;
         self.begun.push_back(now);
     }
 
-    /// Where space is short, a file is worth keeping whether a segment is awaited or not.
+    /// Keeps one spare even if no new segment is expected. Used when disk space is low.
     pub fn keep_one(&mut self, now: Ticks) {
         self.awaited_until = self.awaited_until.max(now + JOURNAL_SPARES_SPAN);
     }
@@ -117,8 +115,8 @@ impl Spares {
         self.awaited_until
     }
 
-    /// A file to be removed now, because more are kept than are likely to be used, or than there is
-    /// space for, which is `kept_max`; `removed` is owed for it.
+    /// Returns a file to delete if there are more spares than are likely to be used, or than
+    /// `kept_max`. The caller must call `removed` afterwards.
     pub fn remove(&mut self, now: Ticks, kept_max: usize) -> Option<FileId> {
         while self
             .begun
@@ -127,8 +125,8 @@ impl Spares {
         {
             self.begun.pop_front();
         }
-        let least = usize::from(now < self.awaited_until);
-        let kept = self.begun.len().min(kept_max).max(least);
+        let min = usize::from(now < self.awaited_until);
+        let kept = self.begun.len().min(kept_max).max(min);
         let due = kept_max == 0 || now >= self.remove_at;
         if self.removing || !due || self.len() <= kept {
             return None;
@@ -138,18 +136,18 @@ impl Spares {
         Some(file)
     }
 
-    /// The removal ended, with or without success.
+    /// Records that the deletion completed, successfully or not.
     pub fn removed(&mut self, now: Ticks) {
         self.removing = false;
         self.remove_at = now + JOURNAL_REMOVE_WAIT;
     }
 
-    /// When `remove` may have something to say; None: not before something happens.
+    /// Returns when `remove` may next return a file, or `None` if that takes another event.
     pub fn wake_at(&self) -> Option<Ticks> {
         if self.removing || self.len() == 0 {
             return None;
         }
-        // The last of the beginnings that must be forgotten until one file is too many.
+        // The last segment start that must expire before there is a surplus file.
         let forgotten = self.begun.len().checked_sub(self.len());
         let forgotten = forgotten.map(|last| self.begun[last] + JOURNAL_SPARES_SPAN);
         let awaited = (self.len() == 1).then_some(self.awaited_until);
@@ -182,9 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn as_many_are_kept_as_segments_began_of_late() {
+    fn as_many_spares_are_kept_as_segments_started_recently() {
         let mut spares = spares(4);
-        (0..3).for_each(|_| spares.begins(START));
+        (0..3).for_each(|_| spares.on_roll(START));
 
         assert!(spares.remove(START, usize::MAX).is_some());
         spares.removed(START);
@@ -199,12 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn they_go_one_at_a_time_and_the_last_when_no_segment_is_awaited() {
+    fn spares_are_deleted_one_at_a_time_and_the_last_when_no_segment_is_expected() {
         let mut spares = spares(3);
         let mut now = START;
 
         assert!(spares.remove(now, usize::MAX).is_some());
-        assert_eq!(spares.remove(now, usize::MAX), None, "one is under way");
+        assert_eq!(spares.remove(now, usize::MAX), None, "one is in flight");
         assert_eq!(spares.wake_at(), None);
         spares.removed(now);
         assert_eq!(spares.remove(now, usize::MAX), None, "not yet");
@@ -224,7 +222,7 @@ mod tests {
             let mut spares = spares(1);
             let mut now = START + Span::seconds(seconds);
             for _ in 0..10 {
-                spares.begins(now);
+                spares.on_roll(now);
                 let next = now + Span::seconds(seconds);
                 assert!(next < spares.awaited_until(), "every {seconds} s");
                 assert_eq!(spares.remove(next, usize::MAX), None);
@@ -235,9 +233,9 @@ mod tests {
     }
 
     #[test]
-    fn where_space_is_short_they_go_without_a_pause_and_without_regard_for_need() {
+    fn on_low_disk_space_spares_are_deleted_without_pause_despite_demand() {
         let mut spares = spares(3);
-        (0..3).for_each(|_| spares.begins(START));
+        (0..3).for_each(|_| spares.on_roll(START));
 
         for _ in 0..2 {
             assert!(spares.remove(START, 0).is_some());
@@ -247,9 +245,9 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_kept_than_there_is_space_for() {
+    fn no_more_spares_are_kept_than_there_is_space_for() {
         let mut spares = spares(4);
-        (0..4).for_each(|_| spares.begins(START));
+        (0..4).for_each(|_| spares.on_roll(START));
 
         assert!(spares.remove(START, 3).is_some());
         spares.removed(START);
@@ -257,10 +255,10 @@ mod tests {
     }
 
     #[test]
-    fn waking_when_told_removes_all_that_are_too_many() {
+    fn polling_at_each_wake_time_deletes_all_surplus_spares() {
         let mut spares = spares(6);
         for second in 0..5 {
-            spares.begins(START + Span::seconds(second));
+            spares.on_roll(START + Span::seconds(second));
         }
         let mut removed = 0;
         let mut now = START;

@@ -1,28 +1,28 @@
-//! Zeroes ahead of the records, written while the device has nothing better to do.
+//! Zeroing new files ahead of the tail while the device has spare capacity.
 //!
-//! A new file is merely allocated, which is done at once. But the first write to each of its blocks
-//! then makes the file system write metadata within our flush, so a small group takes half as long
-//! again (`runtime::disk`). Zeroes written beforehand spare it that, and cost the device as much as
-//! the records. So they stay a little ahead of them, and are written while no group is on its way,
-//! in steps that few groups meet; or beside small groups, in small steps. A device that is busy
-//! with large groups gets none: those hardly notice.
+//! Allocating a new file is instant, but the first write to each block then adds a file system
+//! metadata write to our flush, so a small group takes 50% longer (`runtime::disk`). Writing zeroes
+//! first avoids that, but costs as much bandwidth as the records. So zeroing stays just ahead of
+//! the tail. It runs while no group is in flight, in steps that delay few groups, or alongside
+//! small groups in small steps. It is skipped under large groups, which gain little.
 //!
-//! Beside small groups, against none: one producer of 1 KiB batches, 128 in flight, 0.93 instead of
-//! 0.80 M records/s, p99 3 instead of 6 ms (three alternating runs, 2 x AMD EPYC, 2026-12-22).
+//! Zeroing alongside small groups, compared with none: one producer of 1 KiB batches, 128 in
+//! flight, 0.93 instead of 0.80 M records/s, p99 3 instead of 6 ms (three alternating runs, 2 x AMD
+//! EPYC).
 //!
-//! Whole files zeroed at once, as it was before, against this (2026-12-20, 2-core virtual machine
-//! whose disk flushes 0.4 GB/s, three alternating runs): one producer of 64 KiB batches 1.6 to 2.2
-//! M records/s, p50 4 to 5 ms, p99 42 to 63 ms, against 2.5 to 2.9 M, 6 to 7 ms and 12 to 14 ms.
+//! Zeroing whole files at once is slower. One producer of 64 KiB batches gets 1.6 to 2.2 M
+//! records/s, p50 4 to 5 ms and p99 42 to 63 ms, against 2.5 to 2.9 M, 6 to 7 ms and 12 to 14 ms
+//! here (2-core VM whose disk flushes 0.4 GB/s, three alternating runs).
 //!
-//! A step must never land on a record: it begins behind the tail, and while it is on its way
-//! nothing is written that could reach it (`is_reached`).
+//! A step must never overwrite a record: it starts past the tail, and writes that could overlap it
+//! wait for it (`overlaps`).
 
 use bytes::Bytes;
 
 use crate::base::{ByteCount, Position};
 use crate::journal::entry::Sequence;
 use crate::journal::format::group::UNIT;
-use crate::journal::index::book::Tail;
+use crate::journal::index::catalog::Tail;
 use crate::runtime::{BlockPool, FileId};
 
 /// 1/16 of a segment is zeroed ahead of the tail.
@@ -31,18 +31,18 @@ const AHEAD_SHARE: u64 = 16;
 /// A step is 1/128 of a segment: 1 MiB.
 const STEP_SHARE: u64 = 128;
 
-/// Beside groups 256 KiB: every group that meets a step waits for it.
+/// While groups are in flight a step is only 256 KiB, because it delays concurrent groups.
 const SMALL_STEP_SHARE: u64 = 512;
 
-/// Zeroes cost the device their bytes, and spare each group one small write of metadata: a step
-/// pays if at least 4 groups fit into it.
+/// Zeroing costs bandwidth and saves each group one small metadata write, so a step pays off only
+/// if at least 4 groups fit into it.
 const GROUPS_PER_STEP_MIN: u64 = 4;
 
-/// Zeroes are written beside groups only after 16 of them without a rest: else there will be a rest
-/// soon, and they can wait for it.
-const GROUPS_WITHOUT_REST: u64 = 16;
+/// Zeroing runs alongside group writes only after 16 groups without an idle moment. Before that, it
+/// waits for the device to become idle.
+const BUSY_GROUPS_MIN: u64 = 16;
 
-/// Up to where a new file is zeroed.
+/// The position up to which a new file is zeroed.
 #[derive(Clone, Copy, Debug)]
 struct Front {
     file: FileId,
@@ -54,13 +54,14 @@ pub struct Zeroing {
     segment: u64,
     /// The open segment's file, if it may have blocks that were never written.
     open: Option<Front>,
-    /// The next one's.
+    /// The zeroing progress of the next segment's file.
     next: Option<Front>,
-    /// Where the step begins that is on its way.
-    under_way: Option<Front>,
-    /// The open group when none was on its way.
-    rested: Sequence,
-    /// Where the tail was when nothing was due. Nothing will be until it moves or a file comes.
+    /// The start of the zeroing write in flight.
+    in_flight: Option<Front>,
+    /// The group that was open when the device was last idle.
+    last_idle: Sequence,
+    /// The tail position at which no zeroing was due. None is until the tail moves or a file is
+    /// added.
     settled: Option<u32>,
     zeroes: Bytes,
 }
@@ -73,44 +74,44 @@ pub struct Step {
 }
 
 impl Zeroing {
-    /// `segment` is the length of segments. `open` is the file that a start goes on in: new, or
-    /// begun by an earlier run, which may have left any part of it unwritten.
+    /// Creates the state for segments of `segment` bytes. `open` is the open segment's file, any
+    /// part of which may never have been written.
     pub fn new(segment: ByteCount, open: FileId) -> Self {
         Self {
             segment: segment.0,
             open: Some(Front { file: open, at: 0 }),
             next: None,
-            under_way: None,
-            rested: Sequence(0),
+            in_flight: None,
+            last_idle: Sequence(0),
             settled: None,
             zeroes: Bytes::new(),
         }
     }
 
-    /// The next segment will begin in `file`, which is new.
+    /// Registers the newly allocated `file` as that of the next segment.
     pub fn ready(&mut self, file: FileId) {
         self.next = Some(Front { file, at: 0 });
         self.settled = None;
     }
 
-    /// The next segment will not begin in the file that was ready.
+    /// Forgets the next segment's file after it was released.
     pub fn withdrawn(&mut self) {
         self.next = None;
     }
 
-    /// The next segment begins.
-    pub fn begins(&mut self) {
+    /// Switches to the next segment's file.
+    pub fn on_roll(&mut self) {
         self.open = self.next.take();
         self.settled = None;
     }
 
-    /// False: `next` has nothing for this tail. Asked at the end of every turn.
+    /// Returns false if `next` certainly has nothing to do. Called at the end of every turn.
     pub fn may_be_due(&self, tail: Tail) -> bool {
-        self.under_way.is_none() && self.settled != Some(tail.at)
+        self.in_flight.is_none() && self.settled != Some(tail.at)
     }
 
-    /// The next step, if the zeroes are not far enough ahead of the tail; `ended` is owed for it.
-    /// `beside`: the bytes of the largest group on its way, if any is.
+    /// Returns the next zeroing write, if one is due; call `ended` when it completes. `beside` is
+    /// the size of the largest group in flight, if any.
     pub fn next(&mut self, tail: Tail, beside: Option<usize>, pool: &BlockPool) -> Option<Step> {
         if !self.may_be_due(tail) {
             return None;
@@ -132,7 +133,7 @@ impl Zeroing {
         let length = step.min(segment - front.at) as usize;
         let begun = *front;
         front.at += length as u64;
-        self.under_way = Some(begun);
+        self.in_flight = Some(begun);
         Some(Step {
             file: begun.file,
             at: Position(begun.at),
@@ -140,19 +141,19 @@ impl Zeroing {
         })
     }
 
-    /// How long a step may be beside groups of up to `largest` bytes; None: there is no time for
-    /// any.
+    /// Returns the step size to use alongside groups of up to `largest` bytes, or `None` to skip
+    /// zeroing.
     fn step_beside(&mut self, largest: Option<usize>, tail: Tail) -> Option<u64> {
         let Some(largest) = largest else {
-            self.rested = tail.sequence;
+            self.last_idle = tail.sequence;
             return Some(self.share(STEP_SHARE));
         };
-        let is_busy = tail.sequence.0 >= self.rested.0 + GROUPS_WITHOUT_REST;
+        let is_busy = tail.sequence.0 >= self.last_idle.0 + BUSY_GROUPS_MIN;
         let step = self.share(SMALL_STEP_SHARE);
         (is_busy && step >= largest as u64 * GROUPS_PER_STEP_MIN).then_some(step)
     }
 
-    /// A segment's length divided by `parts`, in whole units.
+    /// Returns the segment size divided by `parts`, rounded up to whole I/O units.
     fn share(&self, parts: u64) -> u64 {
         (self.segment / parts).next_multiple_of(UNIT as u64)
     }
@@ -169,13 +170,13 @@ impl Zeroing {
     }
 
     pub fn ended(&mut self) {
-        self.under_way = None;
+        self.in_flight = None;
     }
 
-    /// The step under way failed. Its file gets no more: what the device makes of the records
-    /// there, they will show.
+    /// Stops zeroing the file whose step failed. If the device is faulty, record writes will report
+    /// it.
     pub fn failed(&mut self) {
-        let Some(step) = self.under_way.take() else {
+        let Some(step) = self.in_flight.take() else {
             return;
         };
         let is_other = |front: &Front| front.file != step.file;
@@ -183,10 +184,10 @@ impl Zeroing {
         self.next = self.next.filter(is_other);
     }
 
-    /// True while zeroes are on their way that what was sealed before `tail`, or the footer behind
-    /// it, may meet: nothing of it may be written now.
-    pub fn is_reached(&self, tail: Tail) -> bool {
-        let Some(step) = self.under_way else {
+    /// Returns whether a zeroing write in flight could overlap the groups sealed before `tail`, or
+    /// the footer after them. Those must not be written until it completes.
+    pub fn overlaps(&self, tail: Tail) -> bool {
+        let Some(step) = self.in_flight else {
             return false;
         };
         if self.next.is_some_and(|next| next.file == step.file) {
@@ -216,7 +217,7 @@ mod tests {
         }
     }
 
-    /// All steps that are due: where the first begins and the last ends.
+    /// Runs all due steps and returns the zeroed ranges.
     fn steps(zeroing: &mut Zeroing, tail: Tail) -> Vec<(FileId, u64, u64)> {
         let mut all: Vec<(FileId, u64, u64)> = Vec::new();
         while let Some(step) = zeroing.next(tail, None, &BlockPool::default()) {
@@ -224,7 +225,7 @@ mod tests {
                 zeroing.next(tail, None, &BlockPool::default()).is_none(),
                 "two"
             );
-            assert!(!zeroing.is_reached(tail));
+            assert!(!zeroing.overlaps(tail));
             assert!(step.data.iter().all(|byte| *byte == 0));
             let end = step.at.0 + step.data.len() as u64;
             match all.last_mut() {
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn they_stay_a_little_ahead_of_the_tail_and_go_on_in_the_next_file() {
+    fn zeroing_stays_just_ahead_of_the_tail_and_continues_in_the_next_file() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
 
         assert_eq!(steps(&mut zeroing, tail(OPEN, 0)), [(OPEN, STEP, AHEAD)]);
@@ -250,7 +251,7 @@ mod tests {
             steps(&mut zeroing, tail(OPEN, late)),
             [(OPEN, late + STEP, SEGMENT), (NEXT, 0, AHEAD - 3 * STEP)]
         );
-        zeroing.begins();
+        zeroing.on_roll();
         assert_eq!(
             steps(&mut zeroing, tail(NEXT, 4096)),
             [(NEXT, AHEAD - 3 * STEP, AHEAD + STEP)]
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_many_small_groups_they_come_in_small_steps_and_beside_large_ones_not_at_all() {
+    fn zeroing_uses_small_steps_under_small_groups_and_stops_under_large_ones() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
         let pool = BlockPool::default();
         let mut next = |groups, largest| {
@@ -272,24 +273,24 @@ mod tests {
 
         let largest = (STEP / 4 / GROUPS_PER_STEP_MIN) as usize;
 
-        assert!(next(GROUPS_WITHOUT_REST - 1, largest).is_none());
-        assert!(next(GROUPS_WITHOUT_REST, largest + 1).is_none());
-        let step = next(GROUPS_WITHOUT_REST, largest).expect("a step");
+        assert!(next(BUSY_GROUPS_MIN - 1, largest).is_none());
+        assert!(next(BUSY_GROUPS_MIN, largest + 1).is_none());
+        let step = next(BUSY_GROUPS_MIN, largest).expect("a step");
 
         assert_eq!((step.at.0, step.data.len() as u64), (STEP / 4, STEP / 4));
     }
 
     #[test]
-    fn a_used_file_is_left_alone() {
+    fn a_recycled_file_is_not_zeroed() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
 
-        zeroing.begins();
+        zeroing.on_roll();
 
         assert_eq!(steps(&mut zeroing, tail(NEXT, 0)), []);
     }
 
     #[test]
-    fn after_a_start_they_go_on_behind_the_tail() {
+    fn after_a_restart_zeroing_resumes_past_the_tail() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
         let at = 40 * STEP + 4096;
 
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_where_they_fail_gets_no_more() {
+    fn zeroing_of_a_file_stops_after_a_failure() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
         let end = tail(OPEN, SEGMENT - 4096);
         zeroing.ready(NEXT);
@@ -309,29 +310,29 @@ mod tests {
         zeroing.failed();
 
         assert_eq!(steps(&mut zeroing, end), []);
-        assert!(!zeroing.is_reached(end));
-        zeroing.begins();
+        assert!(!zeroing.overlaps(end));
+        zeroing.on_roll();
         assert_eq!(steps(&mut zeroing, tail(NEXT, 0)), []);
     }
 
     #[test]
-    fn nothing_is_written_that_could_meet_them() {
+    fn writes_that_could_overlap_zeroing_in_flight_are_held_back() {
         let pool = BlockPool::default();
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
         let step = zeroing.next(tail(OPEN, 0), None, &pool).expect("a step");
 
-        assert!(!zeroing.is_reached(tail(OPEN, step.at.0)));
-        assert!(zeroing.is_reached(tail(OPEN, step.at.0 + 4096)));
-        zeroing.begins();
-        assert!(zeroing.is_reached(tail(NEXT, 0)), "a footer could");
+        assert!(!zeroing.overlaps(tail(OPEN, step.at.0)));
+        assert!(zeroing.overlaps(tail(OPEN, step.at.0 + 4096)));
+        zeroing.on_roll();
+        assert!(zeroing.overlaps(tail(NEXT, 0)), "a footer could");
         zeroing.ended();
-        assert!(!zeroing.is_reached(tail(NEXT, 0)));
+        assert!(!zeroing.overlaps(tail(NEXT, 0)));
 
         zeroing.ready(NEXT);
         let step = zeroing.next(tail(OPEN, SEGMENT - 4096), None, &pool);
         assert_eq!(step.map(|step| step.file), Some(NEXT));
-        assert!(!zeroing.is_reached(tail(OPEN, SEGMENT)), "the next file's");
-        zeroing.begins();
-        assert!(zeroing.is_reached(tail(NEXT, 4096)));
+        assert!(!zeroing.overlaps(tail(OPEN, SEGMENT)), "the next file's");
+        zeroing.on_roll();
+        assert!(zeroing.overlaps(tail(NEXT, 4096)));
     }
 }

@@ -18,7 +18,7 @@ use crate::journal::entry::Sequence;
 
 pub const COPY_HEADER_BYTES: usize = 40 + ROW_BYTES;
 
-/// What precedes a payload in the write buffer.
+/// The header that precedes each payload in the write buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyHeader {
     pub session: u32,
@@ -44,7 +44,7 @@ impl CopyHeader {
         bytes
     }
 
-    /// Returns the copy with which `bytes` begin, and its payload. None if it is not intact.
+    /// Decodes the copy at the start of `bytes` and its payload. Returns `None` if it is corrupt.
     pub fn decode(bytes: &[u8], incarnation: u64) -> Option<(Self, &[u8])> {
         let (header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
         if get_u32(header, 0) != checksum(incarnation, header) {
@@ -60,7 +60,7 @@ impl CopyHeader {
             previous_group: Sequence(get_u64(header, 32)),
             row,
         };
-        row.fits(payload).then_some((header, payload))
+        row.matches(payload).then_some((header, payload))
     }
 }
 

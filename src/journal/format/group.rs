@@ -1,4 +1,4 @@
-//! Bytes on disk: the group, its header and its rows. Little-endian throughout.
+//! The on-disk format of a write group, its header and its rows. Little-endian throughout.
 //!
 //! A group is the unit of one write, padded to `ALIGN_BYTES`:
 //!
@@ -11,18 +11,18 @@
 //! | at | size | field |
 //! |---:|---:|---|
 //! | 0 | 4 | magic `TWG1` |
-//! | 4 | 2 | version: 2 once the end of a stream was cut in this journal, else 1 |
+//! | 4 | 2 | version: 2 once any stream of this journal was truncated, else 1 |
 //! | 6 | 2 | zero |
 //! | 8 | 8 | incarnation |
 //! | 16 | 8 | sequence |
 //! | 24 | 8 | flushed: the highest sequence whose flush had returned at sealing |
 //! | 32 | 4 | segment number |
-//! | 36 | 4 | place in the segment, in units of 4 KiB |
-//! | 40 | 4 | session: the count of starts of this journal |
+//! | 36 | 4 | position in the segment, in units of 4 KiB |
+//! | 40 | 4 | session: the number of times this journal was opened |
 //! | 44 | 4 | length of the group, padding included |
-//! | 48 | 4 | where the table begins within the group |
+//! | 48 | 4 | position of the table within the group |
 //! | 52 | 4 | rows in the table |
-//! | 56 | 4 | sum of the previous group (its field at 60) |
+//! | 56 | 4 | checksum of the previous group (its field at 60) |
 //! | 60 | 4 | CRC-32C of bytes 0..60 and of the table |
 //!
 //! Row:
@@ -31,7 +31,7 @@
 //! |---:|---:|---|
 //! | 0 | 8 | stream |
 //! | 8 | 8 | first index |
-//! | 16 | 8 | largest time |
+//! | 16 | 8 | largest timestamp |
 //! | 24 | 16 | note |
 //! | 40 | 4 | term |
 //! | 44 | 4 | count |
@@ -42,52 +42,51 @@
 //! | 62 | 1 | kind |
 //! | 63 | 1 | zero |
 //!
-//! The header names its own place, so that a write that went astray shows, and the session, so
-//! that a group which a restart has cut can never follow one that was written after that restart.
+//! The header records its own position to detect misdirected writes. It records the session so that
+//! a group discarded by recovery can never follow one written after that recovery.
 
 use crate::base::crc::{crc32c, crc32c_append};
 use crate::base::limits::ALIGN_BYTES;
 use crate::journal::entry::{EntryHead, Index, Note, Sequence, StreamId, Term};
 
-/// Direct I/O's unit, as an index type.
+/// The direct I/O alignment, as a `usize`.
 pub const UNIT: usize = ALIGN_BYTES.as_usize();
 pub const HEADER_BYTES: usize = 64;
 pub const ROW_BYTES: usize = 64;
-/// Of a journal in which nothing was ever cut: binaries that know no cuts read it, too.
+/// The format version until the first truncation, readable by binaries without truncation support.
 pub const VERSION: u16 = 1;
-/// From the first cut on. Who does not know that row would serve what was given up.
-pub const VERSION_WITH_CUTS: u16 = 2;
-/// The longest payload head: what two bytes can say.
+/// The format version after the first truncation. Older binaries would serve truncated entries.
+pub const VERSION_WITH_TRUNCATION: u16 = 2;
+/// The maximum length of a payload head, which is stored in two bytes.
 pub const HEAD_BYTES_MAX: usize = u16::MAX as usize;
 const MAGIC: u32 = u32::from_le_bytes(*b"TWG1");
 
 const _: () = assert!(UNIT.is_multiple_of(ROW_BYTES) && HEADER_BYTES == ROW_BYTES);
 
-/// Where something begins on disk: its segment, and how many bytes are before it there.
+/// A position on disk: a segment and a byte offset in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentPosition {
     pub segment: u32,
     pub at: u32,
 }
 
-/// What a row stands for.
+/// The type of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The caller's entry.
     Entry = 0,
-    /// Everything below `first` is given up.
+    /// Deletes the stream's entries below `first`.
     Trim = 1,
-    /// The stream is given up.
+    /// Deletes the stream.
     Drop = 2,
-    /// The stream's state, its caller's part included.
+    /// The stream's state, including the caller's snapshot.
     Checkpoint = 3,
-    /// An entry carried forward from a segment that is to be freed.
+    /// An entry relocated from an older segment.
     Moved = 4,
     /// The table of segments, part of a checkpoint.
     Segments = 5,
-    /// Everything from `first` on is given up: the stream ends there, and may go on with other
-    /// entries at the same indexes.
-    Cut = 6,
+    /// Truncates the stream to `first`. Other entries may follow at the same indexes.
+    Truncate = 6,
 }
 
 impl Kind {
@@ -99,12 +98,12 @@ impl Kind {
             3 => Some(Self::Checkpoint),
             4 => Some(Self::Moved),
             5 => Some(Self::Segments),
-            6 => Some(Self::Cut),
+            6 => Some(Self::Truncate),
             _ => None,
         }
     }
 
-    /// True for rows that hold a part of their stream.
+    /// Returns whether rows of this kind hold entries of their stream.
     pub fn is_data(self) -> bool {
         matches!(self, Self::Entry | Self::Moved)
     }
@@ -127,20 +126,20 @@ pub struct Header {
     pub previous: u32,
 }
 
-/// What is wrong with bytes that should be a group's header.
+/// The reason that a group header is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadHeader {
-    /// Not a group of ours.
+    /// The bytes do not start with a group's magic number.
     Foreign,
-    /// A group of ours in a version that we do not know.
+    /// The format version is unknown.
     Version(u16),
-    /// Its numbers contradict each other.
-    Shape,
+    /// The header's fields are inconsistent.
+    Malformed,
 }
 
 impl Header {
-    /// Writes the header at the front of `group`, summing the table that is already there.
-    /// Returns the sum.
+    /// Writes the header at the front of `group`, whose table must be in place. Returns the
+    /// checksum.
     pub fn seal(&self, group: &mut [u8]) -> u32 {
         put(group, 0, MAGIC.to_le_bytes());
         put(group, 4, self.version.to_le_bytes());
@@ -160,13 +159,13 @@ impl Header {
         sum
     }
 
-    /// Reads a header without its table: shape only, no sum.
+    /// Parses a header and validates its structure, but not its checksum.
     pub fn read(bytes: &[u8]) -> Result<Self, BadHeader> {
         if bytes.len() < HEADER_BYTES || get_u32(bytes, 0) != MAGIC {
             return Err(BadHeader::Foreign);
         }
         let version = get_u16(bytes, 4);
-        if !(VERSION..=VERSION_WITH_CUTS).contains(&version) {
+        if !(VERSION..=VERSION_WITH_TRUNCATION).contains(&version) {
             return Err(BadHeader::Version(version));
         }
         let header = Self {
@@ -191,26 +190,26 @@ impl Header {
         if whole {
             Ok(header)
         } else {
-            Err(BadHeader::Shape)
+            Err(BadHeader::Malformed)
         }
     }
 
-    /// The sum that a group's bytes ask for; `group` holds at least header and table.
+    /// Computes the checksum of `group`, which must include the header and the table.
     pub fn sum(&self, group: &[u8]) -> u32 {
-        Self::sum_of(group, &group[self.table()])
+        Self::checksum_of(group, &group[self.table()])
     }
 
-    /// The same where header and table do not lie together.
-    pub fn sum_of(header: &[u8], table: &[u8]) -> u32 {
+    /// Computes a group's checksum from a header and a table in separate buffers.
+    pub fn checksum_of(header: &[u8], table: &[u8]) -> u32 {
         crc32c_append(crc32c(&header[..60]), table)
     }
 
-    /// The sum that stands in the header's bytes.
-    pub fn stored_sum(group: &[u8]) -> u32 {
+    /// Returns the checksum stored in the header.
+    pub fn stored_checksum(group: &[u8]) -> u32 {
         get_u32(group, 60)
     }
 
-    /// Where the table lies in the group.
+    /// Returns the byte range of the table within the group.
     pub fn table(&self) -> std::ops::Range<usize> {
         let start = self.table_at as usize;
         start..start + self.rows as usize * ROW_BYTES
@@ -234,7 +233,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// A row without payload.
+    /// Creates a row without a payload.
     pub fn bare(kind: Kind, stream: StreamId, first: Index) -> Self {
         Self {
             stream,
@@ -265,7 +264,7 @@ impl Row {
         put(out, 62, [self.kind as u8, 0]);
     }
 
-    /// None if the row is not one that we write.
+    /// Parses a row. Returns `None` if it is invalid.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let mut note = [0; 16];
         note.copy_from_slice(&bytes[24..40]);
@@ -285,12 +284,12 @@ impl Row {
         (u32::from(row.head_length) <= row.length).then_some(row)
     }
 
-    /// True if `payload` is what this row was written with.
-    pub fn fits(&self, payload: &[u8]) -> bool {
+    /// Returns whether `payload` matches the row's checksums.
+    pub fn matches(&self, payload: &[u8]) -> bool {
         self.check(payload).is_ok()
     }
 
-    /// The sums (expected, found) of the part that differs, if one does.
+    /// Verifies `payload`. The error holds the expected and actual checksum of the corrupt part.
     pub fn check(&self, payload: &[u8]) -> Result<(), (u32, u32)> {
         let (head, body) = payload.split_at(usize::from(self.head_length));
         let (head_sum, body_sum) = (crc32c(head), crc32c(body));
@@ -303,12 +302,12 @@ impl Row {
         Ok(())
     }
 
-    /// Compaction took out all that it covers.
+    /// Returns whether compaction removed every record that the row covers.
     pub fn is_hole(&self) -> bool {
         self.length == 0 && self.kind.is_data()
     }
 
-    /// Leaves of a hole what lies in a range. Others are whole or not there.
+    /// Clamps a hole to `from..until`. Other rows are indivisible and stay unchanged.
     #[inline]
     pub fn clip(&mut self, from: Index, until: Index) {
         if self.is_hole() {
@@ -318,7 +317,7 @@ impl Row {
         }
     }
 
-    /// The index after the last number that this row covers.
+    /// Returns the exclusive end of the row's index range.
     pub fn end(&self) -> Index {
         Index(self.first.0.saturating_add(i64::from(self.count)))
     }
@@ -336,13 +335,13 @@ impl Row {
     }
 }
 
-/// The rows of a group whose sum is right, each with its payload's place within the group; None
-/// if they do not fit into the group.
+/// Parses the rows of a verified group, each with its payload's position in the group. Returns
+/// `None` if they do not fit in the group.
 pub fn rows(header: &Header, group: &[u8]) -> Option<Vec<(Row, u32)>> {
     rows_in(header, &group[header.table()])
 }
 
-/// The same by the bytes of the table.
+/// Parses rows and their payload positions like `rows`, given only the table's bytes.
 pub fn rows_in(header: &Header, table: &[u8]) -> Option<Vec<(Row, u32)>> {
     let mut at = HEADER_BYTES as u32;
     let mut rows = Vec::with_capacity(header.rows as usize);
@@ -356,12 +355,12 @@ pub fn rows_in(header: &Header, table: &[u8]) -> Option<Vec<(Row, u32)>> {
     Some(rows)
 }
 
-/// `bytes` rounded up to whole units.
+/// Rounds `bytes` up to the direct I/O alignment.
 pub fn padded(bytes: usize) -> usize {
     bytes.next_multiple_of(UNIT)
 }
 
-/// The padded length of a group with `rows` rows and `payload` bytes of payloads.
+/// Returns the padded length of a group with `rows` rows and `payload` bytes of payloads.
 pub fn group_bytes(payload: usize, rows: usize) -> usize {
     padded(HEADER_BYTES + payload + rows * ROW_BYTES)
 }

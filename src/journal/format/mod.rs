@@ -1,8 +1,8 @@
-//! What the journal's bytes on disk look like.
+//! The journal's on-disk format.
 //!
-//! Knows: write groups and their rows, the pages of footers, the superblock; how each is summed.
+//! Knows: write groups and their rows, footer pages, the superblock, and their checksums.
 //! Must not know: I/O, memory, which of the bytes are current.
-//! May use: the plain words of the room (`entry`, `error`, `requests`).
+//! May use: the journal's plain data types (`entry`, `error`, `requests`).
 
 pub mod buffered;
 pub mod group;

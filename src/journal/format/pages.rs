@@ -1,17 +1,17 @@
-//! A footer's pages: the index of a sealed segment as it lies on disk behind the last group.
+//! The format of a footer: a sealed segment's index, stored after its last group.
 //!
-//! First the pages with runs, then the pages with rows, run by run, each run's rows in order; last
-//! the rows that hold no data, which only a restart reads. Every page is 4 KiB and carries its own
-//! sum, so that a read needs the few pages on its way and no others.
+//! Pages of runs come first, then pages of rows, in order run by run. Rows without data come last;
+//! only recovery reads them. Every page is 4 KiB and has its own checksum, so a lookup reads only
+//! the few pages it needs.
 //!
 //! Page: magic `TWF1` (4), CRC-32C of the rest (4), incarnation (8), segment (4), page number (4),
 //! runs and rows of the footer (4, 4), zeros up to 64; then 63 runs of 64 bytes or 56 rows of 72.
 //!
-//! Run: stream (8), first (8), end (8), largest time (8), payload bytes (8), number of its first
-//! row (4), rows (4), segment and run of the part before it in its stream (4, 4), zeros (8).
+//! Run: stream (8), first (8), end (8), largest timestamp (8), payload bytes (8), number of its
+//! first row (4), rows (4), segment and run of the stream's previous part (4, 4), zeros (8).
 //!
-//! Row: as in a group's table (64), the payload's place in the segment (4), its number in the
-//! order of staging (4).
+//! Row: as in a group's table (64), the payload's position in the segment (4), its number in
+//! staging order (4).
 
 use crate::base::crc::crc32c;
 use crate::journal::entry::{Index, StreamId};
@@ -20,17 +20,17 @@ use super::group::{ROW_BYTES, Row, UNIT, get_u32, get_u64, put};
 
 /// Bytes that a run takes in a footer.
 pub const RUN_BYTES: usize = 64;
-/// Bytes that a row takes in a footer: the row, its payload's place and its number.
+/// The size of a row in a footer, including its payload position and its number.
 pub const FOOTER_ROW_BYTES: usize = ROW_BYTES + 8;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"TWF1");
 const PAGE_HEADER_BYTES: usize = 64;
 pub const RUNS_PER_PAGE: u32 = ((UNIT - PAGE_HEADER_BYTES) / RUN_BYTES) as u32;
 pub const ROWS_PER_PAGE: u32 = ((UNIT - PAGE_HEADER_BYTES) / FOOTER_ROW_BYTES) as u32;
-/// Pages are fetched in aligned bunches of this many.
-pub const PAGES_PER_BUNCH: u32 = 16;
+/// Footer pages are read in aligned batches of this many.
+pub const PAGES_PER_READ: u32 = 16;
 
-/// Where a segment's footer is and what it holds.
+/// The position of a segment's footer and its numbers of runs and rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Footer {
     pub at: u32,
@@ -51,27 +51,27 @@ impl Footer {
         u64::from(self.pages()) * UNIT as u64
     }
 
-    /// The page that holds a run, and its place there.
+    /// Returns the page that holds a run and the byte offset in that page.
     pub fn run(self, number: u32) -> (u32, usize) {
-        let place = PAGE_HEADER_BYTES + (number % RUNS_PER_PAGE) as usize * RUN_BYTES;
-        (number / RUNS_PER_PAGE, place)
+        let offset = PAGE_HEADER_BYTES + (number % RUNS_PER_PAGE) as usize * RUN_BYTES;
+        (number / RUNS_PER_PAGE, offset)
     }
 
-    /// The page that holds a row, and its place there.
+    /// Returns the page that holds a row and the byte offset in that page.
     pub fn row(self, number: u32) -> (u32, usize) {
-        let place = PAGE_HEADER_BYTES + (number % ROWS_PER_PAGE) as usize * FOOTER_ROW_BYTES;
-        (self.run_pages() + number / ROWS_PER_PAGE, place)
+        let offset = PAGE_HEADER_BYTES + (number % ROWS_PER_PAGE) as usize * FOOTER_ROW_BYTES;
+        (self.run_pages() + number / ROWS_PER_PAGE, offset)
     }
 }
 
-/// Names a run: its segment, and its number there.
+/// The id of a run: its segment and its number in that segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RunId {
     pub segment: u32,
     pub run: u32,
 }
 
-/// A run as a footer has it.
+/// A run (consecutive rows of one stream) as stored in a footer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunRecord {
     pub stream: StreamId,
@@ -115,12 +115,12 @@ impl RunRecord {
     }
 }
 
-/// A row as a footer has it.
+/// A row as stored in a footer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowRecord {
     pub row: Row,
     pub at: u32,
-    /// Its number in the order of staging.
+    /// The row's number in staging order.
     pub number: u32,
 }
 
@@ -140,7 +140,7 @@ impl RowRecord {
     }
 }
 
-/// Whose page it is.
+/// The id of a footer page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PageId {
     pub segment: u32,
@@ -148,10 +148,10 @@ pub struct PageId {
 }
 
 impl PageId {
-    /// The first page of the bunch that this one is fetched in.
-    pub fn bunch(self) -> Self {
+    /// Returns the first page of the aligned batch in which this page is read.
+    pub fn batch_start(self) -> Self {
         Self {
-            page: self.page / PAGES_PER_BUNCH * PAGES_PER_BUNCH,
+            page: self.page / PAGES_PER_READ * PAGES_PER_READ,
             ..self
         }
     }
@@ -170,8 +170,8 @@ pub fn seal_page(page: &mut [u8], incarnation: u64, id: PageId, footer: Footer) 
     put(page, 4, sum.to_le_bytes());
 }
 
-/// True if the page is whole and is the one that was asked for.
-pub fn is_page(page: &[u8], incarnation: u64, id: PageId) -> bool {
+/// Returns whether the page is intact and has the expected id.
+pub fn is_valid_page(page: &[u8], incarnation: u64, id: PageId) -> bool {
     page.len() >= UNIT
         && get_u32(page, 0) == MAGIC
         && get_u64(page, 8) == incarnation
@@ -179,8 +179,9 @@ pub fn is_page(page: &[u8], incarnation: u64, id: PageId) -> bool {
         && get_u32(page, 4) == crc32c(&page[8..UNIT])
 }
 
-/// True if a whole page is one of this footer's. Older ones do not say.
-pub fn is_of(page: &[u8], footer: Footer) -> bool {
-    let said = (get_u32(page, 24), get_u32(page, 28));
-    said == (0, 0) || said == (footer.runs, footer.rows)
+/// Returns whether an intact page belongs to `footer`. Old-format pages have no counts and always
+/// match.
+pub fn belongs_to(page: &[u8], footer: Footer) -> bool {
+    let counts = (get_u32(page, 24), get_u32(page, 28));
+    counts == (0, 0) || counts == (footer.runs, footer.rows)
 }

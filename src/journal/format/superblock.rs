@@ -20,13 +20,13 @@ use crate::journal::entry::Sequence;
 use crate::journal::error::JournalError;
 use crate::runtime::FileId;
 
-use super::group::{UNIT, VERSION, VERSION_WITH_CUTS, get_u16, get_u32, get_u64, put};
+use super::group::{UNIT, VERSION, VERSION_WITH_TRUNCATION, get_u16, get_u32, get_u64, put};
 
 pub const SUPERBLOCK_FILE: FileId = FileId(0);
 pub const SUPERBLOCK_BYTES: ByteCount = ByteCount(2 * UNIT as u64);
 const MAGIC: u32 = u32::from_le_bytes(*b"TWS1");
 
-/// What a slot says.
+/// The contents of one superblock slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
     pub version: u16,
@@ -54,7 +54,8 @@ impl Superblock {
         }
     }
 
-    /// Where this generation is written: never over the one before it.
+    /// Returns the position of this generation's slot, which never overwrites the previous
+    /// generation.
     pub fn at(&self) -> Position {
         Position((self.generation % 2) * UNIT as u64)
     }
@@ -76,7 +77,7 @@ impl Superblock {
         put(out, 48, sum.to_le_bytes());
     }
 
-    /// None if the slot is torn or was never written.
+    /// Parses a slot. Returns `None` if it is torn or was never written.
     pub fn read(bytes: &[u8]) -> Option<Result<Self, JournalError>> {
         if bytes.len() < UNIT || get_u32(bytes, 0) != MAGIC {
             return None;
@@ -85,7 +86,7 @@ impl Superblock {
             return None;
         }
         let version = get_u16(bytes, 4);
-        if !(VERSION..=VERSION_WITH_CUTS).contains(&version) {
+        if !(VERSION..=VERSION_WITH_TRUNCATION).contains(&version) {
             let found = u32::from(version);
             return Some(Err(JournalError::Format {
                 file: SUPERBLOCK_FILE,

@@ -11,10 +11,10 @@ use bytes::Bytes;
 
 use crate::base::ByteCount;
 use crate::journal::format::group::{Header, SegmentPosition, UNIT};
-use crate::journal::format::pages::{PageId, is_page};
+use crate::journal::format::pages::{PageId, is_valid_page};
 use crate::runtime::{Block, BlockPool};
 
-use super::book::Book;
+use super::catalog::Catalog;
 
 /// A chunk is packed if at least 1/4 of its groups' bytes are padding. Less is not worth a copy.
 const PADDING_SHARE: usize = 4;
@@ -40,7 +40,7 @@ struct OpenChunk {
     padding: usize,
 }
 
-/// Sealed groups in the order of their places; the oldest go first.
+/// The tail cache: sealed write groups in disk order, evicted oldest first.
 #[derive(Debug, Default)]
 pub struct Cache {
     groups: VecDeque<Cached>,
@@ -55,7 +55,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// Adds a group that lies behind all others.
+    /// Appends a group, which must follow all cached ones.
     pub fn push(&mut self, start: SegmentPosition, bytes: Bytes) {
         self.chunk.groups += 1;
         self.chunk.bytes += bytes.len();
@@ -65,9 +65,9 @@ impl Cache {
         self.groups.push_back(Cached { start, bytes, kept });
     }
 
-    /// The newest group was the last in its chunk, of which `unused` bytes stay empty. They count:
-    /// the cache's bound is memory that was made ready, and more than that would be fresh memory,
-    /// which the core would have to fault in while it copies.
+    /// Closes the current chunk and charges its `unused` bytes to the newest group. They count
+    /// because the cache limit is pre-faulted memory: exceeding it would cause page faults on the
+    /// shard's thread.
     pub fn end_chunk(&mut self, unused: usize) {
         if let Some(newest) = self.groups.back_mut() {
             newest.kept += unused as u64;
@@ -104,20 +104,19 @@ impl Cache {
     fn pack_group(&mut self, at: usize, pool: &BlockPool, chunk_bytes: ByteCount) {
         let group = &mut self.groups[at];
         let bytes = without_padding(&group.bytes);
-        let room = |block: &Block| block.capacity() - block.filled();
-        let full = self.packed.take_if(|block| room(block) < bytes.len());
+        let available = |block: &Block| block.capacity() - block.filled();
+        let full = self.packed.take_if(|block| available(block) < bytes.len());
         let size = chunk_bytes.max(ByteCount(bytes.len() as u64));
         let block = self.packed.get_or_insert_with(|| pool.take(size));
         let start = block.filled();
         block.append(bytes);
-        let kept = (bytes.len() + GROUP_OVERHEAD_BYTES + full.as_ref().map_or(0, room)) as u64;
+        let kept = (bytes.len() + GROUP_OVERHEAD_BYTES + full.as_ref().map_or(0, available)) as u64;
         self.bytes = self.bytes - group.kept + kept;
         group.kept = kept;
         group.bytes = block.share(start..block.filled());
     }
 
-    /// The payload of `length` bytes that begins at a place, if its group is here. An empty one
-    /// always is.
+    /// Returns the payload of `length` bytes at `start` if it is cached or empty.
     pub fn get(&self, start: SegmentPosition, length: u32) -> Option<Bytes> {
         if length == 0 {
             return Some(Bytes::new());
@@ -130,7 +129,7 @@ impl Cache {
         inside.then(|| group.bytes.slice(skip..end))
     }
 
-    /// The newest `count` groups, oldest first, if all of them are here. They may lack their
+    /// Returns the newest `count` groups, oldest first, if all are cached. They may lack their
     /// padding.
     pub fn newest(&self, count: u64) -> Option<impl ExactSizeIterator<Item = &Bytes>> {
         let skipped = (self.groups.len() as u64).checked_sub(count)?;
@@ -138,19 +137,19 @@ impl Cache {
         Some(groups.map(|group| &group.bytes))
     }
 
-    /// Where the oldest group begins that is here.
+    /// Returns the position of the oldest cached group.
     pub fn oldest(&self) -> Option<SegmentPosition> {
         self.groups.front().map(|group| group.start)
     }
 
-    /// Of memory.
+    /// Returns the memory that the cache uses.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Gives up the oldest group if it lies before the place; true if it did.
-    pub fn pop_before(&mut self, place: SegmentPosition) -> bool {
-        if self.oldest().is_none_or(|oldest| oldest >= place) {
+    /// Evicts the oldest group if it starts before `position`. Returns whether it did.
+    pub fn pop_before(&mut self, position: SegmentPosition) -> bool {
+        if self.oldest().is_none_or(|oldest| oldest >= position) {
             return false;
         }
         if let Some(group) = self.groups.pop_front() {
@@ -166,7 +165,7 @@ fn without_padding(group: &[u8]) -> &[u8] {
     Header::read(group).map_or(group, |header| &group[..header.table().end])
 }
 
-/// Pages in memory, each checked before it came here.
+/// A cache of verified footer pages.
 #[derive(Debug, Default)]
 pub struct PageCache {
     pages: HashMap<PageId, Bytes>,
@@ -178,23 +177,22 @@ impl PageCache {
         self.pages.get(&id).map(|page| page.as_ref())
     }
 
-    /// Takes a bunch of pages, the first of which is `id`; false if one of them is not what it
-    /// should be.
-    pub fn insert(&mut self, incarnation: u64, id: PageId, bunch: &Bytes) -> bool {
+    /// Verifies and caches consecutive pages starting at `id`. Returns false if any is invalid.
+    pub fn insert(&mut self, incarnation: u64, id: PageId, batch: &Bytes) -> bool {
         let mut good = true;
-        for (number, page) in bunch.chunks_exact(UNIT).enumerate() {
+        for (number, page) in batch.chunks_exact(UNIT).enumerate() {
             let id = PageId {
                 page: id.page + number as u32,
                 ..id
             };
-            if !is_page(page, incarnation, id) {
+            if !is_valid_page(page, incarnation, id) {
                 good = false;
                 continue;
             }
             let start = number * UNIT;
             if self
                 .pages
-                .insert(id, bunch.slice(start..start + UNIT))
+                .insert(id, batch.slice(start..start + UNIT))
                 .is_none()
             {
                 self.order.push_back(id);
@@ -203,7 +201,7 @@ impl PageCache {
         good
     }
 
-    /// Gives up the oldest pages beyond `limit` bytes.
+    /// Evicts the oldest pages beyond `limit` bytes.
     pub fn shrink(&mut self, limit: u64) {
         while self.pages.len() as u64 * UNIT as u64 > limit {
             let Some(id) = self.order.pop_front() else {
@@ -214,11 +212,11 @@ impl PageCache {
     }
 }
 
-/// All that answers come from, for the time of one call.
-pub struct Shelf<'a> {
-    pub book: &'a mut Book,
+/// The catalog and the tail cache, borrowed by the read path for one call.
+pub struct ReadView<'a> {
+    pub catalog: &'a mut Catalog,
     pub cache: &'a Cache,
-    /// Where the open group begins. Its rows cannot be read, except from `open`.
+    /// The start of the open write group, whose payloads can be read only from `open`.
     pub horizon: SegmentPosition,
     /// The bytes of the open group so far, if some of its entries may be acknowledged already.
     pub open: &'a [u8],

@@ -1,14 +1,14 @@
-//! What is where: streams, the segments that hold their parts, and what of them is in memory.
+//! The journal's index: streams, the segments that hold their parts, and cached data.
 //!
-//! Knows: which stream has what in which segment, the rows of segments while they are in memory,
-//! how old parts are folded into one and taken apart, and what checkpoints save of all this.
-//! Must not know: who writes or reads.
+//! Knows: which segments hold which ranges of each stream, the in-memory rows of segments, how old
+//! parts are folded and unfolded, and what checkpoints save of all this.
+//! Must not know: writers and readers.
 //! May use: `format`.
 //!
-//! Begin at `Book::place`.
+//! Start reading at `Catalog::add_row`.
 
-pub mod book;
 pub mod cache;
+pub mod catalog;
 pub mod parts;
 pub mod rescan;
 pub mod runs;

@@ -1,19 +1,18 @@
-//! A stream's parts: what lies where, and how many small ones are folded into one.
+//! Parts: the location of a stream's ranges, and folding of many small parts into one.
 //!
-//! A stream that is written slowly, or that is one of very many, has a part in every segment. So
-//! that memory stays bounded, only a bounded number of parts is known one by one; older neighbours
-//! are folded into one that says which segments hold it, one bit each, and no more. Where in those
-//! segments is in their footers: each run names the run before it in its stream (`unfold`).
+//! A slow stream, or one of very many, has a part in every segment. To bound memory, only a limited
+//! number of parts is tracked individually. Older adjacent parts are folded into one that keeps
+//! only a bitmap of its segments. The exact positions are in the footers, where each run links to
+//! its predecessor in the stream (`unfold`).
 //!
-//! Only parts whose segments follow each other are folded. The older of two such parts was in its
-//! place before the newer's segment was sealed (a segment that is open takes entries, and moved
-//! ones, and none after it), so the newer's footer, written later, names it. Readers check that all
-//! the same, and search a footer whose predecessor does not name the run.
+//! Only parts in ascending segment order are folded. The older part was then in place before the
+//! newer one's segment was sealed (only the open segment takes new or moved entries), so the newer
+//! footer links to it. Readers still verify the link, and search the footer if it is wrong.
 //!
-//! So a slow stream beside busy ones that are kept for less long can not be folded for good: the
-//! cleaner carries all of it on once in each of their retention times, and each round leaves a part
-//! that begins in an older segment than the part before it ends in. Such parts are joined by
-//! carrying them on together (`joining`).
+//! Folding is therefore not enough for a slow stream next to busy ones with shorter retention. The
+//! cleaner relocates all of it once per retention period, and each round leaves a part that starts
+//! in an older segment than its predecessor ends in. Such parts are merged by relocating them
+//! together (`merging`).
 
 use crate::base::{ByteCount, is_planted};
 use crate::journal::entry::Index;
@@ -21,16 +20,16 @@ use crate::journal::format::group::{ROW_BYTES, Row};
 use crate::journal::format::pages::{RunId, RunRecord};
 use crate::journal::requests::Extent;
 
-/// No row, no run.
+/// The sentinel for a missing row or run number.
 pub const NONE: u32 = u32::MAX;
 
-/// The most segments that one part is folded over: half a KiB of bits.
+/// The maximum number of segments that a folded part spans: a bitmap of 512 bytes.
 const FOLD_SPAN_MAX: u32 = 4096;
-/// The most words that tell of a folded part's older segments: their lowest, then their bits.
+/// The maximum encoded size of a folded part's older segments, in words: the lowest, then the
+/// bitmap.
 pub const FOLD_WORDS_MAX: usize = 1 + FOLD_SPAN_MAX.div_ceil(64) as usize;
 
-/// A stretch of a stream in one segment, or in several if it is folded, as far as it is still kept
-/// there.
+/// A retained range of a stream in one segment, or in several if it is folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
     pub first: Index,
@@ -39,34 +38,34 @@ pub struct Part {
     /// Payload bytes.
     pub bytes: u64,
     pub rows: u32,
-    /// Where its newest entries lie: the segment, and the run there (`NONE`: not known).
+    /// The segment and run of the part's newest entries. `run` is `NONE` if unknown.
     pub segment: u32,
     pub run: u32,
-    /// The segments that hold its older entries, if it is folded.
+    /// The segments that hold the older entries of a folded part.
     pub older: Option<Box<Segments>>,
 }
 
-/// A set of segments that holds one at least.
+/// A non-empty set of segment numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segments {
     pub lowest: u32,
-    /// From the lowest on, a bit each; the first is set.
+    /// One bit per segment, starting at `lowest`. The first bit is always set.
     pub bits: Vec<u64>,
 }
 
-/// How what a segment holds alive changed.
+/// A change to a segment's live-data counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     pub segment: u32,
     pub bytes: i64,
     pub parts: i32,
-    /// Of these, parts that are folded over other segments, too.
+    /// The change in the number of folded parts.
     pub folded: i32,
 }
 
 impl Change {
-    /// What undoes it.
-    pub fn undone(self) -> Self {
+    /// Returns the inverse change.
+    pub fn inverse(self) -> Self {
         Self {
             segment: self.segment,
             bytes: -self.bytes,
@@ -82,8 +81,8 @@ impl Segments {
         let highest = numbers.clone().max()?;
         let mut bits = vec![0; ((highest - lowest) / 64 + 1) as usize];
         for number in numbers {
-            let place = number - lowest;
-            bits[(place / 64) as usize] |= 1 << (place % 64);
+            let offset = number - lowest;
+            bits[(offset / 64) as usize] |= 1 << (offset % 64);
         }
         Some(Box::new(Self { lowest, bits }))
     }
@@ -96,11 +95,11 @@ impl Segments {
         })
     }
 
-    /// True if it holds a segment at least, and all are below `segment`.
+    /// Returns whether the set is non-empty and all its segments are below `segment`.
     pub fn are_below(&self, segment: u32) -> bool {
         let last = self.bits.iter().rposition(|word| *word != 0);
         last.is_some_and(|number| {
-            // From a disk, so that the sum may be any.
+            // The values come from disk, so the sum could overflow a `u32`.
             let bit = u64::from(self.bits[number].ilog2());
             u64::from(self.lowest) + number as u64 * 64 + bit < u64::from(segment)
         })
@@ -112,34 +111,34 @@ impl Segments {
 }
 
 impl Part {
-    pub fn of(row: &Row, place: RunId) -> Self {
+    pub fn of(row: &Row, run_id: RunId) -> Self {
         Self {
             first: row.first,
             end: row.end(),
             time_max: row.time_max,
             bytes: u64::from(row.length),
             rows: 1,
-            segment: place.segment,
-            run: place.run,
+            segment: run_id.segment,
+            run: run_id.run,
             older: None,
         }
     }
 
-    /// The part that a run is, as its segment's footer has it.
-    pub fn of_run(record: &RunRecord, place: RunId) -> Self {
+    /// Creates a part from a footer's run record.
+    pub fn of_run(record: &RunRecord, run_id: RunId) -> Self {
         Self {
             first: record.first,
             end: record.end,
             time_max: record.time_max,
             bytes: record.bytes,
             rows: record.rows,
-            segment: place.segment,
-            run: place.run,
+            segment: run_id.segment,
+            run: run_id.run,
             older: None,
         }
     }
 
-    /// The part as callers see it, of a stream that begins at `first`.
+    /// Returns the public view of the part, clamped to the stream's first index.
     pub fn extent(&self, first: Index) -> Extent {
         Extent {
             first: self.first.max(first),
@@ -149,7 +148,7 @@ impl Part {
         }
     }
 
-    /// Where its newest entries lie.
+    /// Returns the run that holds the part's newest entries.
     pub fn newest_run(&self) -> RunId {
         RunId {
             segment: self.segment,
@@ -157,45 +156,45 @@ impl Part {
         }
     }
 
-    pub fn take(&mut self, row: &Row) {
+    pub fn extend(&mut self, row: &Row) {
         self.end = row.end();
         self.time_max = self.time_max.max(row.time_max);
         self.bytes += u64::from(row.length);
         self.rows += 1;
     }
 
-    /// What this part keeps alive: payloads and rows.
+    /// Returns the bytes of the part's payloads and rows.
     pub fn live_bytes(&self) -> u64 {
         let rows = u64::from(self.rows) * ROW_BYTES as u64;
         self.bytes.saturating_add(rows)
     }
 
-    /// True if it is known where it lies: in one run of one segment.
+    /// Returns whether the part is a single known run in one segment.
     pub fn is_plain(&self) -> bool {
         self.older.is_none() && self.run != NONE
     }
 
-    /// How many segments hold it.
+    /// Returns the number of segments that hold the part.
     pub fn spread(&self) -> u32 {
         1 + self.older.as_ref().map_or(0, |older| older.count())
     }
 
-    /// The oldest segment that holds some of it.
+    /// Returns the part's oldest segment.
     pub fn lowest(&self) -> u32 {
         self.older
             .as_ref()
             .map_or(self.segment, |older| older.lowest)
     }
 
-    /// The segments that hold it, the oldest first.
+    /// Returns the part's segments, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = u32> + Clone + '_ {
         let older = self.older.iter().flat_map(|older| older.iter());
         older.chain([self.segment])
     }
 
-    /// What it keeps alive in each of its segments. A folded part does not know how its bytes are
-    /// dealt out: each segment counts an equal share, so that sums are right, and what is given up
-    /// later is what was counted.
+    /// Returns the part's contribution to each segment's counters. A folded part does not know how
+    /// its bytes are distributed, so each segment gets an equal share. Totals are exact, and
+    /// removal subtracts what was added.
     pub fn shares(&self) -> impl Iterator<Item = Change> + '_ {
         let (all, count) = (self.live_bytes(), u64::from(self.spread()));
         let rest = all - all / count * (count - 1);
@@ -211,16 +210,17 @@ impl Part {
         })
     }
 
-    /// True if `newer` goes on where this part ends, in later segments, so that both can be one.
-    pub fn may_join(&self, newer: &Self) -> bool {
+    /// Returns whether `newer` directly follows this part in later segments, so that they can be
+    /// folded.
+    pub fn may_fold_with(&self, newer: &Self) -> bool {
         self.end == newer.first
             && self.segment < newer.lowest()
             && newer.segment - self.lowest() < FOLD_SPAN_MAX
             && self.rows.checked_add(newer.rows).is_some()
     }
 
-    /// Both as one.
-    pub fn joined(&self, newer: &Self) -> Self {
+    /// Returns this part and `newer` folded into one.
+    pub fn folded_with(&self, newer: &Self) -> Self {
         let older = self.segments().chain(newer.segments());
         Self {
             first: self.first,
@@ -234,9 +234,9 @@ impl Part {
         }
     }
 
-    /// Takes a piece out, which lies in one of the segments: what is older, and what is newer. The
-    /// byte counts of the three are estimates; their sum is exact. `before` is the run that
-    /// precedes the piece, if that is known.
+    /// Returns the parts before and after `piece`, which is in one of this part's segments. The
+    /// byte counts are estimates, but their sum is exact. `before` is the run that precedes the
+    /// piece, if known.
     pub fn without(&self, piece: &Self, before: u32) -> [Option<Self>; 2] {
         let segments: Vec<u32> = self.segments().collect();
         let at = segments.partition_point(|segment| *segment < piece.segment);
@@ -276,8 +276,8 @@ impl Part {
         [older, newer]
     }
 
-    /// A part as two, which meet at an index within it. Their byte counts are estimates; the
-    /// sum is exact.
+    /// Splits the part at an index inside it. The byte counts are estimates, but their sum is
+    /// exact.
     pub fn divided(&self, at: Index) -> [Self; 2] {
         let (before, all) = (at.0 - self.first.0, self.end.0 - self.first.0);
         let share = |amount: u64| (u128::from(amount) * before as u128 / all as u128) as u64;
@@ -297,8 +297,8 @@ impl Part {
         [older, newer]
     }
 
-    /// What is left of it below `end`, which lies within it. In which of its segments a folded one
-    /// ends now is not known; `Book::unsure` has it looked up.
+    /// Returns the part truncated to `end`, which must be inside it. A folded part's last segment
+    /// is then unknown; `Catalog::unresolved` schedules the lookup.
     pub fn below(&self, end: Index) -> Self {
         let [kept, _] = self.divided(end);
         let run = match kept.older {
@@ -308,9 +308,9 @@ impl Part {
         Self { run, ..kept }
     }
 
-    /// What is left of it without the segments that are not there any more; None if nothing is.
-    pub fn kept_in(&self, is_there: impl Fn(u32) -> bool) -> Option<Self> {
-        let there: Vec<u32> = self.segments().filter(|it| is_there(*it)).collect();
+    /// Returns the part restricted to the segments that still exist, or `None` if none does.
+    pub fn kept_in(&self, exists: impl Fn(u32) -> bool) -> Option<Self> {
+        let there: Vec<u32> = self.segments().filter(|it| exists(*it)).collect();
         let (newest, rest) = there.split_last()?;
         Some(Self {
             segment: *newest,
@@ -331,7 +331,7 @@ mod tests {
     use crate::journal::entry::StreamId;
     use crate::journal::format::group::Kind;
 
-    /// Entries `first..end`, of a hundred bytes each, in a segment.
+    /// Returns a part with the entries `first..end`, of 100 bytes each.
     fn part(first: i64, end: i64, segment: u32) -> Part {
         let mut rows = (first..end).map(|index| Row {
             count: 1,
@@ -339,13 +339,13 @@ mod tests {
             ..Row::bare(Kind::Entry, StreamId(16), Index(index))
         });
         let mut part = Part::of(&rows.next().expect("a row"), RunId { segment, run: 7 });
-        rows.for_each(|row| part.take(&row));
+        rows.for_each(|row| part.extend(&row));
         part
     }
 
     fn folded() -> Part {
         let parts = [part(0, 10, 3), part(10, 30, 70), part(30, 33, 200)];
-        parts[0].joined(&parts[1]).joined(&parts[2])
+        parts[0].folded_with(&parts[1]).folded_with(&parts[2])
     }
 
     #[test]
@@ -360,18 +360,18 @@ mod tests {
     }
 
     #[test]
-    fn a_part_joins_only_what_follows_it_in_later_segments() {
+    fn a_part_folds_only_with_its_successor_in_later_segments() {
         let older = part(0, 10, 5);
 
-        assert!(older.may_join(&part(10, 20, 6)));
-        assert!(!older.may_join(&part(11, 20, 6)), "a gap");
-        assert!(!older.may_join(&part(10, 20, 5)), "the same segment");
-        assert!(!older.may_join(&part(10, 20, 4)), "an older segment");
-        assert!(!older.may_join(&part(10, 20, 5_000)), "too far away");
+        assert!(older.may_fold_with(&part(10, 20, 6)));
+        assert!(!older.may_fold_with(&part(11, 20, 6)), "a gap");
+        assert!(!older.may_fold_with(&part(10, 20, 5)), "the same segment");
+        assert!(!older.may_fold_with(&part(10, 20, 4)), "an older segment");
+        assert!(!older.may_fold_with(&part(10, 20, 5_000)), "too far away");
     }
 
     #[test]
-    fn what_is_left_and_right_of_a_piece_make_up_the_rest() {
+    fn the_parts_before_and_after_a_piece_add_up_to_the_rest() {
         let folded = folded();
         let piece = part(10, 30, 70);
 

@@ -1,12 +1,11 @@
-//! The index of a sealed segment whose footer can not be read, made anew from its groups.
+//! Rebuilding a sealed segment's index from its groups when the footer is unreadable.
 //!
-//! Headers and tables are summed on their own, so that a bad page of a footer costs nothing but
-//! this walk over the segment, and a bad group no more than its own entries. The payloads are
-//! checked when they are read.
+//! Headers and tables have their own checksums, so a bad footer page costs only this scan, and a
+//! bad group only its own entries. Payloads are verified when they are read.
 //!
-//! What is not found here counts as lost until the next start. So a place is read again, and by
-//! itself, more often than elsewhere before it is passed over, and the cleaner leaves a segment
-//! with holes as it is.
+//! Entries not found here count as lost until the next restart. So a bad block is retried on its
+//! own, more often than elsewhere, before it is skipped, and the cleaner does not touch a segment
+//! with an incomplete index.
 
 use crate::base::limits::{READS_AGAIN_MAX, RESCAN_TRIES, UNREADABLE_IN_RESCAN_MAX};
 use crate::base::{ByteCount, Position};
@@ -14,51 +13,51 @@ use crate::journal::entry::Sequence;
 use crate::journal::format::group::{BadHeader, Header, Row, UNIT, rows};
 use crate::runtime::{DiskError, FileId};
 
-use super::book::Segment;
+use super::catalog::Segment;
 use super::runs::Runs;
 use super::segment::SegmentIndex;
 
-/// Read at once, if no group is longer.
+/// The read size, unless a group is longer.
 const WINDOW_BYTES: u64 = 1 << 20;
 
-/// A walk over the groups of a segment, a piece at a time.
+/// An incremental scan over the write groups of a segment.
 #[derive(Debug)]
 pub struct Rescan {
     segment: u32,
     file: FileId,
     incarnation: u64,
-    /// Where the next piece begins, and where the groups end.
+    /// The position of the next read, and the end of the segment's groups.
     at: u64,
     end: u64,
     window: u64,
-    /// The window is one group's.
+    /// Whether the next read covers exactly one group.
     one_group: bool,
-    /// How often this place was read by itself, and how many such reads there may still be.
+    /// Retries at the current position, and retries left for the whole scan.
     tries: u32,
-    again: u32,
+    retries_left: u32,
     /// The last group found.
     sequence: Sequence,
     session: u32,
     index: SegmentIndex,
     runs: Runs,
-    /// Units that belong to no group that can be read.
+    /// The number of 4 KiB units that belong to no readable group.
     lost: u32,
-    /// Units that the device refused.
+    /// The number of 4 KiB units whose reads failed.
     unreadable: u32,
     error: Option<DiskError>,
 }
 
-/// Bytes that do not begin as a group does are mostly just that: the inside of a lost one.
+/// Retries for a block without a group's magic number, which is usually the inside of a lost group.
 const FOREIGN_TRIES: u32 = 1;
 
-/// What lies at a place.
-enum Look {
+/// The result of parsing the bytes at one position.
+enum Parsed {
     Group(Header, Vec<(Row, u32)>),
-    /// A group that ends behind what was read.
+    /// A group of this length, which extends past the bytes read.
     Longer(u64),
-    /// What begins as a group and is none of this segment, or not whole.
+    /// A group that is corrupt or belongs to another segment.
     Damaged,
-    /// Something else.
+    /// Bytes that do not start with a group header.
     Foreign,
 }
 
@@ -73,7 +72,7 @@ impl Rescan {
             window: WINDOW_BYTES,
             one_group: false,
             tries: 0,
-            again: READS_AGAIN_MAX,
+            retries_left: READS_AGAIN_MAX,
             sequence: Sequence(0),
             session: 0,
             index: SegmentIndex::default(),
@@ -84,8 +83,8 @@ impl Rescan {
         }
     }
 
-    /// What to read next; None at the end.
-    pub fn piece(&self) -> Option<(FileId, Position, ByteCount)> {
+    /// Returns the next range to read, or `None` when the scan is over.
+    pub fn next_read(&self) -> Option<(FileId, Position, ByteCount)> {
         let left = self.end.saturating_sub(self.at);
         let more = left > 0 && self.error.is_none();
         more.then(|| {
@@ -94,17 +93,17 @@ impl Rescan {
         })
     }
 
-    /// Takes what the piece brought.
-    pub fn took(&mut self, piece: Result<&[u8], DiskError>) {
+    /// Processes the result of the read that `next_read` returned.
+    pub fn on_read(&mut self, piece: Result<&[u8], DiskError>) {
         let one_group = std::mem::take(&mut self.one_group);
         let may_be_smaller = self.window > UNIT as u64 && !one_group;
         match piece {
             Ok(bytes) if bytes.len() >= UNIT => self.walk(bytes),
             Ok(_) if may_be_smaller => self.window = UNIT as u64,
-            // It is not the place that is at fault.
+            // Not a media error, so skipping the block would not help.
             Err(error) if !error.is_medium() => self.error = Some(error),
             Err(_) if may_be_smaller => self.window = UNIT as u64,
-            Ok(_) | Err(_) if self.tries_again(RESCAN_TRIES) => {}
+            Ok(_) | Err(_) if self.retry(RESCAN_TRIES) => {}
             Ok(_) => self.skip(),
             Err(error) => {
                 self.skip();
@@ -116,12 +115,12 @@ impl Rescan {
         }
     }
 
-    /// Has this place read once more, if it was not read so often yet.
-    fn tries_again(&mut self, most: u32) -> bool {
-        let may = self.tries < most && self.again > 0;
+    /// Schedules a retry of the current block. Returns false if the retries are used up.
+    fn retry(&mut self, max: u32) -> bool {
+        let may = self.tries < max && self.retries_left > 0;
         if may {
             self.tries += 1;
-            self.again -= 1;
+            self.retries_left -= 1;
             self.window = UNIT as u64;
         }
         may
@@ -130,10 +129,10 @@ impl Rescan {
     fn skip(&mut self) {
         self.lost += 1;
         self.window = self.window.min(WINDOW_BYTES);
-        self.go_on(UNIT as u64);
+        self.advance(UNIT as u64);
     }
 
-    fn go_on(&mut self, bytes: u64) {
+    fn advance(&mut self, bytes: u64) {
         self.at += bytes;
         self.tries = 0;
     }
@@ -145,31 +144,31 @@ impl Rescan {
         while let Some(left) = bytes.get((self.at - start) as usize..)
             && left.len() >= UNIT
         {
-            match self.look(left) {
-                Look::Group(header, rows) => {
+            match self.parse(left) {
+                Parsed::Group(header, rows) => {
                     self.sequence = header.sequence;
                     self.session = header.session;
                     rows.iter().for_each(|(row, at)| self.add(row, *at));
-                    self.go_on(u64::from(header.length));
+                    self.advance(u64::from(header.length));
                 }
-                Look::Longer(_) if self.at > start => return,
-                // What is longer than was asked for is asked for; what is cut short is lost.
-                Look::Longer(length) if length > window && self.at + length <= self.end => {
+                Parsed::Longer(_) if self.at > start => return,
+                // A group longer than the read is read again in full. An incomplete group is lost.
+                Parsed::Longer(length) if length > window && self.at + length <= self.end => {
                     (self.window, self.one_group) = (length, true);
                     return;
                 }
-                Look::Foreign if self.tries_again(FOREIGN_TRIES) => return,
-                Look::Longer(_) | Look::Damaged if self.tries_again(RESCAN_TRIES) => return,
-                Look::Longer(_) | Look::Damaged | Look::Foreign => self.skip(),
+                Parsed::Foreign if self.retry(FOREIGN_TRIES) => return,
+                Parsed::Longer(_) | Parsed::Damaged if self.retry(RESCAN_TRIES) => return,
+                Parsed::Longer(_) | Parsed::Damaged | Parsed::Foreign => self.skip(),
             }
         }
     }
 
-    fn look(&self, bytes: &[u8]) -> Look {
+    fn parse(&self, bytes: &[u8]) -> Parsed {
         let header = match Header::read(bytes) {
             Ok(header) => header,
-            Err(BadHeader::Foreign) => return Look::Foreign,
-            Err(BadHeader::Shape | BadHeader::Version(_)) => return Look::Damaged,
+            Err(BadHeader::Foreign) => return Parsed::Foreign,
+            Err(BadHeader::Malformed | BadHeader::Version(_)) => return Parsed::Damaged,
         };
         let is_ours = header.incarnation == self.incarnation
             && header.segment == self.segment
@@ -177,29 +176,29 @@ impl Rescan {
             && header.sequence > self.sequence
             && header.session >= self.session;
         if !is_ours {
-            return Look::Damaged;
+            return Parsed::Damaged;
         }
         let Some(group) = bytes.get(..header.length as usize) else {
-            return Look::Longer(u64::from(header.length));
+            return Parsed::Longer(u64::from(header.length));
         };
-        if header.sum(group) != Header::stored_sum(group) {
-            return Look::Damaged;
+        if header.sum(group) != Header::stored_checksum(group) {
+            return Parsed::Damaged;
         }
         match rows(&header, group) {
-            Some(rows) => Look::Group(header, rows),
-            None => Look::Damaged,
+            Some(rows) => Parsed::Group(header, rows),
+            None => Parsed::Damaged,
         }
     }
 
     fn add(&mut self, row: &Row, at: u32) {
-        let place = self.at as u32 + at;
-        self.runs.push(&mut self.index, row, place);
+        let offset = self.at as u32 + at;
+        self.runs.push(&mut self.index, row, offset);
     }
 
-    /// The index of what was found, and whether that is all.
+    /// Returns the rebuilt index and whether it is complete.
     ///
     /// # Errors
-    /// The device refused more than a few places.
+    /// More than a few blocks were unreadable, or the device failed.
     pub fn finish(self) -> Result<(SegmentIndex, bool), DiskError> {
         if let Some(error) = self.error {
             return Err(error);
@@ -208,7 +207,7 @@ impl Rescan {
             segment = self.segment,
             file = self.file.0,
             lost_bytes = u64::from(self.lost) * UNIT as u64,
-            "the footer of a segment is damaged; its index was made anew from its groups"
+            "the footer of a segment is damaged; its index was rebuilt from its groups"
         );
         Ok((self.index, self.lost == 0))
     }

@@ -1,4 +1,4 @@
-//! Segments of a few groups, walked over in pieces.
+//! Tests of rebuilding the index of small segments.
 
 use crate::journal::entry::{Index, StreamId};
 use crate::journal::format::group::{HEADER_BYTES, Kind, ROW_BYTES, VERSION, group_bytes};
@@ -34,12 +34,13 @@ fn group(out: &mut Vec<u8>, sequence: u64, stream: u64, first: i64, length: usiz
     out.extend(bytes);
 }
 
-/// Walks over the bytes; the streams, first indexes and places of the rows found.
+/// Scans `bytes`. Returns each row's stream, first index and position, and the number of lost
+/// units.
 fn walk(bytes: &[u8], mut refused: impl FnMut(u64) -> bool) -> (Vec<(u64, i64, u32)>, u32) {
     let mut segment = Segment::new(3, FileId(3));
     segment.used = bytes.len() as u32;
     let mut rescan = Rescan::of(&segment, INCARNATION);
-    while let Some((file, at, length)) = rescan.piece() {
+    while let Some((file, at, length)) = rescan.next_read() {
         let end = (at.0 + length.0).min(bytes.len() as u64);
         let error = DiskError {
             call: "read",
@@ -48,8 +49,8 @@ fn walk(bytes: &[u8], mut refused: impl FnMut(u64) -> bool) -> (Vec<(u64, i64, u
             errno: 5,
         };
         match (at.0..end).step_by(UNIT).any(&mut refused) {
-            true => rescan.took(Err(error)),
-            false => rescan.took(Ok(&bytes[at.0 as usize..end as usize])),
+            true => rescan.on_read(Err(error)),
+            false => rescan.on_read(Ok(&bytes[at.0 as usize..end as usize])),
         }
     }
     let lost = rescan.lost;
@@ -69,7 +70,7 @@ fn segment() -> Vec<u8> {
 }
 
 #[test]
-fn every_row_of_a_whole_segment_is_found_at_its_place() {
+fn every_row_of_an_intact_segment_is_found_at_its_position() {
     let (rows, lost) = walk(&segment(), |_| false);
 
     assert_eq!(
@@ -93,16 +94,16 @@ fn a_group_with_a_bad_header_or_table_costs_its_own_rows_only() {
 }
 
 #[test]
-fn a_unit_that_the_device_refuses_costs_the_group_that_it_is_part_of() {
+fn an_unreadable_block_loses_only_its_group() {
     let (rows, lost) = walk(&segment(), |at| at == 8192);
 
     assert_eq!(rows, [(16, 0, 64), (16, 1, 3 * 4096 + 64)]);
     assert_eq!(lost, 2);
 }
 
-/// Else a start would find the group again that readers were told is lost.
+/// Otherwise a restart would bring back a group that was reported to readers as lost.
 #[test]
-fn a_unit_that_the_device_refuses_now_and_then_costs_nothing() {
+fn a_transient_read_error_loses_nothing() {
     let mut refusals = 0;
     let (rows, lost) = walk(&segment(), |at| {
         let refused = at == 8192 && refusals < RESCAN_TRIES;
@@ -124,9 +125,9 @@ fn a_header_that_is_read_wrong_at_first_costs_nothing() {
     let mut rescan = Rescan::of(&segment, INCARNATION);
     let mut reads = 0;
 
-    while let Some((_, at, length)) = rescan.piece() {
+    while let Some((_, at, length)) = rescan.next_read() {
         let inside = at.0 as usize..(at.0 + length.0) as usize;
-        rescan.took(Ok(if reads < 3 {
+        rescan.on_read(Ok(if reads < 3 {
             &bad[inside]
         } else {
             &good[inside]
@@ -152,15 +153,15 @@ fn a_group_longer_than_a_window_is_read_whole() {
 }
 
 #[test]
-fn a_device_that_refuses_everything_is_given_up() {
+fn the_scan_fails_if_every_read_fails() {
     let mut segment = Segment::new(3, FileId(3));
     segment.used = 128 << 20;
     let mut rescan = Rescan::of(&segment, INCARNATION);
     let mut reads = 0;
 
-    while let Some((file, at, _)) = rescan.piece() {
+    while let Some((file, at, _)) = rescan.next_read() {
         reads += 1;
-        rescan.took(Err(DiskError {
+        rescan.on_read(Err(DiskError {
             call: "read",
             file,
             at,

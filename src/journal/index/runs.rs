@@ -1,4 +1,4 @@
-//! The newest runs of a segment that is indexed from its rows alone, in the order of staging.
+//! Run tracking for a segment that is indexed from its rows alone, in staging order.
 
 use std::collections::HashMap;
 
@@ -9,22 +9,22 @@ use crate::journal::format::group::{Kind, Row};
 use super::parts::NONE;
 use super::segment::SegmentIndex;
 
-/// The newest run of each stream in a segment, of moved entries and of others.
+/// The newest run of each stream in a segment, separately for moved and original entries.
 #[derive(Debug, Default)]
 pub struct Runs {
     last: HashMap<(StreamId, bool), u32>,
 }
 
 impl Runs {
-    /// Indexes a row whose payload begins at a place. Returns its run, as `SegmentIndex::push`.
+    /// Indexes a row whose payload starts at `at`. Returns its run, like `SegmentIndex::push`.
     pub fn push(&mut self, index: &mut SegmentIndex, row: &Row, at: u32) -> u32 {
-        if row.kind == Kind::Cut {
+        if row.kind == Kind::Truncate {
             for is_moved in [false, true] {
                 if let Some(last) = self.last.get_mut(&(row.stream, is_moved)) {
                     *last = if is_planted("run not shortened") {
                         NONE
                     } else {
-                        index.cut(*last, row.first)
+                        index.truncate(*last, row.first)
                     };
                 }
             }

@@ -1,12 +1,12 @@
-//! What checkpoints save: the states of streams and the table of segments, as payloads.
+//! Checkpoint payloads: stream states and the segment table.
 //!
-//! A stream's payload: its parts behind their count (4 bytes), 48 bytes each, then the caller's
-//! snapshot. A folded part's last four bytes, zero in others, say how many words of 8 bytes follow
-//! it: the lowest of its older segments, then these as bits from that one on. The note of the
-//! state's row: the stream's end (8 bytes), and `Stream::left_below` (4).
+//! A stream's payload has the number of parts (4 bytes), the parts (48 bytes each), then the
+//! caller's snapshot. The last four bytes of a part are zero unless it is folded, and count the
+//! 8-byte words that follow: its lowest older segment, then the bitmap from there. The row's note
+//! holds the stream's end (8 bytes) and `Stream::stale_below` (4).
 //!
-//! The table's payload: 32 bytes per segment. The first 8 bytes of its row's note are `saved_from`,
-//! without which a start would read all footers for as long as it finds an old loss.
+//! The table's payload has 32 bytes per segment. The first 8 bytes of its row's note are
+//! `saved_from`, without which recovery would read all footers for as long as it finds an old loss.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::journal::format::pages::Footer;
 use crate::journal::requests::Snapshots;
 use crate::runtime::FileId;
 
-use super::book::Book;
+use super::catalog::Catalog;
 use super::parts::{FOLD_WORDS_MAX, Part, Segments};
 use super::streams::Stream;
 
@@ -31,13 +31,13 @@ fn note_of(number: u64, segment: u32) -> [u8; 16] {
     note
 }
 
-/// Writes a stream's state; the row to stage it with.
+/// Encodes a stream's state into `out` and returns the row to stage it with.
 pub fn state_of(stream: &Stream, snapshots: &dyn Snapshots, out: &mut Vec<u8>) -> Row {
     write_parts(&stream.parts, out);
     snapshots.snapshot(stream.id, out);
     Row {
         term: stream.term,
-        note: note_of(stream.end.0 as u64, stream.left_below),
+        note: note_of(stream.end.0 as u64, stream.stale_below),
         length: out.len() as u32,
         body_sum: crc32c(out),
         ..Row::bare(Kind::Checkpoint, stream.id, stream.first)
@@ -66,7 +66,7 @@ pub fn write_parts(parts: &[Part], out: &mut Vec<u8>) {
     }
 }
 
-/// Takes parts off the front of `bytes`; None if they are not what we write.
+/// Decodes parts from the front of `bytes`. Returns `None` if they are malformed.
 fn read_parts(bytes: &mut &[u8]) -> Option<Vec<Part>> {
     let count = get_u32(bytes.split_off(..4)?, 0);
     (0..count).map(|_| read_part(bytes)).collect()
@@ -100,28 +100,28 @@ fn read_part(bytes: &mut &[u8]) -> Option<Part> {
     })
 }
 
-/// Where the stream of a checkpoint's row ended; its payload is not needed for that.
+/// Returns the stream's end from a checkpoint row, without needing the payload.
 pub fn end_of(row: &Row) -> Index {
     Index(get_u64(&row.note, 0) as i64)
 }
 
-/// The stream's `left_below`, likewise.
-pub fn left_below_of(row: &Row) -> u32 {
+/// Returns `Stream::stale_below` from a checkpoint row.
+pub fn stale_below_of(row: &Row) -> u32 {
     get_u32(&row.note, 8)
 }
 
-/// A stream's state as a checkpoint has it.
+/// A stream's state as stored in a checkpoint.
 #[derive(Debug)]
 pub struct SavedState<'a> {
     pub first: Index,
     pub end: Index,
     pub term: Term,
-    pub left_below: u32,
+    pub stale_below: u32,
     pub parts: Vec<Part>,
     pub snapshot: &'a [u8],
 }
 
-/// Reads a state; None if the payload is not one that we write.
+/// Decodes a stream's state. Returns `None` if the payload is malformed.
 pub fn read_state<'a>(row: &Row, payload: &'a [u8]) -> Option<SavedState<'a>> {
     let mut rest = payload;
     let parts = read_parts(&mut rest)?;
@@ -129,13 +129,13 @@ pub fn read_state<'a>(row: &Row, payload: &'a [u8]) -> Option<SavedState<'a>> {
         first: row.first,
         end: end_of(row),
         term: row.term,
-        left_below: left_below_of(row),
+        stale_below: stale_below_of(row),
         parts,
         snapshot: rest,
     })
 }
 
-/// A segment as the table has it.
+/// A segment as stored in the segment table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedSegment {
     pub number: u32,
@@ -145,10 +145,10 @@ pub struct SavedSegment {
     pub footer: Option<Footer>,
 }
 
-/// Writes the table of segments; the row to stage it with.
-pub fn table_of(book: &Book, saved_from: Sequence, out: &mut Vec<u8>) -> Row {
-    out.reserve_exact(book.segments.len() * SEGMENT_BYTES);
-    for segment in book.segments.values() {
+/// Encodes the segment table into `out` and returns the row to stage it with.
+pub fn table_of(catalog: &Catalog, saved_from: Sequence, out: &mut Vec<u8>) -> Row {
+    out.reserve_exact(catalog.segments.len() * SEGMENT_BYTES);
+    for segment in catalog.segments.values() {
         let mut bytes = [0; SEGMENT_BYTES];
         put(&mut bytes, 0, segment.number.to_le_bytes());
         put(&mut bytes, 4, segment.file.0.to_le_bytes());
@@ -169,7 +169,7 @@ pub fn table_of(book: &Book, saved_from: Sequence, out: &mut Vec<u8>) -> Row {
     }
 }
 
-/// The group from which on all streams were saved, as the row of a table has it.
+/// Returns, from a segment table's row, the group since which every stream has been checkpointed.
 pub fn saved_from(table: &Row) -> Sequence {
     Sequence(get_u64(&table.note, 0))
 }
@@ -210,7 +210,9 @@ mod tests {
 
     #[test]
     fn parts_are_read_as_they_were_written_folded_or_not() {
-        let folded = part(0, 2).joined(&part(5, 90)).joined(&part(10, 91));
+        let folded = part(0, 2)
+            .folded_with(&part(5, 90))
+            .folded_with(&part(10, 91));
         let parts = vec![folded, part(15, 92)];
         let mut bytes = Vec::new();
         write_parts(&parts, &mut bytes);
@@ -224,9 +226,9 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_claims_more_segments_than_it_brings_is_refused() {
+    fn a_part_with_a_bitmap_length_beyond_the_payload_is_rejected() {
         let mut bytes = Vec::new();
-        write_parts(&[part(0, 2).joined(&part(5, 3))], &mut bytes);
+        write_parts(&[part(0, 2).folded_with(&part(5, 3))], &mut bytes);
 
         for words in [3, 65, 1_000, u32::MAX] {
             bytes[48..52].copy_from_slice(&words.to_le_bytes());

@@ -1,12 +1,12 @@
-//! The index of one segment while it is in memory: its rows in the order they were staged, and
-//! its runs, which chain the rows of one stream.
+//! The in-memory index of one segment: its rows in staging order, and runs that chain the rows of
+//! each stream.
 //!
-//! A run is a stretch of one stream without a gap. Rows of a run are found from its tail by jump
-//! pointers, as in a skip list that needs no random numbers: one step back, or a jump whose length
-//! follows from the row's place in the run. So a row costs one push and no allocation of its own.
+//! A run is a gapless range of one stream. Rows are found from the run's tail by jump pointers, as
+//! in a deterministic skip list: one step back, or a jump whose length follows from the row's depth
+//! in the run. So a row costs one push and no allocation of its own.
 //!
-//! When the end of a stream is cut, its runs are shortened: so no two of them cover one index, and
-//! what a footer says of the segment needs no later row to be right.
+//! Truncating a stream shortens its runs, so no two runs cover the same index, and a footer is
+//! correct without any later row.
 
 use crate::base::ChunkedVec;
 use crate::journal::entry::{Index, StreamId};
@@ -15,16 +15,16 @@ use crate::journal::format::pages::{Footer, RunId, RunRecord};
 
 use super::parts::NONE;
 
-/// The depth of a row that was cut out of its run.
-const CUT: u32 = u32::MAX;
-/// Rows that one look for old ones passes at most: well under a millisecond.
+/// The `depth` of a row that truncation removed from its run.
+const TRUNCATED: u32 = u32::MAX;
+/// The maximum number of rows that one retention check visits: well under a millisecond.
 const OLD_ROWS_MAX: usize = 16 << 10;
 
-/// A row and its place.
+/// A row, its payload's position, and its links within its run.
 #[derive(Clone, Copy, Debug)]
 pub struct IndexEntry {
     pub row: Row,
-    /// Where the payload begins in the segment.
+    /// The payload's position in the segment.
     pub at: u32,
     /// The next row of the run, or `NONE`.
     pub next: u32,
@@ -34,13 +34,14 @@ pub struct IndexEntry {
 }
 
 impl IndexEntry {
-    /// True if it is in no run: it holds no data, or none any more.
-    pub fn is_loose(&self) -> bool {
-        !self.row.kind.is_data() || self.depth == CUT
+    /// Returns whether the row is in no run, because it holds no data or was truncated.
+    pub fn is_unlinked(&self) -> bool {
+        !self.row.kind.is_data() || self.depth == TRUNCATED
     }
 }
 
-/// A stretch of one stream in one segment. One of which all is cut has no rows, and covers nothing.
+/// A gapless range of one stream in one segment. A fully truncated run has no rows and an empty
+/// range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     pub stream: StreamId,
@@ -51,14 +52,14 @@ pub struct Run {
     /// The stream's run of the same kind before this one in the segment, or `NONE`.
     before: u32,
     pub rows: u32,
-    /// At least the largest time: a cut does not lower it.
+    /// An upper bound on the run's timestamps. Truncation does not lower it.
     pub time_max: i64,
     /// Payload bytes.
     pub bytes: u64,
 }
 
 impl Run {
-    /// As a footer has it: with the number of its first row, and the run before it in its stream.
+    /// Returns the run's footer record, given its first row's number and the stream's previous run.
     pub fn record(&self, row_start: u32, link: RunId) -> RunRecord {
         RunRecord {
             stream: self.stream,
@@ -81,10 +82,11 @@ pub struct SegmentIndex {
 }
 
 impl SegmentIndex {
-    /// Adds a row. `last` is the run that the stream's newest row of this kind in this segment
-    /// went to; a row of data goes there too if it follows without a gap, else to a run of its
-    /// own. Returns the run; `NONE` for rows that hold no data. What is decided here depends on
-    /// the segment's rows alone, so that a restart numbers the runs alike.
+    /// Adds a row and returns its run, or `NONE` if it holds no data.
+    ///
+    /// `last` is the stream's newest run of this kind in this segment. The row extends that run if
+    /// there is no gap, and otherwise starts a new one. The choice depends only on the segment's
+    /// rows, so recovery numbers the runs identically.
     pub fn push(&mut self, row: Row, at: u32, last: u32) -> u32 {
         let number = self.entries.len() as u32;
         let mut entry = IndexEntry {
@@ -108,8 +110,8 @@ impl SegmentIndex {
             let newest = self.runs.get(last as usize);
             let newest = newest.filter(|run| run.stream == row.stream);
             if row.kind == Kind::Entry && newest.is_some_and(|run| run.end > row.first) {
-                // Entries never go back: the row of a cut is lost.
-                let last = self.cut(last, row.first);
+                // Indexes never go backwards, so a truncation row was lost.
+                let last = self.truncate(last, row.first);
                 return self.push(row, at, last);
             }
             let before = newest.map_or(NONE, |_| last);
@@ -143,9 +145,8 @@ impl SegmentIndex {
         last
     }
 
-    /// Takes what reaches beyond `end` out of the runs of a stream: out of `last`, its newest of a
-    /// kind, and those before it. Returns the newest that still holds something.
-    pub fn cut(&mut self, last: u32, end: Index) -> u32 {
+    /// Truncates the run `last` and its predecessors to `end`. Returns the newest non-empty one.
+    pub fn truncate(&mut self, last: u32, end: Index) -> u32 {
         let mut newest = NONE;
         let mut number = last;
         while let Some(run) = self.runs.get(number as usize).copied() {
@@ -168,7 +169,7 @@ impl SegmentIndex {
             && entry.row.end() > end
         {
             let cut = &mut self.entries[run.tail as usize];
-            (cut.next, cut.depth) = (NONE, CUT);
+            (cut.next, cut.depth) = (NONE, TRUNCATED);
             run.rows -= 1;
             run.bytes -= u64::from(entry.row.length);
             run.tail = entry.previous;
@@ -182,14 +183,14 @@ impl SegmentIndex {
                 self.entries[run.tail as usize].next = NONE;
                 run.end = end;
             }
-            // No index lies in it, wherever it is looked for.
+            // An empty range that no lookup can match.
             None => (run.head, run.first, run.end) = (NONE, Index(i64::MIN), Index(i64::MIN)),
         }
         run
     }
 
-    /// Where the row after `before` jumps: as far as its two last jumps together, if these were
-    /// equal; else one step.
+    /// Returns the jump target of the row after `before`: the last two jumps combined if they are
+    /// equally long, otherwise one step back.
     fn jump_from(&self, before: &IndexEntry, number: u32) -> u32 {
         let Some(first) = self.entries.get(before.jump as usize) else {
             return number;
@@ -204,9 +205,8 @@ impl SegmentIndex {
         }
     }
 
-    /// The run of `stream` that goes on above `from`: the one with this number, as long as the
-    /// segment is whole, else the first of them all. In one that is not, another may have got the
-    /// number, that begins later.
+    /// Returns the first run of `stream` that ends above `from`. `number` is only a hint: in a
+    /// damaged segment a later run may have that number.
     pub fn run_of(&self, stream: StreamId, number: u32, from: Index) -> Option<u32> {
         let fits = |run: &Run| run.stream == stream && run.end > from;
         let named = self.runs.get(number as usize);
@@ -218,8 +218,7 @@ impl SegmentIndex {
         Some(first.0 as u32)
     }
 
-    /// The last row of the run whose first index is at most `index`; the run's first row if all
-    /// are above it.
+    /// Returns the run's last row that starts at or below `index`, or else its first row.
     pub fn find(&self, run: u32, index: Index) -> u32 {
         let run = &self.runs[run as usize];
         let mut number = run.tail;
@@ -236,8 +235,8 @@ impl SegmentIndex {
         }
     }
 
-    /// Where the rows of a run from `from` on cease to be older than `time`. Of very many the first
-    /// are told; the next look goes on behind them.
+    /// Returns the end of the rows from `from` on that are older than `time`. Visits at most
+    /// `OLD_ROWS_MAX` rows; the next call continues from there.
     pub fn old_until(&self, run: u32, from: Index, time: i64) -> Index {
         let mut end = from;
         let mut number = self.find(run, from);
@@ -254,13 +253,13 @@ impl SegmentIndex {
         end
     }
 
-    /// Memory that this index holds.
+    /// Returns the memory that this index uses.
     pub fn memory_bytes(&self) -> u64 {
         (self.entries.memory_bytes() + self.runs.memory_bytes()) as u64
     }
 
-    /// Room that the footer will need, with one row and one run more than there are, and with the
-    /// seals that may come before it.
+    /// Returns the space to reserve for the footer, allowing for one more row and run and for the
+    /// seal groups that may precede it.
     pub fn footer_reserve(&self) -> usize {
         let footer = Footer {
             at: 0,
@@ -299,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn old_rows_are_told_up_to_the_first_young_one_and_so_many_at_a_time() {
+    fn old_until_stops_at_the_first_recent_row_or_at_the_row_limit() {
         let mut index = SegmentIndex::default();
         let many = OLD_ROWS_MAX as i64 + 10;
         let mut run = NONE;
@@ -319,9 +318,9 @@ mod tests {
         assert_eq!(index.old_until(run, second, 100), second);
     }
 
-    /// A lost group leaves a run in two, and the later piece may get the number of the whole.
+    /// A lost group splits a run in two, and the later piece may get the original number.
     #[test]
-    fn a_run_that_begins_later_is_not_taken_at_its_numbers_word() {
+    fn a_run_number_hint_is_ignored_if_that_run_starts_too_late() {
         let mut index = SegmentIndex::default();
         let first = index.push(row(7, 0, 3), 0, NONE);
         let second = index.push(row(7, 9, 3), 0, first);
@@ -331,14 +330,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_run_goes_on_at_the_cut_and_finds_the_new_rows_alone() {
+    fn a_truncated_run_can_be_extended_and_lookups_skip_the_removed_rows() {
         let mut index = SegmentIndex::default();
         let mut run = NONE;
         for number in 0..100 {
             run = index.push(row(7, number, 1), 0, run);
         }
 
-        let kept = index.cut(run, Index(40));
+        let kept = index.truncate(run, Index(40));
         for number in 40..70 {
             run = index.push(row(7, number, 1), 1, kept);
         }
@@ -352,18 +351,18 @@ mod tests {
                 (wanted, u32::from(wanted >= 40))
             );
         }
-        let loose = index.entries.iter().filter(|entry| entry.is_loose());
+        let loose = index.entries.iter().filter(|entry| entry.is_unlinked());
         assert_eq!(loose.count(), 60);
     }
 
     #[test]
-    fn a_cut_reaches_all_runs_and_leaves_those_without_rows_to_nobody() {
+    fn truncation_applies_to_all_runs_and_emptied_runs_are_not_reused() {
         let mut index = SegmentIndex::default();
         let first = index.push(row(7, 0, 3), 0, NONE);
         let second = index.push(row(7, 9, 3), 0, first);
         let third = index.push(row(7, 20, 3), 0, second);
 
-        let newest = index.cut(third, Index(9));
+        let newest = index.truncate(third, Index(9));
 
         assert_eq!(newest, first);
         assert_eq!(index.run_of(StreamId(7), second, Index(3)), None);
@@ -371,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_goes_back_cuts_what_lies_there() {
+    fn an_entry_below_the_end_of_a_run_truncates_the_run() {
         let mut index = SegmentIndex::default();
         let run = index.push(row(7, 0, 3), 0, NONE);
         let run = index.push(row(7, 3, 3), 0, run);
@@ -385,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_begins_a_run_of_its_own() {
+    fn a_gap_starts_a_new_run() {
         let mut index = SegmentIndex::default();
 
         let first = index.push(row(7, 0, 3), 0, NONE);

@@ -1,4 +1,4 @@
-//! What the journal knows of each stream: its range, and in which segments its parts lie.
+//! Per-stream state: the index range, and the segments that hold the stream's parts.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -9,14 +9,14 @@ use crate::journal::format::pages::RunId;
 
 use super::parts::{Change, NONE, Part};
 
-/// Room is made for 4 parts at a time.
+/// The number of slots by which a stream's vector of parts grows.
 const PARTS_RESERVED: usize = 4;
-/// Room for 64 parts is never given back.
+/// A stream's vector of parts is not shrunk while its capacity is at most this.
 const PARTS_KEPT: usize = 64;
 /// The newest quarter of the parts that a stream may have stays unfolded.
 const SINGLE_SHARE: usize = 4;
 
-/// One stream.
+/// The index range and the on-disk parts of one stream.
 #[derive(Debug)]
 pub struct Stream {
     pub id: StreamId,
@@ -27,16 +27,17 @@ pub struct Stream {
     run_segment: u32,
     run: u32,
     moved_run: u32,
-    /// The segment of the row that a restart can begin with: the newest checkpoint, or the first.
+    /// The segment where recovery of this stream starts: that of its newest checkpoint or first
+    /// row.
     pub saved_in: u32,
-    /// Segments below this one may still hold entries that lie elsewhere now, because parts were
-    /// joined (`joining`), or that were cut: their footers do not tell what of the stream is kept
-    /// there.
-    pub left_below: u32,
+    /// Segments below this one may hold stale rows of entries that were moved (`merging`) or
+    /// truncated, so their footers do not show what is live.
+    pub stale_below: u32,
     /// The last write group of this process that changed the stream's range without a copy in the
     /// write buffer.
     pub uncopied_in: Sequence,
-    /// Ordered by index; without overlap. Each ends above `first`: the cleaner reads from there.
+    /// The parts in index order, without overlap. Each ends above `first`, where the cleaner starts
+    /// reading.
     pub parts: Vec<Part>,
 }
 
@@ -51,18 +52,18 @@ impl Stream {
             run: NONE,
             moved_run: NONE,
             saved_in: 0,
-            left_below: 0,
+            stale_below: 0,
             uncopied_in: Sequence(0),
             parts: Vec::new(),
         }
     }
 
-    /// Returns whether an entry lies behind all of this stream's, possibly after a gap.
+    /// Returns whether `row` comes after all of the stream's entries, possibly with a gap.
     pub fn may_be_followed_by(&self, row: &Row) -> bool {
         row.first >= self.end && row.term >= self.term
     }
 
-    /// The run that the stream's newest row of this kind went to in `segment`.
+    /// Returns the run of the stream's newest row of this kind in `segment`.
     pub fn last_run(&self, segment: u32, kind: Kind) -> u32 {
         if self.run_segment != segment {
             NONE
@@ -84,34 +85,35 @@ impl Stream {
         }
     }
 
-    /// The stream grew by `row`, which lies in the run.
-    pub fn grow(&mut self, row: &Row, place: RunId) -> Change {
+    /// Appends `row`, which is stored in the given run. Returns the change to the segment's
+    /// counters.
+    pub fn append(&mut self, row: &Row, run_id: RunId) -> Change {
         self.end = row.end();
         self.term = self.term.max(row.term);
         let mut change = Change {
-            segment: place.segment,
+            segment: run_id.segment,
             bytes: i64::from(row.length) + ROW_BYTES as i64,
             parts: 0,
             folded: 0,
         };
         match self.parts.last_mut() {
-            Some(part) if part.newest_run() == place => part.take(row),
+            Some(part) if part.newest_run() == run_id => part.extend(row),
             _ => {
                 if self.parts.len() == self.parts.capacity() {
-                    // Doubling would leave half of it empty, for each of very many streams.
+                    // Doubling would waste half the capacity, for each of very many streams.
                     self.parts.reserve_exact(PARTS_RESERVED);
                 }
-                self.parts.push(Part::of(row, place));
+                self.parts.push(Part::of(row, run_id));
                 change.parts = 1;
             }
         }
         change
     }
 
-    /// `row`, known before, lies in the run `place` from now on. Tells what changed in the
-    /// segment that it came to and in the one that it left, if the row is still kept. One that was
-    /// made of several (`rewriting`) may leave several parts.
-    pub fn relocate(&mut self, row: &Row, place: RunId, mut changed: impl FnMut(Change)) {
+    /// Records that an existing entry moved to the given run, if it is still retained. Calls
+    /// `changed` for the source and destination segments. A row that replaces several (`rewriting`)
+    /// may have several source parts.
+    pub fn relocate(&mut self, row: &Row, run_id: RunId, mut changed: impl FnMut(Change)) {
         if row.end() <= self.first || row.end() > self.end {
             return;
         }
@@ -122,14 +124,14 @@ impl Stream {
         {
             assert!(
                 old.older.is_none(),
-                "a folded part is taken apart first: {old:?}"
+                "a folded part is unfolded first: {old:?}"
             );
             let before = old.live_bytes() as i64;
             let mut left = Change {
                 segment: old.segment,
                 ..Change::default()
             };
-            // A part that was split off a folded one may hold more than it is thought to.
+            // The size of a part split off a folded one is an estimate and may be too low.
             old.first = row.end();
             old.bytes = old.bytes.saturating_sub(u64::from(row.length));
             old.rows = old.rows.saturating_sub(1);
@@ -139,116 +141,116 @@ impl Stream {
                 left.bytes = -before;
                 left.parts = -1;
                 self.parts.remove(found);
-                self.give_room();
+                self.shrink_parts();
             }
             changed(left);
         }
-        let mut came = Change {
-            segment: place.segment,
+        let mut added = Change {
+            segment: run_id.segment,
             bytes: amount,
             ..Change::default()
         };
         let before = found.checked_sub(1).map(|number| &mut self.parts[number]);
         match before {
-            Some(part) if part.newest_run() == place && part.end == row.first => {
-                part.take(row);
+            Some(part) if part.newest_run() == run_id && part.end == row.first => {
+                part.extend(row);
             }
             _ => {
-                self.parts.insert(found, Part::of(row, place));
-                came.parts = 1;
+                self.parts.insert(found, Part::of(row, run_id));
+                added.parts = 1;
             }
         }
-        changed(came);
+        changed(added);
     }
 
-    /// Gives most of the memory back that parts took while some were taken apart.
-    fn give_room(&mut self) {
+    /// Releases excess capacity of `parts`, as left by unfolding.
+    fn shrink_parts(&mut self) {
         if self.parts.capacity() > PARTS_KEPT.max(4 * self.parts.len()) {
             self.parts.shrink_to(self.parts.len() + PARTS_RESERVED);
         }
     }
 
-    /// Gives up what lies below `first`: parts that are wholly below it, told one by one.
+    /// Deletes everything below `first`, calling `changed` for each part that is entirely below it.
     pub fn trim(&mut self, first: Index, mut changed: impl FnMut(Change)) {
         self.first = self.first.max(first);
         self.end = self.end.max(first);
         let gone = self.parts.partition_point(|part| part.end <= self.first);
         for part in self.parts.drain(..gone) {
-            part.shares().for_each(|share| changed(share.undone()));
+            part.shares().for_each(|share| changed(share.inverse()));
         }
-        self.give_room();
+        self.shrink_parts();
     }
 
-    /// Gives up what lies at or above `end`, by a row in `segment`. What follows may have any term:
-    /// that of the last entry that is left is not known here.
-    pub fn cut(&mut self, end: Index, segment: u32, mut changed: impl FnMut(Change)) {
+    /// Truncates the stream to `end`, by a row in `segment`. The next entry may have any term,
+    /// because the term of the last remaining entry is not known here.
+    pub fn truncate(&mut self, end: Index, segment: u32, mut changed: impl FnMut(Change)) {
         if end >= self.end {
             return;
         }
         (self.first, self.end, self.term) = (self.first.min(end), end, Term(i32::MIN));
         let reached = self.parts.partition_point(|part| part.end <= end);
         for part in self.parts.split_off(reached) {
-            // In the segment of the row itself, the runs are shortened.
+            // Only runs in the truncation row's own segment are shortened.
             if part.segment < segment {
-                self.left_below = self.left_below.max(part.segment + 1);
+                self.stale_below = self.stale_below.max(part.segment + 1);
             }
-            // What stays is told before what goes, so that no segment seems empty between.
+            // Add before subtracting, so that no segment appears empty in between.
             if part.first.max(self.first) < end {
                 let kept = part.below(end);
                 kept.shares().for_each(&mut changed);
                 self.parts.push(kept);
             }
-            part.shares().for_each(|share| changed(share.undone()));
+            part.shares().for_each(|share| changed(share.inverse()));
         }
-        self.give_room();
+        self.shrink_parts();
     }
 
-    /// A folded part whose end was cut: in which of its segments it ends is not known.
-    pub fn unsure(&self) -> Option<&Part> {
+    /// Returns a folded part that was truncated, so that its last segment is unknown.
+    pub fn unresolved(&self) -> Option<&Part> {
         let mut parts = self.parts.iter();
         parts.find(|part| {
-            part.older.is_some() && part.run == NONE && part.lowest() < self.left_below
+            part.older.is_some() && part.run == NONE && part.lowest() < self.stale_below
         })
     }
 
-    /// All parts but the newest, which readers ask for, if there may be `most`.
-    pub fn old_parts(&self, most: usize) -> &[Part] {
-        &self.parts[..self.parts.len().saturating_sub(most / SINGLE_SHARE)]
+    /// Returns the parts that may be folded under a limit of `max`: all but the newest, which are
+    /// read most.
+    pub fn old_parts(&self, max: usize) -> &[Part] {
+        &self.parts[..self.parts.len().saturating_sub(max / SINGLE_SHARE)]
     }
 
-    /// Folds neighbours until there are no more than `most` parts, if they can be: old ones, and
-    /// none in a segment that `is_settled` does not vouch for.
+    /// Folds adjacent old parts until at most `max` remain, if possible. Skips segments for which
+    /// `is_settled` is false.
     pub fn fold(
         &mut self,
-        most: usize,
+        max: usize,
         is_settled: impl Fn(u32) -> bool,
         mut changed: impl FnMut(Change),
     ) {
-        while self.parts.len() > most {
-            let pairs = self.old_parts(most).windows(2).enumerate();
+        while self.parts.len() > max {
+            let pairs = self.old_parts(max).windows(2).enumerate();
             let may = pairs.filter(|(_, pair)| {
-                pair[0].lowest() >= self.left_below
-                    && pair[0].may_join(&pair[1])
+                pair[0].lowest() >= self.stale_below
+                    && pair[0].may_fold_with(&pair[1])
                     && is_settled(pair[0].segment)
                     && is_settled(pair[1].segment)
             });
-            // Those over the fewest segments: so all come to be about equally long, and retention
-            // gives up about as little at a time as it can.
+            // Pick the pair that spans the fewest segments. Parts then stay similar in size, and
+            // retention deletes in the smallest possible steps.
             let spread = |pair: &[Part]| pair[0].spread() + pair[1].spread();
             let Some((number, _)) = may.min_by_key(|(_, pair)| spread(pair)) else {
                 return;
             };
-            let joined = self.parts[number].joined(&self.parts[number + 1]);
-            // What comes is told before what goes, so that no segment seems empty between.
+            let joined = self.parts[number].folded_with(&self.parts[number + 1]);
+            // Add before subtracting, so that no segment appears empty in between.
             joined.shares().for_each(&mut changed);
             for part in self.parts.splice(number..number + 2, [joined]) {
-                part.shares().for_each(|share| changed(share.undone()));
+                part.shares().for_each(|share| changed(share.inverse()));
             }
         }
     }
 
-    /// Puts `pieces` in the place of one part that they make up. Those that were trimmed before it
-    /// was known where the part could be cut are given up.
+    /// Replaces one part with the `pieces` that it was split into, dropping those already trimmed.
     pub fn replace(
         &mut self,
         number: usize,
@@ -260,30 +262,30 @@ impl Stream {
             piece.shares().for_each(&mut changed);
         }
         for part in self.parts.splice(number..=number, pieces) {
-            part.shares().for_each(|share| changed(share.undone()));
+            part.shares().for_each(|share| changed(share.inverse()));
         }
     }
 
-    /// The number of the part that holds `index`.
+    /// Returns the position in `parts` of the part that holds `index`.
     pub fn part_at(&self, index: Index) -> Option<usize> {
         let number = self.parts.partition_point(|part| part.end <= index);
         let part = self.parts.get(number)?;
         (part.first <= index).then_some(number)
     }
 
-    /// The part that ends at or before `first`, closest to it.
+    /// Returns the last part that ends at or before `first`.
     pub fn part_before(&self, first: Index) -> Option<&Part> {
         let after = self.parts.partition_point(|part| part.end <= first);
         self.parts.get(after.checked_sub(1)?)
     }
 
-    /// Payload bytes that are kept.
+    /// Returns the retained payload bytes.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
     }
 }
 
-/// All streams, each in a slot that is its own until it is dropped.
+/// A slab of all streams. A stream keeps its slot until it is dropped.
 #[derive(Debug, Default)]
 pub struct Streams {
     slots: Vec<Option<Stream>>,
@@ -305,12 +307,12 @@ impl Streams {
         self.slots[slot as usize].as_mut()
     }
 
-    /// The stream in a slot, if one is.
+    /// Returns the stream in `slot`, if any.
     pub fn at(&self, slot: u32) -> Option<&Stream> {
         self.slots.get(slot as usize)?.as_ref()
     }
 
-    /// The number of slots; a walk over all streams goes over them.
+    /// Returns the number of slots, including vacant ones.
     pub fn slots(&self) -> u32 {
         self.slots.len() as u32
     }
@@ -319,9 +321,9 @@ impl Streams {
         self.slots.iter_mut().flatten()
     }
 
-    /// The stream, made if it is new: then it begins at 0. If a restart first meets it further on,
-    /// with no checkpoint and no trim, its beginning is lost, and readers must be told so.
-    pub fn obtain(&mut self, id: StreamId) -> &mut Stream {
+    /// Returns the stream, creating it at index 0 if needed. If recovery first sees it at a higher
+    /// index, without a checkpoint or trim, its start is lost and reads must report that.
+    pub fn get_or_create(&mut self, id: StreamId) -> &mut Stream {
         let slot = match self.slot(id) {
             Some(slot) => slot,
             None => {
@@ -337,7 +339,7 @@ impl Streams {
         self.slots[slot as usize].get_or_insert_with(|| Stream::new(id))
     }
 
-    /// Forgets the stream and hands it out.
+    /// Removes and returns the stream.
     pub fn remove(&mut self, id: StreamId) -> Option<Stream> {
         let slot = self.by_id.remove(&id)?;
         self.free.push(slot);
@@ -345,7 +347,7 @@ impl Streams {
     }
 }
 
-/// Stream ids are small numbers of our own making: one multiplication spreads them.
+/// A hasher for stream ids. They are small, trusted numbers, so one multiplication is enough.
 #[derive(Debug, Default)]
 pub struct StreamHasher(u64);
 

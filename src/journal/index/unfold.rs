@@ -1,28 +1,25 @@
-//! Taking a folded part apart: which of its entries lie in which segment.
+//! Unfolding a folded part: finding which of its entries are in which segment.
 //!
-//! From the newest segment back to the oldest, one run of a footer at a time: each names the run
-//! before it in its stream. A run that is not where it should be, because an index had to be made
-//! anew or because it is not known, is looked for among all runs of its segment. If some entries
-//! are not found so, a group was lost and a run may be left in two: then all runs of all segments
-//! are looked through.
+//! The search follows the footers' run links from the newest segment to the oldest. If a link is
+//! unknown, or wrong because an index was rebuilt, all runs of that segment are scanned. If entries
+//! are still missing, a lost group may have split a run, and all runs of all segments are scanned.
 
 use std::collections::{HashMap, VecDeque};
 
 use crate::journal::entry::{Index, StreamId};
 use crate::journal::format::pages::{Footer, PageId, RunId, RunRecord};
 
-use super::book::{Book, Segment};
 use super::cache::PageCache;
+use super::catalog::{Catalog, Segment};
 use super::parts::{NONE, Part};
 use super::segment::SegmentIndex;
 
-/// Which folded part: its stream, its range, and where its newest entries lie. Parts that are the
-/// same in this are the same in all.
+/// The unique key of a folded part: its stream, range and newest run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FoldId {
     pub stream: StreamId,
     pub first: Index,
-    /// A cut may lower it and leave the rest as it is.
+    /// The part's end, which truncation may lower without changing the other fields.
     pub end: Index,
     pub segment: u32,
     pub run: u32,
@@ -40,24 +37,24 @@ impl FoldId {
     }
 }
 
-/// A folded part being taken apart.
+/// The state of resolving a folded part into its per-segment pieces.
 #[derive(Debug)]
 pub struct Unfolding {
     stream: StreamId,
     part: Part,
-    /// No run is taken at its number's word.
-    thorough: bool,
-    /// Entries from here on are found.
+    /// Whether to scan all runs instead of following links.
+    full_scan: bool,
+    /// The lowest index located so far.
     found_from: Index,
-    /// Segments to look in, the newest last.
+    /// The segments left to search, newest last.
     left: Vec<u32>,
-    /// The run to expect in the newest of these.
+    /// The expected run in the segment being searched.
     run: u32,
-    /// All runs of that segment are looked through, from this one on.
+    /// The next run to examine, if the current segment is being scanned in full.
     next_run: Option<u32>,
-    /// What was found in that segment so far, with the link of each.
+    /// The pieces found in the current segment, each with the link to its predecessor.
     here: Vec<(Part, RunId)>,
-    /// The newest first.
+    /// The pieces found so far, newest first.
     pieces: Vec<Part>,
 }
 
@@ -66,7 +63,7 @@ impl Unfolding {
         Self {
             stream,
             part: part.clone(),
-            thorough: false,
+            full_scan: false,
             found_from: part.end,
             left: part.segments().collect(),
             run: part.run,
@@ -76,26 +73,26 @@ impl Unfolding {
         }
     }
 
-    /// Goes on as far as pages are in memory; the page that it waits for, if it does.
-    pub fn step(&mut self, book: &Book, pages: &PageCache) -> Result<(), PageId> {
+    /// Advances as far as cached pages allow. The error is the footer page to load next.
+    pub fn step(&mut self, catalog: &Catalog, pages: &PageCache) -> Result<(), PageId> {
         loop {
-            self.search(book, pages)?;
-            if self.thorough || self.is_complete() {
+            self.search(catalog, pages)?;
+            if self.full_scan || self.is_complete() {
                 return Ok(());
             }
             *self = Self {
-                thorough: true,
+                full_scan: true,
                 ..Self::of(self.stream, &self.part)
             };
         }
     }
 
-    /// True if it was begun for this part as it is.
+    /// Returns whether this unfolding was started for exactly this part.
     pub fn is_of(&self, stream: StreamId, part: &Part) -> bool {
         (self.stream, &self.part) == (stream, part)
     }
 
-    /// True if every entry of the part was found.
+    /// Returns whether every entry of the part was found.
     pub fn is_complete(&self) -> bool {
         let mut end = self.part.end;
         let whole = self.pieces.iter().all(|piece| {
@@ -106,12 +103,12 @@ impl Unfolding {
         whole && end == self.part.first
     }
 
-    fn search(&mut self, book: &Book, pages: &PageCache) -> Result<(), PageId> {
+    fn search(&mut self, catalog: &Catalog, pages: &PageCache) -> Result<(), PageId> {
         while let Some(number) = self.left.last().copied() {
-            if let Some(segment) = book.segments.get(&number) {
+            if let Some(segment) = catalog.segments.get(&number) {
                 match (segment.good_footer(), &segment.index) {
-                    (Some(footer), _) => self.look_in_footer(segment, footer, pages)?,
-                    (None, Some(index)) => self.look_in_index(number, index),
+                    (Some(footer), _) => self.search_footer(segment, footer, pages)?,
+                    (None, Some(index)) => self.search_index(number, index),
                     (None, None) => {}
                 }
             }
@@ -120,28 +117,28 @@ impl Unfolding {
         Ok(())
     }
 
-    /// The pieces, the oldest first.
+    /// Returns the pieces, oldest first.
     pub fn finish(mut self) -> Vec<Part> {
         self.pieces.reverse();
         self.pieces
     }
 
-    fn look_in_footer(
+    fn search_footer(
         &mut self,
         segment: &Segment,
         footer: Footer,
         pages: &PageCache,
     ) -> Result<(), PageId> {
         let record = |number: u32| {
-            let (page, place) = footer.run(number);
+            let (page, offset) = footer.run(number);
             let id = PageId {
                 segment: segment.number,
                 page,
             };
             let page = pages.get(id).ok_or(id)?;
-            Ok(RunRecord::read(&page[place..]))
+            Ok(RunRecord::read(&page[offset..]))
         };
-        if !self.thorough && self.next_run.is_none() && self.run < footer.runs {
+        if !self.full_scan && self.next_run.is_none() && self.run < footer.runs {
             let record = record(self.run)?;
             if record.stream == self.stream && record.end == self.found_from {
                 self.found(&record, segment.number, self.run);
@@ -157,12 +154,12 @@ impl Unfolding {
         Ok(())
     }
 
-    fn look_in_index(&mut self, segment: u32, index: &SegmentIndex) {
+    fn search_index(&mut self, segment: u32, index: &SegmentIndex) {
         let unknown = RunId {
             segment: 0,
             run: NONE,
         };
-        if !self.thorough
+        if !self.full_scan
             && let Some(run) = index.runs.get(self.run as usize)
             && run.stream == self.stream
             && run.end == self.found_from
@@ -176,7 +173,7 @@ impl Unfolding {
         }
     }
 
-    /// Keeps a run, if some of it belongs to the part and is not found yet.
+    /// Records the portion of a run that belongs to the part and has not been located yet.
     fn found(&mut self, record: &RunRecord, segment: u32, run: u32) {
         let (first, end) = (
             record.first.max(self.part.first),
@@ -211,7 +208,7 @@ impl Unfolding {
     }
 }
 
-/// Parts that were taken apart for readers, which mostly come again for what follows.
+/// A cache of unfolded parts, since readers usually return for the following entries.
 #[derive(Debug, Default)]
 pub struct Unfolded {
     known: HashMap<FoldId, Vec<Part>>,
@@ -232,9 +229,9 @@ impl Unfolded {
         }
     }
 
-    /// Gives up the oldest beyond `most` pieces.
-    pub fn shrink(&mut self, most: usize) {
-        while self.pieces > most
+    /// Evicts the oldest parts until at most `max` pieces remain.
+    pub fn shrink(&mut self, max: usize) {
+        while self.pieces > max
             && let Some(id) = self.order.pop_front()
         {
             let pieces = self.known.remove(&id);
@@ -251,44 +248,44 @@ mod tests {
 
     const STREAM: StreamId = StreamId(20);
 
-    fn place(book: &mut Book, segment: u32, first: i64, count: u32) {
+    fn offset(catalog: &mut Catalog, segment: u32, first: i64, count: u32) {
         let row = Row {
             count,
             length: 100,
             ..Row::bare(Kind::Entry, STREAM, Index(first))
         };
-        book.place(segment, &row, 0);
+        catalog.add_row(segment, &row, 0);
     }
 
-    fn pieces(book: &Book, part: &Part) -> Vec<(i64, i64, u32)> {
+    fn pieces(catalog: &Catalog, part: &Part) -> Vec<(i64, i64, u32)> {
         let mut unfolding = Unfolding::of(STREAM, part);
-        let ended = unfolding.step(book, &PageCache::default());
+        let ended = unfolding.step(catalog, &PageCache::default());
         ended.expect("all indexes are in memory");
         let pieces = unfolding.finish().into_iter();
         let places = pieces.map(|piece| (piece.first.0, piece.end.0, piece.segment));
         places.collect()
     }
 
-    /// A checkpoint knew the part before a group was lost, whose rows lay within it.
+    /// The part was checkpointed before a group in the middle of it was lost.
     #[test]
-    fn what_lies_on_both_sides_of_a_lost_group_is_found() {
-        let mut book = Book::new();
+    fn entries_on_both_sides_of_a_lost_group_are_found() {
+        let mut catalog = Catalog::new();
         for number in 1..=2 {
             let segment = Segment::new(number, FileId(number));
-            book.segments.insert(number, segment);
+            catalog.segments.insert(number, segment);
         }
-        place(&mut book, 1, 0, 20);
-        place(&mut book, 2, 20, 10);
-        place(&mut book, 2, 40, 10);
-        let parts = &book.streams.get(STREAM).expect("it was placed").parts;
+        offset(&mut catalog, 1, 0, 20);
+        offset(&mut catalog, 2, 20, 10);
+        offset(&mut catalog, 2, 40, 10);
+        let parts = &catalog.streams.get(STREAM).expect("it was placed").parts;
         let (older, newest) = (&parts[0], parts.last().expect("three of them"));
         let whole = Part {
             first: Index(20),
             ..newest.clone()
         };
-        let part = older.joined(&whole);
+        let part = older.folded_with(&whole);
 
-        let found = pieces(&book, &part);
+        let found = pieces(&catalog, &part);
 
         assert_eq!(found, [(0, 20, 1), (20, 30, 2), (40, 50, 2)]);
     }

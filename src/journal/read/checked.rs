@@ -1,22 +1,21 @@
-//! Which payloads of a window were found to be what was written, so that later reads are served
-//! without another sum: with each reader summing anew, that was a seventh of what it cost a core to
-//! serve one connection.
+//! Tracks which payloads of a window are verified, so that later reads skip the checksum. Verifying
+//! per reader costs a seventh of the CPU time of serving a connection.
 
-/// A payload is known by where it begins, in cells of 16 bytes: no two payloads of at least that
-/// length begin in one.
+/// Payloads are identified by the 16-byte cell they start in, which is unique if they are at least
+/// that long.
 const CELL: u32 = 16;
 
-/// A bit for each cell, once there is any to be set.
+/// A lazily allocated bitmap of verified payloads, with one bit per cell.
 #[derive(Debug, Default)]
 pub struct Checked(Vec<u64>);
 
 impl Checked {
-    /// The payload of `length` bytes that begins at `at`, from the beginning of the window.
-    pub fn note(&mut self, at: u32, length: u32) {
+    /// Marks the payload of `length` bytes at window offset `at` as verified.
+    pub fn insert(&mut self, at: u32, length: u32) {
         if length < CELL {
             return;
         }
-        let (word, bit) = place_of(at);
+        let (word, bit) = bit_of(at);
         if self.0.len() <= word {
             self.0.resize(word + 1, 0);
         }
@@ -24,12 +23,12 @@ impl Checked {
     }
 
     pub fn has(&self, at: u32, length: u32) -> bool {
-        let (word, bit) = place_of(at);
+        let (word, bit) = bit_of(at);
         length >= CELL && self.0.get(word).is_some_and(|word| word & bit != 0)
     }
 }
 
-fn place_of(at: u32) -> (usize, u64) {
+fn bit_of(at: u32) -> (usize, u64) {
     let cell = at / CELL;
     ((cell / u64::BITS) as usize, 1 << (cell % u64::BITS))
 }
@@ -39,11 +38,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_checked_is_never_taken_for_checked() {
+    fn an_unverified_payload_is_never_reported_as_verified() {
         let mut checked = Checked::default();
         assert!(!checked.has(0, 100));
 
-        // Back to back, as payloads lie, some too short to be told apart.
+        // Adjacent payloads, some shorter than a cell.
         let lengths = [100, 16, 17, 3, 5, 40, 1_000, 15, 16, 16];
         let ends = lengths.iter().scan(0, |end, length| {
             *end += length;
@@ -54,7 +53,7 @@ mod tests {
             for (at, length) in &places[number..] {
                 assert!(!checked.has(*at, *length), "{at}");
             }
-            checked.note(*at, *length);
+            checked.insert(*at, *length);
             assert_eq!(checked.has(*at, *length), *length >= CELL);
         }
     }

@@ -1,4 +1,4 @@
-//! Payloads of a read: from memory, from windows that are shared, or read by themselves.
+//! Loading a read's payloads: from the tail cache, from shared windows, or directly from disk.
 
 use bytes::Bytes;
 
@@ -6,270 +6,288 @@ use crate::base::limits::READ_TRIES;
 use crate::journal::damage::LostRange;
 use crate::journal::entry::Slice;
 use crate::journal::error::JournalError;
-use crate::journal::index::book::{Book, hold, release};
-use crate::journal::index::cache::Shelf;
-use crate::journal::requests::{CLEANING, PASSING, ReadDone, ReadToken};
+use crate::journal::index::cache::ReadView;
+use crate::journal::index::catalog::{Catalog, pin, unpin};
+use crate::journal::requests::{CLEANING, ReadDone, ReadToken, UNCACHED};
 use crate::runtime::{DiskError, DiskOutput};
 
-use super::plan::Place;
-use super::ranges::{Range, Source, Waiting, block_of, cover, cover_within, file_of};
+use super::plan::LocatedRow;
+use super::ranges::{PendingRead, Range, Source, block_of, cover, cover_within, file_of};
 use super::reads::{Purpose, Reads};
-use super::windows::{Found, WindowId};
+use super::windows::{Lookup, WindowId};
 
 impl Reads {
-    /// Serves the rows from memory if all of them are there; else notes what to read.
+    /// Serves the rows from memory if all are cached. Otherwise queues disk reads and returns
+    /// `None`.
     pub(super) fn fetch(
         &mut self,
-        shelf: &mut Shelf<'_>,
+        view: &mut ReadView<'_>,
         token: ReadToken,
-        rows: Vec<Place>,
+        rows: Vec<LocatedRow>,
     ) -> Option<ReadDone> {
         let mut ranges: Vec<Range> = Vec::new();
-        let mut places = Vec::with_capacity(rows.len());
-        for place in rows {
-            let source = match shelf.cache.get(place.start(), place.row.length) {
+        let mut entries = Vec::with_capacity(rows.len());
+        for entry in rows {
+            let source = match view.cache.get(entry.start(), entry.row.length) {
                 Some(bytes) => Source::Memory(bytes),
                 // The open group still changes, so its memory cannot be shared.
-                None if place.start() >= shelf.horizon => {
-                    let payload = &shelf.open[(place.at - shelf.horizon.at) as usize..];
-                    Source::Memory(payload[..place.row.length as usize].to_vec().into())
+                None if entry.start() >= view.horizon => {
+                    let payload = &view.open[(entry.at - view.horizon.at) as usize..];
+                    Source::Memory(payload[..entry.row.length as usize].to_vec().into())
                 }
-                // The cleaner passes once, too, and its segments are freed: a window would help no
-                // other reader.
-                None if matches!(token, CLEANING | PASSING) => {
-                    Source::Disk(cover(&mut ranges, shelf.book, &place))
+                // These are one-pass reads, and the cleaner's segments are freed, so a window would
+                // help no other reader.
+                None if matches!(token, CLEANING | UNCACHED) => {
+                    Source::Disk(cover(&mut ranges, view.catalog, &entry))
                 }
-                None => self.seek(&mut ranges, shelf, &place),
+                None => self.seek(&mut ranges, view, &entry),
             };
-            places.push((place, source));
+            entries.push((entry, source));
         }
-        self.wait_for(shelf, token, places, ranges)
+        self.wait_for(view, token, entries, ranges)
     }
 
-    /// As `fetch`, but takes from memory only what is not written yet, and reads nothing that lies
-    /// between the payloads.
+    /// Like `fetch`, but bypasses the cache for written data, and does not read the gaps between
+    /// payloads.
     pub(super) fn fetch_from_device(
         &mut self,
-        shelf: &mut Shelf<'_>,
+        view: &mut ReadView<'_>,
         token: ReadToken,
-        rows: Vec<Place>,
+        rows: Vec<LocatedRow>,
     ) -> Option<ReadDone> {
         let mut ranges: Vec<Range> = Vec::new();
-        let mut places = Vec::with_capacity(rows.len());
-        for place in rows {
-            let is_stored = place.start() < self.unwritten_from && !place.row.is_hole();
-            let source = match shelf.cache.get(place.start(), place.row.length) {
+        let mut entries = Vec::with_capacity(rows.len());
+        for entry in rows {
+            let is_stored = entry.start() < self.unwritten_from && !entry.row.is_hole();
+            let source = match view.cache.get(entry.start(), entry.row.length) {
                 Some(bytes) if !is_stored => Source::Memory(bytes),
-                _ => Source::Disk(cover_within(&mut ranges, shelf.book, &place, 0)),
+                _ => Source::Disk(cover_within(&mut ranges, view.catalog, &entry, 0)),
             };
-            places.push((place, source));
+            entries.push((entry, source));
         }
-        self.wait_for(shelf, token, places, ranges)
+        self.wait_for(view, token, entries, ranges)
     }
 
-    /// Starts the reads of the ranges that are not in memory. Some: there are none.
+    /// Queues reads of the ranges that are not in memory. Returns the result if it is ready now.
     #[inline]
     fn wait_for(
         &mut self,
-        shelf: &mut Shelf<'_>,
+        view: &mut ReadView<'_>,
         token: ReadToken,
-        places: Vec<(Place, Source)>,
+        entries: Vec<(LocatedRow, Source)>,
         ranges: Vec<Range>,
     ) -> Option<ReadDone> {
         let missing = ranges.iter().filter(|range| range.bytes.is_none()).count();
-        let waiting = Waiting {
+        let pending = PendingRead {
             token,
-            slices: Vec::with_capacity(places.len()),
-            places,
+            slices: Vec::with_capacity(entries.len()),
+            entries,
             ranges,
             missing,
-            again: 0,
+            retries: 0,
         };
-        self.read_windows(shelf.book);
+        self.read_windows(view.catalog);
         let read = self.next;
         self.next += 1;
         if missing == 0 {
-            return self.gathered(shelf.book, read, waiting);
+            return self.verify(view.catalog, read, pending);
         }
-        for (number, range) in waiting.ranges.iter().enumerate() {
+        for (number, range) in pending.ranges.iter().enumerate() {
             match (range.window, &range.bytes) {
                 (_, Some(_)) => {}
-                (Some(id), None) => self.expecting.entry(id).or_default().push((read, number)),
-                (None, None) => self.want_range(shelf.book, range.segment, read, number),
+                (Some(id), None) => self
+                    .window_waiters
+                    .entry(id)
+                    .or_default()
+                    .push((read, number)),
+                (None, None) => self.request_range(view.catalog, range.segment, read, number),
             }
         }
-        self.waiting.insert(read, waiting);
+        self.pending.insert(read, pending);
         None
     }
 
-    /// Where a payload comes from that is not in the cache.
-    fn seek(&mut self, ranges: &mut Vec<Range>, shelf: &Shelf<'_>, place: &Place) -> Source {
-        let cached_from = shelf.cache.oldest().unwrap_or(shelf.horizon);
+    /// Chooses the source of a payload that is not in the tail cache.
+    fn seek(&mut self, ranges: &mut Vec<Range>, view: &ReadView<'_>, entry: &LocatedRow) -> Source {
+        let cached_from = view.cache.oldest().unwrap_or(view.horizon);
         let readable = |number: u32| match number.cmp(&cached_from.segment) {
             std::cmp::Ordering::Less => {
-                let segment = shelf.book.segments.get(&number);
+                let segment = view.catalog.segments.get(&number);
                 segment.map_or(0, |segment| segment.used)
             }
             std::cmp::Ordering::Equal => cached_from.at,
             std::cmp::Ordering::Greater => 0,
         };
-        let (id, bytes) = match self.windows.seek(place, readable) {
-            Found::Checked(payload) => return Source::Memory(payload),
-            Found::Here(id, bytes) => (id, Some(bytes)),
-            Found::Coming(id) => {
-                self.missed(shelf, place);
+        let (id, bytes) = match self.windows.seek(entry, readable) {
+            Lookup::Checked(payload) => return Source::Memory(payload),
+            Lookup::Cached(id, bytes) => (id, Some(bytes)),
+            Lookup::Loading(id) => {
+                self.record_miss(view, entry);
                 (id, None)
             }
-            Found::Alone => {
-                self.missed(shelf, place);
-                return Source::Disk(cover(ranges, shelf.book, place));
+            Lookup::Miss => {
+                self.record_miss(view, entry);
+                return Source::Disk(cover(ranges, view.catalog, entry));
             }
         };
         let known = ranges.iter().rposition(|range| range.window == Some(id));
         Source::Disk(known.unwrap_or_else(|| {
             let start = self.windows.start(id);
-            ranges.push(Range::window(shelf.book, id, start, bytes));
+            ranges.push(Range::window(view.catalog, id, start, bytes));
             ranges.len() - 1
         }))
     }
 
-    fn missed(&mut self, shelf: &Shelf<'_>, place: &Place) {
-        let behind = shelf.horizon.segment.saturating_sub(place.segment);
+    fn record_miss(&mut self, view: &ReadView<'_>, entry: &LocatedRow) {
+        let behind = view.horizon.segment.saturating_sub(entry.segment);
         self.tail_missed |= behind <= self.near_segments;
     }
 
-    fn read_windows(&mut self, book: &mut Book) {
+    fn read_windows(&mut self, catalog: &mut Catalog) {
         for (id, start, end) in self.windows.take_due() {
-            hold(book, id.segment);
-            self.wanted.push(Purpose::Window { id, start, end });
+            pin(catalog, id.segment);
+            self.queued.push(Purpose::Window { id, start, end });
         }
     }
 
-    fn want_range(&mut self, book: &mut Book, segment: u32, read: u64, range: usize) {
-        hold(book, segment);
-        self.wanted.push(Purpose::Range { read, range });
+    fn request_range(&mut self, catalog: &mut Catalog, segment: u32, read: u64, range: usize) {
+        pin(catalog, segment);
+        self.queued.push(Purpose::Range { read, range });
     }
 
-    pub(super) fn window_ended(
+    pub(super) fn on_window_read(
         &mut self,
-        book: &mut Book,
+        catalog: &mut Catalog,
         id: WindowId,
         start: u32,
         result: Result<DiskOutput, DiskError>,
     ) {
-        release(book, id.segment);
-        let bytes = block_of(result, file_of(book, id.segment), start);
+        unpin(catalog, id.segment);
+        let bytes = block_of(result, file_of(catalog, id.segment), start);
         self.windows.ended(id, bytes.clone());
-        for (read, range) in self.expecting.remove(&id).unwrap_or_default() {
-            self.came(book, read, range, bytes.clone());
+        for (read, range) in self.window_waiters.remove(&id).unwrap_or_default() {
+            self.deliver_range(catalog, read, range, bytes.clone());
         }
     }
 
-    pub(super) fn range_ended(
+    pub(super) fn on_range_read(
         &mut self,
-        book: &mut Book,
+        catalog: &mut Catalog,
         read: u64,
         range: usize,
         result: Result<DiskOutput, DiskError>,
     ) {
-        let waiting = self
-            .waiting
+        let pending = self
+            .pending
             .get(&read)
             .expect("a read waits for its ranges");
-        let known = &waiting.ranges[range];
+        let known = &pending.ranges[range];
         let bytes = block_of(result, known.file, known.start);
-        release(book, known.segment);
-        self.came(book, read, range, bytes);
+        unpin(catalog, known.segment);
+        self.deliver_range(catalog, read, range, bytes);
     }
 
-    fn came(&mut self, book: &mut Book, read: u64, range: usize, bytes: Result<Bytes, DiskError>) {
-        let Some(waiting) = self.waiting.get_mut(&read) else {
+    fn deliver_range(
+        &mut self,
+        catalog: &mut Catalog,
+        read: u64,
+        range: usize,
+        bytes: Result<Bytes, DiskError>,
+    ) {
+        let Some(pending) = self.pending.get_mut(&read) else {
             return;
         };
-        waiting.ranges[range].bytes = Some(bytes);
-        waiting.missing -= 1;
-        if waiting.missing == 0
-            && let Some(waiting) = self.waiting.remove(&read)
-            && let Some(done) = self.gathered(book, read, waiting)
+        pending.ranges[range].bytes = Some(bytes);
+        pending.missing -= 1;
+        if pending.missing == 0
+            && let Some(pending) = self.pending.remove(&read)
+            && let Some(done) = self.verify(catalog, read, pending)
         {
             self.finish(done);
         }
     }
 
-    /// All ranges of a read are there. What this turn can not check is checked in the next ones.
-    fn gathered(&mut self, book: &mut Book, read: u64, mut waiting: Waiting) -> Option<ReadDone> {
-        match waiting.assemble(&mut self.check_share) {
-            Some(result) => self.checked(book, read, waiting, result),
+    /// Verifies a read whose ranges have all arrived, deferring what exceeds this turn's checksum
+    /// budget.
+    fn verify(
+        &mut self,
+        catalog: &mut Catalog,
+        read: u64,
+        mut pending: PendingRead,
+    ) -> Option<ReadDone> {
+        match pending.assemble(&mut self.checksum_budget) {
+            Some(result) => self.finish_or_retry(catalog, read, pending, result),
             None => {
-                self.unchecked.push_back((read, waiting));
+                self.unchecked.push_back((read, pending));
                 None
             }
         }
     }
 
-    /// Goes on with reads whose bytes are there and not checked, as far as this turn may.
-    pub(super) fn check_on(&mut self, book: &mut Book) {
-        while let Some((read, mut waiting)) = self.unchecked.pop_front() {
-            let Some(result) = waiting.assemble(&mut self.check_share) else {
-                self.unchecked.push_front((read, waiting));
+    /// Continues verifying deferred reads within this turn's checksum budget.
+    pub(super) fn verify_deferred(&mut self, catalog: &mut Catalog) {
+        while let Some((read, mut pending)) = self.unchecked.pop_front() {
+            let Some(result) = pending.assemble(&mut self.checksum_budget) else {
+                self.unchecked.push_front((read, pending));
                 return;
             };
-            if let Some(done) = self.checked(book, read, waiting, result) {
+            if let Some(done) = self.finish_or_retry(catalog, read, pending, result) {
                 self.finish(done);
             }
         }
     }
 
-    /// A device may be wrong once, and one place of it for good: before an error is the answer, the
-    /// place is read again, and by itself.
-    fn checked(
+    /// Completes a verified read, or retries its failed payload alone, since the error may be
+    /// transient or limited to one block.
+    fn finish_or_retry(
         &mut self,
-        book: &mut Book,
+        catalog: &mut Catalog,
         read: u64,
-        mut waiting: Waiting,
+        mut pending: PendingRead,
         result: Result<Vec<Slice>, JournalError>,
     ) -> Option<ReadDone> {
-        let token = waiting.token;
+        let token = pending.token;
         if let Ok(slices) = &result {
-            self.note_checked(&waiting, slices.len());
+            self.note_checked(&pending, slices.len());
             return Some(ReadDone { token, result });
         }
-        // An error is that of the first payload. Before it there may be holes.
-        let mut places = waiting.places.iter().enumerate();
-        let failed = places.find(|(_, (place, _))| !place.row.is_hole());
-        let Some((number, (place, Source::Disk(range)))) = failed else {
+        // An error always concerns the first payload, which holes may precede.
+        let mut entries = pending.entries.iter().enumerate();
+        let failed = entries.find(|(_, (entry, _))| !entry.row.is_hole());
+        let Some((number, (entry, Source::Disk(range)))) = failed else {
             return Some(ReadDone { token, result });
         };
-        if let Some(id) = waiting.ranges[*range].window {
-            self.windows.refuse(id);
+        if let Some(id) = pending.ranges[*range].window {
+            self.windows.invalidate(id);
         }
-        if waiting.again + 1 >= READ_TRIES {
+        if pending.retries + 1 >= READ_TRIES {
             if let Err(JournalError::Lost { file, at, .. }) = result {
-                self.note_lost(token, LostRange::of_payload(place.row.head(), file, at));
+                self.note_lost(token, LostRange::of_payload(entry.row.head(), file, at));
             }
             return Some(ReadDone { token, result });
         }
-        let place = *place;
-        waiting.again += 1;
-        waiting.missing = 1;
-        waiting.ranges.clear();
-        let range = cover(&mut waiting.ranges, book, &place);
-        waiting.places.truncate(number);
-        waiting.places.push((place, Source::Disk(range)));
-        self.want_range(book, place.segment, read, range);
-        self.waiting.insert(read, waiting);
+        let entry = *entry;
+        pending.retries += 1;
+        pending.missing = 1;
+        pending.ranges.clear();
+        let range = cover(&mut pending.ranges, catalog, &entry);
+        pending.entries.truncate(number);
+        pending.entries.push((entry, Source::Disk(range)));
+        self.request_range(catalog, entry.segment, read, range);
+        self.pending.insert(read, pending);
         None
     }
 
-    /// The first `count` payloads are what was written: they are not summed again.
-    fn note_checked(&mut self, waiting: &Waiting, count: usize) {
-        for (place, source) in &waiting.places[..count] {
+    /// Marks the first `count` payloads as verified in their windows, so later reads skip the
+    /// checksum.
+    fn note_checked(&mut self, pending: &PendingRead, count: usize) {
+        for (entry, source) in &pending.entries[..count] {
             let Source::Disk(range) = source else {
                 continue;
             };
-            let range = &waiting.ranges[*range];
+            let range = &pending.ranges[*range];
             if let (Some(id), Some(Ok(bytes))) = (range.window, &range.bytes) {
-                self.windows.note_checked(id, bytes, place);
+                self.windows.note_checked(id, bytes, entry);
             }
         }
     }

@@ -1,10 +1,10 @@
-//! Which rows a question means, and their payloads, from memory or from the device.
+//! The read path: resolves a query to rows, and loads their payloads from memory or disk.
 //!
-//! Knows: reads that wait, footer pages that they take, ranges and windows of segments.
+//! Knows: pending reads, the footer pages they need, ranges and windows of segments.
 //! Must not know: appending, files for later segments.
 //! May use: `format`, `index`.
 //!
-//! Begin at `Reads::begin`, then `plan`.
+//! Start reading at `Reads::start`, then `plan`.
 
 pub mod plan;
 pub mod ranges;
@@ -12,6 +12,6 @@ pub mod reads;
 pub mod windows;
 
 mod checked;
-mod cut;
 mod fetching;
+mod truncation;
 mod walk;

@@ -1,4 +1,4 @@
-//! What a read takes from the device: ranges that cover its payloads, and the slices cut from them.
+//! Disk reads: the byte ranges that cover a read's payloads, and slicing the payloads out of them.
 
 use bytes::Bytes;
 
@@ -7,35 +7,36 @@ use crate::base::limits::CHECKED_BYTES_PER_TURN_MAX;
 use crate::journal::entry::Slice;
 use crate::journal::error::JournalError;
 use crate::journal::format::group::UNIT;
-use crate::journal::index::book::Book;
+use crate::journal::index::catalog::Catalog;
 use crate::journal::requests::ReadToken;
 use crate::runtime::{DiskError, DiskOutput, FileId};
 
-use super::plan::Place;
+use super::plan::LocatedRow;
 use super::windows::WindowId;
 
-/// Neighbours on disk are fetched in one read, up to this size and over gaps up to a quarter.
+/// Nearby payloads are coalesced into one read of up to this size, across gaps of up to a quarter
+/// of it.
 const RANGE_BYTES_MAX: u64 = 1 << 20;
 const RANGE_GAP_MAX: u64 = RANGE_BYTES_MAX / 4;
 
-/// Bytes of one segment.
+/// A byte range to read from one segment.
 #[derive(Debug)]
 pub struct Range {
     pub segment: u32,
     pub file: FileId,
     pub start: u32,
     pub end: u32,
-    /// The window that it is, if it is not read for this reader alone.
+    /// The shared window that this range stands for, or `None` for a private read.
     pub window: Option<WindowId>,
     pub bytes: Option<Result<Bytes, DiskError>>,
 }
 
 impl Range {
-    /// A window that is in memory, or that is on its way there.
-    pub fn window(book: &Book, id: WindowId, start: u32, bytes: Option<Bytes>) -> Self {
+    /// Creates the range for a window that is cached or being read.
+    pub fn window(catalog: &Catalog, id: WindowId, start: u32, bytes: Option<Bytes>) -> Self {
         Self {
             segment: id.segment,
-            file: file_of(book, id.segment),
+            file: file_of(catalog, id.segment),
             start,
             end: start,
             window: Some(id),
@@ -44,21 +45,21 @@ impl Range {
     }
 }
 
-/// Where a payload comes from: memory, or the range of this number.
+/// The source of a payload: memory, or the range with this number.
 #[derive(Debug)]
 pub enum Source {
     Memory(Bytes),
     Disk(usize),
 }
 
-/// The bytes read from the device whose checksums one turn may still compute.
+/// The per-turn budget for verifying checksums of bytes read from disk.
 #[derive(Debug, Default)]
-pub struct CheckShare {
+pub struct ChecksumBudget {
     taken: u64,
 }
 
-impl CheckShare {
-    /// A payload that is larger than the share is checked alone.
+impl ChecksumBudget {
+    /// Takes `length` bytes from the budget if they fit. A turn's first payload always fits.
     fn take(&mut self, length: u32) -> bool {
         let after = self.taken + u64::from(length);
         let fits = self.taken == 0 || after <= CHECKED_BYTES_PER_TURN_MAX.0;
@@ -71,30 +72,35 @@ impl CheckShare {
 
 /// A read that waits for the device.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct PendingRead {
     pub token: ReadToken,
-    pub places: Vec<(Place, Source)>,
+    pub entries: Vec<(LocatedRow, Source)>,
     pub ranges: Vec<Range>,
     pub missing: usize,
-    /// Of the first places, as far as they have been checked.
+    /// The entries verified so far, in order.
     pub slices: Vec<Slice>,
-    /// How often its first payload was read again, because it was not what was written.
-    pub again: u32,
+    /// The number of times that the first payload was reread after a failure.
+    pub retries: u32,
 }
 
-/// The range that covers `place`, made or made longer if none does.
-pub fn cover(ranges: &mut Vec<Range>, book: &Book, place: &Place) -> usize {
-    cover_within(ranges, book, place, RANGE_GAP_MAX)
+/// Adds or extends a range to cover the row's payload, and returns the range's number.
+pub fn cover(ranges: &mut Vec<Range>, catalog: &Catalog, entry: &LocatedRow) -> usize {
+    cover_within(ranges, catalog, entry, RANGE_GAP_MAX)
 }
 
-/// As `cover`; a range grows over at most `gap_max` bytes that are not wanted.
+/// Like `cover`, but extends a range across at most `gap_max` unneeded bytes.
 #[inline]
-pub fn cover_within(ranges: &mut Vec<Range>, book: &Book, place: &Place, gap_max: u64) -> usize {
-    let start = place.at / UNIT as u32 * UNIT as u32;
-    let end = (place.at + place.row.length.max(1)).next_multiple_of(UNIT as u32);
+pub fn cover_within(
+    ranges: &mut Vec<Range>,
+    catalog: &Catalog,
+    entry: &LocatedRow,
+    gap_max: u64,
+) -> usize {
+    let start = entry.at / UNIT as u32 * UNIT as u32;
+    let end = (entry.at + entry.row.length.max(1)).next_multiple_of(UNIT as u32);
     if let Some(last) = ranges.last_mut() {
         let close = last.window.is_none()
-            && last.segment == place.segment
+            && last.segment == entry.segment
             && start >= last.start
             && u64::from(start) <= u64::from(last.end) + gap_max
             && u64::from(end.max(last.end) - last.start) <= RANGE_BYTES_MAX;
@@ -104,8 +110,8 @@ pub fn cover_within(ranges: &mut Vec<Range>, book: &Book, place: &Place, gap_max
         }
     }
     ranges.push(Range {
-        segment: place.segment,
-        file: file_of(book, place.segment),
+        segment: entry.segment,
+        file: file_of(catalog, entry.segment),
         start,
         end,
         window: None,
@@ -114,29 +120,32 @@ pub fn cover_within(ranges: &mut Vec<Range>, book: &Book, place: &Place, gap_max
     ranges.len() - 1
 }
 
-pub fn file_of(book: &Book, segment: u32) -> FileId {
-    let segment = book.segments.get(&segment);
+pub fn file_of(catalog: &Catalog, segment: u32) -> FileId {
+    let segment = catalog.segments.get(&segment);
     segment.map_or(FileId(0), |segment| segment.file)
 }
 
-impl Waiting {
-    /// The slices in order, up to the first that can not be had; its error if it is the first.
-    /// None: `share` does not suffice for the checksums of all; a later call goes on from there.
-    pub fn assemble(&mut self, share: &mut CheckShare) -> Option<Result<Vec<Slice>, JournalError>> {
-        for (place, source) in &self.places[self.slices.len()..] {
+impl PendingRead {
+    /// Verifies and returns the entries up to the first unreadable one, or its error if no payload
+    /// precedes it. Returns `None` if `budget` runs out; a later call resumes.
+    pub fn assemble(
+        &mut self,
+        budget: &mut ChecksumBudget,
+    ) -> Option<Result<Vec<Slice>, JournalError>> {
+        for (entry, source) in &self.entries[self.slices.len()..] {
             let slice = match source {
                 Source::Memory(payload) => Ok(payload.clone()),
-                Source::Disk(_) if !share.take(place.row.length) => return None,
-                Source::Disk(range) => cut(&self.ranges[*range], place),
+                Source::Disk(_) if !budget.take(entry.row.length) => return None,
+                Source::Disk(range) => verified_payload(&self.ranges[*range], entry),
             };
             match slice {
                 Ok(payload) => self.slices.push(Slice {
-                    head: place.row.head(),
+                    head: entry.row.head(),
                     payload,
                 }),
                 Err(error) if self.slices.iter().all(|slice| slice.head.is_hole()) => {
                     self.slices.clear();
-                    return Some(Err(damaged(place, error)));
+                    return Some(Err(damaged(entry, error)));
                 }
                 Err(_) => break,
             }
@@ -145,8 +154,8 @@ impl Waiting {
     }
 }
 
-/// The error of an entry that can not be read; a device that fails altogether says so itself.
-fn damaged(place: &Place, error: JournalError) -> JournalError {
+/// Maps a checksum or media error to `Lost` for this entry. Other device errors pass through.
+fn damaged(entry: &LocatedRow, error: JournalError) -> JournalError {
     let file = match error {
         JournalError::Checksum { file, .. } => file,
         JournalError::Device(error) if error.is_medium() => error.file,
@@ -154,31 +163,31 @@ fn damaged(place: &Place, error: JournalError) -> JournalError {
     };
     JournalError::Lost {
         file,
-        at: Position(u64::from(place.at)),
-        first: place.row.first,
-        end: place.row.end(),
+        at: Position(u64::from(entry.at)),
+        first: entry.row.first,
+        end: entry.row.end(),
     }
 }
 
-fn cut(range: &Range, place: &Place) -> Result<Bytes, JournalError> {
-    let at = Position(u64::from(place.at));
+fn verified_payload(range: &Range, entry: &LocatedRow) -> Result<Bytes, JournalError> {
+    let at = Position(u64::from(entry.at));
     let bytes = match &range.bytes {
         Some(Ok(bytes)) => bytes,
         Some(Err(error)) => return Err(JournalError::Device(*error)),
         None => return Err(JournalError::Device(unexpected(range.file, at))),
     };
-    let start = (place.at - range.start) as usize;
-    let end = start + place.row.length as usize;
+    let start = (entry.at - range.start) as usize;
+    let end = start + entry.row.length as usize;
     if end > bytes.len() {
         return Err(JournalError::Checksum {
             file: range.file,
             at,
-            expected: place.row.body_sum,
+            expected: entry.row.body_sum,
             found: 0,
         });
     }
     let payload = bytes.slice(start..end);
-    match place.row.check(&payload) {
+    match entry.row.check(&payload) {
         Ok(()) => Ok(payload),
         Err((expected, found)) => Err(JournalError::Checksum {
             file: range.file,

@@ -1,4 +1,4 @@
-//! Reads: which rows, where their payloads are, and the wait for those on disk.
+//! Tracking of reads in progress and the disk operations that they wait for.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,74 +8,75 @@ use crate::journal::damage::LostRange;
 use crate::journal::error::JournalError;
 use crate::journal::format::group::SegmentPosition;
 use crate::journal::format::pages::PageId;
-use crate::journal::index::book::{Book, bunch_place, hold, release};
-use crate::journal::index::cache::{PageCache, Shelf};
+use crate::journal::index::cache::{PageCache, ReadView};
+use crate::journal::index::catalog::{Catalog, page_batch_range, pin, unpin};
 use crate::journal::index::rescan::Rescan;
 use crate::journal::index::unfold::{FoldId, Unfolded, Unfolding};
 use crate::journal::requests::{CLEANING, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
 use crate::runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
-use super::plan::{Asked, Place, Stop, View};
-use super::ranges::{CheckShare, Waiting, block_of, file_of};
+use super::plan::{LocatedRow, PlanError, Planner, Query};
+use super::ranges::{ChecksumBudget, PendingRead, block_of, file_of};
 use super::windows::{WindowId, Windows};
 
-/// Ranges that are kept until the caller takes them. Further ones are found again by the next read.
+/// The maximum number of lost ranges queued for the caller. Later reads rediscover any others.
 const LOST_MAX: usize = 1_024;
 
-/// What an operation of a read is for.
+/// The purpose of a disk read.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
-    /// A range of a read that waits.
+    /// One range of a pending read.
     Range { read: u64, range: usize },
-    /// A window, and where it begins and ends.
+    /// A shared window and its byte range.
     Window { id: WindowId, start: u32, end: u32 },
-    /// A bunch of a footer's pages, the first of which is named.
+    /// A batch of footer pages, identified by the first.
     Pages(PageId),
     /// A piece of a segment whose footer is damaged.
     Rescan(u32),
 }
 
-/// All reads that have begun and not been fetched by the caller.
+/// The read path's state: its caches, and all reads whose results the caller has not taken.
 #[derive(Debug)]
 pub struct Reads {
     pub pages: PageCache,
     pub unfolded: Unfolded,
-    /// Folded parts being taken apart, and the questions that wait for it.
-    pub unfolding: HashMap<FoldId, (Unfolding, Vec<Asked>)>,
-    /// How many sealed segments the cache would hold at its maximum size; and whether a read missed
-    /// the cache but would have hit then.
+    /// Parts being unfolded, and the queries that wait for each.
+    pub unfolding: HashMap<FoldId, (Unfolding, Vec<Query>)>,
+    /// The number of segments that the tail cache holds at its maximum size. A miss within that
+    /// distance sets `tail_missed`.
     pub near_segments: u32,
     pub tail_missed: bool,
-    /// Windows of segments that are read whole, and the ranges that wait for each.
+    /// The cold cache: segment windows shared by lagging readers.
     pub windows: Windows,
-    /// Reads that were answered from memory alone, and those that had to wait.
+    /// The numbers of reads served from memory, and of reads that waited for the disk.
     pub hits: u64,
     pub misses: u64,
-    /// Reads that failed on damage; the ranges, until the caller takes them; those of the scrub.
+    /// The number of reads that failed on damage. Their ranges are queued in `lost`, and the
+    /// scrub's also in `lost_in_scrub`.
     pub damaged: u64,
     pub lost: Vec<LostRange>,
     pub lost_in_scrub: Vec<LostRange>,
-    /// The end of the scrub's read.
+    /// The result of the scrub's read.
     pub scrubbed: Option<ReadDone>,
     /// Groups from here on may not be on the device yet. Set before a read that bypasses the cache.
     pub unwritten_from: SegmentPosition,
-    pub(super) expecting: HashMap<WindowId, Vec<(u64, usize)>>,
-    pub(super) waiting: HashMap<u64, Waiting>,
+    pub(super) window_waiters: HashMap<WindowId, Vec<(u64, usize)>>,
+    pub(super) pending: HashMap<u64, PendingRead>,
     pub(super) next: u64,
-    /// Reads whose bytes are all there, and wait for a turn that may check them.
-    pub(super) unchecked: VecDeque<(u64, Waiting)>,
-    pub(super) check_share: CheckShare,
-    /// Questions that wait for a bunch of pages, by its first.
-    pub(super) asking: HashMap<PageId, Vec<Asked>>,
-    /// Bunches that did not come as they should, and how often.
-    again: HashMap<PageId, u32>,
-    /// Segments that are indexed anew, and the questions that wait for it.
-    pub(super) rescans: HashMap<u32, (Rescan, Vec<Asked>)>,
+    /// Reads whose bytes have all arrived and await checksum verification.
+    pub(super) unchecked: VecDeque<(u64, PendingRead)>,
+    pub(super) checksum_budget: ChecksumBudget,
+    /// Queries that wait for a batch of footer pages, keyed by its first page.
+    pub(super) page_waiters: HashMap<PageId, Vec<Query>>,
+    /// The number of failed reads of each batch of footer pages.
+    page_failures: HashMap<PageId, u32>,
+    /// Segments whose index is being rebuilt, and the queries that wait for each.
+    pub(super) rescans: HashMap<u32, (Rescan, Vec<Query>)>,
     tickets: IdMap<Ticket, Purpose>,
-    /// Not yet handed to the device.
-    pub(super) wanted: Vec<Purpose>,
+    /// Disk reads not yet submitted.
+    pub(super) queued: Vec<Purpose>,
     pub(super) finished: Vec<ReadDone>,
-    /// The end of the cleaner's read.
+    /// The result of the cleaner's read.
     cleaning: Option<ReadDone>,
 }
 
@@ -96,60 +97,60 @@ impl Reads {
             pages: PageCache::default(),
             unfolded: Unfolded::default(),
             unfolding: HashMap::new(),
-            expecting: HashMap::new(),
-            waiting: HashMap::new(),
+            window_waiters: HashMap::new(),
+            pending: HashMap::new(),
             next: 0,
             unchecked: VecDeque::new(),
-            check_share: CheckShare::default(),
-            asking: HashMap::new(),
-            again: HashMap::new(),
+            checksum_budget: ChecksumBudget::default(),
+            page_waiters: HashMap::new(),
+            page_failures: HashMap::new(),
             rescans: HashMap::new(),
             tickets: IdMap::default(),
-            wanted: Vec::new(),
+            queued: Vec::new(),
             finished: Vec::new(),
             cleaning: None,
         }
     }
 
-    /// Answers from memory if all that it takes is there; else notes what to read.
-    pub fn begin(&mut self, shelf: &mut Shelf<'_>, mut asked: Asked) -> Option<ReadDone> {
-        if let Asked::Unfold(id) = asked {
-            let askers = self.unfold(shelf, id);
-            self.ask_again(shelf, askers);
+    /// Starts a query. Returns its result if everything is in memory; otherwise queues disk reads.
+    pub fn start(&mut self, view: &mut ReadView<'_>, mut query: Query) -> Option<ReadDone> {
+        if let Query::Unfold(id) = query {
+            let queries = self.unfold(view, id);
+            self.retry(view, queries);
             return None;
         }
-        let token = asked.token();
-        let mut horizon = shelf.horizon;
+        let token = query.token();
+        let mut horizon = view.horizon;
         if token == ROWS_ONLY
-            || !shelf.open.is_empty() && !matches!(token, CLEANING | VERIFY | SCRUB)
+            || !view.open.is_empty() && !matches!(token, CLEANING | VERIFY | SCRUB)
         {
             // The rows of the open group are in the index already.
             horizon.at = u32::MAX;
         }
         loop {
-            let view = View {
-                book: shelf.book,
+            let planner = Planner {
+                catalog: view.catalog,
                 pages: &self.pages,
                 unfolded: &self.unfolded,
                 horizon,
             };
-            let result = match view.answer(&mut asked) {
-                Ok(places) => match token {
-                    ROWS_ONLY => Ok(places.iter().map(Place::without_payload).collect()),
-                    VERIFY | SCRUB => return self.fetch_from_device(shelf, token, places),
-                    _ => return self.fetch(shelf, token, places),
+            let result = match planner.resolve(&mut query) {
+                Ok(entries) => match token {
+                    ROWS_ONLY => Ok(entries.iter().map(LocatedRow::without_payload).collect()),
+                    VERIFY | SCRUB => return self.fetch_from_device(view, token, entries),
+                    _ => return self.fetch(view, token, entries),
                 },
-                Err(Stop::Lost(lost)) => {
+                Err(PlanError::Lost(lost)) => {
                     self.note_lost(token, lost);
                     Err(lost.into())
                 }
-                Err(Stop::Error(error)) => Err(error),
-                Err(Stop::Missing(id)) => {
-                    self.want(shelf, id, asked);
+                Err(PlanError::Error(error)) => Err(error),
+                Err(PlanError::Missing(id)) => {
+                    self.request_page(view, id, query);
                     return None;
                 }
-                Err(Stop::Folded(id)) => {
-                    if self.unfold_for(shelf, id, asked) {
+                Err(PlanError::Folded(id)) => {
+                    if self.unfold_for(view, id, query) {
                         continue;
                     }
                     return None;
@@ -170,31 +171,31 @@ impl Reads {
         }
     }
 
-    /// Has the page read, with its bunch; then `asked` is asked again.
-    pub(super) fn want(&mut self, shelf: &mut Shelf<'_>, id: PageId, asked: Asked) {
-        let bunch = id.bunch();
-        let askers = self.asking.entry(bunch).or_default();
-        askers.push(asked);
-        if askers.len() == 1 {
-            self.wanted.push(Purpose::Pages(bunch));
-            hold(shelf.book, bunch.segment);
+    /// Queues a read of the page's batch, after which `query` is retried.
+    pub(super) fn request_page(&mut self, view: &mut ReadView<'_>, id: PageId, query: Query) {
+        let batch = id.batch_start();
+        let queries = self.page_waiters.entry(batch).or_default();
+        queries.push(query);
+        if queries.len() == 1 {
+            self.queued.push(Purpose::Pages(batch));
+            pin(view.catalog, batch.segment);
         }
     }
 
-    /// The device operations that reads wait for.
-    pub fn hand_out(
+    /// Appends the queued disk reads to `disk`.
+    pub fn submit(
         &mut self,
-        book: &Book,
+        catalog: &Catalog,
         mut ticket: impl FnMut() -> Ticket,
         disk: &mut Vec<DiskOp>,
     ) {
-        // The turn ends.
-        self.check_share = CheckShare::default();
-        for purpose in std::mem::take(&mut self.wanted) {
+        // The turn ends, so reset the checksum budget.
+        self.checksum_budget = ChecksumBudget::default();
+        for purpose in std::mem::take(&mut self.queued) {
             let ticket = ticket();
             let (file, at, length) = match purpose {
                 Purpose::Range { read, range } => {
-                    let range = &self.waiting[&read].ranges[range];
+                    let range = &self.pending[&read].ranges[range];
                     (
                         range.file,
                         u64::from(range.start),
@@ -202,11 +203,11 @@ impl Reads {
                     )
                 }
                 Purpose::Window { id, start, end } => {
-                    let file = file_of(book, id.segment);
+                    let file = file_of(catalog, id.segment);
                     (file, u64::from(start), u64::from(end - start))
                 }
-                Purpose::Pages(id) => bunch_place(book, id),
-                Purpose::Rescan(segment) => self.rescan_place(segment),
+                Purpose::Pages(id) => page_batch_range(catalog, id),
+                Purpose::Rescan(segment) => self.rescan_range(segment),
             };
             self.tickets.insert(ticket, purpose);
             disk.push(DiskOp::Read {
@@ -218,84 +219,87 @@ impl Reads {
         }
     }
 
-    /// Takes the end of an operation, if it is one of these.
-    pub fn completed(&mut self, shelf: &mut Shelf<'_>, done: DiskDone) -> Option<DiskDone> {
+    /// Handles the completion of a disk read. Returns `done` if it belongs to another component.
+    pub fn completed(&mut self, view: &mut ReadView<'_>, done: DiskDone) -> Option<DiskDone> {
         match self.tickets.remove(&done.ticket) {
             None => return Some(done),
             Some(Purpose::Range { read, range }) => {
-                self.range_ended(shelf.book, read, range, done.result);
+                self.on_range_read(view.catalog, read, range, done.result);
             }
             Some(Purpose::Window { id, start, .. }) => {
-                self.window_ended(shelf.book, id, start, done.result);
+                self.on_window_read(view.catalog, id, start, done.result);
             }
-            Some(Purpose::Pages(id)) => self.pages_ended(shelf, id, done.result),
-            Some(Purpose::Rescan(segment)) => self.rescan_ended(shelf, segment, done.result),
+            Some(Purpose::Pages(id)) => self.on_pages_read(view, id, done.result),
+            Some(Purpose::Rescan(segment)) => self.on_rescan_read(view, segment, done.result),
         }
         None
     }
 
-    fn pages_ended(
+    fn on_pages_read(
         &mut self,
-        shelf: &mut Shelf<'_>,
+        view: &mut ReadView<'_>,
         id: PageId,
         result: Result<DiskOutput, DiskError>,
     ) {
-        let (file, at, length) = bunch_place(shelf.book, id);
+        let (file, at, length) = page_batch_range(view.catalog, id);
         let good = block_of(result, file, at as u32).is_ok_and(|bytes| {
-            let good = self.pages.insert(shelf.incarnation, id, &bytes);
+            let good = self.pages.insert(view.incarnation, id, &bytes);
             good && bytes.len() as u64 == length
         });
         if !good {
-            let bad = self.again.entry(id).or_default();
+            let bad = self.page_failures.entry(id).or_default();
             *bad += 1;
             if *bad < READ_TRIES {
-                self.wanted.push(Purpose::Pages(id));
+                self.queued.push(Purpose::Pages(id));
                 return;
             }
         }
-        self.again.remove(&id);
-        release(shelf.book, id.segment);
-        let askers = self.asking.remove(&id).unwrap_or_default();
+        self.page_failures.remove(&id);
+        unpin(view.catalog, id.segment);
+        let queries = self.page_waiters.remove(&id).unwrap_or_default();
         if good {
-            self.ask_again(shelf, askers);
+            self.retry(view, queries);
         } else {
-            self.rescan(shelf, id.segment, askers);
+            self.rescan(view, id.segment, queries);
         }
     }
 
-    fn ask_again(&mut self, shelf: &mut Shelf<'_>, askers: Vec<Asked>) {
-        for asked in askers {
-            if let Some(done) = self.begin(shelf, asked) {
+    fn retry(&mut self, view: &mut ReadView<'_>, queries: Vec<Query>) {
+        for query in queries {
+            if let Some(done) = self.start(view, query) {
                 self.finish(done);
             }
         }
     }
 
-    /// The footer of a segment can not be read: its groups tell the same.
-    fn rescan(&mut self, shelf: &mut Shelf<'_>, segment: u32, askers: Vec<Asked>) {
-        let Some(known) = shelf.book.segments.get(&segment) else {
-            self.ask_again(shelf, askers);
+    /// Starts rebuilding a segment's index from its groups, because its footer is unreadable.
+    fn rescan(&mut self, view: &mut ReadView<'_>, segment: u32, queries: Vec<Query>) {
+        let Some(known) = view.catalog.segments.get(&segment) else {
+            self.retry(view, queries);
             return;
         };
         let (_, waiting) = self.rescans.entry(segment).or_insert_with(|| {
-            self.wanted.push(Purpose::Rescan(segment));
-            (Rescan::of(known, shelf.incarnation), Vec::new())
+            self.queued.push(Purpose::Rescan(segment));
+            (Rescan::of(known, view.incarnation), Vec::new())
         });
         if waiting.is_empty() {
-            hold(shelf.book, segment);
+            pin(view.catalog, segment);
         }
-        waiting.extend(askers);
+        waiting.extend(queries);
     }
 
-    fn rescan_place(&self, segment: u32) -> (FileId, u64, u64) {
-        let piece = self.rescans.get(&segment).and_then(|(it, _)| it.piece());
+    fn rescan_range(&self, segment: u32) -> (FileId, u64, u64) {
+        let piece = self
+            .rescans
+            .get(&segment)
+            .and_then(|(it, _)| it.next_read());
         let (file, at, length) = piece.expect("a piece is wanted while there is one");
         (file, at.0, length.0)
     }
 
-    fn rescan_ended(
+    fn on_rescan_read(
         &mut self,
-        shelf: &mut Shelf<'_>,
+        view: &mut ReadView<'_>,
         segment: u32,
         result: Result<DiskOutput, DiskError>,
     ) {
@@ -303,32 +307,36 @@ impl Reads {
             return;
         };
         let bytes = block_of(result, FileId(0), 0);
-        rescan.took(bytes.as_ref().map(|bytes| bytes.as_ref()).map_err(|e| *e));
-        if rescan.piece().is_some() {
-            self.wanted.push(Purpose::Rescan(segment));
+        rescan.on_read(bytes.as_ref().map(|bytes| bytes.as_ref()).map_err(|e| *e));
+        if rescan.next_read().is_some() {
+            self.queued.push(Purpose::Rescan(segment));
             return;
         }
-        let Some((rescan, askers)) = self.rescans.remove(&segment) else {
+        let Some((rescan, queries)) = self.rescans.remove(&segment) else {
             return;
         };
-        release(shelf.book, segment);
+        unpin(view.catalog, segment);
         match rescan.finish() {
             Ok((index, is_whole)) => {
-                shelf.book.index_anew(segment, index, is_whole);
-                self.ask_again(shelf, askers);
+                view.catalog.set_rebuilt_index(segment, index, is_whole);
+                self.retry(view, queries);
             }
-            Err(error) => askers.into_iter().for_each(|asked| self.fail(asked, error)),
+            Err(error) => queries
+                .into_iter()
+                .for_each(|query| self.fail(query, error)),
         }
     }
 
-    fn fail(&mut self, asked: Asked, error: DiskError) {
-        if let Asked::Unfold(id) = asked {
-            let waiting = self.unfolding.remove(&id);
-            let askers = waiting.map(|(_, askers)| askers).unwrap_or_default();
-            askers.into_iter().for_each(|asked| self.fail(asked, error));
+    fn fail(&mut self, query: Query, error: DiskError) {
+        if let Query::Unfold(id) = query {
+            let pending = self.unfolding.remove(&id);
+            let queries = pending.map(|(_, queries)| queries).unwrap_or_default();
+            queries
+                .into_iter()
+                .for_each(|query| self.fail(query, error));
             return;
         }
-        let token = asked.token();
+        let token = query.token();
         let result = Err(JournalError::Device(error));
         self.finish(ReadDone { token, result });
     }
@@ -341,76 +349,76 @@ impl Reads {
         }
     }
 
-    /// The end of the cleaner's read, if it has come.
+    /// Takes the result of the cleaner's read, if it has completed.
     pub fn take_cleaning(&mut self) -> Option<ReadDone> {
         self.cleaning.take()
     }
 
-    /// True if the next turn has something to do for them even if nothing happens.
+    /// Returns whether reads await checksum verification in the next turn.
     pub fn has_unchecked(&self) -> bool {
         !self.unchecked.is_empty()
     }
 
-    pub fn take_finished(&mut self, book: &mut Book) -> Vec<ReadDone> {
-        self.check_on(book);
+    pub fn take_finished(&mut self, catalog: &mut Catalog) -> Vec<ReadDone> {
+        self.verify_deferred(catalog);
         std::mem::take(&mut self.finished)
     }
 
-    /// True if operations are under way or wanted.
+    /// Returns whether any read is queued or in progress.
     pub fn is_busy(&self) -> bool {
         !self.tickets.is_empty()
-            || !self.wanted.is_empty()
-            || !self.waiting.is_empty()
+            || !self.queued.is_empty()
+            || !self.pending.is_empty()
             || self.has_unchecked()
-            || !self.asking.is_empty()
+            || !self.page_waiters.is_empty()
             || !self.rescans.is_empty()
     }
 
-    /// Gives up pages beyond the limit. While reads wait for some, twice as many are kept.
+    /// Evicts footer pages beyond `limit` bytes, or beyond twice that while queries wait for pages.
     pub fn shrink(&mut self, limit: u64) {
-        let patience = if self.asking.is_empty() {
+        let bytes_max = if self.page_waiters.is_empty() {
             limit
         } else {
             limit * 2
         };
-        self.pages.shrink(patience);
-        let waits = usize::from(!self.asking.is_empty());
+        self.pages.shrink(bytes_max);
+        let waits = usize::from(!self.page_waiters.is_empty());
         self.unfolded.shrink(UNFOLDED_PIECES_MAX * (1 + waits));
     }
 }
 
 impl Reads {
-    /// True if the part is taken apart now; else `asked` waits for that.
-    fn unfold_for(&mut self, shelf: &mut Shelf<'_>, id: FoldId, asked: Asked) -> bool {
-        if let Some((_, askers)) = self.unfolding.get_mut(&id) {
-            askers.push(asked);
+    /// Unfolds a part for `query`. Returns false if the query must wait for footer pages.
+    fn unfold_for(&mut self, view: &mut ReadView<'_>, id: FoldId, query: Query) -> bool {
+        if let Some((_, queries)) = self.unfolding.get_mut(&id) {
+            queries.push(query);
             return false;
         }
-        let stream = shelf.book.streams.get(id.stream);
+        let stream = view.catalog.streams.get(id.stream);
         let part = stream.and_then(|stream| Some(&stream.parts[stream.part_at(id.first)?]));
         let Some(part) = part else {
             self.unfolded.insert(id, Vec::new());
             return true;
         };
         let unfolding = Unfolding::of(id.stream, part);
-        self.unfolding.insert(id, (unfolding, vec![asked]));
-        !self.unfold(shelf, id).is_empty()
+        self.unfolding.insert(id, (unfolding, vec![query]));
+        !self.unfold(view, id).is_empty()
     }
 
-    /// Takes the part apart as far as pages are in memory; if to the end, returns the questions
-    /// that wait for it.
-    fn unfold(&mut self, shelf: &mut Shelf<'_>, id: FoldId) -> Vec<Asked> {
-        let Some((mut unfolding, askers)) = self.unfolding.remove(&id) else {
+    /// Unfolds a part as far as cached pages allow. Returns the waiting queries once it is
+    /// complete.
+    fn unfold(&mut self, view: &mut ReadView<'_>, id: FoldId) -> Vec<Query> {
+        let Some((mut unfolding, queries)) = self.unfolding.remove(&id) else {
             return Vec::new();
         };
-        match unfolding.step(shelf.book, &self.pages) {
+        match unfolding.step(view.catalog, &self.pages) {
             Ok(()) => {
                 self.unfolded.insert(id, unfolding.finish());
-                askers
+                queries
             }
             Err(page) => {
-                self.unfolding.insert(id, (unfolding, askers));
-                self.want(shelf, page, Asked::Unfold(id));
+                self.unfolding.insert(id, (unfolding, queries));
+                self.request_page(view, page, Query::Unfold(id));
                 Vec::new()
             }
         }

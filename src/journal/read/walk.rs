@@ -1,7 +1,7 @@
-//! The rows of one part, from an index in memory or from a footer's pages.
+//! Iterating over the rows of one part, from an in-memory index or from footer pages.
 //!
-//! A part names its run. Runs of a segment that lost a group are numbered anew, in memory and in a
-//! footer made then, and a part may be left in several of them, or in none.
+//! A part records its run number. If a segment loses a group, its runs are renumbered, in memory
+//! and in any footer written later, so a part may then map to several runs or none.
 
 use std::ops::Range;
 
@@ -9,29 +9,30 @@ use crate::journal::entry::{Index, StreamId};
 use crate::journal::error::JournalError;
 use crate::journal::format::group::Row;
 use crate::journal::format::pages::{Footer, PageId, RowRecord, RunRecord};
-use crate::journal::index::book::Segment;
+use crate::journal::index::catalog::Segment;
 use crate::journal::index::parts::{NONE, Part};
 
-use super::plan::{Place, Stop, View};
+use super::plan::{LocatedRow, PlanError, Planner};
 
-impl View<'_> {
-    /// Visits the rows of a part from the one that covers `from`; true if it came to its end.
+impl Planner<'_> {
+    /// Visits a part's rows, starting with the one that covers `from`. Returns whether it reached
+    /// the end.
     pub fn walk(
         &self,
         stream: StreamId,
         part: &Part,
         from: Index,
-        mut visit: impl FnMut(Place) -> bool,
-    ) -> Result<bool, Stop> {
-        let Some(segment) = self.book.segments.get(&part.segment) else {
+        mut visit: impl FnMut(LocatedRow) -> bool,
+    ) -> Result<bool, PlanError> {
+        let Some(segment) = self.catalog.segments.get(&part.segment) else {
             return Ok(true);
         };
         let mut visit_row = |mut row: Row, at: u32| {
             let segment = part.segment;
             row.clip(part.first, part.end);
-            // An entry that reaches beyond its part was cut.
-            let is_meant = row.end() > from && row.end() <= part.end;
-            !is_meant || visit(Place { row, segment, at })
+            // An entry that extends past its part was truncated.
+            let is_in_range = row.end() > from && row.end() <= part.end;
+            !is_in_range || visit(LocatedRow { row, segment, at })
         };
         let Some(index) = &segment.index else {
             return self.walk_footer(stream, segment, part, from, &mut visit_row);
@@ -64,7 +65,7 @@ impl View<'_> {
         part: &Part,
         mut from: Index,
         visit: &mut dyn FnMut(Row, u32) -> bool,
-    ) -> Result<bool, Stop> {
+    ) -> Result<bool, PlanError> {
         let Some(footer) = segment.footer else {
             return Ok(true);
         };
@@ -80,7 +81,7 @@ impl View<'_> {
         Ok(true)
     }
 
-    /// As `SegmentIndex::run_of`.
+    /// Returns the footer's first run of `stream` that ends above `from`. `number` is a hint.
     fn run_of(
         &self,
         segment: &Segment,
@@ -88,11 +89,11 @@ impl View<'_> {
         stream: StreamId,
         number: u32,
         from: Index,
-    ) -> Result<Option<RunRecord>, Stop> {
+    ) -> Result<Option<RunRecord>, PlanError> {
         let run = |number: u32| {
-            let (page, place) = footer.run(number);
+            let (page, offset) = footer.run(number);
             let page = self.page(segment.number, page)?;
-            Ok::<_, Stop>(RunRecord::read(&page[place..]))
+            Ok::<_, PlanError>(RunRecord::read(&page[offset..]))
         };
         let fits = |run: &RunRecord| run.stream == stream && run.end > from;
         if number < footer.runs {
@@ -111,7 +112,7 @@ impl View<'_> {
         Ok(first)
     }
 
-    /// Visits the rows of a run that are wanted, from the one that covers the first index.
+    /// Visits the rows of a run that overlap `wanted`.
     fn walk_run(
         &self,
         segment: &Segment,
@@ -119,7 +120,7 @@ impl View<'_> {
         run: &RunRecord,
         wanted: Range<Index>,
         visit: &mut dyn FnMut(Row, u32) -> bool,
-    ) -> Result<bool, Stop> {
+    ) -> Result<bool, PlanError> {
         // The first row that ends above the first index.
         let (mut low, mut high) = (0, run.rows);
         while low < high {
@@ -142,24 +143,24 @@ impl View<'_> {
         Ok(true)
     }
 
-    fn row(&self, segment: &Segment, footer: Footer, number: u32) -> Result<RowRecord, Stop> {
+    fn row(&self, segment: &Segment, footer: Footer, number: u32) -> Result<RowRecord, PlanError> {
         if number >= footer.rows {
             return Err(self.unknown(segment));
         }
-        let (page, place) = footer.row(number);
-        let bytes = &self.page(segment.number, page)?[place..];
+        let (page, offset) = footer.row(number);
+        let bytes = &self.page(segment.number, page)?[offset..];
         RowRecord::read(bytes).ok_or(self.unknown(segment))
     }
 
-    fn unknown(&self, segment: &Segment) -> Stop {
-        Stop::Error(JournalError::Format {
+    fn unknown(&self, segment: &Segment) -> PlanError {
+        PlanError::Error(JournalError::Format {
             file: segment.file,
             found: 0,
         })
     }
 
-    pub fn page(&self, segment: u32, page: u32) -> Result<&[u8], Stop> {
+    pub fn page(&self, segment: u32, page: u32) -> Result<&[u8], PlanError> {
         let id = PageId { segment, page };
-        self.pages.get(id).ok_or(Stop::Missing(id))
+        self.pages.get(id).ok_or(PlanError::Missing(id))
     }
 }

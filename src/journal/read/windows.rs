@@ -1,13 +1,11 @@
-//! Windows of segments that are read whole and kept for a while: what readers far behind the tail
-//! are served from.
+//! The cold cache: windows of segments that are read whole, for readers far behind the tail.
 //!
-//! Such readers mostly go front to back, and often several go over the same bytes: for another
-//! consumer group, or another partition whose batches lie between. So a window of which a good part
-//! was asked for is read once for all of them; reads that come meanwhile wait for it; and when a
-//! reader goes on from one window to the next, the one behind is read ahead. Readers of single
-//! batches get just those.
+//! Such readers are mostly sequential, and several often read the same bytes, for another consumer
+//! group or an interleaved partition. So once a good part of a window is requested, it is read once
+//! for all, and concurrent reads wait for it. When a reader moves on to the next window, the one
+//! after that is read ahead. Reads of isolated batches bypass the cache.
 //!
-//! No I/O here, and nothing of what the cache of the tail holds. How much is kept, `growth` says.
+//! This module does no I/O and never duplicates the tail cache. `growth` sets its size.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -19,20 +17,20 @@ use crate::journal::format::group::UNIT;
 use crate::runtime::DiskError;
 
 use super::checked::Checked;
-use super::plan::Place;
+use super::plan::LocatedRow;
 
-/// A window is read whole once 1/8 of it was asked for.
+/// A window is read whole once 1/8 of it has been requested.
 const WANTED_SHARE: u32 = 8;
-/// Neighbours overlap by 1/16, so that a payload of at most that size lies within one of them.
+/// Adjacent windows overlap by 1/16, so a payload up to that size is always within one window.
 const OVERLAP_SHARE: u32 = 16;
 /// A segment has at least 4 windows.
 const PER_SEGMENT_MIN: u64 = 4;
 /// At least 4 windows are kept, however small the cache.
 const KEPT_MIN: u64 = 4;
-/// A third of those kept, and at least 2, count as young.
+/// The newest third of the cached windows, and at least 2, count as young for eviction.
 const YOUNG_SHARE: usize = 3;
 const YOUNG_MIN: usize = 2;
-/// How many are remembered of which a little was asked for, or that were given up.
+/// The number of partly requested or evicted windows that are tracked.
 const REMEMBERED_MAX: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -41,7 +39,7 @@ pub struct WindowId {
     pub number: u32,
 }
 
-/// How segments are cut into windows.
+/// The division of segments into windows.
 #[derive(Clone, Copy, Debug)]
 struct Grid {
     bytes: u32,
@@ -49,7 +47,8 @@ struct Grid {
 }
 
 impl Grid {
-    /// As large as the blocks that the tail is gathered in, so that one's memory serves the other.
+    /// Sizes windows like the tail cache's blocks, so that the two caches can reuse each other's
+    /// memory.
     fn of_segments(segment_bytes: ByteCount) -> Self {
         let unit = UNIT as u32;
         let bytes = CHUNK_BYTES.0.min(segment_bytes.0 / PER_SEGMENT_MIN) as u32;
@@ -76,42 +75,42 @@ impl Grid {
 #[derive(Debug)]
 enum State {
     Reading,
-    Here(Bytes),
-    /// It can not be read whole: each read takes just what it wants.
-    Refused,
+    Cached(Bytes),
+    /// The window cannot be read whole, so each read fetches only its own payloads.
+    Unreadable,
 }
 
 #[derive(Debug)]
 struct Window {
-    /// Where it ends in its segment. The open segment may have grown since.
+    /// The window's end in its segment. The open segment may have grown since it was read.
     end: u32,
     state: State,
-    /// A read wanted something of it.
+    /// Whether any read has used the window.
     touched: bool,
     checked: Checked,
 }
 
-/// Where a payload is to be had.
+/// The result of looking up a payload in the cold cache.
 #[derive(Clone, Debug)]
-pub enum Found {
-    Here(WindowId, Bytes),
-    /// This is it, and it is what was written.
+pub enum Lookup {
+    Cached(WindowId, Bytes),
+    /// The payload itself, already verified.
     Checked(Bytes),
-    /// It comes with this window, which is being read or is to be read from now on.
-    Coming(WindowId),
-    /// Nowhere: it is to be read by itself.
-    Alone,
+    /// The payload is in this window, whose read is queued or in flight.
+    Loading(WindowId),
+    /// No window has the payload, so it must be read directly.
+    Miss,
 }
 
-/// A small fact about each of the last 4,096 windows that were noted.
+/// A map that keeps a value for each of the last 4,096 windows inserted.
 #[derive(Debug, Default)]
-struct Remembered<T> {
+struct RecentWindows<T> {
     known: HashMap<WindowId, T>,
-    /// Oldest first.
+    /// The keys in insertion order, oldest first.
     order: VecDeque<WindowId>,
 }
 
-impl<T: Default> Remembered<T> {
+impl<T: Default> RecentWindows<T> {
     fn entry(&mut self, id: WindowId) -> &mut T {
         if !self.known.contains_key(&id) {
             self.order.push_back(id);
@@ -129,24 +128,24 @@ impl<T: Default> Remembered<T> {
     }
 }
 
-/// Which windows there are, and which to read.
+/// The cold cache: cached windows, with the admission, read-ahead and eviction policy.
 #[derive(Debug)]
 pub struct Windows {
     grid: Grid,
     bytes_max: u64,
     bytes: u64,
     known: HashMap<WindowId, Window>,
-    /// Oldest first.
+    /// The cached windows, oldest first.
     order: VecDeque<WindowId>,
-    /// What the next one to go is chosen by.
-    dice: u32,
-    /// How much was asked for of a window since it was last read whole.
-    warm: Remembered<u32>,
-    /// Those that were given up, and how many bytes of them were read again.
-    gone: Remembered<()>,
-    again: u64,
+    /// The random number generator state for eviction.
+    rng: u32,
+    /// Bytes requested from each window since it was last read whole.
+    warm: RecentWindows<u32>,
+    /// Recently evicted windows, and the bytes of them that had to be reread.
+    evicted: RecentWindows<()>,
+    reread_bytes: u64,
     is_full: bool,
-    /// To be read, by id and end.
+    /// Windows waiting to be read, each with its end position.
     due: Vec<(WindowId, u32)>,
 }
 
@@ -159,31 +158,30 @@ impl Windows {
             bytes: 0,
             known: HashMap::new(),
             order: VecDeque::new(),
-            dice: 1,
-            warm: Remembered::default(),
-            gone: Remembered::default(),
-            again: 0,
+            rng: 1,
+            warm: RecentWindows::default(),
+            evicted: RecentWindows::default(),
+            reread_bytes: 0,
             is_full: false,
             due: Vec::new(),
         }
     }
 
-    /// Keeps `bytes` from now on, or a few windows if that is less.
-    pub fn keep(&mut self, bytes: u64) {
+    /// Sets the cache limit to `bytes`, but no lower than `KEPT_MIN` windows.
+    pub fn set_limit(&mut self, bytes: u64) {
         self.bytes_max = bytes.max(KEPT_MIN * u64::from(self.grid.bytes));
         self.shrink(self.bytes_max);
     }
 
-    /// Since the last call: whether anything was given up, and how many bytes are read again that
-    /// were.
+    /// Returns and resets whether anything was evicted, and how many evicted bytes were reread.
     pub fn take_demand(&mut self) -> (bool, u64) {
         (
             std::mem::take(&mut self.is_full),
-            std::mem::take(&mut self.again),
+            std::mem::take(&mut self.reread_bytes),
         )
     }
 
-    /// Where it begins in its segment.
+    /// Returns the window's start position in its segment.
     pub fn start(&self, id: WindowId) -> u32 {
         self.grid.start(id)
     }
@@ -192,46 +190,46 @@ impl Windows {
         self.bytes
     }
 
-    /// Where the payload is to be had. `limit` tells up to where a segment may be read: what lies
-    /// behind is in memory anyway, or still being written.
-    pub fn seek(&mut self, place: &Place, limit: impl Fn(u32) -> u32) -> Found {
-        let id = self.grid.at(place.segment, place.at);
-        let end = place.at + place.row.length;
+    /// Looks up a payload and schedules window reads as needed. `limit` gives each segment's
+    /// readable length: later bytes are in the tail cache or still being written.
+    pub fn seek(&mut self, entry: &LocatedRow, limit: impl Fn(u32) -> u32) -> Lookup {
+        let id = self.grid.at(entry.segment, entry.at);
+        let end = entry.at + entry.row.length;
         if end > self.grid.start(id) + self.grid.bytes {
-            return Found::Alone;
+            return Lookup::Miss;
         }
         let follows = self.before(id, &limit).is_some_and(|id| self.touched(id));
         if let Some(window) = self.known.get_mut(&id) {
-            if matches!(window.state, State::Refused) {
-                return Found::Alone;
+            if matches!(window.state, State::Unreadable) {
+                return Lookup::Miss;
             }
             if window.end >= end {
                 let is_first = !std::mem::replace(&mut window.touched, true);
-                let at = place.at - self.grid.start(id);
-                let length = place.row.length;
+                let at = entry.at - self.grid.start(id);
+                let length = entry.row.length;
                 let found = match &window.state {
-                    State::Here(bytes) if window.checked.has(at, length) => {
-                        Found::Checked(bytes.slice(at as usize..(at + length) as usize))
+                    State::Cached(bytes) if window.checked.has(at, length) => {
+                        Lookup::Checked(bytes.slice(at as usize..(at + length) as usize))
                     }
-                    State::Here(bytes) => Found::Here(id, bytes.clone()),
-                    State::Reading | State::Refused => Found::Coming(id),
+                    State::Cached(bytes) => Lookup::Cached(id, bytes.clone()),
+                    State::Reading | State::Unreadable => Lookup::Loading(id),
                 };
                 if is_first && follows {
                     self.read_ahead(id, &limit);
                 }
                 return found;
             }
-            // The segment has grown since it was read: anew, if that brings much more.
+            // The segment has grown since the window was read. Reread it if it has doubled.
             let start = self.grid.start(id);
             let readable = limit(id.segment).min(start + self.grid.bytes);
             let has_doubled = readable.saturating_sub(start) >= 2 * (window.end - start);
             if matches!(window.state, State::Reading) || !has_doubled {
-                return Found::Alone;
+                return Lookup::Miss;
             }
             self.forget(id);
         }
-        if !(self.warms(id, place.row.length) | follows) || !self.begin(id, limit(id.segment)) {
-            return Found::Alone;
+        if !(self.warms(id, entry.row.length) | follows) || !self.schedule(id, limit(id.segment)) {
+            return Lookup::Miss;
         }
         if follows {
             self.read_ahead(id, &limit);
@@ -239,9 +237,9 @@ impl Windows {
         match self.known.get_mut(&id) {
             Some(window) if window.end >= end => {
                 window.touched = true;
-                Found::Coming(id)
+                Lookup::Loading(id)
             }
-            Some(_) | None => Found::Alone,
+            Some(_) | None => Lookup::Miss,
         }
     }
 
@@ -249,7 +247,7 @@ impl Windows {
         self.known.get(&id).is_some_and(|window| window.touched)
     }
 
-    /// The window that a reader in sequence has come from.
+    /// Returns the window that precedes `id` for a sequential reader.
     fn before(&self, id: WindowId, limit: impl Fn(u32) -> u32) -> Option<WindowId> {
         if let Some(number) = id.number.checked_sub(1) {
             return Some(WindowId { number, ..id });
@@ -259,7 +257,7 @@ impl Windows {
         Some(self.grid.at(segment, last))
     }
 
-    /// Has the window behind this one read, if it was not and there is room.
+    /// Schedules a read of the next window, if it is not cached and there is space.
     fn read_ahead(&mut self, id: WindowId, limit: impl Fn(u32) -> u32) {
         let mut next = WindowId {
             number: id.number + 1,
@@ -272,22 +270,22 @@ impl Windows {
             };
         }
         if !self.known.contains_key(&next) {
-            self.begin(next, limit(next.segment));
+            self.schedule(next, limit(next.segment));
         }
     }
 
-    /// Counts what is asked for of a window; true once that is enough.
+    /// Adds to the bytes requested from a window. Returns whether it is now worth reading whole.
     fn warms(&mut self, id: WindowId, bytes: u32) -> bool {
-        let asked = self.warm.entry(id);
-        *asked = asked.saturating_add(bytes);
-        *asked >= self.grid.bytes / WANTED_SHARE
+        let requested = self.warm.entry(id);
+        *requested = requested.saturating_add(bytes);
+        *requested >= self.grid.bytes / WANTED_SHARE
     }
 
-    /// Notes that the window is to be read; false if there is nothing to read or no room.
-    fn begin(&mut self, id: WindowId, limit: u32) -> bool {
+    /// Schedules a read of the window. Returns false if it is empty or the cache has no space.
+    fn schedule(&mut self, id: WindowId, limit: u32) -> bool {
         let start = self.grid.start(id);
         let end = limit.min(start + self.grid.bytes);
-        if end <= start || !self.make_room() {
+        if end <= start || !self.make_space() {
             return false;
         }
         self.bytes += u64::from(self.grid.bytes);
@@ -297,12 +295,12 @@ impl Windows {
             touched: false,
             checked: Checked::default(),
         };
-        if self.gone.contains(&id) {
-            self.again += u64::from(self.grid.bytes);
+        if self.evicted.contains(&id) {
+            self.reread_bytes += u64::from(self.grid.bytes);
         }
-        // Once it is given up, as much is to be asked for again.
-        if let Some(asked) = self.warm.known.get_mut(&id) {
-            *asked = 0;
+        // After an eviction, the window must reach the threshold again.
+        if let Some(requested) = self.warm.known.get_mut(&id) {
+            *requested = 0;
         }
         self.known.insert(id, window);
         self.order.push_back(id);
@@ -310,35 +308,32 @@ impl Windows {
         true
     }
 
-    /// Room for one more.
-    fn make_room(&mut self) -> bool {
+    /// Evicts until one more window fits. Returns false if that is impossible.
+    fn make_space(&mut self) -> bool {
         self.shrink(self.bytes_max - u64::from(self.grid.bytes))
     }
 
-    /// Gives up what is more; false if that can not be, since the others are being read.
-    fn shrink(&mut self, most: u64) -> bool {
-        while self.bytes > most {
+    /// Evicts down to `max` bytes. Returns false if all remaining windows are being read.
+    fn shrink(&mut self, max: u64) -> bool {
+        while self.bytes > max {
             let Some(at) = self.victim() else {
                 return false;
             };
             if let Some(id) = self.order.remove(at) {
-                self.give_up(id);
+                self.evict(id);
             }
         }
         true
     }
 
-    /// Mostly the oldest of the young, which serve readers that come right behind; now and then one
-    /// of the older ones by chance. If the oldest always had to go, a reader that goes round in
-    /// more than there is room for would never find anything.
+    /// Picks a window to evict: usually the oldest of the young ones, which serve readers that
+    /// follow closely, and occasionally a random older one. With FIFO, a reader that loops over
+    /// more than the cache holds would never hit.
     fn victim(&mut self) -> Option<usize> {
         let young = (self.order.len() / YOUNG_SHARE).max(YOUNG_MIN);
         let older = self.order.len().saturating_sub(young);
-        self.dice = self
-            .dice
-            .wrapping_mul(1_664_525)
-            .wrapping_add(1_013_904_223);
-        let (turn, number) = (self.dice >> 29, (self.dice >> 8) as usize);
+        self.rng = self.rng.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        let (turn, number) = (self.rng >> 29, (self.rng >> 8) as usize);
         let first = match turn {
             0 => number % older.max(1),
             _ => older,
@@ -350,10 +345,10 @@ impl Windows {
         })
     }
 
-    fn give_up(&mut self, id: WindowId) {
+    fn evict(&mut self, id: WindowId) {
         self.drop_window(id);
         self.is_full = true;
-        self.gone.entry(id);
+        self.evicted.entry(id);
     }
 
     fn forget(&mut self, id: WindowId) {
@@ -363,13 +358,13 @@ impl Windows {
 
     fn drop_window(&mut self, id: WindowId) {
         if let Some(window) = self.known.remove(&id)
-            && !matches!(window.state, State::Refused)
+            && !matches!(window.state, State::Unreadable)
         {
             self.bytes -= u64::from(self.grid.bytes);
         }
     }
 
-    /// The windows to read from now on: start and end of each.
+    /// Takes the windows waiting to be read, each with its start and end.
     pub fn take_due(&mut self) -> Vec<(WindowId, u32, u32)> {
         let due = std::mem::take(&mut self.due);
         let start = |id| self.grid.start(id);
@@ -378,32 +373,32 @@ impl Windows {
             .collect()
     }
 
-    /// The read of a window ended.
+    /// Stores the result of reading a window.
     pub fn ended(&mut self, id: WindowId, result: Result<Bytes, DiskError>) {
         let window = self.known.get_mut(&id);
         let Some(window) = window.filter(|window| matches!(window.state, State::Reading)) else {
             return;
         };
         match result {
-            Ok(bytes) => window.state = State::Here(bytes),
-            Err(_) => self.mark_refused(id),
+            Ok(bytes) => window.state = State::Cached(bytes),
+            Err(_) => self.mark_unreadable(id),
         }
     }
 
-    /// The payload was found to be what was written, in this copy of the window.
-    pub fn note_checked(&mut self, id: WindowId, copy: &Bytes, place: &Place) {
+    /// Marks a payload as verified, if `copy` is still the window's cached buffer.
+    pub fn note_checked(&mut self, id: WindowId, copy: &Bytes, entry: &LocatedRow) {
         let start = self.grid.start(id);
         let window = self.known.get_mut(&id);
-        // It may have been given up and read again meanwhile.
+        // The window may have been evicted and reread meanwhile.
         if let Some(window) = window
-            && let State::Here(bytes) = &window.state
+            && let State::Cached(bytes) = &window.state
             && bytes.as_ptr() == copy.as_ptr()
         {
-            window.checked.note(place.at - start, place.row.length);
+            window.checked.insert(entry.at - start, entry.row.length);
         }
     }
 
-    /// The segment is freed: nothing of it will be asked for again.
+    /// Drops all windows of a freed segment.
     pub fn forget_segment(&mut self, segment: u32) {
         let here = |id: &&WindowId| id.segment == segment;
         let gone: Vec<WindowId> = self.known.keys().filter(here).copied().collect();
@@ -413,18 +408,18 @@ impl Windows {
         self.order.retain(|known| known.segment != segment);
     }
 
-    /// Something of it is not what was written: no read is served from it any more.
-    pub fn refuse(&mut self, id: WindowId) {
-        // One that is being read is another copy, which is not known to be bad.
+    /// Stops serving reads from a window that contains corrupt data.
+    pub fn invalidate(&mut self, id: WindowId) {
+        // A read in flight yields a new copy, which is not known to be bad.
         let window = self.known.get(&id);
-        if window.is_some_and(|window| matches!(window.state, State::Here(_))) {
-            self.mark_refused(id);
+        if window.is_some_and(|window| matches!(window.state, State::Cached(_))) {
+            self.mark_unreadable(id);
         }
     }
 
-    fn mark_refused(&mut self, id: WindowId) {
+    fn mark_unreadable(&mut self, id: WindowId) {
         if let Some(window) = self.known.get_mut(&id) {
-            window.state = State::Refused;
+            window.state = State::Unreadable;
             self.bytes -= u64::from(self.grid.bytes);
         }
     }

@@ -13,7 +13,8 @@ use crate::runtime::{Directory, DiskError, FileId};
 /// Rows and their payloads, in the order in which they were staged.
 pub type BufferedEntries = Vec<(Row, Vec<u8>)>;
 
-/// Returns the entries of the write buffer that the scanned log may lack. None: no such file.
+/// Returns the write buffer's entries that the scanned log may lack, or `None` if there is no such
+/// file.
 pub(super) fn read_write_buffer(
     directory: &mut dyn Directory,
     incarnation: u64,
@@ -40,8 +41,8 @@ pub(super) fn read_write_buffer(
     let session = copies.first().map_or(0, |(header, _)| header.session);
     let last = last_group_of(session, items, verdict);
     copies.retain(|(it, _)| last < it.group || is_planted("written copies are appended"));
-    // A power cut may have taken any copies. None after such a gap counts, so that a replica which
-    // has lost an entry has no later one of another stream: elections compare the lengths of logs.
+    // A power cut may have lost any copies. Ignore all after a gap, so that a replica which lost an
+    // entry has no later one of another stream: elections compare log lengths.
     let runs = copies.chunk_by(|(one, _), (next, _)| one.number + 1 == next.number);
     let run = runs.take(1).find(|run| run[0].0.previous_group <= last);
     let intact = run.map_or(0, <[_]>::len);
@@ -62,7 +63,8 @@ pub(super) fn read_write_buffer(
     Ok(Some(entries.collect()))
 }
 
-/// Returns the consecutive copies with which a half begins. What follows them is older.
+/// Returns the consecutive copies at the start of one half of the buffer. Anything after them is
+/// stale.
 fn copies_in(mut half: &[u8], incarnation: u64) -> Vec<(CopyHeader, &[u8])> {
     let mut copies: Vec<(CopyHeader, &[u8])> = Vec::new();
     while let Some((header, payload)) = CopyHeader::decode(half, incarnation)
@@ -74,8 +76,8 @@ fn copies_in(mut half: &[u8], incarnation: u64) -> Vec<(CopyHeader, &[u8])> {
     copies
 }
 
-/// Returns the last write group that the log has kept of `session`. An interrupted start has given
-/// the following numbers to groups of its own.
+/// Returns the last surviving write group of `session`. An interrupted recovery may have reused the
+/// following numbers for its own groups.
 fn last_group_of(session: u32, items: &[Found], verdict: &Verdict) -> Sequence {
     let mut kept = items[..verdict.kept].iter();
     let newer = kept.find_map(|found| match &found.item {

@@ -1,5 +1,5 @@
-//! What a restart makes of lost groups and of segments that are gone: where they are missed, and
-//! which streams they may have cut.
+//! Recovery's handling of lost groups and missing segments: where they were, and which streams they
+//! may have affected.
 
 use std::collections::BTreeSet;
 
@@ -14,42 +14,50 @@ use crate::journal::index::parts::Part;
 use crate::journal::requests::Replay;
 
 use super::rebuild::Rebuild;
-use super::sources::{Gone, Source};
+use super::sources::{MissingSegment, Source};
 use super::torn::Loss;
 
 impl Rebuild<'_> {
-    /// Notes the segments that a restart needs, that are gone, and that lie below this one.
-    pub(super) fn note_gone(&mut self, below: u32) {
-        let noticed = |gone: &&Gone| self.damage.iter().any(|known| known.first == gone.first);
-        let below = self.gone.iter().filter(|gone| gone.segment < below);
-        let due: Vec<Gone> = below
-            .filter(|gone| gone.needed && !noticed(gone))
+    /// Records as damage the missing segments before `below` that recovery needs.
+    pub(super) fn note_missing(&mut self, below: u32) {
+        let noticed = |missing: &&MissingSegment| {
+            self.damage.iter().any(|known| known.first == missing.first)
+        };
+        let below = self
+            .missing
+            .iter()
+            .filter(|missing| missing.segment < below);
+        let due: Vec<MissingSegment> = below
+            .filter(|missing| missing.needed && !noticed(missing))
             .copied()
             .collect();
-        for gone in due {
-            self.groups_lost += gone.last.0 - gone.first.0 + 1;
+        for missing in due {
+            self.groups_lost += missing.last.0 - missing.first.0 + 1;
             self.proven.clear();
-            self.damage_by(gone);
+            self.damage_by(missing);
         }
     }
 
-    /// Notes the segments of which parts of streams are missed: were they freed, then a later row
-    /// would have said that the parts are elsewhere, or are needed no more.
-    pub(super) fn note_missed(&mut self, missed: &BTreeSet<u32>) {
+    /// Records as damage the missing segments that parts still refer to. Had they been freed, a
+    /// later row would have moved or trimmed those parts.
+    pub(super) fn note_dangling(&mut self, missed: &BTreeSet<u32>) {
         for number in missed {
-            let named = self.gone.iter().find(|gone| gone.segment == *number);
+            let named = self
+                .missing
+                .iter()
+                .find(|missing| missing.segment == *number);
             match named.copied() {
-                Some(gone) if gone.needed => {}
-                Some(gone) => self.damage_by(gone),
-                // A row in a lost group may have said so.
+                Some(missing) if missing.needed => {}
+                Some(missing) => self.damage_by(missing),
+                // That row may have been in a lost group.
                 None if !self.damage.is_empty() => {}
                 None => self.damage_by(self.unnamed(*number)),
             }
         }
     }
 
-    /// True if some of what a restart replays is lost together with what would name it, and the
-    /// newest checkpoint of a stream may have been there.
+    /// Returns whether rows that recovery replays are lost and may have included a stream's newest
+    /// checkpoint.
     pub(super) fn are_rows_lost(&self, sources: &[Source], losses: &[Loss]) -> bool {
         let groups = || sources.iter().flat_map(|source| &source.groups);
         let noticed_by = |loss: &Loss| {
@@ -58,18 +66,18 @@ impl Rebuild<'_> {
         };
         let matters = |last: Sequence| last >= self.saved_from;
         let mut losses = losses.iter().filter(|loss| matters(loss.last));
-        let mut gone = self.gone.iter().filter(|gone| matters(gone.last));
-        losses.any(|it| it.rows_unknown(noticed_by(it))) || gone.any(|gone| gone.needed)
+        let mut missing = self.missing.iter().filter(|missing| matters(missing.last));
+        losses.any(|it| it.rows_unknown(noticed_by(it))) || missing.any(|missing| missing.needed)
     }
 
-    /// What can be said of a missed segment that no table names.
-    fn unnamed(&self, segment: u32) -> Gone {
-        let segments = &self.book.segments;
+    /// Estimates the group range of a missing segment that no segment table lists.
+    fn unnamed(&self, segment: u32) -> MissingSegment {
+        let segments = &self.catalog.segments;
         let before = segments.range(..segment).next_back();
         let first = before.map_or(0, |(_, before)| before.first.0) + 1;
-        let behind = segments.range(segment..).next();
-        let last = behind.map_or(0, |(_, behind)| behind.first.0.saturating_sub(1));
-        Gone {
+        let next = segments.range(segment..).next();
+        let last = next.map_or(0, |(_, next)| next.first.0.saturating_sub(1));
+        MissingSegment {
             segment,
             file: SUPERBLOCK_FILE,
             first: Sequence(first),
@@ -78,42 +86,45 @@ impl Rebuild<'_> {
         }
     }
 
-    fn damage_by(&mut self, gone: Gone) {
+    fn damage_by(&mut self, missing: MissingSegment) {
         self.damage.push(Damage {
-            file: gone.file,
+            file: missing.file,
             at: Position(0),
-            first: gone.first,
-            last: gone.last,
+            first: missing.first,
+            last: missing.last,
             streams: Vec::new(),
             gone: true,
         });
     }
 
-    /// The segments that parts of streams lie in and that are not there.
-    pub(super) fn missed(&self) -> BTreeSet<u32> {
-        let slots = 0..self.book.streams.slots();
-        let streams = slots.filter_map(|slot| self.book.streams.at(slot));
+    /// Returns the segments that parts refer to but that do not exist.
+    pub(super) fn dangling_segments(&self) -> BTreeSet<u32> {
+        let slots = 0..self.catalog.streams.slots();
+        let streams = slots.filter_map(|slot| self.catalog.streams.at(slot));
         let parts = streams.flat_map(|stream| &stream.parts);
         let segments = parts.flat_map(Part::segments);
-        let missed = segments.filter(|number| !self.book.segments.contains_key(number));
+        let missed = segments.filter(|number| !self.catalog.segments.contains_key(number));
         missed.collect()
     }
 
-    /// The damage that a hole in this part most likely comes from.
+    /// Returns the position in `damage` of the most likely cause of a gap in this part.
     fn damage_of(&self, part: &Part) -> usize {
-        let segments = &self.book.segments;
+        let segments = &self.catalog.segments;
         let mut missed = part.segments().filter(|it| !segments.contains_key(it));
         let number = missed.next().unwrap_or(part.segment);
-        let gone = self.gone.iter().find(|gone| gone.segment == number);
+        let missing = self
+            .missing
+            .iter()
+            .find(|missing| missing.segment == number);
         let file = segments.get(&number).map(|segment| segment.file);
-        let file = file.or(gone.map(|gone| gone.file));
+        let file = file.or(missing.map(|missing| missing.file));
         let near = self.damage.iter().rposition(|it| Some(it.file) == file);
         near.unwrap_or(self.damage.len() - 1)
     }
 
-    /// Notes the losses that lie before an item.
+    /// Records the losses detected up to `item` as damage.
     pub(super) fn note_losses(&mut self, source: &Source, item: usize, losses: &[Loss]) {
-        if !source.judged {
+        if !source.checked {
             return;
         }
         for loss in losses.iter().filter(|loss| loss.item <= item) {
@@ -139,9 +150,9 @@ impl Rebuild<'_> {
         }
     }
 
-    /// Groups were lost with their tables: a stream of which nothing is known from behind them may
-    /// have had its last entries there. No index that they may have had is given again.
-    pub(super) fn lose_ends(&mut self, losses: &[Loss], replay: &mut dyn Replay) {
+    /// Advances stream ends past groups whose tables are lost. A stream with no later row may have
+    /// had its last entries there, and their indexes must never be reused.
+    pub(super) fn skip_lost_indexes(&mut self, losses: &[Loss], replay: &mut dyn Replay) {
         let noticed = |loss: &&Loss| self.damage.iter().any(|known| known.first == loss.first);
         let at_end: Vec<&Loss> = losses.iter().filter(|loss| !noticed(loss)).collect();
         for loss in at_end {
@@ -154,7 +165,7 @@ impl Rebuild<'_> {
         // A copy in the write buffer is newer than any lost group, and shows where its stream was.
         for row in std::mem::take(&mut self.buffered) {
             if self
-                .book
+                .catalog
                 .streams
                 .get(row.stream)
                 .is_none_or(|it| it.may_be_followed_by(&row))
@@ -164,11 +175,11 @@ impl Rebuild<'_> {
             }
         }
         let reserve = self.lost_indexes();
-        for stream in self.book.streams.all_mut() {
+        for stream in self.catalog.streams.all_mut() {
             if self.proven.contains(&stream.id) {
                 continue;
             }
-            // Metadata with a gap could not be read: its caller is told, and decides.
+            // Metadata with a gap would be unreadable, so only notify the caller, which decides.
             if stream.id.0 >= StreamId::FIRST_FREE {
                 stream.end = Index(stream.end.0.saturating_add(reserve));
             }
@@ -176,22 +187,26 @@ impl Rebuild<'_> {
         }
     }
 
-    /// The most indexes that the lost groups may have held whose rows are not known.
+    /// Returns an upper bound on the indexes in lost groups whose rows are unknown.
     pub(super) fn lost_indexes(&self) -> i64 {
         (self.groups_lost as i64).saturating_mul(LOST_GROUP_INDEXES)
     }
 
-    /// True if what this row carried still lies where it was before.
+    /// Returns whether the original of this relocated row still exists.
     pub(super) fn has_original(&self, row: &Row) -> bool {
         self.original(row).is_some()
     }
 
-    /// Entries are carried one after the other. If copies of earlier ones are missing, the
-    /// originals are kept; otherwise their segment would be freed. So do others when an entry was
-    /// carried again because of that: what it was carried from lies behind the last checkpoint,
-    /// where the cleaner takes nothing the first time. And so do those before a cut that is not
-    /// known, because the stream's checkpoint can not be read and the cut's row is gone. Else there
-    /// is a gap, and nothing in it to keep.
+    /// Splits the source part at a relocated row, to keep the originals of the entries before it.
+    ///
+    /// Entries are relocated in order, so earlier originals are normally dropped and their segment
+    /// is freed. They must be kept if:
+    /// - there is damage, so their copies may be lost;
+    /// - the row is a second relocation after such a loss (its source is after the last checkpoint,
+    ///   where a first relocation never starts); or
+    /// - the stream's checkpoint is unreadable, so a truncation whose row is gone may be unknown.
+    ///
+    /// Otherwise the earlier range is a gap with nothing to keep.
     pub(super) fn keep_originals(&mut self, row: &Row) {
         if let Some((number, part)) = self.original(row)
             && part.first < row.first
@@ -200,25 +215,24 @@ impl Rebuild<'_> {
                 || self.unsaved.contains(&row.stream))
         {
             let pieces = part.divided(row.first).to_vec();
-            self.book.replace(row.stream, number, pieces);
+            self.catalog.replace(row.stream, number, pieces);
         }
     }
 
-    /// The part that holds what this row carried, if its segments are there.
+    /// Returns the part that holds the original of a relocated row, if its segments exist.
     fn original(&self, row: &Row) -> Option<(usize, &Part)> {
-        let stream = self.book.streams.get(row.stream);
+        let stream = self.catalog.streams.get(row.stream);
         let stream = stream.filter(|_| row.kind == Kind::Moved)?;
         let number = stream.part_at(row.first)?;
         let part = &stream.parts[number];
         let mut segments = part.segments();
-        let is_there = segments.all(|it| self.book.segments.contains_key(&it));
-        is_there.then_some((number, part))
+        let exists = segments.all(|it| self.catalog.segments.contains_key(&it));
+        exists.then_some((number, part))
     }
 
-    /// Notes the stream of `row` if it does not go on where the stream ended. One that is new
-    /// begins at 0, or has lost its beginning.
+    /// Records a gap if `row` does not continue its stream. A new stream must start at 0.
     pub(super) fn note_gap(&mut self, row: &Row) {
-        let known = self.book.streams.get(row.stream);
+        let known = self.catalog.streams.get(row.stream);
         let end = known.map_or(Index(0), |stream| stream.end);
         if row.kind == Kind::Entry
             && row.first > end
@@ -228,20 +242,20 @@ impl Rebuild<'_> {
         }
     }
 
-    /// Notes the streams that miss entries which had been carried to a lost group. Their places
-    /// are known, from a checkpoint or from before they were carried, and nothing is there.
+    /// Records the streams whose entries were relocated into a lost group: a checkpoint or earlier
+    /// row gives their location, but nothing is there.
     pub(super) fn note_holes(&mut self) -> Result<(), JournalError> {
         if self.damage.is_empty() {
             return Ok(());
         }
-        // A footer knows the rows of a lost group.
-        let segments = &self.book.segments;
+        // A valid footer still has the rows of a lost group.
+        let segments = &self.catalog.segments;
         let is_doubtful = |number: u32| {
             let segment = segments.get(&number);
             segment.is_none_or(|segment| segment.good_footer().is_none())
         };
-        let slots = 0..self.book.streams.slots();
-        let streams = slots.filter_map(|slot| self.book.streams.at(slot));
+        let slots = 0..self.catalog.streams.slots();
+        let streams = slots.filter_map(|slot| self.catalog.streams.at(slot));
         let parts = streams.flat_map(|stream| stream.parts.iter().map(move |part| (stream, part)));
         let doubtful = parts.filter(|(_, part)| part.segments().any(is_doubtful));
         let doubtful: Vec<(StreamId, Index, Part)> = doubtful

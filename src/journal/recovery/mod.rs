@@ -1,14 +1,14 @@
-//! What a start finds on disk: the log, its torn end, its damage, and the index again.
+//! Recovery: finds the log on disk, its torn tail and any damage, and rebuilds the index.
 //!
-//! Knows: how files, groups and footers tell what the journal held.
+//! Knows: how to derive the journal's contents from files, groups and footers.
 //! Must not know: the running journal.
 //! May use: `format`, `index`, `read`.
 //!
-//! Begin at `recover`, then `torn`: which bad group was never acknowledged, and which is damage.
+//! Start reading at `recover`, then `torn`, which distinguishes unacknowledged writes from damage.
 
 pub mod boot;
 pub mod buffered;
-pub mod look;
+pub mod discover;
 pub mod losses;
 pub mod numbering;
 pub mod rebuild;

@@ -1,4 +1,4 @@
-//! Which segment each file holds: what its groups say, for a file's name says nothing.
+//! Maps files to segments by their group headers, because file names do not identify segments.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,21 +11,22 @@ use crate::runtime::{Directory, FileId};
 
 use super::scan::{Reader, front_of, group_at, number_of};
 
-/// Enough to find a file's first group.
+/// The initial read size for finding a file's first group.
 const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
 
-/// The files of a journal by what they hold.
+/// A journal's files, classified by their contents.
 #[derive(Default)]
 pub struct Numbered {
     /// The file of each segment.
     pub segments: BTreeMap<u32, Found>,
     /// Files without a group.
     pub spare: Vec<FileId>,
-    /// The highest number of a segment that some file seems to hold; 0 if there is none.
+    /// The highest segment number found in any file, or 0 if there is none.
     pub last: u32,
 }
 
-/// Looks into every file but the superblock, and through those that begin with no group.
+/// Classifies every file except the superblock, fully scanning those that do not start with a
+/// group.
 pub fn number_files(
     directory: &mut dyn Directory,
     files: &[Found],
@@ -34,8 +35,8 @@ pub fn number_files(
     number_by(directory, files, incarnation, number_of)
 }
 
-/// The same by the first group of each file alone. One whose first group can not be read seems to
-/// be spare, so this is enough only if nothing is missed.
+/// Classifies files by their first group only. A file with an unreadable first group looks spare,
+/// so this is enough only if no segment is missing.
 pub fn number_fronts(
     directory: &mut dyn Directory,
     files: &[Found],
@@ -48,35 +49,36 @@ fn number_by(
     directory: &mut dyn Directory,
     files: &[Found],
     incarnation: u64,
-    look: impl Fn(&mut Reader<'_>, u64) -> Result<Option<u32>, JournalError>,
+    identify: impl Fn(&mut Reader<'_>, u64) -> Result<Option<u32>, JournalError>,
 ) -> Result<Numbered, JournalError> {
     let mut numbered = Numbered::default();
-    let mut seeming: BTreeMap<u32, Vec<Found>> = BTreeMap::new();
+    let mut candidates: BTreeMap<u32, Vec<Found>> = BTreeMap::new();
     for found in files.iter().filter(|found| found.file != SUPERBLOCK_FILE) {
         let mut reader = Reader::with_window(directory, *found, HEAD_WINDOW_BYTES);
-        match look(&mut reader, incarnation)? {
-            Some(number) => seeming.entry(number).or_default().push(*found),
+        match identify(&mut reader, incarnation)? {
+            Some(number) => candidates.entry(number).or_default().push(*found),
             None => numbered.spare.push(found.file),
         }
     }
-    numbered.last = seeming.keys().next_back().copied().unwrap_or(0);
+    numbered.last = candidates.keys().next_back().copied().unwrap_or(0);
     let mut disputed = Vec::new();
-    for (number, files) in seeming {
+    for (number, files) in candidates {
         match files[..] {
             [found] => drop(numbered.segments.insert(number, found)),
             _ => disputed.extend(files.into_iter().map(|found| (number, found))),
         }
     }
-    settle_dispute(directory, disputed, incarnation, &mut numbered)?;
+    resolve_conflicts(directory, disputed, incarnation, &mut numbered)?;
     Ok(numbered)
 }
 
-/// Several files seem to hold the same segment: a group of it went astray into a file that was not
-/// its own, which must not hide all the others. The segment is in the file that has the most
-/// groups of it; of two with as many, in the one where they begin further in front. The other file
-/// holds the newest of what else it has groups of. One that is left over stays as it is: it may
-/// hold the only copy of what went astray.
-fn settle_dispute(
+/// Resolves conflicts between files that appear to hold the same segment, so that one misdirected
+/// write does not hide a file's other groups.
+///
+/// The file with the most groups of the segment wins; on a tie, the one where they start first. The
+/// other file is assigned the newest of its other segments. An unassigned file is left untouched,
+/// since it may hold the only copy of the misdirected group.
+fn resolve_conflicts(
     directory: &mut dyn Directory,
     disputed: Vec<(u32, Found)>,
     incarnation: u64,
@@ -87,19 +89,19 @@ fn settle_dispute(
         tracing::error!(
             file = found.file.0,
             segment = number,
-            "several files hold groups of this segment: one went astray"
+            "several files hold groups of this segment: a write was misdirected"
         );
         let mut others = groups_by_segment(&mut Reader::new(directory, found), incarnation)?;
-        let mut asking = others.remove_entry(&number).map(|held| Claimant {
+        let mut contender = others.remove_entry(&number).map(|held| Claimant {
             held,
             found,
             others,
         });
-        while let Some(claimant) = asking {
+        while let Some(claimant) = contender {
             let (number, groups) = claimant.held;
             let owner = owners.get(&number).map(|owner| owner.held.1);
             let taken = numbered.segments.contains_key(&number) || Some(groups) <= owner;
-            asking = match taken {
+            contender = match taken {
                 true => claimant.next(),
                 false => owners.insert(number, claimant).and_then(Claimant::next),
             };
@@ -110,28 +112,28 @@ fn settle_dispute(
     Ok(())
 }
 
-/// How many groups of one segment a file holds, and where they begin: the more, and then the
-/// further in front, the greater.
+/// The number of a segment's groups in a file and their start. More groups, then an earlier start,
+/// rank higher.
 type GroupsIn = (u32, Reverse<u64>);
 
-/// A file that may hold a segment of which another has groups, too.
+/// A file that competes with another for a segment.
 struct Claimant {
     /// The segment, and its groups in this file.
     held: (u32, GroupsIn),
     found: Found,
-    /// What else it has groups of.
+    /// The other segments that have groups in this file.
     others: BTreeMap<u32, GroupsIn>,
 }
 
 impl Claimant {
-    /// The same file, for the newest of its other segments; None if there is none.
+    /// Moves on to the newest of the file's other segments, if any.
     fn next(mut self) -> Option<Self> {
         self.held = self.others.pop_last()?;
         Some(self)
     }
 }
 
-/// The groups that a file holds, whichever segments they are of.
+/// Counts the groups in a file by segment.
 fn groups_by_segment(
     reader: &mut Reader<'_>,
     incarnation: u64,
@@ -144,7 +146,7 @@ fn groups_by_segment(
             let groups = segments.entry(group.header.segment);
             groups.or_insert((0, Reverse(at))).0 += 1;
         }
-        let whole = group.filter(|group| group.whole);
+        let whole = group.filter(|group| group.intact);
         at += whole.map_or(UNIT as u64, |group| u64::from(group.header.length));
     }
     Ok(segments)

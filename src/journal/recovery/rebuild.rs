@@ -1,11 +1,11 @@
-//! From the rows of a journal back to its book, and to its caller's state.
+//! Rebuilding the catalog and the caller's state from the journal's rows.
 //!
-//! Two passes over the segments that a restart replays: the first finds each stream's newest
-//! checkpoint, the second takes up streams there and tells what follows. Segments before those are
-//! only listed; their rows are read when they are asked for.
+//! There are two passes over the replayed segments. The first finds each stream's newest
+//! checkpoint. The second restores streams from those and replays the later rows. Older segments
+//! are only listed, and their rows are read on demand.
 //!
-//! What is read is read in few and large pieces, and little more than is needed: with 140,000
-//! streams a read for each of them took a minute.
+//! Reads are few and large, and cover little more than is needed: one read per stream takes a
+//! minute for 140,000 streams.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,44 +15,44 @@ use crate::journal::entry::{Index, Sequence, StreamId};
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{Kind, Row};
 use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::journal::index::book::{Book, Segment};
 use crate::journal::index::cache::PageCache;
+use crate::journal::index::catalog::{Catalog, Segment};
 use crate::journal::index::parts::{Change, NONE, Part};
 use crate::journal::index::runs::Runs;
-use crate::journal::index::saved::{end_of, left_below_of, read_state};
+use crate::journal::index::saved::{end_of, read_state, stale_below_of};
 use crate::journal::index::segment::SegmentIndex;
 use crate::journal::requests::Replay;
 use crate::runtime::Directory;
 
 use super::boot::BootIndex;
-use super::sources::{FooterReader, Gone, Seen, Source};
+use super::sources::{FooterReader, FoundRow, MissingSegment, Source};
 use super::torn::Loss;
 
-/// What rebuilding works with.
+/// The working state for rebuilding the catalog during recovery.
 pub struct Rebuild<'a> {
     pub directory: &'a mut dyn Directory,
     pub incarnation: u64,
-    pub book: Book,
+    pub catalog: Catalog,
     pub damage: Vec<Damage>,
-    /// Pages of footers that were needed to take folded parts apart.
+    /// Footer pages loaded to unfold parts.
     pages: PageCache,
-    /// Where each stream's newest checkpoint is, until it is taken up.
+    /// The position of each stream's newest checkpoint, until it is restored.
     saved: HashMap<StreamId, (u32, u32)>,
-    /// Streams whose checkpoints can not be read: all segments tell of them.
+    /// Streams with unreadable checkpoints, which are rebuilt from all segments.
     pub(super) unsaved: HashSet<StreamId>,
-    /// The streams of which something is known from behind the last group whose rows are lost.
+    /// Streams with a known row after the last group whose rows are lost.
     pub proven: HashSet<StreamId>,
     /// The rows that will be appended from the write buffer.
     pub buffered: Vec<Row>,
-    /// Lost write groups whose rows are not known.
+    /// The number of lost write groups whose rows are unknown.
     pub groups_lost: u64,
-    /// Segments that the table names and the directory lacks, by number.
-    pub gone: Vec<Gone>,
-    /// As in `Checkpoints`.
+    /// Segments listed in the segment table but missing from the directory, in order.
+    pub missing: Vec<MissingSegment>,
+    /// The write group since which every stream has been checkpointed.
     pub saved_from: Sequence,
-    /// Rows are lost and it is not known which: the newest checkpoints may be among them.
+    /// Whether unknown rows are lost, possibly including the newest checkpoints.
     rows_lost: bool,
-    /// The first segment whose rows are told.
+    /// The first segment whose rows are replayed.
     pub replayed_from: u32,
 }
 
@@ -61,12 +61,12 @@ impl<'a> Rebuild<'a> {
         directory: &'a mut dyn Directory,
         incarnation: u64,
         saved_from: Sequence,
-        gone: Vec<Gone>,
+        missing: Vec<MissingSegment>,
     ) -> Self {
         Self {
             directory,
             incarnation,
-            book: Book::new(),
+            catalog: Catalog::new(),
             damage: Vec::new(),
             pages: PageCache::default(),
             saved: HashMap::new(),
@@ -74,14 +74,14 @@ impl<'a> Rebuild<'a> {
             proven: HashSet::new(),
             buffered: Vec::new(),
             groups_lost: 0,
-            gone,
+            missing,
             saved_from,
             rows_lost: false,
             replayed_from: u32::MAX,
         }
     }
 
-    /// Rebuilds the book from `sources`, oldest first, and tells `replay`.
+    /// Rebuilds the catalog from `sources`, oldest first, and reports the events to `replay`.
     pub fn run(
         &mut self,
         sources: &mut [Source],
@@ -90,8 +90,8 @@ impl<'a> Rebuild<'a> {
     ) -> Result<(), JournalError> {
         self.rows_lost = self.are_rows_lost(sources, losses);
         for source in sources.iter_mut() {
-            // A stream whose newest checkpoint is lost is known from an older one, or its rows.
-            // If it were not, its segments would be freed.
+            // A stream whose newest checkpoint is lost must be rebuilt from an older one or from
+            // its rows, or its segments would be freed.
             source.replayed |= self.rows_lost;
             if source.replayed {
                 self.replayed_from = self.replayed_from.min(source.segment);
@@ -99,24 +99,24 @@ impl<'a> Rebuild<'a> {
             self.list(source)?;
         }
         let replayed = sources.iter().filter(|source| source.replayed).count();
-        let mut share = Share::of(2 * replayed);
+        let mut progress = Progress::of(2 * replayed);
         for source in sources.iter_mut().filter(|source| source.replayed) {
             self.find_checkpoints(source)?;
-            share.grew(replay);
+            progress.advance(replay);
         }
         self.replay_unsaved(sources, replay)?;
         for source in sources.iter_mut() {
-            self.note_gone(source.segment);
+            self.note_missing(source.segment);
             if source.replayed {
                 self.replay(source, losses, replay)?;
-                share.grew(replay);
+                progress.advance(replay);
             } else if source.footer.is_none() && self.unsaved.is_empty() {
                 let seen = source.rows_of_groups(self.directory)?;
                 self.index(source.segment, &seen);
             }
         }
-        self.note_gone(u32::MAX);
-        self.lose_ends(losses, replay);
+        self.note_missing(u32::MAX);
+        self.skip_lost_indexes(losses, replay);
         let last = sources.last().map(|source| source.file.file);
         let noticed = |loss: &&Loss| self.damage.iter().any(|known| known.first == loss.first);
         let unseen: Vec<Loss> = losses.iter().filter(|l| !noticed(l)).copied().collect();
@@ -130,11 +130,11 @@ impl<'a> Rebuild<'a> {
                 gone: false,
             });
         }
-        // Not before the end: an entry that a checkpoint knows in a segment freed since was carried
-        // to another, and a later row says so.
+        // This must come last: a checkpoint may refer to a segment that was freed since, and only a
+        // later row records the relocation.
         self.unfold_trimmed()?;
-        let missed = self.missed();
-        self.note_missed(&missed);
+        let missed = self.dangling_segments();
+        self.note_dangling(&missed);
         self.note_holes()?;
         if !missed.is_empty() {
             self.drop_lost_parts();
@@ -143,7 +143,7 @@ impl<'a> Rebuild<'a> {
     }
 
     fn list(&mut self, source: &mut Source) -> Result<(), JournalError> {
-        if source.footer.is_none() && source.groups.is_empty() && !source.judged {
+        if source.footer.is_none() && source.groups.is_empty() && !source.checked {
             source.scan(self.directory, self.incarnation, Sequence(u64::MAX))?;
         }
         let mut segment = Segment::new(source.segment, source.file.file);
@@ -153,26 +153,26 @@ impl<'a> Rebuild<'a> {
         if source.footer.is_some() {
             segment.index = None;
         }
-        self.book.segments.insert(source.segment, segment);
+        self.catalog.segments.insert(source.segment, segment);
         Ok(())
     }
 
-    /// The rows that the question takes, from a footer that can be read, or else those of all
-    /// groups.
+    /// Returns the rows that `select` reads from the footer, or all groups' rows if it is
+    /// unreadable.
     fn rows(
         &mut self,
         source: &mut Source,
-        ask: impl Fn(&mut FooterReader<'_>) -> Result<Option<Vec<Seen>>, JournalError>,
-    ) -> Result<Vec<Seen>, JournalError> {
+        select: impl Fn(&mut FooterReader<'_>) -> Result<Option<Vec<FoundRow>>, JournalError>,
+    ) -> Result<Vec<FoundRow>, JournalError> {
         if let Some(footer) = source.footer {
             let mut reader = FooterReader::new(self.directory, self.incarnation, source, footer);
-            if let Some(rows) = ask(&mut reader)? {
+            if let Some(rows) = select(&mut reader)? {
                 return Ok(rows);
             }
             let segment = source.segment;
-            tracing::warn!(segment, "a footer can not be read; scanning");
+            tracing::warn!(segment, "a footer cannot be read; scanning");
             source.scan(self.directory, self.incarnation, Sequence(u64::MAX))?;
-            if let Some(segment) = self.book.segments.get_mut(&segment) {
+            if let Some(segment) = self.catalog.segments.get_mut(&segment) {
                 segment.footer = None;
                 segment.index = Some(SegmentIndex::default());
             }
@@ -181,9 +181,9 @@ impl<'a> Rebuild<'a> {
     }
 
     fn find_checkpoints(&mut self, source: &mut Source) -> Result<(), JournalError> {
-        let seen = self.rows(source, |footer| footer.loose_rows())?;
+        let seen = self.rows(source, |footer| footer.unlinked_rows())?;
         let saved = seen.iter().filter(|seen| seen.row.kind == Kind::Checkpoint);
-        let saved: Vec<&Seen> = saved.collect();
+        let saved: Vec<&FoundRow> = saved.collect();
         let payloads = source.payloads(self.directory, &saved)?;
         for seen in saved {
             let payload = payloads.get(&seen.at);
@@ -193,7 +193,7 @@ impl<'a> Rebuild<'a> {
                     .insert(seen.row.stream, (source.segment, seen.at));
             } else if !self.saved.contains_key(&seen.row.stream) {
                 let (stream, segment) = (seen.row.stream.0, source.segment);
-                tracing::error!(stream, segment, "a checkpoint can not be read");
+                tracing::error!(stream, segment, "a checkpoint cannot be read");
                 self.unsaved.insert(seen.row.stream);
             }
         }
@@ -201,9 +201,9 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Indexes rows that come without runs. Returns the run of each.
-    fn index(&mut self, segment: u32, seen: &[Seen]) -> Vec<u32> {
+    fn index(&mut self, segment: u32, seen: &[FoundRow]) -> Vec<u32> {
         let mut runs = Runs::default();
-        let index = self.book.index_mut(segment);
+        let index = self.catalog.index_mut(segment);
         let runs = seen.iter().map(|it| runs.push(index, &it.row, it.at));
         runs.collect()
     }
@@ -222,12 +222,15 @@ impl<'a> Rebuild<'a> {
             self.note_losses(source, seen.item, losses);
             let run = match seen.run {
                 Some(run) => run,
-                None => runs.push(self.book.index_mut(source.segment), &seen.row, seen.at),
+                None => runs.push(self.catalog.index_mut(source.segment), &seen.row, seen.at),
             };
-            if matches!(seen.row.kind, Kind::Entry | Kind::Checkpoint | Kind::Cut) {
+            if matches!(
+                seen.row.kind,
+                Kind::Entry | Kind::Checkpoint | Kind::Truncate
+            ) {
                 self.proven.insert(seen.row.stream);
             }
-            if seen.spoilt && seen.row.kind.is_data() {
+            if seen.corrupt && seen.row.kind.is_data() {
                 let (head, at) = (seen.row.head(), Position(u64::from(seen.at)));
                 replay.damaged(LostRange::of_payload(head, source.file.file, at));
             }
@@ -242,35 +245,35 @@ impl<'a> Rebuild<'a> {
                 continue;
             }
             self.unfold_for(&seen.row)?;
-            if seen.spoilt && self.has_original(&seen.row) {
+            if seen.corrupt && self.has_original(&seen.row) {
                 continue;
             }
             self.keep_originals(&seen.row);
-            self.take(source.segment, &seen.row, run, replay);
+            self.apply(source.segment, &seen.row, run, replay);
         }
         if let Some(item) = source.ends_at {
             self.note_losses(source, item, losses);
         }
         if source.footer.is_none() {
-            self.book.resume_runs(source.segment);
+            self.catalog.resume_runs(source.segment);
         }
         Ok(())
     }
 
-    /// An entry is taken out of a folded part only after a checkpoint of its stream that has it
-    /// unfolded. If that can not be read, an older one is taken up: then the part is taken apart
-    /// here, without what lay in segments that were freed since.
+    /// Unfolds the parts that a relocated row moves out of, ignoring segments freed since. A
+    /// checkpoint with those parts unfolded always precedes the move, so this is needed only if it
+    /// was unreadable and an older one was restored.
     fn unfold_for(&mut self, row: &Row) -> Result<(), JournalError> {
         while let Some((number, part)) = self.folded_under(row) {
             let pieces = self.boot_index().unfold(row.stream, &part)?;
-            self.book.replace(row.stream, number, pieces);
+            self.catalog.replace(row.stream, number, pieces);
         }
         Ok(())
     }
 
-    /// A folded part that holds some of what this row carried.
+    /// Returns a folded part that overlaps this relocated row.
     fn folded_under(&self, row: &Row) -> Option<(usize, Part)> {
-        let stream = self.book.streams.get(row.stream);
+        let stream = self.catalog.streams.get(row.stream);
         let stream = stream.filter(|_| row.kind == Kind::Moved)?;
         let mut parts = stream.parts.iter().enumerate();
         let folded = parts.find(|(_, part)| {
@@ -279,12 +282,12 @@ impl<'a> Rebuild<'a> {
         folded.map(|(number, part)| (number, part.clone()))
     }
 
-    /// A folded part may have been taken apart behind the last checkpoint of its stream, and some
-    /// of its segments freed once what they held was trimmed. All that is kept is in the others.
+    /// Unfolds partly trimmed parts that refer to freed segments. Such a part was unfolded after
+    /// its stream's last checkpoint, and its live entries are all in the remaining segments.
     fn unfold_trimmed(&mut self) -> Result<(), JournalError> {
-        let is_gone = |segment: u32| !self.book.segments.contains_key(&segment);
-        let slots = 0..self.book.streams.slots();
-        let streams = slots.filter_map(|slot| self.book.streams.at(slot));
+        let is_gone = |segment: u32| !self.catalog.segments.contains_key(&segment);
+        let slots = 0..self.catalog.streams.slots();
+        let streams = slots.filter_map(|slot| self.catalog.streams.at(slot));
         let due = streams.flat_map(|stream| {
             let first = stream.parts.first().filter(|it| it.first < stream.first);
             let folded = first.filter(|it| it.older.is_some() && it.segments().any(is_gone));
@@ -298,7 +301,7 @@ impl<'a> Rebuild<'a> {
                 false => end,
             });
             if end == part.end {
-                self.book.replace(stream, 0, pieces);
+                self.catalog.replace(stream, 0, pieces);
             }
         }
         Ok(())
@@ -308,34 +311,34 @@ impl<'a> Rebuild<'a> {
         BootIndex {
             directory: self.directory,
             incarnation: self.incarnation,
-            book: &mut self.book,
+            catalog: &mut self.catalog,
             pages: &mut self.pages,
         }
     }
 
-    fn take(&mut self, segment: u32, row: &Row, run: u32, replay: &mut dyn Replay) {
+    fn apply(&mut self, segment: u32, row: &Row, run: u32, replay: &mut dyn Replay) {
         let row = &self.without_checkpoint(row);
         if row.kind == Kind::Entry && !is_planted("lost cut not implied") {
-            // Entries never go back: the row of a cut is lost.
-            self.cut(segment, row.stream, row.first, replay);
+            // Indexes never go backwards, so an overlap means that a truncation row was lost.
+            self.truncate(segment, row.stream, row.first, replay);
         }
-        if row.kind == Kind::Cut && is_planted("cut not replayed") {
+        if row.kind == Kind::Truncate && is_planted("cut not replayed") {
             return;
         }
         self.note_gap(row);
-        tell(row, replay);
-        self.book.count(segment, row, run);
+        notify(row, replay);
+        self.catalog.apply_row(segment, row, run);
         if row.kind != Kind::Checkpoint {
             return;
         }
-        // Its payload can not be read, or the stream would be taken up here or further on. The row
-        // itself is whole, and says where the stream began and ended: that is news if older rows
-        // are lost.
+        // This checkpoint's payload is unreadable, or the stream would be restored here or later.
+        // The row itself is intact and gives the stream's range, which matters if older rows are
+        // lost.
         self.trim(segment, row.stream, row.first, replay);
         let end = end_of(row);
-        self.cut(segment, row.stream, end, replay);
-        if let Some(stream) = self.book.streams.get_mut(row.stream) {
-            stream.left_below = stream.left_below.max(left_below_of(row));
+        self.truncate(segment, row.stream, end, replay);
+        if let Some(stream) = self.catalog.streams.get_mut(row.stream) {
+            stream.stale_below = stream.stale_below.max(stale_below_of(row));
             if stream.end < end {
                 stream.end = end;
                 replay.lost(row.stream, end);
@@ -343,39 +346,39 @@ impl<'a> Rebuild<'a> {
         }
     }
 
-    /// Takes a stream to begin there, as a row of its own would have it.
+    /// Applies an implied trim, as if a `Trim` row had been found.
     fn trim(&mut self, segment: u32, stream: StreamId, first: Index, replay: &mut dyn Replay) {
         let trim = Row::bare(Kind::Trim, stream, first);
-        tell(&trim, replay);
-        self.book.count(segment, &trim, NONE);
+        notify(&trim, replay);
+        self.catalog.apply_row(segment, &trim, NONE);
     }
 
-    /// Takes a stream to end there, if it goes further, as a row of its own would have it.
-    fn cut(&mut self, segment: u32, stream: StreamId, end: Index, replay: &mut dyn Replay) {
-        let known = self.book.streams.get(stream);
+    /// Applies an implied truncation if the stream extends past `end`.
+    fn truncate(&mut self, segment: u32, stream: StreamId, end: Index, replay: &mut dyn Replay) {
+        let known = self.catalog.streams.get(stream);
         if known.is_some_and(|known| known.end > end) {
-            let cut = Row::bare(Kind::Cut, stream, end);
-            tell(&cut, replay);
-            self.book.count(segment, &cut, NONE);
+            let cut = Row::bare(Kind::Truncate, stream, end);
+            notify(&cut, replay);
+            self.catalog.apply_row(segment, &cut, NONE);
         }
     }
 
-    /// The row as it counts if its stream's newest checkpoint can not be read, or may be lost. Only
-    /// the row of that checkpoint, which is yet to come, says where the stream began: older entries
-    /// may come, from where they were carried to. A moved row beyond the known end is the only copy
-    /// of its entry: it counts as an entry.
+    /// Reinterprets a row for a stream whose newest checkpoint is unreadable or may be lost. Only
+    /// that checkpoint's row, which comes later, gives the stream's start, so relocated older
+    /// entries may still appear. A moved row past the known end is the only copy of its entry and
+    /// counts as an original.
     fn without_checkpoint(&self, row: &Row) -> Row {
         let is_lost = self.rows_lost || self.unsaved.contains(&row.stream);
         if !row.kind.is_data() || !is_lost {
             return *row;
         }
-        let known = self.book.streams.get(row.stream);
-        let is_behind = known.is_none_or(|stream| row.first >= stream.end);
-        let kind = if is_behind { Kind::Entry } else { row.kind };
+        let known = self.catalog.streams.get(row.stream);
+        let is_past_end = known.is_none_or(|stream| row.first >= stream.end);
+        let kind = if is_past_end { Kind::Entry } else { row.kind };
         Row { kind, ..*row }
     }
 
-    /// What the segments that need no replay tell of the streams whose checkpoints are lost.
+    /// Replays the older segments too for streams whose checkpoints are lost.
     fn replay_unsaved(
         &mut self,
         sources: &mut [Source],
@@ -393,36 +396,36 @@ impl<'a> Rebuild<'a> {
             for (seen, run) in seen.iter().zip(runs) {
                 if self.unsaved.contains(&seen.row.stream) {
                     self.keep_originals(&seen.row);
-                    self.take(source.segment, &seen.row, run, replay);
+                    self.apply(source.segment, &seen.row, run, replay);
                 }
             }
         }
         Ok(())
     }
 
-    /// True for the row at which its stream is taken up.
-    fn is_newest(&self, source: &Source, seen: &Seen) -> bool {
+    /// Returns whether the row is its stream's newest checkpoint.
+    fn is_newest(&self, source: &Source, seen: &FoundRow) -> bool {
         seen.row.kind == Kind::Checkpoint
             && self.saved.get(&seen.row.stream) == Some(&(source.segment, seen.at))
     }
 
-    /// The payloads of the checkpoints at which streams are taken up here, by their places. A round
-    /// of checkpoints is a small part of a segment, but for the one after damage.
+    /// Reads the payloads of this segment's newest checkpoints, keyed by position. A checkpoint
+    /// round is a small part of a segment, except after damage.
     fn states(
         &mut self,
         source: &Source,
-        seen: &[Seen],
+        seen: &[FoundRow],
     ) -> Result<HashMap<u32, Vec<u8>>, JournalError> {
         let wanted = seen.iter().filter(|seen| self.is_newest(source, seen));
-        let wanted: Vec<&Seen> = wanted.collect();
+        let wanted: Vec<&FoundRow> = wanted.collect();
         source.payloads(self.directory, &wanted)
     }
 
-    /// Takes a stream up where its newest checkpoint left it.
+    /// Restores a stream from its newest checkpoint.
     fn restore(
         &mut self,
         source: &Source,
-        seen: &Seen,
+        seen: &FoundRow,
         state: Option<&[u8]>,
         replay: &mut dyn Replay,
     ) -> Result<(), JournalError> {
@@ -437,67 +440,64 @@ impl<'a> Rebuild<'a> {
         };
         let stream = seen.row.stream;
         self.saved.remove(&stream);
-        // Older checkpoints kept the trimmed front of a part after a cut at the first index.
+        // Checkpoints of older versions may keep a part's trimmed front after a truncation at the
+        // first index.
         state.parts.retain(|part| part.end > state.first);
         replay.restored(stream, state.first, state.end, state.snapshot);
         for share in state.parts.iter().flat_map(Part::shares) {
-            self.book.change(share);
+            self.catalog.change(share);
         }
-        let restored = self.book.streams.obtain(stream);
+        let restored = self.catalog.streams.get_or_create(stream);
         (restored.first, restored.end) = (state.first, state.end);
-        restored.left_below = state.left_below;
+        restored.stale_below = state.stale_below;
         (restored.term, restored.parts) = (state.term, state.parts);
-        self.book.saved(stream, source.segment);
-        self.book.note_unsure(stream);
+        self.catalog.mark_saved(stream, source.segment);
+        self.catalog.note_unresolved(stream);
         Ok(())
     }
 
-    /// Lets go of parts in segments that are not there.
+    /// Removes missing segments from all parts.
     fn drop_lost_parts(&mut self) {
-        let Book {
+        let Catalog {
             streams, segments, ..
-        } = &mut self.book;
+        } = &mut self.catalog;
         let mut changes = Vec::new();
         for stream in streams.all_mut() {
-            let is_there = |segment: u32| segments.contains_key(&segment);
-            if stream
-                .parts
-                .iter()
-                .all(|part| part.segments().all(is_there))
-            {
+            let exists = |segment: u32| segments.contains_key(&segment);
+            if stream.parts.iter().all(|part| part.segments().all(exists)) {
                 continue;
             }
-            let kept = stream.parts.iter().map(|part| part.kept_in(is_there));
+            let kept = stream.parts.iter().map(|part| part.kept_in(exists));
             let kept: Vec<Part> = kept.flatten().collect();
             let before = std::mem::replace(&mut stream.parts, kept);
             changes.extend(stream.parts.iter().flat_map(Part::shares));
-            changes.extend(before.iter().flat_map(Part::shares).map(Change::undone));
+            changes.extend(before.iter().flat_map(Part::shares).map(Change::inverse));
         }
         for change in changes {
-            self.book.change(change);
+            self.catalog.change(change);
         }
     }
 }
 
-/// Tells the caller of a row that is about to be counted.
-fn tell(row: &Row, replay: &mut dyn Replay) {
+/// Reports a row to the caller before it is applied to the catalog.
+fn notify(row: &Row, replay: &mut dyn Replay) {
     match row.kind {
         Kind::Entry => replay.entry(&row.head()),
         Kind::Trim => replay.trimmed(row.stream, row.first),
-        Kind::Cut => replay.cut(row.stream, row.first),
+        Kind::Truncate => replay.cut(row.stream, row.first),
         Kind::Drop => replay.dropped(row.stream),
-        // What was moved is known already, or its stream is dropped further on.
+        // A moved entry is already known, or its stream is dropped later.
         Kind::Moved | Kind::Checkpoint | Kind::Segments => {}
     }
 }
 
-/// How much of a known number of steps is done.
-struct Share {
+/// A counter for reporting recovery progress.
+struct Progress {
     done: u32,
     all: u32,
 }
 
-impl Share {
+impl Progress {
     fn of(all: usize) -> Self {
         Self {
             done: 0,
@@ -505,7 +505,7 @@ impl Share {
         }
     }
 
-    fn grew(&mut self, replay: &mut dyn Replay) {
+    fn advance(&mut self, replay: &mut dyn Replay) {
         self.done += 1;
         replay.progress(self.done, self.all);
     }

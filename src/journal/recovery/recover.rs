@@ -1,9 +1,11 @@
-//! Opening a journal: straight-line code over a directory that may be waited for.
+//! Opening a journal, with blocking I/O.
 //!
-//! In this order, so that a crash at any point finds the same log again: find out what the log is;
-//! write the part of it that may be volatile once more, and flush it; say so in the superblock,
-//! with a new session; remove the segments that were cut; end the log with a seal of that session,
-//! so that nothing which was cut can ever be taken for its continuation.
+//! The steps are ordered so that a crash at any point recovers the same log:
+//! - determine the log's contents;
+//! - rewrite and flush the part that may not be durable;
+//! - record that in the superblock, with a new session;
+//! - delete the segments of the torn tail;
+//! - append a seal of the new session, so that no discarded group can pass as a continuation.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use crate::journal::entry::Sequence;
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{Kind, UNIT, rows};
 use crate::journal::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
-use crate::journal::index::book::{Book, Tail};
+use crate::journal::index::catalog::{Catalog, Tail};
 use crate::journal::index::saved::{SavedSegment, read_table, saved_from};
 use crate::journal::requests::{Replay, Settings};
 use crate::runtime::disk::Found as FoundFile;
@@ -21,23 +23,23 @@ use crate::runtime::{BlockPool, Directory, FileId};
 use super::buffered::{BufferedEntries, read_write_buffer};
 use super::numbering::{number_files, number_fronts};
 use super::rebuild::Rebuild;
-use super::scan::{Item, Reader, Wanted, group_at, scan};
+use super::scan::{Item, Reader, ScanFilter, group_at, scan};
 use super::slots;
-use super::sources::{FooterReader, Gone, Source};
-use super::torn::{Found, Known, Loss, Verdict};
+use super::sources::{FooterReader, MissingSegment, Source};
+use super::torn::{Found, LogBounds, Loss, Verdict};
 
-/// Enough to find a file's first group.
+/// The initial read size for finding a file's first group.
 pub const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
 
-/// A journal's state as found.
+/// The journal state that recovery produces.
 pub struct Recovered {
-    pub book: Book,
+    pub catalog: Catalog,
     pub tail: Tail,
     pub superblock: Superblock,
-    /// As in `Checkpoints`.
+    /// The write group since which every stream has been checkpointed.
     pub saved_from: Sequence,
     pub damage: Vec<Damage>,
-    /// As many indexes as lost write groups may have held whose rows are not known.
+    /// An upper bound on the indexes in lost write groups whose rows are unknown.
     pub lost_indexes: i64,
     /// Files that hold no segment.
     pub spare: Vec<FileId>,
@@ -45,11 +47,11 @@ pub struct Recovered {
     pub footers_due: Vec<u32>,
     pub next_segment: u32,
     pub next_file: u32,
-    /// What the write buffer has beyond the log. None: there is no such file.
+    /// The write buffer's entries that the log lacks, or `None` if there is no such file.
     pub buffered: Option<BufferedEntries>,
 }
 
-/// What recovery works with.
+/// The working state of recovery.
 pub struct Recovery<'a> {
     pub settings: Settings,
     pub directory: &'a mut dyn Directory,
@@ -59,50 +61,50 @@ pub struct Recovery<'a> {
     pub segments: BTreeMap<u32, FoundFile>,
     /// The newest table of segments that is durable, if there is one.
     table: BTreeMap<u32, SavedSegment>,
-    /// As that table has it; see `Checkpoints`.
+    /// The write group since which every stream has been checkpointed, according to `table`.
     pub saved_from: Sequence,
     /// Segments from this one on have never been freed.
     freed_below: u32,
-    /// Higher than the number of any segment found.
+    /// A segment number higher than any found.
     pub next_segment: u32,
-    /// Higher than the number of any file found.
+    /// A file number higher than any found.
     pub next_file: u32,
     pub spare: Vec<FileId>,
 }
 
-/// What a look at the files shows.
-pub struct Looked {
+/// The result of the read-only scan of the journal's files.
+pub struct Discovery {
     pub superblock: Superblock,
     pub sources: Vec<Source>,
-    /// In segments that were sealed, which have so many items.
+    /// Losses in sealed segments, whose scan items number `before_scan`.
     pub losses: Vec<Loss>,
     pub before_scan: usize,
-    pub gone: Vec<Gone>,
-    /// Of the segments that were not.
+    pub missing: Vec<MissingSegment>,
+    /// The scan items of the segments that are not known to be sealed.
     pub items: Vec<Found>,
     pub verdict: Verdict,
 }
 
-/// What the log is, before anything is made of its rows.
+/// The extent of the log and its losses, before its rows are replayed.
 pub(super) struct FoundLog {
     sources: Vec<Source>,
     losses: Vec<Loss>,
-    /// Segments that the table names and the directory lacks.
-    gone: Vec<Gone>,
-    /// What was scanned: the segments behind those whose footers are known.
+    /// Segments listed in the segment table but missing from the directory.
+    missing: Vec<MissingSegment>,
+    /// The scan items of the segments after those with known footers.
     pub items: Vec<Found>,
     pub verdict: Verdict,
 }
 
-/// What the rows of the log make up.
+/// The result of replaying the log's rows.
 struct Rebuilt {
-    book: Book,
+    catalog: Catalog,
     damage: Vec<Damage>,
-    /// As in `Recovered`.
+    /// An upper bound on the indexes in lost write groups whose rows are unknown.
     lost_indexes: i64,
 }
 
-/// Finds the journal in `directory`, or makes one, and tells `replay` what there is.
+/// Recovers the journal in `directory`, or creates one, and reports its contents to `replay`.
 pub fn recover(
     settings: Settings,
     directory: &mut dyn Directory,
@@ -119,17 +121,17 @@ pub fn recover(
         &log.verdict,
     )?;
     let Rebuilt {
-        mut book,
+        mut catalog,
         damage,
         lost_indexes,
     } = recovery.rebuild(&mut log, buffered.as_ref(), replay)?;
-    let (tail, superblock) = recovery.end_log(&log, superblock, &mut book)?;
+    let (tail, superblock) = recovery.end_log(&log, superblock, &mut catalog)?;
     Ok(Recovered {
-        footers_due: footers_due(&book, &tail),
+        footers_due: footers_due(&catalog, &tail),
         next_segment: recovery.next_segment,
         next_file: recovery.next_file,
         spare: recovery.spare,
-        book,
+        catalog,
         tail,
         superblock,
         saved_from: recovery.saved_from,
@@ -139,9 +141,9 @@ pub fn recover(
     })
 }
 
-/// The sealed segments that a crash kept from getting a footer.
-fn footers_due(book: &Book, tail: &Tail) -> Vec<u32> {
-    let segments = book.segments.values();
+/// Returns the sealed segments that a crash left without a footer.
+fn footers_due(catalog: &Catalog, tail: &Tail) -> Vec<u32> {
+    let segments = catalog.segments.values();
     let sealed = segments.filter(|segment| segment.number < tail.segment);
     let due = sealed.filter(|segment| segment.footer.is_none());
     due.map(|segment| segment.number).collect()
@@ -169,39 +171,39 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Finds out what the log is. Nothing is written.
+    /// Determines the extent of the log without writing anything.
     fn find_log(&mut self, superblock: &mut Superblock) -> Result<FoundLog, JournalError> {
-        let Looked {
-            superblock: looked,
+        let Discovery {
+            superblock: discovered,
             mut sources,
             mut losses,
             before_scan,
-            gone,
+            missing,
             items,
             verdict,
-        } = self.look(*superblock)?;
-        *superblock = looked;
+        } = self.discover(*superblock)?;
+        *superblock = discovered;
         self.add_scanned(&mut sources, &items[..verdict.kept], before_scan);
-        losses.extend(verdict.losses.iter().map(|it| it.behind(before_scan)));
+        losses.extend(verdict.losses.iter().map(|it| it.shifted(before_scan)));
         Ok(FoundLog {
             sources,
             losses,
-            gone,
+            missing,
             items,
             verdict,
         })
     }
 
-    /// Makes the book of the log's rows again, and tells `replay`.
+    /// Rebuilds the catalog from the log's rows and reports them to `replay`.
     fn rebuild(
         &mut self,
         log: &mut FoundLog,
         buffered: Option<&BufferedEntries>,
         replay: &mut dyn Replay,
     ) -> Result<Rebuilt, JournalError> {
-        let gone = std::mem::take(&mut log.gone);
+        let missing = std::mem::take(&mut log.missing);
         let incarnation = self.settings.incarnation;
-        let mut rebuild = Rebuild::new(self.directory, incarnation, self.saved_from, gone);
+        let mut rebuild = Rebuild::new(self.directory, incarnation, self.saved_from, missing);
         rebuild.buffered = buffered
             .into_iter()
             .flatten()
@@ -211,13 +213,13 @@ impl<'a> Recovery<'a> {
         rebuild.damage.iter().for_each(Damage::report);
         Ok(Rebuilt {
             lost_indexes: rebuild.lost_indexes(),
-            book: rebuild.book,
+            catalog: rebuild.catalog,
             damage: rebuild.damage,
         })
     }
 
-    /// The superblock, made if there is none: then nothing was ever acknowledged, or it is lost
-    /// and the segments tell the rest.
+    /// Loads the superblock or creates one. If it is missing, either nothing was ever acknowledged,
+    /// or it was lost and the state is derived from the segments.
     fn superblock(&mut self) -> Result<Superblock, JournalError> {
         let is_new = self.files.is_empty();
         let known = self.files.iter().any(|found| found.file == SUPERBLOCK_FILE);
@@ -236,7 +238,8 @@ impl<'a> Recovery<'a> {
                 self.freed_below = loaded.freed_below();
                 Ok(loaded.superblock)
             }
-            // Without it, it is not known from which segment to replay: all are, now and later.
+            // Without a superblock the replay start is unknown, so all segments are replayed, now
+            // and later.
             None => Ok(Superblock {
                 replay_from: u32::from(is_new),
                 ..Superblock::fresh(incarnation)
@@ -244,7 +247,7 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// `closed`: the journal was, so that a look at the front of each file is enough.
+    /// Maps files to segments. After a clean stop (`closed`), reading each file's front is enough.
     pub(super) fn find_segments(&mut self, closed: bool) -> Result<(), JournalError> {
         let number = if closed { number_fronts } else { number_files };
         let numbered = number(self.directory, &self.files, self.settings.incarnation)?;
@@ -268,7 +271,7 @@ impl<'a> Recovery<'a> {
             tracing::error!(
                 segment,
                 at,
-                "the table of segments can not be read; scanning all"
+                "the table of segments cannot be read; scanning all"
             );
             superblock.table = None;
             superblock.replay_from = 0;
@@ -289,45 +292,45 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// A restart replays a segment by its footer, if all of that can be read. If not, its groups
-    /// are scanned, and judged by themselves: if one of them is lost, too, that must be known, or
-    /// its indexes would be given again. Returns the losses and the number of items.
+    /// Verifies the footers of the sealed segments to replay. A segment with a bad footer is
+    /// scanned for lost groups, whose indexes would otherwise be reused. Returns the losses and the
+    /// number of scan items.
     ///
-    /// What follows needs the footers twice more. They are kept, in no more memory than a running
-    /// journal has for them.
-    pub(super) fn judge_sealed(
+    /// The footers are needed twice more, so they are cached, within the running journal's index
+    /// cache limit.
+    pub(super) fn check_sealed(
         &mut self,
         sources: &mut [Source],
     ) -> Result<(Vec<Loss>, usize), JournalError> {
         let (mut losses, mut items) = (Vec::new(), 0);
         let incarnation = self.settings.incarnation;
-        let mut room = self.settings.index_cache_bytes.as_usize();
+        let mut available = self.settings.index_cache_bytes.as_usize();
         for source in sources.iter_mut().filter(|source| source.replayed) {
             let Some(footer) = source.footer else {
                 continue;
             };
             let mut reader = FooterReader::new(self.directory, incarnation, source, footer);
             if let Some(pages) = reader.all_pages()? {
-                if pages.len() <= room {
-                    room -= pages.len();
+                if pages.len() <= available {
+                    available -= pages.len();
                     source.pages = pages;
                 }
                 continue;
             }
             let segment = source.segment;
-            tracing::warn!(segment, "a footer can not be read; scanning");
+            tracing::warn!(segment, "a footer cannot be read; scanning");
             let next = self.table.range(segment + 1..).next();
             let end = next.map_or(Sequence(u64::MAX), |(_, next)| next.first);
-            items = source.judge(self.directory, incarnation, items, end, &mut losses)?;
+            items = source.find_losses(self.directory, incarnation, items, end, &mut losses)?;
         }
         Ok((losses, items))
     }
 
-    /// The segments that need no scan, and the last sequence before those that do.
+    /// Returns the segments that need no scan, and the last sequence before those that do.
     pub(super) fn sources(&self, superblock: &Superblock) -> (Vec<Source>, Option<Sequence>) {
         let mut sources = Vec::new();
         let first = self.segments.keys().next().copied();
-        // If none was ever freed, those ahead of the first that is there are lost.
+        // If no segment was ever freed, any before the first existing one are lost.
         let begins = first.unwrap_or(1) == 1 || self.freed_below == 1;
         let mut before = begins.then_some(Sequence(0));
         for (number, saved) in &self.table {
@@ -343,8 +346,8 @@ impl<'a> Recovery<'a> {
         (sources, before)
     }
 
-    pub(super) fn known(&self, before: Option<Sequence>, superblock: &Superblock) -> Known {
-        Known {
+    pub(super) fn known(&self, before: Option<Sequence>, superblock: &Superblock) -> LogBounds {
+        LogBounds {
             before,
             flushed: superblock.flushed,
             freed_below: self.freed_below,
@@ -352,19 +355,18 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// The segments that the table names and the directory lacks, but for those that a scan misses.
-    pub(super) fn gone(&self, superblock: &Superblock) -> Vec<Gone> {
+    /// Returns the segments listed in the table but missing on disk, except those that the scan
+    /// will detect.
+    pub(super) fn missing(&self, superblock: &Superblock) -> Vec<MissingSegment> {
         let is_scanned = |saved: &SavedSegment| {
             saved.number >= superblock.replay_from.max(self.freed_below) && saved.footer.is_none()
         };
         let named = self.table.values().take_while(|saved| !is_scanned(saved));
-        let gone = named.filter(|saved| !self.segments.contains_key(&saved.number));
-        let gone = gone.map(|saved| {
-            let behind = self.table.range(saved.number + 1..).next();
-            let last = behind.map_or(saved.first.0, |(_, behind)| {
-                behind.first.0.saturating_sub(1)
-            });
-            Gone {
+        let missing = named.filter(|saved| !self.segments.contains_key(&saved.number));
+        let missing = missing.map(|saved| {
+            let next = self.table.range(saved.number + 1..).next();
+            let last = next.map_or(saved.first.0, |(_, next)| next.first.0.saturating_sub(1));
+            MissingSegment {
                 segment: saved.number,
                 file: saved.file,
                 first: saved.first,
@@ -372,10 +374,10 @@ impl<'a> Recovery<'a> {
                 needed: saved.number >= self.freed_below,
             }
         });
-        gone.collect()
+        missing.collect()
     }
 
-    /// `last`: the journal was closed with this one.
+    /// Scans the segments starting at `from`. `last` is the final group if the stop was clean.
     pub(super) fn scan(
         &mut self,
         from: u32,
@@ -383,7 +385,7 @@ impl<'a> Recovery<'a> {
         last: Option<Sequence>,
     ) -> Result<Vec<Found>, JournalError> {
         let mut found = Vec::new();
-        let mut wanted = Wanted {
+        let mut filter = ScanFilter {
             incarnation: self.settings.incarnation,
             segment: 0,
             after: before.unwrap_or_default(),
@@ -392,18 +394,18 @@ impl<'a> Recovery<'a> {
             last,
         };
         for (number, file) in self.segments.range(from..) {
-            wanted.segment = *number;
+            filter.segment = *number;
             let next = self.segments.range(number + 1..).next();
-            wanted.before = first_of(self.directory, wanted.incarnation, next)?;
+            filter.before = first_of(self.directory, filter.incarnation, next)?;
             let mut reader = match last {
                 Some(_) => Reader::skimming(self.directory, *file),
                 None => Reader::new(self.directory, *file),
             };
-            let (items, _) = scan(&mut reader, wanted)?;
+            let (items, _) = scan(&mut reader, filter)?;
             for item in items {
                 if let Item::Group(group) = &item {
-                    wanted.after = group.header.sequence;
-                    wanted.session = group.header.session;
+                    filter.after = group.header.sequence;
+                    filter.session = group.header.session;
                 }
                 found.push(Found {
                     segment: *number,
@@ -429,11 +431,12 @@ impl<'a> Recovery<'a> {
                     segment: found.segment,
                     file: self.segments[&found.segment],
                     first: group.header.sequence,
-                    // No footer may be written over a last group that only this start can not read.
+                    // A footer must not overwrite a last group that may be only temporarily
+                    // unreadable.
                     used: self.table.get(&found.segment).map_or(0, |saved| saved.used),
                     footer: None,
                     groups: Vec::new(),
-                    judged: true,
+                    checked: true,
                     ends_at: None,
                     replayed: true,
                     pages: Vec::new(),
@@ -444,9 +447,10 @@ impl<'a> Recovery<'a> {
                 source.groups.push((number, group.clone()));
             }
         }
-        // Nor over one behind them all that the device refuses: such a segment counts as full.
+        // Unreadable blocks after the last group must not be overwritten either, so the segment
+        // counts as full.
         for items in kept.chunk_by(|one, next| one.segment == next.segment) {
-            if let Some(last) = items.last().filter(|last| last.item.refused() > 0)
+            if let Some(last) = items.last().filter(|last| last.item.unreadable() > 0)
                 && let Some(source) = sources.iter_mut().find(|it| it.segment == last.segment)
             {
                 source.used = self.settings.segment_bytes.0 as u32;
@@ -455,7 +459,7 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// The sequence with which a segment begins; beyond all if there is none, or it can not be read.
+/// Returns a segment's first sequence, or the maximum if there is no segment or it is unreadable.
 fn first_of(
     directory: &mut dyn Directory,
     incarnation: u64,
@@ -472,10 +476,10 @@ fn first_of(
     Ok(first)
 }
 
-/// A table of segments, and the group from which on all streams were saved.
+/// A segment table, and the group since which every stream has been checkpointed.
 type Table = (BTreeMap<u32, SavedSegment>, Sequence);
 
-/// The table of segments in the group at a place; empty if there is none that can be read.
+/// Reads the segment table in the group at `at`. Returns an empty table if it is unreadable.
 fn table_at(reader: &mut Reader<'_>, at: u32, incarnation: u64) -> Result<Table, JournalError> {
     let at = u64::from(at);
     let Some(group) = group_at(reader, at, incarnation)? else {
@@ -491,7 +495,7 @@ fn table_at(reader: &mut Reader<'_>, at: u32, incarnation: u64) -> Result<Table,
         .find(|(row, _)| row.kind == Kind::Segments);
     let table = table.and_then(|(row, at)| {
         let payload = bytes.get(*at as usize..(*at + row.length) as usize)?;
-        let fits = row.fits(payload);
+        let fits = row.matches(payload);
         fits.then(|| (read_table(payload), saved_from(row)))
     });
     Ok(table.unwrap_or_default())

@@ -1,8 +1,8 @@
-//! Reading a segment from front to back, past places that cannot be read.
+//! Scanning a segment from front to back, skipping unreadable blocks.
 //!
-//! A device may be wrong once: what can not be read, or is not what was written, is read again
-//! before anything is decided by it. A unit that still refuses counts as zeros, which no sum fits;
-//! but it is noted: what was never seen is not torn.
+//! Errors may be transient, so failed or corrupt reads are retried before any decision. A block
+//! that stays unreadable is treated as zeros, which match no checksum. It is also recorded, because
+//! data that could not be read must not be classified as torn.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,10 +17,10 @@ use crate::journal::format::group::{BadHeader, HEADER_BYTES, Header, Row, UNIT, 
 use crate::runtime::disk::Found;
 use crate::runtime::{Block, BlockPool, Directory, DiskError, FileId};
 
-/// Read at once while scanning.
+/// The maximum read-ahead while scanning.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Where only headers and tables are looked at, what lies between them in larger groups is not
-/// read. Small groups are, in windows that grow: the device pays per request.
+/// A scan of only headers and tables skips the payloads of groups at least this large. Smaller
+/// groups are read through, in growing windows, because each disk request has a fixed cost.
 const SKIPPED_GROUP_BYTES_MIN: u32 = 64 << 10;
 
 /// A file read through a window that moves forward.
@@ -29,13 +29,13 @@ pub struct Reader<'a> {
     found: Found,
     window: Option<(u64, Block)>,
     window_bytes: u64,
-    /// Reads that may still be repeated.
-    again: u32,
-    /// Units that may still be unreadable.
+    /// The number of retries left.
+    retries_left: u32,
+    /// The number of further unreadable blocks that are tolerated.
     unreadable: u32,
-    /// Where units were refused when they were last asked for.
-    refused: BTreeSet<u64>,
-    /// Payloads are taken for what the table says.
+    /// The positions of blocks whose last read failed.
+    bad_blocks: BTreeSet<u64>,
+    /// Whether payload verification is skipped.
     skims: bool,
 }
 
@@ -44,22 +44,22 @@ impl<'a> Reader<'a> {
         Self::with_window(directory, found, WINDOW_BYTES)
     }
 
-    /// As `new`, with a first window of `bytes`; later ones grow.
+    /// Creates a reader whose first window has `bytes`. Later windows grow.
     pub fn with_window(directory: &'a mut dyn Directory, found: Found, bytes: u64) -> Self {
         Self {
             directory,
             found,
             window: None,
             window_bytes: bytes,
-            again: READS_AGAIN_MAX,
+            retries_left: READS_AGAIN_MAX,
             unreadable: UNREADABLE_UNITS_MAX,
-            refused: BTreeSet::new(),
+            bad_blocks: BTreeSet::new(),
             skims: false,
         }
     }
 
-    /// For a journal that was closed: all its groups were flushed, and who reads a payload compares
-    /// it with its sum anyway. So a start reads little of it.
+    /// Creates a reader that skips payloads, for a cleanly closed journal. All its groups were
+    /// flushed, and payloads are verified on every read anyway.
     pub fn skimming(directory: &'a mut dyn Directory, found: Found) -> Self {
         Self {
             skims: true,
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
         self.found.length.0
     }
 
-    /// `length` bytes at `at`, which is a whole unit; None beyond the end of the file.
+    /// Returns `length` bytes at the aligned position `at`, or `None` past the end of the file.
     pub fn view(&mut self, at: u64, length: usize) -> Result<Option<&[u8]>, JournalError> {
         let end = at + length as u64;
         if end > self.found.length.0 {
@@ -86,11 +86,11 @@ impl<'a> Reader<'a> {
             .as_ref()
             .is_some_and(|(start, block)| *start <= at && end <= *start + block.filled() as u64);
         if !inside {
-            let wanted = (length as u64)
+            let read_bytes = (length as u64)
                 .next_multiple_of(UNIT as u64)
                 .max(self.window_bytes);
-            let wanted = ByteCount(wanted.min(self.found.length.0 - at));
-            let block = self.read(at, wanted)?;
+            let read_bytes = ByteCount(read_bytes.min(self.found.length.0 - at));
+            let block = self.read(at, read_bytes)?;
             self.window = Some((at, block));
             self.window_bytes = (self.window_bytes * 2).min(WINDOW_BYTES);
         }
@@ -101,44 +101,44 @@ impl<'a> Reader<'a> {
         Ok(block.filled_bytes().get(offset..offset + length))
     }
 
-    /// As `view`, for bytes that `fits` knows: others are read again, `READ_TRIES` times. None if
-    /// they never fit.
+    /// Like `view`, but rereads up to `READ_TRIES` times until `is_valid` accepts the bytes.
+    /// Returns `None` if it never does.
     pub fn view_of(
         &mut self,
         at: u64,
         length: usize,
-        fits: impl Fn(&[u8]) -> bool,
+        is_valid: impl Fn(&[u8]) -> bool,
     ) -> Result<Option<&[u8]>, JournalError> {
         for _ in 0..READ_TRIES {
-            let good = self.view(at, length)?.is_none_or(&fits);
-            if good || !self.forget() {
+            let good = self.view(at, length)?.is_none_or(&is_valid);
+            if good || !self.invalidate() {
                 break;
             }
         }
-        Ok(self.view(at, length)?.filter(|bytes| fits(bytes)))
+        Ok(self.view(at, length)?.filter(|bytes| is_valid(bytes)))
     }
 
-    /// The next view comes from the device again. False: that was asked too often.
-    fn forget(&mut self) -> bool {
-        if self.again == 0 {
+    /// Drops the window to force a reread. Returns false if no retries are left.
+    fn invalidate(&mut self) -> bool {
+        if self.retries_left == 0 {
             return false;
         }
-        self.again -= 1;
+        self.retries_left -= 1;
         self.window = None;
         self.window_bytes = UNIT as u64;
         true
     }
 
-    /// The units among these bytes that the device refuses.
-    fn refused_in(&self, range: Range<u64>) -> u64 {
-        self.refused.range(range).count() as u64
+    /// Returns the number of unreadable blocks in `range`.
+    fn bad_blocks_in(&self, range: Range<u64>) -> u64 {
+        self.bad_blocks.range(range).count() as u64
     }
 
     fn read(&mut self, at: u64, length: ByteCount) -> Result<Block, JournalError> {
         let file = self.found.file;
-        self.refused
+        self.bad_blocks
             .retain(|unit| !(at..at + length.0).contains(unit));
-        match read_patiently(self.directory, file, Position(at), length) {
+        match read_with_retries(self.directory, file, Position(at), length) {
             Ok(block) => return Ok(block),
             Err(error) if !error.is_medium() => return Err(error.into()),
             Err(_) => {}
@@ -146,16 +146,16 @@ impl<'a> Reader<'a> {
         let mut block = BlockPool::default().take(length);
         for unit in (at..at + length.0).step_by(UNIT) {
             let count = ByteCount((UNIT as u64).min(at + length.0 - unit));
-            match read_patiently(self.directory, file, Position(unit), count) {
+            match read_with_retries(self.directory, file, Position(unit), count) {
                 Ok(part) => block.append(part.filled_bytes()),
                 Err(error) if error.is_medium() && self.unreadable > 0 => {
                     self.unreadable -= 1;
-                    self.refused.insert(unit);
+                    self.bad_blocks.insert(unit);
                     tracing::error!(
                         file = file.0,
                         at = unit,
                         errno = error.errno,
-                        "the device can not read this unit of the journal; it counts as damaged"
+                        "the device cannot read this unit of the journal; it counts as damaged"
                     );
                     block.append(&[0; UNIT][..count.as_usize()])
                 }
@@ -166,8 +166,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A read that is tried again if the medium refuses it.
-pub fn read_patiently(
+/// Reads a range, retrying on media errors.
+pub fn read_with_retries(
     directory: &mut dyn Directory,
     file: FileId,
     at: Position,
@@ -182,55 +182,57 @@ pub fn read_patiently(
     directory.read(file, at, length)
 }
 
-/// A group as a scan found it: its header and table are whole.
+/// A write group found by a scan, with a valid header and table.
 #[derive(Clone, Debug)]
 pub struct ScannedGroup {
     pub header: Header,
-    /// The table's bytes, so that nobody need read them again.
+    /// The table's bytes, kept to avoid rereading them.
     pub table: Bytes,
     pub sum: u32,
-    /// The payloads are what the table says.
-    pub whole: bool,
-    /// They are not, for the device refuses some of them.
-    pub refused: bool,
+    /// Whether all payloads match their checksums.
+    pub intact: bool,
+    /// Whether some payloads are invalid because their blocks are unreadable.
+    pub unreadable: bool,
 }
 
-/// What lies in a segment, in order.
+/// One element of a segment scan: a group or a gap.
 #[derive(Clone, Debug)]
 pub enum Item {
     Group(ScannedGroup),
-    /// Nothing could be made of the bytes up to here, where the log goes on; or may have gone on,
-    /// if the device refuses some units of them: `refused` counts these.
+    /// Invalid bytes after which the log continues, or may have continued if some blocks are
+    /// unreadable. `unreadable` counts those blocks.
     Gap {
-        refused: u64,
+        unreadable: u64,
     },
 }
 
 impl Item {
-    /// The most groups that may have stood here unseen.
-    pub fn refused(&self) -> u64 {
+    /// Returns the number of unreadable blocks, each of which may hide a group.
+    pub fn unreadable(&self) -> u64 {
         match self {
-            Self::Gap { refused } => *refused,
+            Self::Gap {
+                unreadable: refused,
+            } => *refused,
             Self::Group(_) => 0,
         }
     }
 }
 
-/// What a group must look like to belong to the segment that is scanned.
+/// The conditions for a group to belong to the segment being scanned.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct ScanFilter {
     pub incarnation: u64,
     pub segment: u32,
-    /// Only later sequences, and no earlier session, can follow.
+    /// The previous group. Only higher sequences of the same or a later session may follow.
     pub after: Sequence,
     pub session: u32,
-    /// The next segment begins with this one: what has it here, or a later one, was given up.
+    /// The next segment's first sequence. Groups here with this or a higher one are stale.
     pub before: Sequence,
-    /// Nothing stands behind this one: the journal was closed with it.
+    /// The final group, if the journal was closed cleanly.
     pub last: Option<Sequence>,
 }
 
-/// The group at `at`, if header and table are whole and say that they belong there.
+/// Returns the group at `at`, if its header and table are valid and name that position.
 pub fn group_at(
     reader: &mut Reader<'_>,
     at: u64,
@@ -238,40 +240,40 @@ pub fn group_at(
 ) -> Result<Option<ScannedGroup>, JournalError> {
     let mut best = None;
     for _ in 0..=READ_TRIES {
-        match look_at(reader, at, incarnation)? {
-            Look::Whole(group) => return Ok(Some(group)),
-            Look::Nothing => return Ok(best),
-            Look::Damaged(group) => best = group.or(best),
+        match probe(reader, at, incarnation)? {
+            Probe::Intact(group) => return Ok(Some(group)),
+            Probe::Nothing => return Ok(best),
+            Probe::Damaged(group) => best = group.or(best),
         }
-        if !reader.forget() {
+        if !reader.invalidate() {
             break;
         }
     }
     Ok(best)
 }
 
-/// What one look at a place brings.
-enum Look {
-    Whole(ScannedGroup),
-    /// Nothing was ever written there, or what was belongs elsewhere.
+/// The result of one attempt to read a group.
+enum Probe {
+    Intact(ScannedGroup),
+    /// The block was never written, or its group belongs elsewhere.
     Nothing,
-    /// Bytes that do not fit together; the group, if its header and table do.
+    /// Corrupt bytes, with the group if its header and table are valid.
     Damaged(Option<ScannedGroup>),
 }
 
-fn look_at(reader: &mut Reader<'_>, at: u64, incarnation: u64) -> Result<Look, JournalError> {
+fn probe(reader: &mut Reader<'_>, at: u64, incarnation: u64) -> Result<Probe, JournalError> {
     let file = reader.file();
     let skims = reader.skims;
     let Some(bytes) = reader.view(at, HEADER_BYTES)? else {
-        return Ok(Look::Nothing);
+        return Ok(Probe::Nothing);
     };
     let header = match Header::read(bytes) {
         Ok(header) => header,
         Err(BadHeader::Foreign) if bytes.iter().all(|byte| *byte == 0) => {
-            return Ok(Look::Nothing);
+            return Ok(Probe::Nothing);
         }
-        Err(BadHeader::Foreign | BadHeader::Shape | BadHeader::Version(_)) => {
-            return Ok(Look::Damaged(None));
+        Err(BadHeader::Foreign | BadHeader::Malformed | BadHeader::Version(_)) => {
+            return Ok(Probe::Damaged(None));
         }
     };
     if skims {
@@ -280,64 +282,63 @@ fn look_at(reader: &mut Reader<'_>, at: u64, incarnation: u64) -> Result<Look, J
             reader.window_bytes = UNIT as u64;
         }
         return Ok(match found {
-            None => Look::Damaged(None),
-            Some(found) if !found.belongs(at, incarnation) => Look::Nothing,
+            None => Probe::Damaged(None),
+            Some(found) if !found.belongs(at, incarnation) => Probe::Nothing,
             Some(found) if rows_in(&found.header, &found.table).is_none() => {
                 return Err(JournalError::Format { file, found: 0 });
             }
-            Some(found) => Look::Whole(found),
+            Some(found) => Probe::Intact(found),
         });
     }
     let Some(group) = reader.view(at, header.length as usize)? else {
-        return Ok(Look::Damaged(None));
+        return Ok(Probe::Damaged(None));
     };
-    let sum = Header::stored_sum(group);
-    // The header and the group may come from two reads, and the sum is over the second.
+    let sum = Header::stored_checksum(group);
+    // The header and the group may come from two reads, and the checksum covers the second.
     if Header::read(group) != Ok(header) || header.sum(group) != sum {
-        return Ok(Look::Damaged(None));
+        return Ok(Probe::Damaged(None));
     }
     if header.incarnation != incarnation || u64::from(header.at) != at {
-        return Ok(Look::Nothing);
+        return Ok(Probe::Nothing);
     }
     let table = &group[header.table()];
     let Some(rows) = rows_in(&header, table) else {
         return Err(JournalError::Format { file, found: 0 });
     };
-    let whole = rows
+    let intact = rows
         .iter()
-        .all(|(row, at)| payload_of(group, row, *at).is_some_and(|it| row.fits(it)));
+        .all(|(row, at)| payload_of(group, row, *at).is_some_and(|it| row.matches(it)));
     let found = ScannedGroup {
         header,
         table: Bytes::copy_from_slice(table),
         sum,
-        whole,
-        refused: !whole && reader.refused_in(at..at + u64::from(header.length)) > 0,
+        intact,
+        unreadable: !intact && reader.bad_blocks_in(at..at + u64::from(header.length)) > 0,
     };
-    Ok(match whole {
-        true => Look::Whole(found),
-        false => Look::Damaged(Some(found)),
+    Ok(match intact {
+        true => Probe::Intact(found),
+        false => Probe::Damaged(Some(found)),
     })
 }
 
-/// Header, payloads and table of a group that a scan found; None if they can not be read again.
+/// Rereads a scanned group in full. Returns `None` if it no longer matches.
 pub fn bytes_of<'r>(
     reader: &'r mut Reader<'_>,
     group: &ScannedGroup,
 ) -> Result<Option<&'r [u8]>, JournalError> {
     let header = &group.header;
     reader.view_of(u64::from(header.at), header.length as usize, |bytes| {
-        Header::stored_sum(bytes) == group.sum && header.sum(bytes) == group.sum
+        Header::stored_checksum(bytes) == group.sum && header.sum(bytes) == group.sum
     })
 }
 
-/// A row's payload among the bytes of its group.
+/// Returns a row's payload from the bytes of its group.
 pub fn payload_of<'a>(group: &'a [u8], row: &Row, at: u32) -> Option<&'a [u8]> {
     group.get(at as usize..(at + row.length) as usize)
 }
 
-/// The number of the segment that a file holds: what the group at its front says. If there is none
-/// that can be read, the newest of all in the file: the file may have been an older segment's. None
-/// if there is no group in it.
+/// Returns the number of the segment in a file, from its first group. If that is unreadable, uses
+/// the highest in the file, which may be recycled. Returns `None` if there is no group.
 pub fn number_of(reader: &mut Reader<'_>, incarnation: u64) -> Result<Option<u32>, JournalError> {
     if let Some(number) = front_of(reader, incarnation)? {
         return Ok(Some(number));
@@ -354,8 +355,8 @@ pub fn number_of(reader: &mut Reader<'_>, incarnation: u64) -> Result<Option<u32
     Ok(newest)
 }
 
-/// The number of the segment that the group at the front belongs to, if header and table are whole:
-/// their sum covers nothing else, and a start would read a MiB of payloads in each file.
+/// Returns the segment number of the file's first group, if its header and table are valid. Skips
+/// payloads, which would cost a MiB of reads per file.
 pub(super) fn front_of(
     reader: &mut Reader<'_>,
     incarnation: u64,
@@ -364,8 +365,7 @@ pub(super) fn front_of(
     Ok(front.map(|front| front.header.segment))
 }
 
-/// The group at a place by its header and table alone, if these are whole. Its payloads are taken
-/// for what the table says.
+/// Reads the group at `at` if its header and table are valid, without verifying payloads.
 fn table_of(reader: &mut Reader<'_>, at: u64) -> Result<Option<ScannedGroup>, JournalError> {
     let Some(front) = reader.view(at, HEADER_BYTES)? else {
         return Ok(None);
@@ -381,14 +381,14 @@ fn table_of(reader: &mut Reader<'_>, at: u64) -> Result<Option<ScannedGroup>, Jo
         return Ok(None);
     };
     let table = &units[table.start - start..table.end - start];
-    let sum = Header::stored_sum(&front);
+    let sum = Header::stored_checksum(&front);
     Ok(
-        (Header::sum_of(&front, table) == sum).then(|| ScannedGroup {
+        (Header::checksum_of(&front, table) == sum).then(|| ScannedGroup {
             header,
             table: Bytes::copy_from_slice(table),
             sum,
-            whole: true,
-            refused: false,
+            intact: true,
+            unreadable: false,
         }),
     )
 }
@@ -399,78 +399,88 @@ impl ScannedGroup {
     }
 }
 
-/// How far to go from what lies at a place and is not what is looked for: nothing newer begins
-/// within a group that is whole.
+/// Returns how far to skip past unwanted bytes. No newer group can start inside an intact one.
 fn step_over(group: Option<&ScannedGroup>) -> u64 {
-    match group.filter(|group| group.whole) {
+    match group.filter(|group| group.intact) {
         Some(group) => u64::from(group.header.length),
         None => UNIT as u64,
     }
 }
 
-/// The groups of a segment from its start, and where the last of them ends. Stops at the footer.
-pub fn scan(reader: &mut Reader<'_>, mut wanted: Wanted) -> Result<(Vec<Item>, u32), JournalError> {
+/// Scans a segment up to its footer. Returns the items and the end of the last group.
+pub fn scan(
+    reader: &mut Reader<'_>,
+    mut filter: ScanFilter,
+) -> Result<(Vec<Item>, u32), JournalError> {
     let mut items = Vec::new();
     let (mut at, mut end) = (0_u64, 0_u64);
     let mut previous: Option<(Sequence, u32)> = None;
-    let mut goes_on = false;
+    let mut continues = false;
     while at < reader.length() {
-        let found = group_at(reader, at, wanted.incarnation)?;
+        let found = group_at(reader, at, filter.incarnation)?;
         let step = step_over(found.as_ref());
         let group = found.filter(|group| {
             let header = &group.header;
-            // Right behind a group only its successor can stand; past a gap one at least is lost.
+            // An adjacent group must be the direct successor. After a gap, at least one is lost.
             let linked = previous.is_none_or(|(sequence, sum)| match at == end {
                 true => header.sequence.0 == sequence.0 + 1 && header.previous == sum,
                 false => header.sequence.0 > sequence.0 + 1,
             });
-            header.segment == wanted.segment
-                && header.session >= wanted.session
-                && header.sequence > wanted.after
-                && header.sequence < wanted.before
+            header.segment == filter.segment
+                && header.session >= filter.session
+                && header.sequence > filter.after
+                && header.sequence < filter.before
                 && linked
         });
         let Some(group) = group else {
             if at == end {
-                goes_on = may_go_on(reader, at, wanted)?;
+                continues = may_continue(reader, at, filter)?;
             }
             at += step;
             continue;
         };
         if at > end {
-            let refused = reader.refused_in(end..at);
-            items.push(Item::Gap { refused });
+            let refused = reader.bad_blocks_in(end..at);
+            items.push(Item::Gap {
+                unreadable: refused,
+            });
         }
-        wanted.after = group.header.sequence;
-        wanted.session = group.header.session;
+        filter.after = group.header.sequence;
+        filter.session = group.header.session;
         previous = Some((group.header.sequence, group.sum));
         at += u64::from(group.header.length);
         end = at;
         items.push(Item::Group(group));
-        goes_on = false;
-        if wanted.last == Some(wanted.after) {
+        continues = false;
+        if filter.last == Some(filter.after) {
             break;
         }
     }
-    if goes_on {
-        let refused = reader.refused_in(end..reader.length());
-        items.push(Item::Gap { refused });
+    if continues {
+        let refused = reader.bad_blocks_in(end..reader.length());
+        items.push(Item::Gap {
+            unreadable: refused,
+        });
     }
     Ok((items, end as u32))
 }
 
-/// True if a group may stand behind the last one that can be read: the device refuses its header,
-/// or some of what follows a header that belongs there.
-fn may_go_on(reader: &mut Reader<'_>, at: u64, wanted: Wanted) -> Result<bool, JournalError> {
-    if reader.refused_in(at..at + 1) > 0 {
+/// Returns whether a group may be hidden at `at`: its header block is unreadable, or a valid header
+/// is followed by unreadable blocks.
+fn may_continue(
+    reader: &mut Reader<'_>,
+    at: u64,
+    filter: ScanFilter,
+) -> Result<bool, JournalError> {
+    if reader.bad_blocks_in(at..at + 1) > 0 {
         return Ok(true);
     }
     let header = reader.view(at, HEADER_BYTES)?.map(Header::read);
     let Some(Ok(header)) = header else {
         return Ok(false);
     };
-    let belongs = (header.incarnation, header.segment) == (wanted.incarnation, wanted.segment)
+    let belongs = (header.incarnation, header.segment) == (filter.incarnation, filter.segment)
         && u64::from(header.at) == at
-        && header.sequence > wanted.after;
-    Ok(belongs && reader.refused_in(at..at + u64::from(header.length)) > 0)
+        && header.sequence > filter.after;
+    Ok(belongs && reader.bad_blocks_in(at..at + u64::from(header.length)) > 0)
 }

@@ -1,4 +1,4 @@
-//! The superblock's two slots on disk: a start loads the newer one, and stores the next.
+//! The superblock's two slots. Recovery loads the newer one and stores the next generation.
 
 use crate::base::limits::READ_TRIES;
 use crate::base::{ByteCount, Position};
@@ -7,42 +7,42 @@ use crate::journal::format::group::UNIT;
 use crate::journal::format::superblock::{SUPERBLOCK_FILE, Superblock};
 use crate::runtime::{BlockPool, Directory};
 
-use super::scan::read_patiently;
+use super::scan::read_with_retries;
 
-/// What a start finds.
+/// The superblock as loaded at startup.
 pub struct Loaded {
     pub superblock: Superblock,
-    /// The other slot can be read as well, so that this is the one that was written last.
+    /// Whether the other slot is undamaged, which proves that this one was written last.
     pub is_newest: bool,
 }
 
 impl Loaded {
-    /// Segments from this one on have never been freed: a segment is, only once the superblock says
-    /// that restarts begin behind it.
+    /// Returns the segment from which on none was ever freed. A segment is freed only once the
+    /// superblock says that replay starts after it.
     pub fn freed_below(&self) -> u32 {
         match self.superblock.replay_from {
             from if from > 0 && self.is_newest => from,
-            // It is not known any more.
+            // Unknown: any segment may have been freed.
             _ => u32::MAX,
         }
     }
 }
 
-/// What one of the two slots holds.
+/// The state of one superblock slot.
 enum Slot {
     Good(Result<Superblock, JournalError>),
     /// Never written.
     Blank,
-    /// Torn by a crash, or harmed since.
+    /// Torn by a crash, or corrupted since.
     Damaged,
 }
 
-/// The newer of the two slots, if either was ever written. What a slot that is damaged said is
-/// not known, so the stop before counts as unclean then.
+/// Loads the newer of the two slots, if either was ever written. If one is damaged, the last stop
+/// counts as unclean.
 ///
 /// # Errors
 ///
-/// The device's, if it can read neither; `Format` if a slot is of another version.
+/// A device error if neither slot can be read; `Format` if a slot has an unknown version.
 pub fn load(directory: &mut dyn Directory) -> Result<Option<Loaded>, JournalError> {
     let slots = [0, 1].map(|slot| load_slot(directory, slot));
     if let [Err(error), Err(_)] = slots {
@@ -72,7 +72,7 @@ fn load_slot(directory: &mut dyn Directory, slot: u64) -> Result<Slot, JournalEr
     let at = Position(slot * UNIT as u64);
     for _ in 0..READ_TRIES {
         let unit = ByteCount(UNIT as u64);
-        let block = read_patiently(directory, SUPERBLOCK_FILE, at, unit)?;
+        let block = read_with_retries(directory, SUPERBLOCK_FILE, at, unit)?;
         let bytes = block.filled_bytes();
         if let Some(read) = Superblock::read(bytes) {
             return Ok(Slot::Good(read));
@@ -85,7 +85,7 @@ fn load_slot(directory: &mut dyn Directory, slot: u64) -> Result<Slot, JournalEr
     Ok(Slot::Damaged)
 }
 
-/// Writes and flushes this generation, while the machine boots.
+/// Writes and flushes this generation of the superblock, blocking.
 pub fn store(
     superblock: &Superblock,
     directory: &mut dyn Directory,

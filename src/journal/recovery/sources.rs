@@ -1,75 +1,77 @@
-//! Where a restart has the rows of its segments from: a footer, or else the groups themselves.
+//! The sources of a segment's rows during recovery: its footer, or else its groups.
 //!
-//! A device is asked for few and large pieces: a footer through a window that moves forward, the
-//! payloads of checkpoints in ranges that cover neighbours and little else.
+//! Reads are few and large. A footer is read through a sliding window, and nearby checkpoint
+//! payloads are read together.
 
 use std::collections::HashMap;
 
 use crate::journal::entry::Sequence;
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{Row, UNIT, rows_in};
-use crate::journal::format::pages::{Footer, PageId, RowRecord, RunRecord, is_of, is_page};
+use crate::journal::format::pages::{
+    Footer, PageId, RowRecord, RunRecord, belongs_to, is_valid_page,
+};
 use crate::journal::index::parts::NONE;
 use crate::journal::index::saved::SavedSegment;
 use crate::runtime::disk::Found as FoundFile;
 use crate::runtime::{Directory, FileId};
 
-use super::scan::{Item, Reader, ScannedGroup, Wanted, bytes_of, payload_of, scan};
+use super::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, payload_of, scan};
 use super::torn::Loss;
 
-/// Payloads with less than this between them are read together,
+/// Payloads at most this far apart are coalesced into one read.
 const GAP_BYTES_MAX: u64 = 64 << 10;
-/// up to this much at once.
+/// The maximum size of a coalesced read.
 const RANGE_BYTES_MAX: u64 = 1 << 20;
 
-/// A segment and how its rows are had.
+/// A segment to recover, with the footer or scanned groups that provide its rows.
 pub struct Source {
     pub segment: u32,
     pub file: FoundFile,
     pub first: Sequence,
     pub used: u32,
-    /// Its footer, if that is known to be durable; else its groups tell.
+    /// The footer, if it is known to be durable. Otherwise the rows come from `groups`.
     pub footer: Option<Footer>,
-    /// The groups that count, each with its number among the items that were judged, if they were.
+    /// The retained groups, each with its scan item number if `checked` is set.
     pub groups: Vec<(usize, ScannedGroup)>,
-    /// They were judged: losses may lie before them.
-    pub judged: bool,
-    /// The number of the item behind them, if they were judged by themselves: one may lie there.
+    /// Whether the groups were checked for losses, so that a `Loss` may refer to them.
+    pub checked: bool,
+    /// The item number of a loss after the last group, if this segment was checked on its own.
     pub ends_at: Option<usize>,
-    /// Its rows are told; else they are only indexed.
+    /// Whether the rows are replayed to the caller, rather than only indexed.
     pub replayed: bool,
-    /// All pages of the footer, from the check of it until its rows are told; none if there was no
-    /// memory for them.
+    /// The footer's pages, cached from verification until replay. Empty if they did not fit in
+    /// memory.
     pub pages: Vec<u8>,
 }
 
-/// A segment that the table names and the directory lacks.
+/// A segment listed in the segment table but missing from the directory.
 #[derive(Clone, Copy, Debug)]
-pub struct Gone {
+pub struct MissingSegment {
     pub segment: u32,
     pub file: FileId,
-    /// Its groups: these at the most.
+    /// The widest range of groups that the segment may have held.
     pub first: Sequence,
     pub last: Sequence,
-    /// It had not been freed: a restart needs it. One that none needs may have been freed since
-    /// the table was written.
+    /// Whether recovery needs the segment. If not, it may have been freed since the table was
+    /// written.
     pub needed: bool,
 }
 
-/// A row found.
-pub struct Seen {
+/// A row found during recovery, with its payload's position.
+pub struct FoundRow {
     pub item: usize,
     pub row: Row,
     pub at: u32,
-    /// Known if a footer says it.
+    /// The row's run, if it came from a footer.
     pub run: Option<u32>,
-    /// Its payload is not what was written. Not checked if the group is whole, or if a footer tells
-    /// of it.
-    pub spoilt: bool,
+    /// Whether the payload fails its checksum. Not checked for rows of intact groups or from a
+    /// footer.
+    pub corrupt: bool,
 }
 
 impl Source {
-    /// A sealed segment as a table of segments has it.
+    /// Creates the source for a sealed segment listed in the segment table.
     pub fn of(saved: &SavedSegment, file: FoundFile, replayed: bool) -> Self {
         Self {
             segment: saved.number,
@@ -78,15 +80,15 @@ impl Source {
             used: saved.used,
             footer: saved.footer,
             groups: Vec::new(),
-            judged: false,
+            checked: false,
             ends_at: None,
             replayed,
             pages: Vec::new(),
         }
     }
 
-    /// Reads the groups of a sealed segment that has no footer that can be read: those before the
-    /// next segment's first.
+    /// Scans a sealed segment without a readable footer. `before` is the next segment's first
+    /// group.
     pub fn scan(
         &mut self,
         directory: &mut dyn Directory,
@@ -94,7 +96,7 @@ impl Source {
         before: Sequence,
     ) -> Result<(), JournalError> {
         let mut reader = Reader::new(directory, self.file);
-        let wanted = Wanted {
+        let filter = ScanFilter {
             incarnation,
             segment: self.segment,
             after: Sequence(0),
@@ -102,7 +104,7 @@ impl Source {
             before,
             last: None,
         };
-        let (items, used) = scan(&mut reader, wanted)?;
+        let (items, used) = scan(&mut reader, filter)?;
         let groups = items.into_iter().filter_map(|item| match item {
             Item::Group(group) => Some((0, group)),
             Item::Gap { .. } => None,
@@ -113,10 +115,10 @@ impl Source {
         Ok(())
     }
 
-    /// Scans a segment of which a durable table says that it was sealed, so that all its groups
-    /// were flushed; the next segment's begin with `end`. Notes those that are not there, in items
-    /// that are numbered from `item` on. Returns the number behind them.
-    pub fn judge(
+    /// Scans a segment that a durable table lists as sealed, so all its groups were flushed, and
+    /// adds the missing ones to `losses`. `end` is the next segment's first group. Items are
+    /// numbered from `item`; returns the next number.
+    pub fn find_losses(
         &mut self,
         directory: &mut dyn Directory,
         incarnation: u64,
@@ -124,11 +126,11 @@ impl Source {
         end: Sequence,
         losses: &mut Vec<Loss>,
     ) -> Result<usize, JournalError> {
-        // No footer may be written over a last group that only this start can not read.
+        // A footer must not overwrite a last group that may be only temporarily unreadable.
         let used = self.used;
         self.scan(directory, incarnation, end)?;
         self.used = self.used.max(used);
-        self.judged = true;
+        self.checked = true;
         let mut due = self.first.0;
         let mut miss = |item, first, end: u64| {
             if first < end {
@@ -139,8 +141,8 @@ impl Source {
         for (number, group) in &mut self.groups {
             let sequence = group.header.sequence.0;
             miss(item, due, sequence);
-            due = sequence + u64::from(group.whole);
-            // Of this one the table is there.
+            due = sequence + u64::from(group.intact);
+            // A group with corrupt payloads is a separate loss, since its table is intact.
             miss(item, due, sequence + 1);
             due = sequence + 1;
             *number = item;
@@ -153,8 +155,11 @@ impl Source {
         Ok(item + 1)
     }
 
-    /// The rows of its groups, in order.
-    pub fn rows_of_groups(&self, directory: &mut dyn Directory) -> Result<Vec<Seen>, JournalError> {
+    /// Returns the rows of the scanned groups, in order.
+    pub fn rows_of_groups(
+        &self,
+        directory: &mut dyn Directory,
+    ) -> Result<Vec<FoundRow>, JournalError> {
         let mut seen = Vec::new();
         let mut reader = Reader::new(directory, self.file);
         for (item, group) in &self.groups {
@@ -162,29 +167,29 @@ impl Source {
             let rows = rows_in(&group.header, &group.table)
                 .unwrap_or_default()
                 .into_iter();
-            // The scan has read the same bytes; if the device now says otherwise, they are gone.
-            let bytes = match group.whole {
+            // If the bytes differ from what the scan read, all payloads count as lost.
+            let bytes = match group.intact {
                 true => &[],
                 false => bytes_of(&mut reader, group)?.unwrap_or_default(),
             };
-            let fits = |row: &Row, at| payload_of(bytes, row, at).is_some_and(|it| row.fits(it));
-            seen.extend(rows.map(|(row, at)| Seen {
+            let fits = |row: &Row, at| payload_of(bytes, row, at).is_some_and(|it| row.matches(it));
+            seen.extend(rows.map(|(row, at)| FoundRow {
                 item: *item,
                 row,
                 at: start + at,
                 run: None,
-                spoilt: !group.whole && !fits(&row, at),
+                corrupt: !group.intact && !fits(&row, at),
             }));
         }
         Ok(seen)
     }
 
-    /// The payloads of some of its rows, which are in the order of their places, by these places.
-    /// One that can not be read, or is not what was written, is left out.
+    /// Reads the payloads of `rows`, which must be in disk order, keyed by position. Omits
+    /// unreadable and corrupt ones.
     pub fn payloads(
         &self,
         directory: &mut dyn Directory,
-        rows: &[&Seen],
+        rows: &[&FoundRow],
     ) -> Result<HashMap<u32, Vec<u8>>, JournalError> {
         let mut found = HashMap::with_capacity(rows.len());
         let mut reader = Reader::with_window(directory, self.file, UNIT as u64);
@@ -204,7 +209,7 @@ impl Source {
                 close
             });
             let (together, others) = rest.split_at(count.count());
-            // One read for all of them; those that do not fit are read again by themselves.
+            // One read for all. Payloads that fail their checksum are reread individually.
             reader.view(start, (end.max(start + UNIT as u64) - start) as usize)?;
             for seen in together {
                 if let Some(payload) = payload(&mut reader, seen)? {
@@ -217,8 +222,11 @@ impl Source {
     }
 }
 
-/// A row's payload, if it can be read and is what was written.
-fn payload<'r>(reader: &'r mut Reader<'_>, seen: &Seen) -> Result<Option<&'r [u8]>, JournalError> {
+/// Returns a row's payload if it is readable and matches its checksum.
+fn payload<'r>(
+    reader: &'r mut Reader<'_>,
+    seen: &FoundRow,
+) -> Result<Option<&'r [u8]>, JournalError> {
     let start = seen.at as usize / UNIT * UNIT;
     let skip = seen.at as usize - start;
     let inside = skip..skip + seen.row.length as usize;
@@ -226,15 +234,15 @@ fn payload<'r>(reader: &'r mut Reader<'_>, seen: &Seen) -> Result<Option<&'r [u8
     let range = inside.clone();
     let bytes = reader.view_of(start as u64, units, |bytes| {
         let payload = bytes.get(range.clone());
-        payload.is_some_and(|payload| seen.row.fits(payload))
+        payload.is_some_and(|payload| seen.row.matches(payload))
     })?;
     Ok(bytes.and_then(|bytes| bytes.get(inside)))
 }
 
-/// A footer that is read front to back.
+/// A sequential reader of a segment's footer.
 pub struct FooterReader<'a> {
     reader: Reader<'a>,
-    /// As the source has them.
+    /// The footer pages that the source has cached, if any.
     pages: &'a [u8],
     incarnation: u64,
     segment: u32,
@@ -242,7 +250,7 @@ pub struct FooterReader<'a> {
 }
 
 impl<'a> FooterReader<'a> {
-    /// `footer` is the source's.
+    /// Creates a reader for `footer`, which must belong to `source`.
     pub fn new(
         directory: &'a mut dyn Directory,
         incarnation: u64,
@@ -258,7 +266,7 @@ impl<'a> FooterReader<'a> {
         }
     }
 
-    /// None if the page is bad.
+    /// Returns a footer page, or `None` if it is invalid.
     fn page(&mut self, page: u32) -> Result<Option<&[u8]>, JournalError> {
         let start = page as usize * UNIT;
         if let Some(known) = self.pages.get(start..start + UNIT) {
@@ -271,11 +279,11 @@ impl<'a> FooterReader<'a> {
         };
         let (incarnation, footer) = (self.incarnation, self.footer);
         self.reader.view_of(at, UNIT, |bytes| {
-            is_page(bytes, incarnation, id) && is_of(bytes, footer)
+            is_valid_page(bytes, incarnation, id) && belongs_to(bytes, footer)
         })
     }
 
-    /// All pages; None if one is bad.
+    /// Returns all pages, or `None` if one is invalid.
     pub fn all_pages(&mut self) -> Result<Option<Vec<u8>>, JournalError> {
         let length = self.footer.bytes().min(self.reader.length());
         let mut pages = Vec::with_capacity(length as usize);
@@ -288,8 +296,8 @@ impl<'a> FooterReader<'a> {
         Ok(Some(pages))
     }
 
-    /// All rows in the order of staging, with their runs; None if a page is bad.
-    pub fn all_rows(&mut self) -> Result<Option<Vec<Seen>>, JournalError> {
+    /// Returns all rows in staging order, with their runs, or `None` if a page is invalid.
+    pub fn all_rows(&mut self) -> Result<Option<Vec<FoundRow>>, JournalError> {
         let footer = self.footer;
         let mut run_of = vec![NONE; footer.rows as usize];
         let mut next_run = 0;
@@ -311,18 +319,18 @@ impl<'a> FooterReader<'a> {
         self.rows_from(0, |number| run_of[number as usize])
     }
 
-    /// The rows that hold no data, in the order of staging: they lie behind all others. None if a
-    /// page that it takes is bad.
-    pub fn loose_rows(&mut self) -> Result<Option<Vec<Seen>>, JournalError> {
+    /// Returns the rows without data, which are stored last, in staging order. Returns `None` if a
+    /// page is invalid.
+    pub fn unlinked_rows(&mut self) -> Result<Option<Vec<FoundRow>>, JournalError> {
         let footer = self.footer;
         let Some(last) = footer.runs.checked_sub(1) else {
             return self.rows_from(0, |_| NONE);
         };
-        let (page, place) = footer.run(last);
+        let (page, offset) = footer.run(last);
         let Some(bytes) = self.page(page)? else {
             return Ok(None);
         };
-        let run = RunRecord::read(&bytes[place..]);
+        let run = RunRecord::read(&bytes[offset..]);
         match run.row_start.checked_add(run.rows) {
             Some(first) if first <= footer.rows => self.rows_from(first, |_| NONE),
             Some(_) | None => Ok(None),
@@ -333,9 +341,9 @@ impl<'a> FooterReader<'a> {
         &mut self,
         first: u32,
         run_of: impl Fn(u32) -> u32,
-    ) -> Result<Option<Vec<Seen>>, JournalError> {
+    ) -> Result<Option<Vec<FoundRow>>, JournalError> {
         let footer = self.footer;
-        let mut seen: Vec<(u32, Seen)> = Vec::with_capacity((footer.rows - first) as usize);
+        let mut seen: Vec<(u32, FoundRow)> = Vec::with_capacity((footer.rows - first) as usize);
         let mut next = first;
         while next < footer.rows {
             let page = footer.row(next).0;
@@ -346,12 +354,12 @@ impl<'a> FooterReader<'a> {
                 let Some(record) = RowRecord::read(&bytes[footer.row(next).1..]) else {
                     return Ok(None);
                 };
-                let found = Seen {
+                let found = FoundRow {
                     item: 0,
                     row: record.row,
                     at: record.at,
                     run: Some(run_of(next)),
-                    spoilt: false,
+                    corrupt: false,
                 };
                 seen.push((record.number, found));
                 next += 1;

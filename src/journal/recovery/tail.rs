@@ -1,11 +1,11 @@
-//! Ending the log that a start found, so that it can go on: what was cut never comes back.
+//! Sealing the recovered log so that appends can resume and the torn tail never reappears.
 
 use crate::base::{ByteCount, Position};
 use crate::journal::entry::Sequence;
 use crate::journal::error::JournalError;
 use crate::journal::format::group::{HEADER_BYTES, Header, UNIT};
 use crate::journal::format::superblock::Superblock;
-use crate::journal::index::book::{Book, Segment, Tail};
+use crate::journal::index::catalog::{Catalog, Segment, Tail};
 use crate::runtime::{Block, BlockPool, FileId};
 
 use super::recover::{FoundLog, HEAD_WINDOW_BYTES, Recovery};
@@ -14,41 +14,41 @@ use super::slots;
 use super::torn::{Found, Verdict};
 
 impl Recovery<'_> {
-    /// Ends the log where it goes on: writes the part of it that may be volatile once more, says so
-    /// in the superblock, removes what was cut, and seals the end.
+    /// Prepares the log for appends: rewrites what may not be durable, updates the superblock,
+    /// removes the torn tail, and writes a seal.
     pub(super) fn end_log(
         &mut self,
         log: &FoundLog,
         before: Superblock,
-        book: &mut Book,
+        catalog: &mut Catalog,
     ) -> Result<(Tail, Superblock), JournalError> {
-        let (kept, cut) = log.items.split_at(log.verdict.kept);
+        let (kept, torn) = log.items.split_at(log.verdict.kept);
         if !before.clean {
             self.write_again(kept, log.verdict.flushed)?;
         }
         let superblock = next_session(before, &log.items, log.verdict.last);
         slots::store(&superblock, self.directory, self.pool)?;
-        self.remove_cut(kept, cut, book)?;
-        let mut tail = self.tail(kept, &log.verdict, book)?;
-        self.seal(&mut tail, &superblock, book)?;
+        self.remove_torn(kept, torn, catalog)?;
+        let mut tail = self.tail(kept, &log.verdict, catalog)?;
+        self.seal(&mut tail, &superblock, catalog)?;
         Ok((tail, superblock))
     }
 
-    /// What is whole but was not known to be flushed is written again and flushed before it is
-    /// served: a crash may have come between write and flush, and the next one must not take it.
+    /// Rewrites and flushes intact groups that are not known to be flushed. The crash may have come
+    /// between write and flush, and the next crash must not lose data that has been served.
     fn write_again(&mut self, kept: &[Found], flushed: Sequence) -> Result<(), JournalError> {
         let mut touched: Vec<FileId> = Vec::new();
         for found in kept {
             let Item::Group(group) = &found.item else {
                 continue;
             };
-            if group.header.sequence <= flushed || !group.whole {
+            if group.header.sequence <= flushed || !group.intact {
                 continue;
             }
             let file = self.segments[&found.segment];
             let at = Position(u64::from(group.header.at));
             let mut reader = Reader::with_window(self.directory, file, HEAD_WINDOW_BYTES);
-            let block = whole_group(&mut reader, self.pool, group)?;
+            let block = reread_group(&mut reader, self.pool, group)?;
             let file = file.file;
             self.directory.write(file, at, &block.freeze())?;
             if touched.last() != Some(&file) {
@@ -61,30 +61,30 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Removes the segments of which nothing is kept: their groups must never be found again.
-    fn remove_cut(
+    /// Deletes the segments of which nothing is kept, so that their groups are never found again.
+    fn remove_torn(
         &mut self,
         kept: &[Found],
-        cut: &[Found],
-        book: &Book,
+        torn: &[Found],
+        catalog: &Catalog,
     ) -> Result<(), JournalError> {
         let last_kept = kept.last().map_or(0, |found| found.segment);
-        let first_cut = cut.first().map_or(u32::MAX, |found| found.segment);
+        let first_cut = torn.first().map_or(u32::MAX, |found| found.segment);
         for (number, file) in self.segments.range(last_kept.min(first_cut)..) {
-            if !book.segments.contains_key(number) {
+            if !catalog.segments.contains_key(number) {
                 self.directory.remove(file.file)?;
             }
         }
         Ok(())
     }
 
-    /// Where the log goes on. Behind a loss at its end that place is not known, so the log goes on
-    /// in a segment of its own.
+    /// Returns the append position. After a loss at the end it is unknown, so a new segment is
+    /// started.
     fn tail(
         &mut self,
         kept: &[Found],
         verdict: &Verdict,
-        book: &mut Book,
+        catalog: &mut Catalog,
     ) -> Result<Tail, JournalError> {
         let sequence = Sequence(verdict.last.0 + 1);
         let last = kept.iter().rev().find_map(|found| match &found.item {
@@ -94,7 +94,7 @@ impl Recovery<'_> {
         match last {
             Some((segment, group)) if group.header.sequence == verdict.last => Ok(Tail {
                 segment,
-                file: book.segments[&segment].file,
+                file: catalog.segments[&segment].file,
                 at: group.header.at + group.header.length,
                 sequence,
                 previous_sum: group.sum,
@@ -104,7 +104,7 @@ impl Recovery<'_> {
                 self.next_segment += 1;
                 let mut fresh = Segment::new(segment, file);
                 fresh.first = sequence;
-                book.segments.insert(segment, fresh);
+                catalog.segments.insert(segment, fresh);
                 Ok(Tail {
                     segment,
                     file,
@@ -116,7 +116,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// A prepared file that holds no segment.
+    /// Prepares and returns an unused file.
     fn fresh_file(&mut self) -> Result<FileId, JournalError> {
         let file = self.spare.pop().unwrap_or_else(|| {
             self.next_file += 1;
@@ -127,13 +127,13 @@ impl Recovery<'_> {
         Ok(file)
     }
 
-    /// Writes an empty group of the new session at the tail, if the segment has room for one; if
-    /// it has none, nothing stale can lie behind the tail.
+    /// Writes an empty group of the new session at the tail, if it fits. If not, nothing stale can
+    /// follow the tail.
     fn seal(
         &mut self,
         tail: &mut Tail,
         superblock: &Superblock,
-        book: &mut Book,
+        catalog: &mut Catalog,
     ) -> Result<(), JournalError> {
         if tail.at as usize + UNIT > self.settings.segment_bytes.as_usize() {
             return Ok(());
@@ -161,14 +161,14 @@ impl Recovery<'_> {
         self.directory.flush(tail.file)?;
         tail.at += UNIT as u32;
         tail.sequence.0 += 1;
-        if let Some(segment) = book.segments.get_mut(&tail.segment) {
+        if let Some(segment) = catalog.segments.get_mut(&tail.segment) {
             segment.used = tail.at;
         }
         Ok(())
     }
 }
 
-/// The superblock of the session that begins behind `last`.
+/// Returns the superblock for the session that starts after `last`.
 fn next_session(before: Superblock, items: &[Found], last: Sequence) -> Superblock {
     Superblock {
         version: version_of(&before, items),
@@ -180,7 +180,7 @@ fn next_session(before: Superblock, items: &[Found], last: Sequence) -> Superblo
     }
 }
 
-/// If the superblock was lost, the groups tell.
+/// Returns the highest format version in use. Groups count too, in case the superblock was lost.
 fn version_of(superblock: &Superblock, items: &[Found]) -> u16 {
     let seen = items.iter().map(|found| match &found.item {
         Item::Group(group) => group.header.version,
@@ -197,9 +197,9 @@ fn session_after(superblock: &Superblock, items: &[Found]) -> u32 {
     seen.max().unwrap_or(0).max(superblock.session) + 1
 }
 
-/// The bytes of a group that was whole when it was scanned, and still is: a wrong byte here would
-/// be written over the right one.
-fn whole_group(
+/// Rereads and verifies an intact group, because a misread byte would be written over the right
+/// one.
+fn reread_group(
     reader: &mut Reader<'_>,
     pool: &BlockPool,
     group: &ScannedGroup,
@@ -207,7 +207,7 @@ fn whole_group(
     let header = &group.header;
     let (file, at) = (reader.file(), u64::from(header.at));
     let found = group_at(reader, at, header.incarnation)?;
-    let same = found.is_some_and(|found| found.whole && found.sum == group.sum);
+    let same = found.is_some_and(|found| found.intact && found.sum == group.sum);
     let bytes = reader.view(at, header.length as usize)?;
     let Some(bytes) = bytes.filter(|_| same) else {
         return Err(JournalError::Checksum {

@@ -1,9 +1,9 @@
-//! Telling a torn tail from damage.
+//! Distinguishing a torn tail from damage.
 //!
-//! A write group that is not whole is a torn tail only if nothing later claims that it was flushed:
-//! then it and what follows was never acknowledged, and is cut. Otherwise it had been acknowledged:
-//! it is kept, reported, and what follows is served. So is one that the device refuses to read: it
-//! may be whole. `Fate` has all cases.
+//! An invalid write group is a torn tail only if no later group or superblock claims that it was
+//! flushed. Then neither it nor anything after it was acknowledged, and the log is truncated there.
+//! Otherwise it is kept and reported as damage, and later groups are served. The same holds for an
+//! unreadable group, which may be intact. `Diagnosis` lists the cases.
 
 use crate::journal::entry::Sequence;
 
@@ -16,87 +16,87 @@ pub struct Found {
     pub item: Item,
 }
 
-/// Acknowledged groups that cannot be read, or not wholly.
+/// A range of acknowledged groups that are wholly or partly unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The number of the item where it was noticed; the count of items for a loss at the end.
+    /// The scan item at which the loss was detected, or the number of items for a loss at the end.
     pub item: usize,
     pub first: Sequence,
     pub last: Sequence,
 }
 
 impl Loss {
-    /// The same loss where `items` others come first.
-    pub fn behind(self, items: usize) -> Self {
+    /// Returns the loss with its item number increased by `items`.
+    pub fn shifted(self, items: usize) -> Self {
         let item = items + self.item;
         Self { item, ..self }
     }
 
-    /// True unless the lost group is the one that noticed it: then only payloads are lost, and the
-    /// table names them.
+    /// Returns whether the rows are lost too. If the loss was detected in the lost group itself,
+    /// its table is intact.
     pub fn rows_unknown(&self, noticed_by: Option<Sequence>) -> bool {
         noticed_by != Some(self.first)
     }
 }
 
-/// What to make of the items.
+/// The classification of a scan into retained log, losses and torn tail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// The first `kept` items are the log; the rest is cut.
+    /// The number of items that form the log. The rest is the torn tail.
     pub kept: usize,
     pub losses: Vec<Loss>,
     /// The last sequence of the log.
     pub last: Sequence,
-    /// Groups up to here were known to be flushed; later ones are whole but may be volatile.
+    /// The last group known to be flushed. Later ones are intact but may not be durable.
     pub flushed: Sequence,
 }
 
-/// What is known of the log besides its items.
+/// Facts about the log from the superblock and the segment table.
 #[derive(Clone, Copy, Debug)]
-pub struct Known {
-    /// The last sequence ahead of the items; None: not known.
+pub struct LogBounds {
+    /// The last sequence before the scanned items, if known.
     pub before: Option<Sequence>,
-    /// A superblock claims everything up to here.
+    /// The last flushed group according to the superblock.
     pub flushed: Sequence,
     /// Segments from this one on have never been freed.
     pub freed_below: u32,
-    /// The journal was closed: nothing stands behind what the superblock claims.
+    /// Whether the stop was clean, so that no group follows `flushed`.
     pub closed: bool,
 }
 
-/// What is done where something is missing or not whole.
+/// The classification of missing or corrupt groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    /// It was acknowledged: it is reported, and what follows is served.
+enum Diagnosis {
+    /// The groups were acknowledged. They are reported as lost, and later ones are served.
     Lost,
-    /// It was never acknowledged: the log ends before it.
+    /// The groups were never acknowledged. The log ends before them.
     Torn,
-    /// Some of it was acknowledged: that is reported, and the log ends behind it.
+    /// Only the first groups were acknowledged. They are reported as lost, and the log ends after
+    /// them.
     LostThenTorn,
 }
 
-/// Of write groups `first` to `last`, none of which is there, though a later one is. All up to
-/// `claim` were flushed, so they may have been acknowledged.
-fn fate_of_missing(first: Sequence, last: Sequence, claim: Sequence) -> Fate {
+/// Classifies the missing groups `first..=last`, which a later group follows. Groups up to `claim`
+/// were flushed and may have been acknowledged.
+fn diagnose_missing(first: Sequence, last: Sequence, claim: Sequence) -> Diagnosis {
     match (claim >= first, claim >= last) {
-        (_, true) => Fate::Lost,
-        (true, false) => Fate::LostThenTorn,
-        (false, false) => Fate::Torn,
+        (_, true) => Diagnosis::Lost,
+        (true, false) => Diagnosis::LostThenTorn,
+        (false, false) => Diagnosis::Torn,
     }
 }
 
-/// Of a write group with payloads that are not what was written. One right behind a loss stays,
-/// even if it is torn: a new one in its place would take the lost one's sequence, and the next
-/// start would not notice the loss.
-fn fate_of_spoilt(is_claimed: bool, is_behind_loss: bool) -> Fate {
-    match (is_claimed, is_behind_loss) {
-        (true, _) | (false, true) => Fate::Lost,
-        (false, false) => Fate::Torn,
+/// Classifies a group with corrupt payloads. One directly after a loss is kept even if torn: its
+/// replacement would reuse the lost sequence and hide the loss from the next recovery.
+fn diagnose_corrupt(is_claimed: bool, follows_loss: bool) -> Diagnosis {
+    match (is_claimed, follows_loss) {
+        (true, _) | (false, true) => Diagnosis::Lost,
+        (false, false) => Diagnosis::Torn,
     }
 }
 
-/// Judges the items.
-pub fn judge(items: &[Found], known: Known) -> Verdict {
+/// Determines where the log ends and which acknowledged groups are lost.
+pub fn classify(items: &[Found], known: LogBounds) -> Verdict {
     let claims = claims(items, known.flushed);
     let mut verdict = Verdict {
         last: known.before.unwrap_or_default(),
@@ -104,61 +104,62 @@ pub fn judge(items: &[Found], known: Known) -> Verdict {
         ..Verdict::default()
     };
     let mut last_known = known.before;
-    let mut cut_at = None;
-    let mut refused = 0;
+    let mut torn_at = None;
+    let mut unreadable = 0;
     for (number, found) in items.iter().enumerate() {
         let Item::Group(group) = &found.item else {
-            refused += found.item.refused();
+            unreadable += found.item.unreadable();
             continue;
         };
         let sequence = group.header.sequence;
-        let claim = claims[number].max(refused_up_to(group, std::mem::take(&mut refused) > 0));
-        // Where others were freed, nothing is lost between two segments. Only what is claimed is
-        // freed; an unclaimed segment was torn as a whole.
+        let claim = claims[number].max(implied_claim(group, std::mem::take(&mut unreadable) > 0));
+        // Freed segments are not a loss. Only flushed segments are freed, so a missing one without
+        // a flush claim was torn entirely.
         if may_be_freed(items, number, known.freed_below) && claim.0 + 1 >= sequence.0 {
             last_known = None;
         }
-        let is_behind_loss = last_known.is_some_and(|last| sequence.0 > last.0 + 1);
-        if is_behind_loss {
-            cut_at = verdict.miss_before(items, number, sequence, claim);
+        let follows_loss = last_known.is_some_and(|last| sequence.0 > last.0 + 1);
+        if follows_loss {
+            torn_at = verdict.on_missing(items, number, sequence, claim);
         }
-        if cut_at.is_none() && !group.whole {
-            cut_at = verdict.take_spoilt(number, sequence, claim >= sequence, is_behind_loss);
+        if torn_at.is_none() && !group.intact {
+            torn_at = verdict.on_corrupt(number, sequence, claim >= sequence, follows_loss);
         }
-        if cut_at.is_some() {
+        if torn_at.is_some() {
             break;
         }
         verdict.last = sequence;
         last_known = Some(sequence);
     }
-    verdict.kept = cut_at.unwrap_or(items.len());
-    let may_be_more = cut_at.is_none() && !known.closed;
-    verdict.miss_end(known.flushed, if may_be_more { refused } else { 0 });
+    verdict.kept = torn_at.unwrap_or(items.len());
+    let may_be_more = torn_at.is_none() && !known.closed;
+    verdict.check_end(known.flushed, if may_be_more { unreadable } else { 0 });
     verdict
 }
 
-/// What the device refuses up to this group, and of it, counts as claimed up to here.
-fn refused_up_to(group: &ScannedGroup, is_gap_refused: bool) -> Sequence {
+/// Returns the flush claim implied by unreadable blocks in or before this group, which may have
+/// been acknowledged.
+fn implied_claim(group: &ScannedGroup, is_gap_refused: bool) -> Sequence {
     let sequence = group.header.sequence;
-    match (group.refused, is_gap_refused) {
+    match (group.unreadable, is_gap_refused) {
         (true, _) => sequence,
         (false, true) => Sequence(sequence.0 - 1),
         (false, false) => Sequence(0),
     }
 }
 
-/// True if segments are missing between the item before and this one, and may have been freed.
-/// `sweep` frees only segments below the one where a restart begins, which the newest superblock
-/// names. Numbers that no segment was given, or one that was cut, leave no gap between sequences.
+/// Returns whether segments are missing before this item and may have been freed. `sweep` frees
+/// only segments below the replay start in the newest superblock. Numbers of unused or torn
+/// segments leave no gap in sequences.
 fn may_be_freed(items: &[Found], number: usize, freed_below: u32) -> bool {
     let before = number.checked_sub(1).map(|before| items[before].segment);
     before.is_some_and(|before| before + 1 < items[number].segment.min(freed_below))
 }
 
 impl Verdict {
-    /// Write groups are missing before `sequence`, which is that of the item. Returns the item
-    /// where the log is cut, if it is.
-    fn miss_before(
+    /// Handles groups missing before `item`, whose group is `sequence`. Returns the item at which
+    /// to truncate, if any.
+    fn on_missing(
         &mut self,
         items: &[Found],
         item: usize,
@@ -166,28 +167,28 @@ impl Verdict {
         claim: Sequence,
     ) -> Option<usize> {
         let (first, last) = (Sequence(self.last.0 + 1), Sequence(sequence.0 - 1));
-        let fate = fate_of_missing(first, last, claim);
-        if fate == Fate::Torn {
+        let diagnosis = diagnose_missing(first, last, claim);
+        if diagnosis == Diagnosis::Torn {
             return Some(gap_before(items, item));
         }
         let last = last.min(claim);
         self.losses.push(Loss { item, first, last });
-        if fate == Fate::Lost {
+        if diagnosis == Diagnosis::Lost {
             return None;
         }
         self.last = claim;
         Some(item)
     }
 
-    /// A write group is there and not whole. Returns the item where the log is cut, if it is.
-    fn take_spoilt(
+    /// Handles a group with corrupt payloads. Returns the item at which to truncate, if any.
+    fn on_corrupt(
         &mut self,
         item: usize,
         sequence: Sequence,
         is_claimed: bool,
-        is_behind_loss: bool,
+        follows_loss: bool,
     ) -> Option<usize> {
-        if fate_of_spoilt(is_claimed, is_behind_loss) == Fate::Torn {
+        if diagnose_corrupt(is_claimed, follows_loss) == Diagnosis::Torn {
             return Some(item);
         }
         self.losses.push(Loss {
@@ -198,10 +199,10 @@ impl Verdict {
         None
     }
 
-    /// What the superblock claims beyond the last group is lost, and what may have stood where the
-    /// device refuses.
-    fn miss_end(&mut self, flushed: Sequence, refused: u64) {
-        let flushed = flushed.max(Sequence(self.last.0 + refused));
+    /// Records a loss at the end: groups that the superblock claims, or that unreadable blocks may
+    /// hide.
+    fn check_end(&mut self, flushed: Sequence, unreadable: u64) {
+        let flushed = flushed.max(Sequence(self.last.0 + unreadable));
         if flushed > self.last {
             self.losses.push(Loss {
                 item: self.kept,
@@ -213,21 +214,21 @@ impl Verdict {
     }
 }
 
-/// For each item, and for the end: the highest sequence that it, a later one or the superblock
-/// claims to be flushed.
+/// Returns, for each item and for the end, the highest sequence that it, a later item or the
+/// superblock claims to be flushed.
 fn claims(items: &[Found], flushed: Sequence) -> Vec<Sequence> {
     let mut claims = vec![flushed; items.len() + 1];
     for (number, found) in items.iter().enumerate().rev() {
-        let own = match &found.item {
+        let claim = match &found.item {
             Item::Group(group) => group.header.flushed,
             Item::Gap { .. } => flushed,
         };
-        claims[number] = claims[number + 1].max(own);
+        claims[number] = claims[number + 1].max(claim);
     }
     claims
 }
 
-/// The gap right before an item, or the item itself.
+/// Returns the number of the gap directly before an item, or else the item's own.
 fn gap_before(items: &[Found], number: usize) -> usize {
     match number.checked_sub(1).map(|before| &items[before].item) {
         Some(Item::Gap { .. }) => number - 1,
@@ -264,8 +265,8 @@ mod tests {
                 table: bytes::Bytes::new(),
                 header,
                 sum: 0,
-                whole,
-                refused: false,
+                intact: whole,
+                unreadable: false,
             }),
         }
     }
@@ -273,14 +274,14 @@ mod tests {
     fn gap() -> Found {
         Found {
             segment: 1,
-            item: Item::Gap { refused: 0 },
+            item: Item::Gap { unreadable: 0 },
         }
     }
 
-    fn refused() -> Found {
+    fn unreadable() -> Found {
         Found {
             segment: 1,
-            item: Item::Gap { refused: 1 },
+            item: Item::Gap { unreadable: 1 },
         }
     }
 
@@ -295,13 +296,13 @@ mod tests {
         kept: usize,
         losses: &[(u64, u64)],
     ) {
-        let known = Known {
+        let known = LogBounds {
             before: Some(Sequence(0)),
             flushed: Sequence(flushed),
             freed_below,
             closed: false,
         };
-        let verdict = judge(items, known);
+        let verdict = classify(items, known);
         let found: Vec<_> = verdict
             .losses
             .iter()
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_group_that_nobody_claims_is_cut_with_all_that_follows() {
+    fn a_bad_group_without_a_flush_claim_is_truncated_with_all_that_follows() {
         check(&[group(1, 0, true), gap(), group(3, 1, true)], 1, 1, &[]);
         check(
             &[group(1, 0, true), group(2, 1, false), group(3, 1, true)],
@@ -339,34 +340,34 @@ mod tests {
     }
 
     #[test]
-    fn what_the_device_refuses_is_lost_and_not_torn() {
-        check(&[group(1, 0, true), refused()], 0, 2, &[(2, 2)]);
-        let items = [group(1, 0, true), refused(), group(4, 0, true)];
+    fn unreadable_blocks_count_as_lost_and_not_as_torn() {
+        check(&[group(1, 0, true), unreadable()], 0, 2, &[(2, 2)]);
+        let items = [group(1, 0, true), unreadable(), group(4, 0, true)];
         check(&items, 0, 3, &[(2, 3)]);
         let mut items = [group(1, 0, true), group(2, 0, false)];
         if let Item::Group(group) = &mut items[1].item {
-            group.refused = true;
+            group.unreadable = true;
         }
         check(&items, 0, 2, &[(2, 2)]);
     }
 
     #[test]
-    fn a_torn_group_behind_a_lost_one_stays_so_that_the_loss_is_seen_again() {
-        let items = [group(1, 0, true), refused(), group(3, 1, false)];
+    fn a_torn_group_after_a_lost_one_is_kept_so_that_the_loss_stays_visible() {
+        let items = [group(1, 0, true), unreadable(), group(3, 1, false)];
         check(&items, 0, 3, &[(2, 2), (3, 3)]);
         let items = [group(1, 0, true), gap(), group(3, 2, false)];
         check(&items, 0, 3, &[(2, 2), (3, 3)]);
     }
 
     #[test]
-    fn a_refused_place_behind_which_the_log_goes_on_at_once_held_nothing() {
+    fn an_unreadable_block_between_consecutive_groups_is_no_loss() {
         check(
-            &[group(1, 0, true), refused(), group(2, 0, true)],
+            &[group(1, 0, true), unreadable(), group(2, 0, true)],
             0,
             3,
             &[],
         );
-        check(&[group(1, 0, true), refused()], 2, 2, &[(2, 2)]);
+        check(&[group(1, 0, true), unreadable()], 2, 2, &[(2, 2)]);
     }
 
     #[test]
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_segment_that_is_not_there_and_can_not_have_been_freed_is_lost() {
+    fn a_flushed_segment_that_is_missing_and_cannot_have_been_freed_is_lost() {
         let items = [group_in(1, 1, 0, true), group_in(3, 5, 1, true)];
 
         for freed_below in [1, 2] {
@@ -395,14 +396,14 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_no_segment_has_is_no_loss_where_the_sequences_go_on() {
+    fn a_skipped_segment_number_is_no_loss_if_sequences_are_consecutive() {
         let items = [group_in(1, 1, 0, true), group_in(4, 2, 1, true)];
 
         check(&items, 2, 2, &[]);
     }
 
     #[test]
-    fn a_whole_log_is_kept_whole() {
+    fn an_intact_log_is_kept_in_full() {
         check(
             &[group(1, 0, true), group(2, 0, true), group(3, 2, true)],
             2,

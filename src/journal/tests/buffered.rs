@@ -18,7 +18,7 @@ use crate::runtime::sim::{DiskFaults, SimDisk};
 
 const SEEDS: u64 = 150;
 
-/// A stream's payloads after one change, and what makes that change survive.
+/// A stream's payloads after one change, and the group and buffer copy that hold the change.
 #[derive(Clone, Default)]
 struct Version {
     payloads: Vec<bytes::Bytes>,
@@ -37,7 +37,8 @@ struct History {
     recovered: u64,
 }
 
-/// A start whose process has died reads nothing any more, and replays that as damage.
+/// A `Replay` that ignores everything: after a crash during recovery, reads fail and look like
+/// damage.
 struct Ignored;
 
 impl Replay for Ignored {
@@ -94,7 +95,7 @@ impl History {
         history.recovered
     }
 
-    /// `is_stalled`: the device completes nothing. The page cache still takes writes.
+    /// Runs one random step. While `is_stalled`, only page cache writes complete.
     fn step(&mut self, is_stalled: bool) {
         let stream = StreamId(16 + self.random.below(3));
         match self.random.below(100) {
@@ -111,7 +112,7 @@ impl History {
                 }
             }
             _ => {
-                let mut tickets = self.disk.under_way();
+                let mut tickets = self.disk.in_flight();
                 tickets.retain(|ticket| !is_stalled || self.disk.is_cached_write(*ticket));
                 let pick = self.random.below(tickets.len().max(1) as u64) as usize;
                 if let Some(ticket) = tickets.get(pick) {
@@ -126,12 +127,12 @@ impl History {
     }
 
     fn stage(&mut self, stream: StreamId) {
-        let most = if self.random.one_in(30) {
+        let max = if self.random.one_in(30) {
             40_000
         } else {
             2_000
         };
-        let mut payload = vec![0; 8 + self.random.below(most) as usize];
+        let mut payload = vec![0; 8 + self.random.below(max) as usize];
         self.random.fill(&mut payload);
         let mut version = self.newest(stream);
         let placed = self.journal.stage(&Entry {
@@ -157,7 +158,7 @@ impl History {
         let mut version = self.newest(stream);
         let count = 1 + self.random.below(2) as usize;
         if let Some(end) = version.payloads.len().checked_sub(count)
-            && let Ok(placed) = self.journal.cut(stream, Index(end as i64))
+            && let Ok(placed) = self.journal.truncate(stream, Index(end as i64))
         {
             version.payloads.truncate(end);
             (version.group, version.copy) = (placed.group, None);
@@ -165,7 +166,7 @@ impl History {
         }
     }
 
-    /// An entry with a copy can be read at once, though its group may be open.
+    /// Checks that an entry in the write buffer is readable even while its group is open.
     fn read_newest(&mut self, stream: StreamId) {
         let Version { payloads, copy, .. } = self.newest(stream);
         if copy.is_none() {
@@ -187,7 +188,7 @@ impl History {
         }
     }
 
-    /// Each stream must come back in its last acknowledged version, or in a later one.
+    /// Crashes and checks that each stream recovers its last acknowledged version or a later one.
     fn crash(&mut self) {
         let (flushed, written) = (self.journal.flushed(), self.journal.written());
         let stored = self.journal.stored_copy();

@@ -1,4 +1,4 @@
-//! Reads of what left the cache long ago: which share, which run ahead, and which stay small.
+//! Tests of cold reads: sharing, read-ahead, and small reads that bypass the cache.
 
 use super::world::{World, settings};
 use crate::base::ByteCount;
@@ -6,14 +6,14 @@ use crate::journal::{Index, JournalError, ReadRequest, ReadToken, StreamId};
 
 const STREAMS: u64 = 3;
 const LENGTH: usize = 3_000;
-/// Three windows: less than is kept.
+/// Enough entries for three windows, which fit in the cache.
 const ENTRIES: u64 = 60;
 
-/// Streams that take turns, of which nothing is in memory.
+/// Returns a journal with interleaved streams and empty caches.
 fn cold(entries: u64) -> World {
     let mut world = World::new(31);
     for number in 0..entries {
-        world.stage_patiently(16 + number % STREAMS, 1, LENGTH);
+        world.stage_retrying(16 + number % STREAMS, 1, LENGTH);
         world.step();
     }
     world.settle();
@@ -23,8 +23,8 @@ fn cold(entries: u64) -> World {
     world
 }
 
-/// Begins a read of a stream's first entries; true if it has ended at once.
-fn begin(world: &mut World, token: u64, stream: u64, bytes_max: u64) -> bool {
+/// Starts a read of a stream's first entries. Returns whether it completed immediately.
+fn start_read(world: &mut World, token: u64, stream: u64, bytes_max: u64) -> bool {
     let (stream, end) = (StreamId(stream), world.end_of(stream));
     let request = ReadRequest {
         token: ReadToken(token),
@@ -44,12 +44,12 @@ fn readers_of_the_same_bytes_share_what_is_read() {
     let bytes = ENTRIES * LENGTH as u64;
 
     for reader in 0..12 {
-        let at_once = begin(&mut world, reader, 16 + reader % STREAMS, bytes);
+        let at_once = start_read(&mut world, reader, 16 + reader % STREAMS, bytes);
         assert!(!at_once, "nothing is in memory");
     }
     world.settle();
     let shared = world.disk.read_bytes;
-    let again = begin(&mut world, 99, 16, bytes);
+    let again = start_read(&mut world, 99, 16, bytes);
 
     let answers: Vec<_> = world.finished.iter().map(|done| &done.result).collect();
     assert_eq!(answers.len(), 12);
@@ -79,7 +79,7 @@ fn a_reader_in_sequence_finds_the_next_window_in_memory() {
             .head
             .end()
             .0;
-        // What is read of the index is less.
+        // Index reads stay below this threshold.
         waited.push(world.disk.read_bytes - before >= 16 << 10);
         world.settle();
     }
@@ -95,7 +95,7 @@ fn a_reader_of_few_bytes_gets_just_those() {
     let mut world = World::new(32);
     for number in 0..1_000 {
         let stream = if number % 100 == 0 { 16 } else { 17 };
-        world.stage_patiently(stream, 1, LENGTH);
+        world.stage_retrying(stream, 1, LENGTH);
         world.step();
     }
     world.settle();
@@ -107,17 +107,17 @@ fn a_reader_of_few_bytes_gets_just_those() {
 
     let read = world.disk.read_bytes;
     assert_eq!(slices.len(), 10);
-    // Each with its neighbours in the same sectors, and the index; a window each would be 640 KiB.
+    // Only the entries' own blocks and the index are read. A window each would be 640 KiB.
     assert!(read <= 160 << 10, "{read} bytes read");
 }
 
 #[test]
-fn a_place_that_can_not_be_read_takes_nothing_else_with_it() {
+fn an_unreadable_block_loses_only_the_entries_in_it() {
     let mut world = cold(ENTRIES);
     let bad = world.staged[31].clone();
-    let (file, at) = world.disk.place_of(&bad.payload);
+    let (file, at) = world.disk.locate(&bad.payload);
     let middle = at + LENGTH as u64 / 2;
-    world.disk.refused = vec![(file, middle, u32::MAX)];
+    world.disk.unreadable = vec![(file, middle, u32::MAX)];
     let mut lost = Vec::new();
 
     for stream in 16..16 + STREAMS {
@@ -135,14 +135,14 @@ fn a_place_that_can_not_be_read_takes_nothing_else_with_it() {
     }
 
     assert!(lost.contains(&(bad.stream, bad.first)), "{lost:?}");
-    // Neighbours that share a sector of four KiB with the bad place go with it.
+    // Entries that share the bad 4 KiB block are lost too.
     assert!(lost.len() <= 3, "{lost:?}");
 }
 
 #[test]
-fn bytes_that_came_wrong_once_are_read_again() {
+fn a_transient_misread_is_retried() {
     let mut world = cold(ENTRIES);
-    let (file, at) = world.disk.place_of(&world.staged[10].payload.clone());
+    let (file, at) = world.disk.locate(&world.staged[10].payload.clone());
     world.disk.misread = Some((file, at + 100, 1));
 
     world.check_all();
@@ -155,13 +155,13 @@ fn bytes_that_came_wrong_once_are_read_again() {
 }
 
 #[test]
-fn what_the_open_segment_has_gained_since_is_read() {
+fn entries_appended_after_a_window_was_cached_are_readable() {
     let mut settings = settings();
     settings.cache_bytes = ByteCount::kib(8);
     let mut world = World::with(33, settings);
 
     for number in 0..200 {
-        world.stage_patiently(16 + number % STREAMS, 1, LENGTH);
+        world.stage_retrying(16 + number % STREAMS, 1, LENGTH);
         world.settle();
         if number % 7 == 0 {
             world.check_all();

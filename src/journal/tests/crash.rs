@@ -1,4 +1,4 @@
-//! What a journal keeps when the power fails.
+//! Tests of durability across power cuts.
 
 use super::world::{World, settings};
 use crate::base::ByteCount;
@@ -9,7 +9,7 @@ use crate::runtime::FileId;
 fn a_clean_stop_keeps_everything_and_rewrites_nothing() {
     let mut world = World::new(1);
     for number in 0..100 {
-        world.stage_patiently(16 + number % 7, 1, 500);
+        world.stage_retrying(16 + number % 7, 1, 500);
     }
     world.close();
     let before = world.caller.clone();
@@ -38,7 +38,7 @@ fn every_flushed_entry_survives_any_crash() {
     }
 }
 
-/// Segments so small that a run seals, indexes, checkpoints and frees them all the time.
+/// Returns settings with segments so small that they are constantly sealed, checkpointed and freed.
 fn small() -> Settings {
     Settings {
         segment_bytes: ByteCount::kib(128),
@@ -50,7 +50,7 @@ fn small() -> Settings {
     }
 }
 
-/// Runs of a few relaxed and a few strict entries: whole groups of either kind, and mixed ones.
+/// Decides whether the next entry is relaxed. Short streaks give both uniform and mixed groups.
 fn relaxed(world: &mut World) -> bool {
     world.relaxed ^ world.random.one_in(4)
 }
@@ -70,7 +70,7 @@ fn random_act(world: &mut World) {
             world.relaxed = relaxed(world);
             let length = world.random.below(9_000) as usize;
             let count = 1 + world.random.below(5) as u32;
-            world.stage_patiently(stream, count, length);
+            world.stage_retrying(stream, count, length);
         }
         6 => {
             let end = world.end_of(stream);
@@ -125,7 +125,7 @@ fn damage_in_the_middle_is_reported_and_the_rest_is_served() {
         settings.segment_bytes = ByteCount::mib(1);
         let mut world = World::with(byte, settings);
         for number in 0..40 {
-            world.stage_patiently(16 + number % 2, 1, 5_000);
+            world.stage_retrying(16 + number % 2, 1, 5_000);
             world.settle();
         }
         world.disk.corrupt(FileId(1), 16 * 4096 + byte);
@@ -143,7 +143,7 @@ fn damage_in_the_middle_is_reported_and_the_rest_is_served() {
 }
 
 #[test]
-fn a_large_cut_tail_never_comes_back() {
+fn a_large_torn_tail_never_reappears() {
     for seed in 0..30 {
         let mut world = World::new(seed);
         world.settings.cache_bytes = ByteCount::kib(64);
@@ -157,7 +157,7 @@ fn a_large_cut_tail_never_comes_back() {
         world.crash_and_reopen();
         world.crash_and_reopen();
         for _ in 0..30 {
-            world.stage_patiently(16, 1, 20_000);
+            world.stage_retrying(16, 1, 20_000);
             world.step();
         }
         world.settle();
@@ -169,7 +169,7 @@ fn a_large_cut_tail_never_comes_back() {
 fn damage_in_a_sealed_segment_costs_the_entry_it_hit_and_no_other() {
     let mut world = World::with(5, small());
     for _ in 0..100 {
-        world.stage_patiently(16, 1, 8_000);
+        world.stage_retrying(16, 1, 8_000);
         world.step();
     }
     world.close();

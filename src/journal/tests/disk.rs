@@ -1,4 +1,4 @@
-//! A disk in memory that forgets what was not flushed.
+//! An in-memory disk that can lose unflushed writes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,11 +16,11 @@ const SECTOR: usize = 512;
 
 #[derive(Clone, Default)]
 struct File {
-    /// What a power cut leaves.
+    /// The contents that survive a power cut.
     durable: Vec<u8>,
-    /// What a read sees.
+    /// The contents that reads return.
     view: Vec<u8>,
-    /// Writes that have ended since the last flush.
+    /// Writes completed since the last flush.
     volatile: Vec<(usize, Bytes)>,
 }
 
@@ -48,37 +48,37 @@ fn overlay(bytes: &mut Vec<u8>, at: usize, data: &[u8]) {
     bytes[at..at + data.len()].copy_from_slice(data);
 }
 
-/// Files, and operations that were handed over and have not ended.
+/// An in-memory disk: its files, operations in flight, and injected faults.
 #[derive(Default)]
 pub struct Disk {
     files: BTreeMap<FileId, File>,
-    pub under_way: Vec<DiskOp>,
-    /// Bytes that all files together may take.
+    pub in_flight: Vec<DiskOp>,
+    /// The limit on the total size of all files.
     pub capacity: Option<u64>,
-    /// Reads seen.
+    /// The number of reads.
     pub reads: u64,
     /// Bytes read.
     pub read_bytes: u64,
-    /// The place of each read.
-    pub places_read: Vec<(FileId, Range<u64>)>,
+    /// The file and byte range of each read.
+    pub ranges_read: Vec<(FileId, Range<u64>)>,
     /// Bytes prepared.
     pub prepared_bytes: u64,
-    /// The next write to the front of a segment's file is told to have ended and never does.
+    /// Whether to silently drop the next write to the start of a segment file.
     pub lose_front: bool,
-    /// That file.
+    /// The file whose first write was dropped.
     pub lost: Option<FileId>,
     /// Bytes that groups and superblocks wrote.
     pub written_bytes: u64,
     pub flushes: u64,
-    /// The next write ends short; the next write, flush fails.
+    /// One-shot faults: a short write, a failed write, a failed flush.
     pub short_write: bool,
     pub write_error: bool,
     pub flush_error: bool,
-    /// A byte of a file that the next so many reads of it bring wrong.
+    /// A byte that reads return corrupted: file, position and number of times.
     pub misread: Option<(FileId, u64, u32)>,
-    /// A byte of a file that the next so many reads of it fail over.
-    pub refused: Vec<(FileId, u64, u32)>,
-    /// Boot writes count down to a crash: then every call fails.
+    /// Bytes whose reads fail: file, position and number of times.
+    pub unreadable: Vec<(FileId, u64, u32)>,
+    /// The number of startup writes until a simulated crash, after which all of them fail.
     pub boot_writes_left: Option<u64>,
 }
 
@@ -96,19 +96,19 @@ impl Disk {
         self.files.values().map(|file| file.view.len() as u64).sum()
     }
 
-    /// How many reads have asked for this byte.
+    /// Returns how many reads covered this byte.
     pub fn reads_of(&self, file: FileId, at: u64) -> usize {
-        let asked = |read: &&(FileId, Range<u64>)| read.0 == file && read.1.contains(&at);
-        self.places_read.iter().filter(asked).count()
+        let covers = |read: &&(FileId, Range<u64>)| read.0 == file && read.1.contains(&at);
+        self.ranges_read.iter().filter(covers).count()
     }
 
-    /// Ends one operation, chosen by `random`.
-    pub fn end_one(&mut self, random: &mut Random) -> Option<DiskDone> {
-        if self.under_way.is_empty() {
+    /// Completes one operation, chosen by `random`.
+    pub fn complete_one(&mut self, random: &mut Random) -> Option<DiskDone> {
+        if self.in_flight.is_empty() {
             return None;
         }
-        let number = random.below(self.under_way.len() as u64) as usize;
-        let operation = self.under_way.remove(number);
+        let number = random.below(self.in_flight.len() as u64) as usize;
+        let operation = self.in_flight.remove(number);
         Some(self.perform(operation))
     }
 
@@ -177,7 +177,8 @@ impl Disk {
                 file,
                 length,
             } => {
-                // The front of a longer file is written over, a whole one merely allocated.
+                // Preparing the front of a longer file overwrites it. A whole file is only
+                // allocated.
                 let written = self.files.get(&file);
                 let written = written.is_some_and(|file| file.view.len() > length.as_usize());
                 let result = self.prepare(file, length);
@@ -197,9 +198,9 @@ impl Disk {
         }
     }
 
-    /// The power fails: of what was not flushed, any part of any write may be there.
+    /// Simulates a power cut, in which any sectors of unflushed writes may survive.
     pub fn crash(&mut self, random: &mut Random) {
-        for operation in std::mem::take(&mut self.under_way) {
+        for operation in std::mem::take(&mut self.in_flight) {
             if let DiskOp::Write { file, at, data, .. } = operation {
                 let file = self.files.entry(file).or_default();
                 file.volatile.push((at.0 as usize, data));
@@ -228,15 +229,15 @@ impl Disk {
         }
     }
 
-    /// Changes a byte of a file, below everybody's feet.
+    /// Silently corrupts one byte of a file.
     pub fn corrupt(&mut self, file: FileId, at: u64) {
         let file = self.files.get_mut(&file).expect("a file to corrupt");
         file.view[at as usize] ^= 0x5A;
         file.durable[at as usize] ^= 0x5A;
     }
 
-    /// Moves the group at a place to the same place of another file, as a write that went astray.
-    pub fn stray(&mut self, from: FileId, to: FileId, at: u64) {
+    /// Simulates a misdirected write by moving the group at `at` to another file.
+    pub fn misdirect(&mut self, from: FileId, to: FileId, at: u64) {
         let at = at as usize;
         let file = self.files.get_mut(&from).expect("a file that misses it");
         let length = file.view[at + 44..].first_chunk().expect("a header");
@@ -248,15 +249,15 @@ impl Disk {
         file.write(at, &group, true);
     }
 
-    /// Where these bytes are stored.
-    pub fn place_of(&self, bytes: &[u8]) -> (FileId, u64) {
+    /// Returns the file and position at which `bytes` are stored.
+    pub fn locate(&self, bytes: &[u8]) -> (FileId, u64) {
         let mut files = self.files.keys();
-        let found = files.find_map(|file| Some((*file, self.place_in(*file, bytes)?)));
+        let found = files.find_map(|file| Some((*file, self.locate_in(*file, bytes)?)));
         found.expect("the bytes are stored somewhere")
     }
 
-    /// The same in one file.
-    pub fn place_in(&self, file: FileId, bytes: &[u8]) -> Option<u64> {
+    /// Returns the position of `bytes` in `file`.
+    pub fn locate_in(&self, file: FileId, bytes: &[u8]) -> Option<u64> {
         let mut places = self.files[&file].view.windows(bytes.len());
         places.position(|it| it == bytes).map(|at| at as u64)
     }
@@ -292,9 +293,9 @@ impl Directory for Disk {
         };
         self.reads += 1;
         self.read_bytes += length.0;
-        self.places_read.push((file, at.0..at.0 + length.0));
+        self.ranges_read.push((file, at.0..at.0 + length.0));
         let covers = |at_byte: u64| (at.0..at.0 + length.0).contains(&at_byte);
-        for (bad, byte, times) in &mut self.refused {
+        for (bad, byte, times) in &mut self.unreadable {
             if *bad == file && covers(*byte) && *times > 0 {
                 *times -= 1;
                 return Err(error("read", file, 5));

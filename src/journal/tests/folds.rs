@@ -1,4 +1,4 @@
-//! Streams with parts in more segments than are known one by one.
+//! Tests of streams that span enough segments for their parts to be folded.
 
 use super::world::{World, settings};
 use crate::base::ByteCount;
@@ -16,18 +16,18 @@ pub fn few_parts() -> Settings {
     }
 }
 
-/// Forty streams in some fifty segments.
+/// Returns a journal with 40 streams in about 50 segments.
 fn folded_world(seed: u64) -> World {
     filled_world(seed, 8_000, 40)
 }
 
-/// As many entries, of as many streams in turn.
+/// Returns a journal with `entries` entries, appended round-robin to `streams` streams.
 pub fn filled_world(seed: u64, entries: u64, streams: u64) -> World {
     let mut world = World::with(seed, few_parts());
     for number in 0..entries {
-        world.stage_patiently(16 + number % streams, 2, 1_500);
+        world.stage_retrying(16 + number % streams, 2, 1_500);
         if number % 10 == 9 {
-            // Groups of ten, so that little is padding and nothing is carried about.
+            // Groups of ten have little padding, so the cleaner relocates nothing.
             world.step();
         }
     }
@@ -39,11 +39,11 @@ pub fn filled_world(seed: u64, entries: u64, streams: u64) -> World {
 fn a_stream_in_many_segments_keeps_few_parts_and_all_of_it_is_read() {
     let mut world = folded_world(1);
 
-    let segments = world.journal.writer.book.segments.len();
+    let segments = world.journal.writer.catalog.segments.len();
     assert!(segments > 4 * PARTS_MAX, "{segments} segments");
-    let (most, folded) = world.parts();
-    // The one in the open segment may come before another can be folded.
-    assert!(most <= PARTS_MAX + 2, "{most} parts");
+    let (max, folded) = world.parts();
+    // The open segment's part may be added before an older one can be folded.
+    assert!(max <= PARTS_MAX + 2, "{max} parts");
     assert!(folded >= 40, "{folded} folded parts");
     world.check_all();
     let found = world.search(16 + 7, Some(205), 200).expect("a search");
@@ -65,7 +65,7 @@ fn folded_parts_outlive_a_crash_and_a_clean_stop() {
 }
 
 #[test]
-fn reading_at_boot_takes_folded_parts_apart() {
+fn reading_at_boot_unfolds_folded_parts() {
     let mut world = folded_world(3);
     world.close();
     world.reopen().expect("a journal opens");
@@ -85,7 +85,7 @@ fn a_bad_footer_within_a_folded_part_costs_no_entry() {
         let mut world = folded_world(4);
         world.close();
         world.reopen().expect("a journal opens");
-        let segments = world.journal.writer.book.segments.values();
+        let segments = world.journal.writer.catalog.segments.values();
         let folded = segments.filter(|segment| segment.folded > 0);
         let places = folded.map(|it| (it.file, it.footer.expect("a footer").at));
         let places: Vec<_> = places.skip(bad).step_by(6).collect();
@@ -98,7 +98,7 @@ fn a_bad_footer_within_a_folded_part_costs_no_entry() {
 }
 
 #[test]
-fn trimmed_and_dropped_streams_give_back_every_segment_of_their_folded_parts() {
+fn trimming_and_dropping_release_every_segment_of_folded_parts() {
     let mut world = folded_world(5);
     for stream in 16..46 {
         world.drop_stream(stream);
@@ -110,21 +110,21 @@ fn trimmed_and_dropped_streams_give_back_every_segment_of_their_folded_parts() {
     world.settle();
 
     world.check_counts();
-    let held = world.journal.writer.book.segments.values();
+    let held = world.journal.writer.catalog.segments.values();
     let held = held.filter(|segment| segment.parts > 0).count();
     assert_eq!(held, 0);
 }
 
-/// A slow stream has an entry in every segment that a fast one fills and gives up again.
+/// A slow stream has an entry in every segment that a fast one fills and then trims.
 #[test]
 fn segments_are_cleaned_out_of_folded_parts() {
     for seed in 0..4 {
         let mut world = World::with(seed, few_parts());
         world.journal.writer.checkpoints.streams_min = 1;
         for number in 0..8_000 {
-            world.stage_patiently(16, 1, 2_000);
+            world.stage_retrying(16, 1, 2_000);
             if number % 40 == 0 {
-                world.stage_patiently(17 + number / 40 % 3, 1, 50);
+                world.stage_retrying(17 + number / 40 % 3, 1, 50);
             }
             world.step();
             if number % 100 == 99 {
@@ -137,7 +137,7 @@ fn segments_are_cleaned_out_of_folded_parts() {
             }
         }
 
-        assert!(world.journal.cleaner.carried_bytes > 0, "seed {seed}");
+        assert!(world.journal.cleaner.relocated_bytes > 0, "seed {seed}");
         let bound = 60 * settings().segment_bytes.0;
         assert!(world.disk.used() < bound, "{} in use", world.disk.used());
         world.check_all();
@@ -148,35 +148,35 @@ fn segments_are_cleaned_out_of_folded_parts() {
 }
 
 #[test]
-fn neighbours_in_which_little_is_left_are_cleaned_together() {
+fn adjacent_sparse_segments_are_cleaned_together() {
     let mut world = folded_world(6);
     for stream in 17..56 {
         let end = world.end_of(stream);
         world.trim(stream, end);
     }
 
-    let mut most = 0;
+    let mut max = 0;
     for _ in 0..2_000 {
-        world.stage_patiently(99, 1, 600);
+        world.stage_retrying(99, 1, 600);
         world.step();
-        let cleaned = world.journal.writer.book.cleaned.as_ref();
+        let cleaned = world.journal.writer.catalog.cleaned.as_ref();
         let others = cleaned.map_or(0, |cleaned| cleaned.end() - cleaned.start());
-        most = most.max(others);
+        max = max.max(others);
     }
 
-    assert!(most > 2, "{most} with the first");
+    assert!(max > 2, "{max} with the first");
     world.check_all();
     world.crash_and_reopen();
 }
 
-/// A busy stream, of which little is kept, beside a slow one of which much is: so that this is
-/// carried on again and again. Calls `each` after a hundred entries.
+/// Writes a busy stream with short retention and a slow one with long retention, which is therefore
+/// relocated repeatedly. Calls `each` every 100 entries.
 fn slow_beside_busy(world: &mut World, entries: u64, mut each: impl FnMut(&mut World)) {
     world.journal.writer.checkpoints.streams_min = 1;
     for number in 0..entries {
-        world.stage_patiently(16, 1, 2_000);
+        world.stage_retrying(16, 1, 2_000);
         if number % 40 == 0 {
-            world.stage_patiently(17, 1, 50);
+            world.stage_retrying(17, 1, 50);
         }
         world.step();
         if number % 100 == 99 {
@@ -190,34 +190,34 @@ fn slow_beside_busy(world: &mut World, entries: u64, mut each: impl FnMut(&mut W
 }
 
 #[test]
-fn a_slow_stream_keeps_few_parts_beside_a_busy_one_that_is_kept_for_less_long() {
+fn a_slow_stream_keeps_few_parts_next_to_a_busy_one_with_shorter_retention() {
     for seed in 0..3 {
         let mut world = World::with(seed, few_parts());
-        let mut most = 0;
+        let mut max = 0;
 
         slow_beside_busy(&mut world, 40_000, |world| {
-            // Parts that are about to be joined are taken apart for a while.
-            if world.journal.cleaner.phase == Phase::Rest {
-                let stream = world.journal.writer.book.streams.get(StreamId(17));
-                most = most.max(stream.map_or(0, |stream| stream.parts.len()));
+            // Parts are temporarily unfolded before a merge.
+            if world.journal.cleaner.phase == Phase::Idle {
+                let stream = world.journal.writer.catalog.streams.get(StreamId(17));
+                max = max.max(stream.map_or(0, |stream| stream.parts.len()));
             }
         });
 
-        assert!(most <= 3 * PARTS_MAX, "seed {seed}: {most} parts");
+        assert!(max <= 3 * PARTS_MAX, "seed {seed}: {max} parts");
         world.check_all();
     }
 }
 
 #[test]
-fn a_crash_while_parts_are_joined_loses_none_of_them() {
+fn a_crash_during_a_merge_loses_no_part() {
     let mut crashes = 0;
     for seed in 3..11 {
         let mut world = World::with(seed, few_parts());
 
         slow_beside_busy(&mut world, 20_000, |world| {
-            let joined = world.journal.cleaner.joined_bytes;
-            while world.journal.cleaner.joined_bytes == joined && world.step() {}
-            if world.journal.cleaner.joined_bytes > joined {
+            let joined = world.journal.cleaner.merged_bytes;
+            while world.journal.cleaner.merged_bytes == joined && world.step() {}
+            if world.journal.cleaner.merged_bytes > joined {
                 for _ in 0..world.random.below(30) {
                     world.step();
                 }

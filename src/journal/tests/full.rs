@@ -1,11 +1,11 @@
-//! A full disk whose room comes back bit by bit, and the space that is kept free meanwhile.
+//! Tests of a full disk, gradual space reclamation, and the free-space reserve.
 
 use super::world::{World, settings};
 use crate::base::{ByteCount, Span};
 use crate::journal::{JournalError, Settings};
 
 const SEGMENT: u64 = 256 << 10;
-/// Kept free, in segments.
+/// The free-space reserve, in segments.
 const RESERVE: u64 = 4;
 /// Entries of 2,000 bytes that are staged at a time: enough for little of a group to be padding.
 const TOGETHER: usize = 16;
@@ -22,7 +22,8 @@ fn world(seed: u64, segments: u64) -> World {
     world
 }
 
-/// Stages entries until the disk is full; how many it took. `stream_of` says whose the next is.
+/// Stages entries until the disk is full and returns their number. `stream_of` picks each one's
+/// stream.
 fn fill(world: &mut World, stream_of: impl Fn(usize) -> u64) -> usize {
     let mut taken = 0;
     for _ in 0..100_000 {
@@ -43,8 +44,8 @@ fn fill(world: &mut World, stream_of: impl Fn(usize) -> u64) -> usize {
     panic!("the disk is never full");
 }
 
-/// Gives up one entry after the other, which takes room and frees none, until a file is made out of
-/// the reserve. Returns how many that took.
+/// Trims one entry at a time, which uses space and frees none, until a file is allocated from the
+/// reserve. Returns the number of trims.
 fn reach_reserve(world: &mut World, stream: u64) -> i64 {
     let used = world.disk.used();
     for first in 1..100 {
@@ -57,21 +58,21 @@ fn reach_reserve(world: &mut World, stream: u64) -> i64 {
     panic!("the reserve is not touched");
 }
 
-/// Lets the journal look at the disk's space again, and do what follows.
+/// Advances time, so that the journal checks free space again.
 fn pass_a_second(world: &mut World) {
     world.now.ticks = world.now.ticks + Span::seconds(1);
     world.settle();
 }
 
-/// Waits until an entry is taken.
-fn wait_for_room(world: &mut World) {
+/// Waits until the journal accepts an entry.
+fn wait_for_space(world: &mut World) {
     for _ in 0..500 {
         pass_a_second(world);
         if world.stage(17, 1, 2_000).is_ok() {
             return;
         }
     }
-    panic!("the disk stays full, though most of it is given up");
+    panic!("the disk stays full, though most of it is trimmed");
 }
 
 #[test]
@@ -82,7 +83,7 @@ fn a_journal_is_full_from_the_first_refusal_until_there_is_another_segment() {
     fill(&mut world, |_| 17);
     assert!(world.journal.is_full());
     pass_a_second(&mut world);
-    assert!(world.journal.is_full(), "nothing was given up");
+    assert!(world.journal.is_full(), "nothing was trimmed");
     world.disk.capacity = None;
     pass_a_second(&mut world);
 
@@ -91,7 +92,7 @@ fn a_journal_is_full_from_the_first_refusal_until_there_is_another_segment() {
     assert!(!world.journal.is_full());
 }
 
-/// Each segment holds a little that is kept, so that none comes free by itself.
+/// Each segment holds some live data, so none is freed without cleaning.
 #[test]
 fn a_full_disk_is_cleaned_time_and_again() {
     let mut world = world(1, 16);
@@ -104,20 +105,20 @@ fn a_full_disk_is_cleaned_time_and_again() {
         assert!(taken > 60, "round {round}: {taken} entries");
         let end = world.end_of(17);
         world.trim(17, end);
-        wait_for_room(&mut world);
+        wait_for_space(&mut world);
     }
 
-    assert!(world.journal.cleaner.carried_bytes > 0);
+    assert!(world.journal.cleaner.relocated_bytes > 0);
     world.check_all();
 }
 
 #[test]
-fn of_the_files_that_come_free_the_reserve_gets_back_what_was_used_of_it() {
+fn freed_files_replenish_the_reserve_first() {
     let mut world = world(2, 10);
-    // The first segment is 20's alone, the second mostly 21's, and 22 has all behind the third.
+    // Stream 20 fills the first segment, 21 most of the second, and 22 everything after the third.
     fill(&mut world, |number| 20 + (number as u64 / 125).min(2));
-    let given_up = reach_reserve(&mut world, 22);
-    for first in given_up + 1..given_up + 6 {
+    let trimmed = reach_reserve(&mut world, 22);
+    for first in trimmed + 1..trimmed + 6 {
         world.trim(22, first);
         world.settle();
     }
@@ -136,7 +137,7 @@ fn of_the_files_that_come_free_the_reserve_gets_back_what_was_used_of_it() {
 }
 
 #[test]
-fn a_start_gives_nothing_of_the_reserve_to_producers() {
+fn a_restart_does_not_open_the_reserve_to_producers() {
     let mut world = world(3, 10);
     fill(&mut world, |_| 16);
     reach_reserve(&mut world, 16);

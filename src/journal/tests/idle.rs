@@ -1,4 +1,4 @@
-//! What a journal that rests keeps of the disk, and that it is ready when it is written to again.
+//! Tests that an idle journal releases disk space and is ready when writes resume.
 
 use super::world::{World, settings};
 use crate::base::{ByteCount, Span};
@@ -6,7 +6,7 @@ use crate::journal::{JournalError, Settings};
 use crate::runtime::DiskOp;
 
 const SEGMENT: u64 = 256 << 10;
-/// The superblock's file.
+/// The size of the superblock file.
 const SLOTS: u64 = 8_192;
 const STREAM: u64 = 16;
 
@@ -17,8 +17,8 @@ fn pass(world: &mut World, seconds: u64) {
     world.settle();
 }
 
-/// As little happens as in an idle broker, until nothing is to come.
-fn rest(world: &mut World) {
+/// Runs only timers, as in an idle broker, until none is left.
+fn idle(world: &mut World) {
     world.settle();
     while let Some(at) = world.journal.wake_at() {
         assert!(at > world.now.ticks, "woken in vain");
@@ -27,15 +27,15 @@ fn rest(world: &mut World) {
     }
 }
 
-/// How much of the open segment is full.
+/// Returns the bytes used in the open segment.
 fn filled(world: &World) -> u64 {
     u64::from(world.journal.writer.horizon().at)
 }
 
-/// Stages until that much of the open segment is full.
+/// Stages entries until the open segment holds `filled_to` bytes.
 fn fill_to(world: &mut World, filled_to: u64) {
     while filled(world) < filled_to {
-        world.stage_patiently(STREAM, 1, 2_000);
+        world.stage_retrying(STREAM, 1, 2_000);
         world.step();
     }
 }
@@ -44,7 +44,7 @@ fn fill_to(world: &mut World, filled_to: u64) {
 fn an_idle_journal_keeps_nothing_but_the_open_segment_until_that_is_half_full() {
     let mut world = World::with(1, settings());
     for _ in 0..1_000 {
-        world.stage_patiently(STREAM, 1, 2_000);
+        world.stage_retrying(STREAM, 1, 2_000);
         world.step();
     }
     world.journal.end_segment().expect("another is ready");
@@ -53,15 +53,15 @@ fn an_idle_journal_keeps_nothing_but_the_open_segment_until_that_is_half_full() 
     world.settle();
     assert!(world.disk.used() >= 3 * SEGMENT + SLOTS);
 
-    rest(&mut world);
+    idle(&mut world);
     assert_eq!(world.disk.used(), SEGMENT + SLOTS);
 
     fill_to(&mut world, SEGMENT / 2 - 8_192);
-    rest(&mut world);
+    idle(&mut world);
     assert_eq!(world.disk.used(), SEGMENT + SLOTS);
 
     fill_to(&mut world, SEGMENT / 2);
-    rest(&mut world);
+    idle(&mut world);
     assert_eq!(world.disk.used(), 2 * SEGMENT + SLOTS);
     world.check_all();
 }
@@ -71,9 +71,9 @@ fn an_idle_journal_keeps_nothing_but_the_open_segment_until_that_is_half_full() 
 fn the_space_of_a_burst_comes_back_in_an_idle_journal() {
     let mut world = World::with(2, settings());
     for number in 0..4_000 {
-        world.stage_patiently(STREAM, 1, 2_000);
+        world.stage_retrying(STREAM, 1, 2_000);
         if number % 50 == 0 {
-            world.stage_patiently(STREAM + 1, 1, 100);
+            world.stage_retrying(STREAM + 1, 1, 100);
         }
         world.step();
     }
@@ -84,36 +84,36 @@ fn the_space_of_a_burst_comes_back_in_an_idle_journal() {
 
     pass(&mut world, 5);
 
-    let segments = world.journal.writer.book.segments.len();
+    let segments = world.journal.writer.catalog.segments.len();
     assert!(segments <= 3, "{segments} segments are in use");
-    rest(&mut world);
+    idle(&mut world);
     assert!(world.disk.used() <= 4 * SEGMENT + SLOTS);
     world.check_all();
 }
 
-/// Writes on while the next file's preparation does not end, until there is no room: how much that
-/// was since it was asked for.
+/// Stalls the next file's preparation and writes until the segment is full. Returns the bytes
+/// written since the file was requested.
 fn written_while_preparing(world: &mut World) -> u64 {
     let mut held: Vec<DiskOp> = Vec::new();
-    let mut asked_at = None;
+    let mut requested_at = None;
     loop {
         let staged = world.stage(STREAM, 1, 2_000);
         loop {
             world.turn();
             let is_preparation = |op: &mut DiskOp| matches!(op, DiskOp::Prepare { .. });
-            held.extend(world.disk.under_way.extract_if(.., is_preparation));
-            let Some(done) = world.disk.end_one(&mut world.random) else {
+            held.extend(world.disk.in_flight.extract_if(.., is_preparation));
+            let Some(done) = world.disk.complete_one(&mut world.random) else {
                 break;
             };
             world.journal.completed(world.now, done);
         }
         if !held.is_empty() {
-            asked_at.get_or_insert(filled(world));
+            requested_at.get_or_insert(filled(world));
         }
         if staged.is_err() {
             assert_eq!(staged.err(), Some(JournalError::Busy));
-            world.disk.under_way.extend(held);
-            return filled(world) - asked_at.expect("it was asked for");
+            world.disk.in_flight.extend(held);
+            return filled(world) - requested_at.expect("it was asked for");
         }
     }
 }
@@ -122,7 +122,7 @@ fn written_while_preparing(world: &mut World) -> u64 {
 fn a_writer_fills_half_a_segment_before_it_needs_the_next_file_and_then_whole_ones() {
     let mut world = World::with(2, settings());
     fill_to(&mut world, SEGMENT / 8);
-    rest(&mut world);
+    idle(&mut world);
     assert_eq!(world.disk.used(), SEGMENT + SLOTS);
 
     let first = written_while_preparing(&mut world);
@@ -130,29 +130,29 @@ fn a_writer_fills_half_a_segment_before_it_needs_the_next_file_and_then_whole_on
     assert!(first > SEGMENT * 3 / 8, "{first} bytes");
 
     for _ in 0..3 {
-        world.stage_patiently(STREAM, 1, 2_000);
+        world.stage_retrying(STREAM, 1, 2_000);
         let next = written_while_preparing(&mut world);
         assert!(next > SEGMENT * 3 / 4, "{next} bytes");
     }
 }
 
 #[test]
-fn a_segment_that_is_ended_in_an_idle_journal_waits_for_the_next_file_only() {
+fn rolling_an_idle_journal_waits_only_for_the_next_file() {
     let mut world = World::with(3, settings());
-    world.stage_patiently(STREAM, 1, 2_000);
-    rest(&mut world);
+    world.stage_retrying(STREAM, 1, 2_000);
+    idle(&mut world);
 
     assert_eq!(world.journal.end_segment(), None);
     world.settle();
 
     assert!(world.journal.end_segment().is_some());
-    // So does an entry that the open segment has no room for.
-    world.stage_patiently(STREAM, 1, 2_000);
-    rest(&mut world);
+    // An entry that does not fit in the open segment waits in the same way.
+    world.stage_retrying(STREAM, 1, 2_000);
+    idle(&mut world);
     let large = SEGMENT as usize - 60_000;
     fill_to(&mut world, 60_000);
     assert_eq!(world.stage(STREAM, 1, large), Err(JournalError::Busy));
-    world.stage_patiently(STREAM, 1, large);
+    world.stage_retrying(STREAM, 1, large);
     world.check_all();
 }
 
@@ -164,8 +164,8 @@ fn an_idle_journal_has_its_next_file_before_others_fill_the_disk() {
         ..settings()
     };
     let mut world = World::with(4, settings);
-    world.stage_patiently(STREAM, 1, 2_000);
-    rest(&mut world);
+    world.stage_retrying(STREAM, 1, 2_000);
+    idle(&mut world);
     assert_eq!(world.disk.used(), SEGMENT + SLOTS);
 
     world.disk.capacity = Some(world.disk.used() + reserve + 6 * SEGMENT);

@@ -1,4 +1,4 @@
-//! A medium that is wrong once, or for ever, at one place.
+//! Tests of transient and permanent media errors.
 
 use super::world::World;
 use crate::base::Span;
@@ -8,19 +8,19 @@ use crate::runtime::FileId;
 
 const UNIT: u64 = 4096;
 
-/// Stages one entry and lets it be flushed, and no seal follow. Returns its payload.
+/// Stages and flushes one entry without a seal after it. Returns its payload.
 fn flush_one(world: &mut World, stream: u64) -> Vec<u8> {
-    let placed = world.stage_patiently(stream, 1, 5_000);
+    let placed = world.stage_retrying(stream, 1, 5_000);
     while world.journal.flushed() < placed.group {
         world.step();
     }
     world.staged.last().expect("just staged").payload.clone()
 }
 
-/// The places of the header, of a payload's byte and of the table's last row's sum in the group of
-/// a payload that is alone in it.
-fn places(world: &World, payload: &[u8]) -> (FileId, [u64; 3]) {
-    let (file, at) = world.disk.place_of(&payload[..64]);
+/// Returns a position in the header, the payload and the table of the group that holds only
+/// `payload`.
+fn positions(world: &World, payload: &[u8]) -> (FileId, [u64; 3]) {
+    let (file, at) = world.disk.locate(&payload[..64]);
     let header = at / UNIT * UNIT;
     (
         file,
@@ -29,16 +29,16 @@ fn places(world: &World, payload: &[u8]) -> (FileId, [u64; 3]) {
 }
 
 #[test]
-fn a_flushed_group_at_the_tail_that_is_misread_once_is_not_cut() {
+fn a_flushed_tail_group_that_is_misread_once_is_not_truncated() {
     for which in 0..3 {
         for times in 1..=2 {
             let mut world = World::new(11);
             flush_one(&mut world, 20);
             let last = flush_one(&mut world, 20);
-            let (file, places) = places(&world, &last);
+            let (file, positions) = positions(&world, &last);
 
-            world.disk.under_way.clear();
-            world.disk.misread = Some((file, places[which], times));
+            world.disk.in_flight.clear();
+            world.disk.misread = Some((file, positions[which], times));
             world.reopen().expect("it opens");
 
             assert_eq!(world.end_of(20), 2, "place {which}, {times} times");
@@ -49,20 +49,20 @@ fn a_flushed_group_at_the_tail_that_is_misread_once_is_not_cut() {
 }
 
 #[test]
-fn a_group_at_the_tail_that_can_not_be_read_once_is_not_cut() {
+fn a_tail_group_with_a_transient_read_error_is_not_truncated() {
     let mut world = World::new(12);
     flush_one(&mut world, 20);
     let last = flush_one(&mut world, 20);
-    let (file, [header, ..]) = places(&world, &last);
+    let (file, [header, ..]) = positions(&world, &last);
 
-    world.disk.refused = vec![(file, header, 2)];
+    world.disk.unreadable = vec![(file, header, 2)];
     world.reopen().expect("it opens");
 
     assert_eq!(world.end_of(20), 2);
 }
 
 #[test]
-fn a_unit_that_can_not_be_read_costs_its_group_and_no_other() {
+fn an_unreadable_block_loses_only_its_group() {
     // The unit of the header and table's start, or a later one, of payload only.
     for offset in [0, UNIT + 100] {
         let mut world = World::new(13);
@@ -70,9 +70,9 @@ fn a_unit_that_can_not_be_read_costs_its_group_and_no_other() {
         let payload = flush_one(&mut world, 20);
         flush_one(&mut world, 20);
         world.settle();
-        let (file, [header, ..]) = places(&world, &payload);
+        let (file, [header, ..]) = positions(&world, &payload);
 
-        world.disk.refused = vec![(file, header / UNIT * UNIT + offset, u32::MAX)];
+        world.disk.unreadable = vec![(file, header / UNIT * UNIT + offset, u32::MAX)];
         world.reopen().expect("it opens");
 
         assert_eq!(world.journal.damage().len(), 1, "at {offset}");
@@ -82,15 +82,15 @@ fn a_unit_that_can_not_be_read_costs_its_group_and_no_other() {
             assert_eq!(
                 read.is_ok(),
                 good,
-                "entry {index}, harm at {offset}: {read:?}"
+                "entry {index}, damage at {offset}: {read:?}"
             );
         }
     }
 }
 
-/// The footer begins right behind the last group: one bad place can cost both.
+/// The footer directly follows the last group, so one bad region can destroy both.
 #[test]
-fn a_bad_footer_behind_a_bad_group_frees_no_index_at_a_start() {
+fn a_bad_footer_after_a_bad_group_does_not_let_recovery_reuse_indexes() {
     let mut world = World::new(23);
     world.journal.writer.checkpoints.streams_min = 1;
     let streams: Vec<u64> = (20..1_520).collect();
@@ -99,14 +99,14 @@ fn a_bad_footer_behind_a_bad_group_frees_no_index_at_a_start() {
     }
     world.settle();
     let replay_from = world.journal.writer.checkpoints.replay_from;
-    let mut replayed = world.journal.writer.book.segments.range(replay_from..);
+    let mut replayed = world.journal.writer.catalog.segments.range(replay_from..);
     let (number, segment) = replayed.next().expect("a segment that a start replays");
     let footer = u64::from(segment.footer.expect("it is sealed").at);
     assert!(world.journal.segments().len() > 3, "{number} is an old one");
     let file = segment.file;
 
-    // A write heals what is only wrong. The second start comes before the loss is saved: by then
-    // the segment has a new footer, where the old one was.
+    // Overwriting repairs corrupt bytes. The second restart comes before the loss is checkpointed,
+    // when the segment already has a new footer in place of the old one.
     for at in [footer - 2 * UNIT + 20, footer + 200] {
         world.disk.corrupt(file, at);
     }
@@ -123,18 +123,18 @@ fn a_bad_footer_behind_a_bad_group_frees_no_index_at_a_start() {
     }
 }
 
-/// Nobody has seen that it is torn.
+/// A group that cannot be read is not known to be torn.
 #[test]
-fn a_flushed_group_at_the_tail_that_the_device_refuses_is_lost_and_gives_no_index_again() {
+fn an_unreadable_flushed_tail_group_is_lost_and_its_indexes_are_not_reused() {
     // The unit of its header, or that of its table.
     for offset in [0, UNIT] {
         let mut world = World::new(24);
         flush_one(&mut world, 20);
         let last = flush_one(&mut world, 20);
-        let (file, [header, ..]) = places(&world, &last);
+        let (file, [header, ..]) = positions(&world, &last);
 
-        world.disk.under_way.clear();
-        world.disk.refused = vec![(file, header / UNIT * UNIT + offset, u32::MAX)];
+        world.disk.in_flight.clear();
+        world.disk.unreadable = vec![(file, header / UNIT * UNIT + offset, u32::MAX)];
         for start in 0..3 {
             world.reopen().expect("it opens");
 
@@ -148,18 +148,18 @@ fn a_flushed_group_at_the_tail_that_the_device_refuses_is_lost_and_gives_no_inde
 }
 
 #[test]
-fn no_footer_takes_the_place_of_a_last_group_that_one_start_can_not_read() {
+fn no_footer_overwrites_a_last_group_that_is_temporarily_unreadable() {
     let mut world = World::new(26);
     flush_one(&mut world, 20);
     let last = flush_one(&mut world, 20);
-    let (file, [header, ..]) = places(&world, &last);
+    let (file, [header, ..]) = positions(&world, &last);
 
-    world.disk.under_way.clear();
-    world.disk.refused = vec![(file, header / UNIT * UNIT, u32::MAX)];
+    world.disk.in_flight.clear();
+    world.disk.unreadable = vec![(file, header / UNIT * UNIT, u32::MAX)];
     world.reopen_knowing(None).expect("it opens");
     assert_eq!(world.journal.damage().len(), 1);
     world.settle();
-    world.disk.refused.clear();
+    world.disk.unreadable.clear();
     world.reopen().expect("it opens");
 
     assert!(world.journal.damage().is_empty());
@@ -167,26 +167,26 @@ fn no_footer_takes_the_place_of_a_last_group_that_one_start_can_not_read() {
     world.check_all();
 }
 
-/// The log goes on elsewhere, and may not take the sequences of what can be read again later.
+/// The log continues elsewhere and must not reuse the sequences of groups that may become readable.
 #[test]
-fn groups_that_come_back_displace_no_newer_ones() {
+fn groups_that_become_readable_again_displace_no_newer_ones() {
     for newer in [1, 5] {
         let mut world = World::new(25);
         flush_one(&mut world, 20);
         let tail: Vec<Vec<u8>> = (0..4).map(|_| flush_one(&mut world, 20)).collect();
         let headers = tail.iter().map(|payload| {
-            let (file, [header, ..]) = places(&world, payload);
+            let (file, [header, ..]) = positions(&world, payload);
             (file, header / UNIT * UNIT, u32::MAX)
         });
         let headers = headers.collect();
-        world.disk.under_way.clear();
-        world.disk.refused = headers;
+        world.disk.in_flight.clear();
+        world.disk.unreadable = headers;
         world.reopen().expect("it opens");
         for _ in 0..newer {
             flush_one(&mut world, 21);
         }
-        world.disk.under_way.clear();
-        world.disk.refused.clear();
+        world.disk.in_flight.clear();
+        world.disk.unreadable.clear();
 
         world.reopen().expect("it opens");
 
@@ -199,7 +199,7 @@ fn groups_that_come_back_displace_no_newer_ones() {
     }
 }
 
-/// Which of the entries of stream 20 can not be read.
+/// Returns the indexes of the unreadable entries of stream 20.
 fn unreadable(world: &mut World) -> Vec<i64> {
     let end = world.end_of(20);
     let fails = |index: &i64| world.read(StreamId(20), *index, end, 1).is_err();
@@ -207,16 +207,16 @@ fn unreadable(world: &mut World) -> Vec<i64> {
 }
 
 #[test]
-fn a_group_that_went_astray_into_the_file_made_ready_costs_itself_and_no_other() {
+fn a_write_misdirected_into_the_prepared_file_loses_only_its_group() {
     let mut world = World::new(19);
     flush_one(&mut world, 20);
     let payload = flush_one(&mut world, 20);
     flush_one(&mut world, 20);
     world.settle();
-    let (file, [header, ..]) = places(&world, &payload);
+    let (file, [header, ..]) = positions(&world, &payload);
     let ready = FileId(file.0 + 1);
 
-    world.disk.stray(file, ready, header / UNIT * UNIT);
+    world.disk.misdirect(file, ready, header / UNIT * UNIT);
     world.reopen().expect("it opens");
 
     assert_eq!(world.journal.damage().len(), 1);
@@ -225,7 +225,7 @@ fn a_group_that_went_astray_into_the_file_made_ready_costs_itself_and_no_other()
 }
 
 #[test]
-fn a_group_that_went_astray_over_the_first_of_another_segment_costs_the_two_and_no_other() {
+fn a_write_misdirected_over_another_segments_first_group_loses_only_those_two() {
     let mut world = World::new(20);
     let first = flush_one(&mut world, 20);
     while world.journal.segments().len() < 2 {
@@ -236,11 +236,11 @@ fn a_group_that_went_astray_over_the_first_of_another_segment_costs_the_two_and_
         flush_one(&mut world, 20);
     }
     world.settle();
-    let (older, _) = places(&world, &first);
+    let (older, _) = positions(&world, &first);
     let newer = world.journal.segments()[1].file;
     assert_ne!(older, newer);
 
-    world.disk.stray(newer, older, 0);
+    world.disk.misdirect(newer, older, 0);
     world.reopen().expect("it opens");
 
     let lost = unreadable(&mut world);
@@ -251,13 +251,13 @@ fn a_group_that_went_astray_over_the_first_of_another_segment_costs_the_two_and_
 }
 
 #[test]
-fn a_read_of_what_damage_took_says_where_the_stream_goes_on() {
+fn reading_a_lost_range_reports_where_the_stream_resumes() {
     let mut world = World::new(14);
     flush_one(&mut world, 20);
     let payload = flush_one(&mut world, 20);
     flush_one(&mut world, 20);
     world.settle();
-    let (file, [header, ..]) = places(&world, &payload);
+    let (file, [header, ..]) = positions(&world, &payload);
     world.disk.corrupt(file, header);
     world.reopen().expect("it opens");
 
@@ -273,14 +273,14 @@ fn a_read_of_what_damage_took_says_where_the_stream_goes_on() {
 }
 
 #[test]
-fn indexes_that_a_lost_group_may_have_had_are_never_given_again() {
+fn indexes_that_a_lost_group_may_have_held_are_never_reused() {
     let mut world = World::new(15);
     flush_one(&mut world, 20);
     flush_one(&mut world, 21);
     let payload = flush_one(&mut world, 20);
     flush_one(&mut world, 22);
     world.settle();
-    let (file, [header, ..]) = places(&world, &payload);
+    let (file, [header, ..]) = positions(&world, &payload);
     world.disk.corrupt(file, header);
 
     for _ in 0..3 {
@@ -292,7 +292,7 @@ fn indexes_that_a_lost_group_may_have_had_are_never_given_again() {
         assert!(matches!(read, Err(JournalError::Lost { .. })), "{read:?}");
         world.settle();
     }
-    world.stage_patiently(20, 1, 100);
+    world.stage_retrying(20, 1, 100);
     world.settle();
     world.reopen().expect("it opens");
 
@@ -306,10 +306,10 @@ fn indexes_that_a_lost_group_may_have_had_are_never_given_again() {
     assert_eq!(read.map(|slices| slices.len()), Ok(1));
 }
 
-/// The older checkpoint knows nothing of the loss, and the row of the bad one seems to prove that
-/// the stream lost nothing.
+/// The older checkpoint predates the loss, and the bad one's row seems to prove that nothing was
+/// lost.
 #[test]
-fn a_bad_checkpoint_behind_a_loss_gives_no_index_again() {
+fn a_bad_checkpoint_after_a_loss_does_not_let_indexes_be_reused() {
     let mut world = World::new(27);
     flush_one(&mut world, 20);
     // The next segment begins with a checkpoint of each stream.
@@ -318,7 +318,7 @@ fn a_bad_checkpoint_behind_a_loss_gives_no_index_again() {
     let payload = flush_one(&mut world, 20);
     flush_one(&mut world, 21);
     world.settle();
-    let (file, [header, ..]) = places(&world, &payload);
+    let (file, [header, ..]) = positions(&world, &payload);
     world.disk.corrupt(file, header);
     world.reopen().expect("it opens");
     let end = 2 + LOST_GROUP_INDEXES;
@@ -327,9 +327,9 @@ fn a_bad_checkpoint_behind_a_loss_gives_no_index_again() {
     flush_one(&mut world, 21);
     world.settle();
 
-    // What the caller keeps of the stream is in the payload of its newest checkpoint only.
+    // This snapshot appears only in the payload of the stream's newest checkpoint.
     let snapshot = world.caller.streams[&StreamId(20)].digest.to_le_bytes();
-    let (file, at) = world.disk.place_of(&snapshot);
+    let (file, at) = world.disk.locate(&snapshot);
     world.disk.corrupt(file, at);
     world.reopen().expect("it opens");
 
@@ -338,12 +338,12 @@ fn a_bad_checkpoint_behind_a_loss_gives_no_index_again() {
     assert_eq!(world.caller.streams[&StreamId(20)].end, end);
 }
 
-/// Stages entries until so many segments more have begun.
+/// Stages entries until the journal has rolled `count` times.
 fn fill_segments(world: &mut World, stream: u64, count: u32) {
     let newest = |world: &World| world.journal.segments().last().map(|it| it.number);
     let (first, mut turns) = (newest(world), 0);
     while newest(world) < first.map(|first| first + count) {
-        world.stage_patiently(stream, 1, 3_000);
+        world.stage_retrying(stream, 1, 3_000);
         world.step();
         turns += 1;
         assert!(turns < 10_000, "no segment ends");
@@ -352,23 +352,23 @@ fn fill_segments(world: &mut World, stream: u64, count: u32) {
 }
 
 #[test]
-fn a_loss_stays_known_until_the_caller_has_said_which_streams_it_has() {
+fn a_loss_stays_visible_until_the_caller_has_reconciled_its_streams() {
     let mut world = World::new(22);
     let payload = flush_one(&mut world, 20);
     flush_one(&mut world, 21);
     world.settle();
-    let (file, [header, ..]) = places(&world, &payload);
+    let (file, [header, ..]) = positions(&world, &payload);
     world.disk.corrupt(file, header);
 
     world.reopen_knowing(None).expect("it opens");
     fill_segments(&mut world, 21, 3);
     world.reopen_knowing(Some(&[20, 21])).expect("it opens");
-    let told = world.caller.streams[&StreamId(20)].end;
+    let reported = world.caller.streams[&StreamId(20)].end;
     fill_segments(&mut world, 21, 3);
-    // Checkpoints hide the loss now, and have what followed from it.
+    // Checkpoints now hide the loss and record the advanced stream ends.
     world.reopen_knowing(Some(&[20, 21, 22])).expect("it opens");
 
-    assert_eq!(told, LOST_GROUP_INDEXES);
+    assert_eq!(reported, LOST_GROUP_INDEXES);
     assert!(world.journal.damage().is_empty());
     let ends = [20, 22].map(|stream| world.end_of(stream));
     assert_eq!(ends, [LOST_GROUP_INDEXES, 0]);
@@ -381,7 +381,7 @@ fn a_stream_that_lost_its_first_entries_still_begins_with_them() {
     flush_one(&mut world, 20);
     flush_one(&mut world, 21);
     world.settle();
-    let (file, [header, ..]) = places(&world, &payload);
+    let (file, [header, ..]) = positions(&world, &payload);
     world.disk.corrupt(file, header);
 
     for start in 0..3 {
@@ -389,8 +389,8 @@ fn a_stream_that_lost_its_first_entries_still_begins_with_them() {
         let ranges = [20, 21].map(|stream| world.journal.range(StreamId(stream)));
         let begun = |end| Some((Index(0), Index(end)));
         assert_eq!(ranges, [begun(2), begun(1)], "start {start}");
-        let told = world.caller.streams[&StreamId(20)].clone();
-        assert_eq!((told.first, told.end), (0, 2), "start {start}");
+        let reported = world.caller.streams[&StreamId(20)].clone();
+        assert_eq!((reported.first, reported.end), (0, 2), "start {start}");
         let read = world.read(StreamId(20), 0, 2, 1 << 20);
         let Err(JournalError::Lost { first, end, .. }) = read else {
             panic!("what is lost was read as {read:?}");
@@ -398,7 +398,7 @@ fn a_stream_that_lost_its_first_entries_still_begins_with_them() {
         assert_eq!((first.0, end.0), (0, 1), "start {start}");
         let damage = world.journal.damage();
         assert_eq!(damage.len(), 1, "start {start}");
-        // Later the checkpoints that followed the damage tell of the stream.
+        // Later restarts restore the stream from the checkpoints written after the damage.
         let named = [(StreamId(20), Index(0), Index(1))];
         assert!(start > 0 || damage[0].streams == named, "{damage:?}");
         world.settle();
@@ -414,7 +414,7 @@ fn a_stream_that_lost_its_first_entries_still_begins_with_them() {
 }
 
 #[test]
-fn the_ends_that_a_loss_raised_are_saved_for_all_streams_before_a_footer_hides_the_loss() {
+fn stream_ends_advanced_by_a_loss_are_saved_before_a_footer_hides_the_loss() {
     for sealed in 1..6 {
         let mut world = World::new(18);
         for stream in 20..29 {
@@ -423,7 +423,7 @@ fn the_ends_that_a_loss_raised_are_saved_for_all_streams_before_a_footer_hides_t
         let payload = flush_one(&mut world, 20);
         flush_one(&mut world, 40);
         world.settle();
-        let (file, [header, ..]) = places(&world, &payload);
+        let (file, [header, ..]) = positions(&world, &payload);
         world.disk.corrupt(file, header);
 
         for start in 0..3 {
@@ -444,20 +444,20 @@ fn the_ends_that_a_loss_raised_are_saved_for_all_streams_before_a_footer_hides_t
 fn one_unreadable_slot_of_the_superblock_is_survived_and_two_are_not() {
     let mut world = World::new(16);
     for _ in 0..400 {
-        world.stage_patiently(20, 1, 3_000);
+        world.stage_retrying(20, 1, 3_000);
         world.step();
     }
     world.settle();
     world.journal.close();
     world.settle();
     for slot in 0..2 {
-        world.disk.refused = vec![(FileId(0), slot * UNIT, u32::MAX)];
+        world.disk.unreadable = vec![(FileId(0), slot * UNIT, u32::MAX)];
         world.reopen().expect("one slot is enough");
         assert_eq!(world.end_of(20), 400);
         world.settle();
     }
 
-    world.disk.refused = vec![(FileId(0), 0, u32::MAX), (FileId(0), UNIT, u32::MAX)];
+    world.disk.unreadable = vec![(FileId(0), 0, u32::MAX), (FileId(0), UNIT, u32::MAX)];
     let refused = world.reopen();
 
     assert!(
@@ -473,7 +473,7 @@ fn a_cold_read_that_is_wrong_once_is_repeated() {
     world.settle();
     world.reopen().expect("it opens");
     world.now.ticks = world.now.ticks + Span::seconds(1);
-    let (file, [_, inside, _]) = places(&world, &payload);
+    let (file, [_, inside, _]) = positions(&world, &payload);
 
     world.disk.misread = Some((file, inside, 2));
     let read = world.read(StreamId(20), 0, 1, 1).expect("it reads");

@@ -1,25 +1,25 @@
-//! The journal over a disk in memory that forgets what was not flushed.
+//! Tests of the journal on an in-memory disk that can lose unflushed writes.
 
 mod buffered;
-mod carried;
 mod cold;
 mod crash;
-mod cuts;
 mod disk;
 mod folds;
-mod following;
 mod full;
-mod gone;
+mod fuzz;
 mod idle;
 mod medium;
+mod missing;
 mod paced;
 mod packing;
 mod relaxed;
+mod relocated;
 mod replacing;
 mod rewriting;
 mod serve;
 mod space;
-mod spoiled;
 mod starts;
+mod tailing;
+mod truncation;
 mod world;
 mod zeroing;

@@ -1,4 +1,4 @@
-//! Journals on one modelled device: what paced flushes do to the latency of their entries.
+//! Tests of how flush pacing affects latency, with journals sharing one modelled device.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ use crate::runtime::sim::{DiskFaults, SimDisk};
 use crate::runtime::{BlockPool, DiskDone, DiskOp, DiskOutput};
 
 const STEP: Span = Span::micros(40);
-/// What an operation takes on an idle device.
+/// The duration of an operation on an idle device.
 const SERVICE: Span = Span::micros(120);
 const PERIOD: u64 = Span::millis(100).0;
 
@@ -23,7 +23,7 @@ enum Device {
     Budgeted,
     /// 3,000 operations a second, evenly spaced.
     Spaced,
-    /// It stops for 10 ms in every 100 ms, whatever its load.
+    /// A device that pauses for 10 ms in every 100 ms, whatever its load.
     Pausing,
 }
 
@@ -46,7 +46,7 @@ struct Model {
     device: Device,
     now: Now,
     random: Random,
-    /// The next of the 3,000 operations of each second that is not taken.
+    /// The time of the next free slot among the 3,000 operations per second.
     next_slot: u64,
     in_flight: BTreeMap<Ticks, Vec<(usize, DiskDone)>>,
 }
@@ -90,7 +90,7 @@ impl Model {
         for _ in 0..span.0 / STEP.0 {
             self.now.ticks = self.now.ticks + STEP;
             let now = self.now;
-            // A journal gets a turn only after an event, or at the time that it has asked for.
+            // A journal gets a turn only after an event or at its wake time.
             let is_due = |it: &usize| {
                 self.shards[*it]
                     .journal
@@ -140,7 +140,7 @@ impl Model {
             body_sum: crc32c(&body),
             flush_within: None,
         });
-        waiting.push_back((placed.expect("there is room").group, self.now.ticks));
+        waiting.push_back((placed.expect("there is space").group, self.now.ticks));
         number
     }
 
@@ -222,7 +222,7 @@ fn without_pacing_that_device_has_a_p99_above_30_ms() {
 }
 
 #[test]
-fn the_limit_is_probed_without_harm_and_ends_when_the_device_gives_more() {
+fn probing_the_limit_keeps_latency_low_and_lifts_it_on_a_faster_device() {
     let mut model = Model::warmed(2, Device::Budgeted, Load::Open);
 
     let p99 = model.p99(Span::seconds(30));

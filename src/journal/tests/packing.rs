@@ -15,7 +15,7 @@ fn world_with_cache(seed: u64, cache_bytes: ByteCount) -> World {
 
 /// Writes one entry in a group of its own.
 fn write_group(world: &mut World, stream: u64, length: usize) {
-    world.stage_patiently(stream, 1, length);
+    world.stage_retrying(stream, 1, length);
     while world.step() {}
 }
 

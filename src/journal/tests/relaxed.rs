@@ -1,4 +1,4 @@
-//! Entries that nobody wants flushed at once.
+//! Tests of relaxed entries, which are acknowledged before their flush.
 
 use super::world::World;
 use crate::base::{Span, Ticks};
@@ -7,22 +7,22 @@ use crate::runtime::{DiskDone, DiskError, DiskOp};
 /// Stages an entry, relaxed or not, and hands its group to the device.
 fn stage(world: &mut World, relaxed: bool) {
     world.relaxed = relaxed;
-    world.stage(16, 1, 500).expect("there is room");
+    world.stage(16, 1, 500).expect("there is space");
     world.turn();
 }
 
-/// Ends what is under way, and what that brings.
+/// Completes all disk operations, including those that they trigger.
 fn finish_all(world: &mut World) {
     while world.step() {}
 }
 
-/// How each group's write was handed over: true for a durable one.
+/// Returns, for each write in flight, whether it is durable.
 fn writes(world: &World) -> Vec<bool> {
     let durable = |op: &DiskOp| match op {
         DiskOp::Write { durable, .. } => Some(*durable),
         _ => None,
     };
-    world.disk.under_way.iter().filter_map(durable).collect()
+    world.disk.in_flight.iter().filter_map(durable).collect()
 }
 
 fn settled(seed: u64) -> World {
@@ -49,7 +49,7 @@ fn one_strict_entry_makes_its_group_a_durable_write() {
     let mut world = settled(2);
     for relaxed in [true, false, true] {
         world.relaxed = relaxed;
-        world.stage(16, 1, 500).expect("there is room");
+        world.stage(16, 1, 500).expect("there is space");
     }
 
     world.turn();
@@ -58,7 +58,7 @@ fn one_strict_entry_makes_its_group_a_durable_write() {
 }
 
 #[test]
-fn a_strict_group_behind_a_relaxed_one_is_flushed_with_it_and_not_before() {
+fn a_strict_group_after_a_relaxed_one_shares_one_flush_with_it() {
     let mut world = settled(3);
     let flushes = world.disk.flushes;
     stage(&mut world, true);
@@ -84,16 +84,16 @@ fn a_relaxed_group_that_is_still_being_written_holds_a_strict_one_back() {
     assert_eq!(writes(&world), [false, false]);
     let before = world.journal.flushed();
 
-    let strict = world.disk.under_way.pop().expect("two writes");
-    let relaxed = world.disk.under_way.pop().expect("two writes");
-    world.disk.under_way.push(strict);
+    let strict = world.disk.in_flight.pop().expect("two writes");
+    let relaxed = world.disk.in_flight.pop().expect("two writes");
+    world.disk.in_flight.push(strict);
     world.step();
 
     assert_eq!(
         (world.journal.written(), world.journal.flushed()),
         (before, before)
     );
-    world.disk.under_way.push(relaxed);
+    world.disk.in_flight.push(relaxed);
     finish_all(&mut world);
     assert_eq!(world.journal.flushed().0, before.0 + 2);
 }
@@ -113,7 +113,7 @@ fn a_busy_journal_flushes_relaxed_groups_when_their_time_is_up() {
         world.now.ticks = world.now.ticks + Span::millis(1);
     }
 
-    // Five milliseconds is what they ask for.
+    // The entries have a `flush_within` of 5 ms.
     assert_eq!(flushed_at, Some(start + Span::millis(5)));
     assert!(world.disk.flushes <= flushes + 2, "not one for each");
 }
@@ -128,32 +128,32 @@ fn an_idle_journal_wakes_to_flush_and_then_seals() {
 
     world.settle();
 
-    assert!(world.journal.at_rest());
+    assert!(world.journal.is_idle());
     assert_eq!(world.journal.flushed().0, relaxed.0 + 1, "the seal");
 }
 
 #[test]
-fn a_clean_stop_waits_for_no_time_to_flush() {
+fn a_clean_stop_flushes_without_waiting_for_the_deadline() {
     let mut world = settled(7);
     stage(&mut world, true);
     world.journal.close();
 
     finish_all(&mut world);
 
-    assert!(world.journal.at_rest());
+    assert!(world.journal.is_idle());
 }
 
 #[test]
-fn a_write_that_ends_well_behind_a_failed_flush_does_not_count() {
+fn a_write_that_succeeds_after_a_failed_flush_does_not_count() {
     let mut world = settled(8);
     let before = world.journal.flushed();
     stage(&mut world, false);
     stage(&mut world, false);
     let Some(DiskOp::Write {
         ticket, file, at, ..
-    }) = world.disk.under_way.pop()
+    }) = world.disk.in_flight.pop()
     else {
-        panic!("two writes are under way: {:?}", world.disk.under_way);
+        panic!("two writes are in flight: {:?}", world.disk.in_flight);
     };
 
     let error = DiskError {
@@ -168,7 +168,7 @@ fn a_write_that_ends_well_behind_a_failed_flush_does_not_count() {
         .completed(world.now, DiskDone { ticket, result });
     finish_all(&mut world);
 
-    assert!(world.journal.at_rest());
+    assert!(world.journal.is_idle());
     assert_eq!(
         (world.journal.written(), world.journal.flushed()),
         (before, before)

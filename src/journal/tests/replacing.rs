@@ -9,8 +9,8 @@ const STREAM: StreamId = StreamId(16);
 
 impl World {
     fn entries_of(&self, stream: StreamId) -> Vec<Staged> {
-        let own = self.staged.iter().filter(|it| it.stream == stream);
-        own.cloned().collect()
+        let entries = self.staged.iter().filter(|it| it.stream == stream);
+        entries.cloned().collect()
     }
 
     fn copy_of(&self, entry: &Staged) -> Slice {
@@ -21,7 +21,7 @@ impl World {
     }
 
     fn damage(&mut self, entry: &Staged) {
-        let (file, at) = self.disk.place_of(&entry.payload);
+        let (file, at) = self.disk.locate(&entry.payload);
         self.disk.corrupt(file, at + 20);
     }
 
@@ -78,7 +78,7 @@ fn a_copy_replaces_one_entry_wherever_it_lies_and_survives_a_crash() {
 
     world.check_all();
     world.check_counts();
-    world.stage_patiently(STREAM.0, 1, 100);
+    world.stage_retrying(STREAM.0, 1, 100);
     world.settle();
     world.disk.crash(&mut world.random);
     world.reopen().expect("the journal opens");
@@ -98,14 +98,14 @@ fn replacements_keep_every_entry_through_appends_truncations_cleaning_and_crashe
             };
             let (any, late) = (pick(0), pick(entries.len() - 10));
             match world.random.below(8) {
-                0 => drop(world.cut(STREAM.0, late.first)),
+                0 => drop(world.truncate(STREAM.0, late.first)),
                 1 => world.trim(17, world.end_of(17)),
                 2 => world.crash_and_reopen(),
                 3 | 4 => world.replace(world.copy_of(&late)),
                 _ => world.replace(world.copy_of(&any)),
             }
             for number in 0..24 {
-                world.stage_patiently(16 + number % 6 / 5 + number % 2, 2, 1_500);
+                world.stage_retrying(16 + number % 6 / 5 + number % 2, 2, 1_500);
             }
             world.settle();
             world.check_counts();
@@ -144,7 +144,7 @@ fn the_scrub_finds_damage_under_a_cached_copy_within_one_interval_from_any_time_
     for wall in [0, 31_000, 99_000] {
         let mut world = World::new(3);
         for number in 0..300 {
-            world.stage_patiently(16 + number % 3, 1, 1_000);
+            world.stage_retrying(16 + number % 3, 1, 1_000);
         }
         world.settle();
         let entry = world.staged[100].clone();
@@ -173,7 +173,7 @@ fn the_scrub_keeps_to_its_rate_and_reads_nothing_when_it_is_off() {
 
     world.scrub_for(20, settings);
 
-    // Each entry of 1,500 bytes costs a page besides.
+    // Each 1,500-byte entry is charged an extra page.
     let read = world.journal.scrub.read_bytes;
     assert!((90_000..140_000).contains(&read), "{read}");
 }

@@ -1,4 +1,4 @@
-//! Entries that the caller makes anew while the journal carries them.
+//! Tests of entries that the caller rewrites while the journal relocates them.
 
 use super::folds::filled_world;
 use super::world::{Staged, World};
@@ -6,16 +6,16 @@ use crate::journal::{EntryHead, Index, RewriteRequest, Rewriting, Slice, StreamI
 
 const STREAM: StreamId = StreamId(16);
 
-/// Of an entry that stays.
+/// The payload bytes left in an entry that is kept.
 const KEPT: usize = 700;
 
-/// One of ten entries stays, with the beginning of its payload.
+/// Returns whether the rewrite keeps this entry. One in ten is kept, with a shortened payload.
 fn stays(first: Index) -> bool {
     first.0 / 2 % 10 == 7
 }
 
-fn made_anew(slices: Vec<Slice>) -> Vec<Slice> {
-    let mut made: Vec<Slice> = Vec::new();
+fn rewritten(slices: Vec<Slice>) -> Vec<Slice> {
+    let mut output: Vec<Slice> = Vec::new();
     for slice in slices {
         let length = if stays(slice.head.first) && !slice.head.is_hole() {
             KEPT
@@ -23,7 +23,7 @@ fn made_anew(slices: Vec<Slice>) -> Vec<Slice> {
             0
         };
         let payload = slice.payload.slice(..length);
-        let last = made.last_mut();
+        let last = output.last_mut();
         if let Some(hole) = last.filter(|last| last.head.is_hole() && length == 0) {
             assert_eq!(hole.head.end(), slice.head.first, "they come in order");
             hole.head.count += slice.head.count;
@@ -33,61 +33,61 @@ fn made_anew(slices: Vec<Slice>) -> Vec<Slice> {
             length: length as u32,
             ..slice.head
         };
-        made.push(Slice { head, payload });
+        output.push(Slice { head, payload });
     }
-    made
+    output
 }
 
-/// Six streams in many segments; the first is made anew. What was staged of that.
+/// Returns a journal with six streams in many segments, and the entries of the one to rewrite.
 fn world(seed: u64) -> (World, Vec<Staged>) {
     let mut world = filled_world(seed, 3_000, 6);
-    let (own, others) = std::mem::take(&mut world.staged)
+    let (originals, others) = std::mem::take(&mut world.staged)
         .into_iter()
         .partition(|staged| staged.stream == STREAM);
     world.staged = others;
-    (world, own)
+    (world, originals)
 }
 
-/// Goes on for `turns` at most. Returns up to where all is made anew. What is made anew comes back
-/// after some turns, or at once.
+/// Rewrites for at most `turns` and returns the index reached. Entries are returned after a varying
+/// delay.
 fn rewrite(world: &mut World, turns: usize) -> i64 {
     let until = Index(world.end_of(STREAM.0));
-    let ask = |from: i64| RewriteRequest {
+    let request = |from: i64| RewriteRequest {
         stream: STREAM,
         from: Index(from),
         until,
     };
     let mut reached = 0;
-    let mut away = None;
-    world.journal.rewrite(ask(0));
+    let mut taken = None;
+    world.journal.rewrite(request(0));
     for turn in 0..turns {
         if turn % 7 < 3
-            && let Some(slices) = away.take()
+            && let Some(slices) = taken.take()
         {
-            world.journal.rewritten(made_anew(slices));
+            world.journal.rewritten(rewritten(slices));
         }
         match world.journal.rewriting() {
-            Rewriting::UnderWay => {
+            Rewriting::InProgress => {
                 world.step();
             }
             Rewriting::Entries(slices) => {
-                assert!(away.is_none(), "the caller has some already");
-                away = Some(slices);
+                assert!(taken.is_none(), "the caller has some already");
+                taken = Some(slices);
             }
             Rewriting::Done(end) if end.0 == reached => break,
             Rewriting::Done(end) => {
                 reached = end.0;
-                world.journal.rewrite(ask(reached));
+                world.journal.rewrite(request(reached));
             }
-            Rewriting::GivenUp => panic!("there is room, and nothing was cut"),
+            Rewriting::Aborted => panic!("there is space, and nothing was truncated"),
         }
     }
     reached
 }
 
-/// Every index is there; below `reached` all is made anew, and behind it each entry as it was or
-/// anew.
-fn check(world: &mut World, own: &[Staged], reached: i64) {
+/// Checks that no index is missing, entries below `reached` are rewritten, and later ones are
+/// either original or rewritten.
+fn check(world: &mut World, originals: &[Staged], reached: i64) {
     let (first, end) = world.journal.range(STREAM).expect("the stream is there");
     let slices = world.read_range(STREAM, first.0, end.0);
     let mut next = first;
@@ -96,16 +96,16 @@ fn check(world: &mut World, own: &[Staged], reached: i64) {
         next = slice.head.end();
     }
     assert_eq!(next, end);
-    for staged in own.iter().filter(|staged| staged.first < end.0) {
+    for staged in originals.iter().filter(|staged| staged.first < end.0) {
         let at = slices.partition_point(|slice| slice.head.end().0 <= staged.first);
         let (found, first) = (&slices[at], Index(staged.first));
-        let is_anew = match found.head.is_hole() {
+        let is_rewritten = match found.head.is_hole() {
             true => !stays(first),
             false => stays(first) && found.payload == staged.payload[..KEPT],
         };
         let is_old = found.payload == staged.payload;
         assert!(
-            is_anew || is_old && staged.first >= reached,
+            is_rewritten || is_old && staged.first >= reached,
             "{:?}",
             found.head
         );
@@ -113,40 +113,40 @@ fn check(world: &mut World, own: &[Staged], reached: i64) {
 }
 
 #[test]
-fn entries_made_anew_take_the_place_of_the_old_ones_whose_segments_are_freed() {
-    let (mut world, own) = world(1);
+fn rewritten_entries_replace_the_originals_and_use_less_space() {
+    let (mut world, originals) = world(1);
     let before = world.journal.stream_bytes(STREAM);
 
     let reached = rewrite(&mut world, usize::MAX);
 
     assert!(reached > world.end_of(STREAM.0) * 3 / 4, "{reached}");
     assert!(world.journal.stream_bytes(STREAM).0 < before.0 / 3);
-    check(&mut world, &own, reached);
+    check(&mut world, &originals, reached);
     // Neighbouring holes of the first round become one.
     let rows = |world: &mut World| world.read_range(STREAM, 0, reached).len();
     let once = rows(&mut world);
     rewrite(&mut world, usize::MAX);
     assert!(rows(&mut world) <= once);
-    check(&mut world, &own, reached);
+    check(&mut world, &originals, reached);
     world.check_all();
     world.close();
     world.reopen().expect("a journal opens");
-    check(&mut world, &own, reached);
+    check(&mut world, &originals, reached);
     world.check_all();
 }
 
 #[test]
-fn whenever_the_power_fails_each_entry_is_as_it_was_or_made_anew() {
+fn after_any_power_cut_each_entry_is_either_original_or_rewritten() {
     for seed in 0..40 {
-        let (mut world, own) = world(seed);
+        let (mut world, originals) = world(seed);
         let turns = 1 + world.random.below(600) as usize;
 
         rewrite(&mut world, turns);
         world.crash_and_reopen();
 
-        check(&mut world, &own, 0);
+        check(&mut world, &originals, 0);
         let reached = rewrite(&mut world, usize::MAX);
-        check(&mut world, &own, reached);
+        check(&mut world, &originals, reached);
         world.check_all();
     }
 }

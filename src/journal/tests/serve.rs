@@ -1,4 +1,4 @@
-//! What a journal does while it runs.
+//! Tests of normal journal operation.
 
 use super::world::{World, settings};
 use crate::base::{ByteCount, Span};
@@ -9,7 +9,7 @@ fn what_is_staged_can_be_read_once_it_is_flushed() {
     let mut world = World::new(1);
 
     for number in 0..50 {
-        world.stage_patiently(
+        world.stage_retrying(
             16 + number % 3,
             1 + number as u32 % 4,
             100 + number as usize * 37,
@@ -20,9 +20,9 @@ fn what_is_staged_can_be_read_once_it_is_flushed() {
 }
 
 #[test]
-fn nothing_is_flushed_before_the_device_says_so() {
+fn a_group_counts_as_flushed_only_after_the_device_completes() {
     let mut world = World::new(2);
-    let placed = world.stage(16, 1, 100).expect("room");
+    let placed = world.stage(16, 1, 100).expect("space");
 
     world.turn();
 
@@ -32,13 +32,13 @@ fn nothing_is_flushed_before_the_device_says_so() {
 }
 
 #[test]
-fn what_gathers_during_a_flush_leaves_as_one_group() {
+fn entries_staged_during_a_flush_form_one_group() {
     let mut world = World::new(3);
-    world.stage_patiently(16, 1, 100);
+    world.stage_retrying(16, 1, 100);
     world.turn();
 
     let groups: Vec<_> = (0..10)
-        .map(|_| world.stage_patiently(17, 1, 100).group)
+        .map(|_| world.stage_retrying(17, 1, 100).group)
         .collect();
 
     assert!(
@@ -52,7 +52,7 @@ fn entries_larger_than_a_chunk_are_whole() {
     let mut world = World::new(4);
 
     for length in [10, 70_000, 64 << 10, 100, 130_000, 5] {
-        world.stage_patiently(16, 1, length);
+        world.stage_retrying(16, 1, length);
     }
 
     world.check_all();
@@ -72,7 +72,7 @@ fn segments_follow_each_other_and_all_of_them_are_read() {
     let mut world = World::new(6);
 
     for number in 0..400 {
-        world.stage_patiently(16 + number % 5, 1, 3_000);
+        world.stage_retrying(16 + number % 5, 1, 3_000);
         world.step();
     }
 
@@ -86,7 +86,7 @@ fn reads_below_the_cache_come_from_the_device_and_are_exact() {
     settings.cache_bytes = ByteCount::kib(16);
     let mut world = World::with(7, settings);
     for number in 0..300 {
-        world.stage_patiently(16 + number % 5, 1, 2_000);
+        world.stage_retrying(16 + number % 5, 1, 2_000);
         world.step();
     }
     world.settle();
@@ -97,10 +97,10 @@ fn reads_below_the_cache_come_from_the_device_and_are_exact() {
 }
 
 #[test]
-fn a_read_stops_at_its_bound_but_brings_the_first_entry_whole() {
+fn a_read_stops_at_its_byte_limit_but_returns_the_first_entry_whole() {
     let mut world = World::new(8);
     for _ in 0..10 {
-        world.stage_patiently(16, 2, 1_000);
+        world.stage_retrying(16, 2, 1_000);
     }
     world.settle();
 
@@ -124,7 +124,7 @@ fn a_read_stops_at_its_bound_but_brings_the_first_entry_whole() {
 fn a_search_finds_the_first_entry_that_is_late_enough() {
     let mut world = World::new(9);
     for number in 0..200 {
-        world.stage_patiently(16 + number % 2, 1, 3_000);
+        world.stage_retrying(16 + number % 2, 1, 3_000);
         world.step();
     }
     world.settle();
@@ -142,11 +142,11 @@ fn a_search_finds_the_first_entry_that_is_late_enough() {
 fn a_failed_write_is_final_and_nothing_in_it_is_flushed() {
     for fault in 0..3 {
         let mut world = World::new(10);
-        world.stage_patiently(16, 1, 100);
+        world.stage_retrying(16, 1, 100);
         world.settle();
         let flushed = world.journal.flushed();
         world.journal.tune(1, false);
-        world.stage(16, 1, 100).expect("room");
+        world.stage(16, 1, 100).expect("space");
         match fault {
             0 => world.disk.write_error = true,
             1 => world.disk.short_write = true,
@@ -158,7 +158,7 @@ fn a_failed_write_is_final_and_nothing_in_it_is_flushed() {
         assert!(world.journal.failure().is_some(), "fault {fault}");
         assert_eq!(world.journal.flushed(), flushed);
         assert_eq!(world.stage(16, 1, 100), Err(JournalError::Stopped));
-        assert!(world.journal.at_rest());
+        assert!(world.journal.is_idle());
         assert!(
             world.read(StreamId(16), 0, 1, 1_000).is_ok(),
             "old data is still served"
@@ -169,25 +169,25 @@ fn a_failed_write_is_final_and_nothing_in_it_is_flushed() {
 #[test]
 fn an_idle_journal_seals_after_fifty_milliseconds_and_then_sleeps() {
     let mut world = World::new(11);
-    world.stage_patiently(16, 1, 100);
+    world.stage_retrying(16, 1, 100);
     while world.step() {}
     let before = world.journal.flushed();
-    assert!(!world.journal.at_rest());
+    assert!(!world.journal.is_idle());
 
-    let at = world.journal.wake_at().expect("a wish to seal");
+    let at = world.journal.wake_at().expect("a seal timer");
     assert!(at <= world.now.ticks + Span::millis(50));
     world.settle();
 
     assert_eq!(world.journal.flushed().0, before.0 + 1);
-    assert!(world.journal.at_rest());
-    // Then it gives back the file that the next segment would have had.
+    assert!(world.journal.is_idle());
+    // The journal then releases the file prepared for the next segment.
     world.now.ticks = world.journal.wake_at().expect("a file too many");
     world.settle();
     assert_eq!(world.journal.wake_at(), None);
 }
 
 #[test]
-fn too_much_staged_is_busy_and_goes_on_after_a_completion() {
+fn staging_beyond_the_limit_is_busy_until_a_write_completes() {
     let mut settings = settings();
     settings.segment_bytes = ByteCount::mib(64);
     settings.chunk_bytes = ByteCount::mib(2);

@@ -1,4 +1,4 @@
-//! What a journal keeps in memory and on disk, and what a restart reads.
+//! Tests of the journal's memory and disk usage, and of how much recovery reads.
 
 use super::world::{World, settings};
 use crate::base::ByteCount;
@@ -18,7 +18,7 @@ fn tight() -> Settings {
 fn a_restart_reads_the_tail_and_takes_the_rest_from_checkpoints() {
     let mut world = World::with(1, tight());
     for number in 0..3_000 {
-        world.stage_patiently(16 + number % 10, 1, 3_000);
+        world.stage_retrying(16 + number % 10, 1, 3_000);
         world.step();
     }
     world.close();
@@ -41,11 +41,11 @@ fn a_restart_reads_the_tail_and_takes_the_rest_from_checkpoints() {
 }
 
 #[test]
-fn a_restart_takes_up_thousands_of_streams_in_few_reads_and_says_how_far_it_is() {
+fn recovery_restores_thousands_of_streams_in_few_reads_and_reports_progress() {
     let streams = 2_000;
     let mut world = World::with(8, tight());
     for number in 0..4 * streams {
-        world.stage_patiently(16 + number % streams, 1, 200);
+        world.stage_retrying(16 + number % streams, 1, 200);
         if number % 10 == 0 {
             world.step();
         }
@@ -58,7 +58,7 @@ fn a_restart_takes_up_thousands_of_streams_in_few_reads_and_says_how_far_it_is()
 
     let (reads, segments) = (
         world.disk.reads,
-        world.journal.writer.book.segments.len() as u64,
+        world.journal.writer.catalog.segments.len() as u64,
     );
     assert!(
         world.replayed.restored > 1_000,
@@ -74,10 +74,10 @@ fn a_restart_takes_up_thousands_of_streams_in_few_reads_and_says_how_far_it_is()
 }
 
 #[test]
-fn a_start_learns_what_a_file_holds_without_the_payloads_of_its_first_group() {
+fn recovery_identifies_a_file_without_reading_its_first_groups_payloads() {
     let mut world = World::with(14, tight());
     for _ in 0..60 {
-        world.stage_patiently(16, 1, 60_000);
+        world.stage_retrying(16, 1, 60_000);
         world.step();
     }
     world.settle();
@@ -99,14 +99,14 @@ fn a_start_learns_what_a_file_holds_without_the_payloads_of_its_first_group() {
 fn sealed_segments_are_read_through_their_footers() {
     let mut world = World::with(2, tight());
     for number in 0..2_000 {
-        world.stage_patiently(16 + number % 40, 2, 600);
+        world.stage_retrying(16 + number % 40, 2, 600);
         world.step();
     }
     world.settle();
     let indexes = world
         .journal
         .writer
-        .book
+        .catalog
         .segments
         .values()
         .filter(|s| s.index.is_some())
@@ -119,11 +119,11 @@ fn sealed_segments_are_read_through_their_footers() {
     assert_eq!(found[0].head.first.0, 22);
 }
 
-/// A journal whose streams lie over several sealed segments, the indexes of which are on disk only.
+/// Returns a journal with several sealed segments whose indexes are only on disk.
 fn sealed_world() -> World {
     let mut world = World::with(9, tight());
     for number in 0..2_000 {
-        world.stage_patiently(16 + number % 40, 2, 600);
+        world.stage_retrying(16 + number % 40, 2, 600);
         world.step();
     }
     world.close();
@@ -131,9 +131,9 @@ fn sealed_world() -> World {
     world
 }
 
-/// Harms a page of a footer, and a group of the same segment if asked to.
-fn harm(world: &mut World, page: u64, group: bool) {
-    let mut segments = world.journal.writer.book.segments.values();
+/// Corrupts a footer page and, if `group` is set, a group of the same segment.
+fn corrupt_footer(world: &mut World, page: u64, group: bool) {
+    let mut segments = world.journal.writer.catalog.segments.values();
     let sealed = segments.find(|segment| segment.index.is_none() && segment.parts > 0);
     let segment = sealed.expect("a segment with a footer");
     let footer = segment.footer.expect("a footer");
@@ -150,17 +150,17 @@ fn harm(world: &mut World, page: u64, group: bool) {
 fn a_bad_page_of_a_footer_costs_no_entry() {
     for page in [0, 1, 3] {
         let mut world = sealed_world();
-        harm(&mut world, page, false);
+        corrupt_footer(&mut world, page, false);
 
         world.check_all();
     }
 }
 
 #[test]
-fn a_bad_page_of_a_footer_is_done_without_at_boot() {
+fn reading_at_boot_survives_a_bad_footer_page() {
     for page in [0, 1, 3] {
         let mut world = sealed_world();
-        harm(&mut world, page, false);
+        corrupt_footer(&mut world, page, false);
         let (_, end) = world.journal.range(StreamId(16)).expect("a stream");
 
         let slices = world
@@ -179,7 +179,7 @@ fn a_bad_page_of_a_footer_is_done_without_at_boot() {
 #[test]
 fn a_bad_page_and_a_bad_group_of_one_segment_cost_the_groups_entries_only() {
     let mut world = sealed_world();
-    harm(&mut world, 0, true);
+    corrupt_footer(&mut world, 0, true);
     let (mut lost, mut found) = (0, 0);
 
     for stream in 16..56 {
@@ -199,12 +199,12 @@ fn a_bad_page_and_a_bad_group_of_one_segment_cost_the_groups_entries_only() {
     assert!((1..40).contains(&lost), "{lost} entries of one group");
 }
 
-/// A device may refuse places for longer than they are tried. What lay there is not given up.
+/// A read error may outlast the retries. The cleaner must not discard the affected entries.
 #[test]
-fn what_can_not_be_read_for_a_while_outlives_the_cleaner() {
+fn temporarily_unreadable_entries_survive_the_cleaner() {
     let mut world = sealed_world();
     let kept = world.staged.iter().filter(|it| it.stream == StreamId(16));
-    let places: Vec<(FileId, u64)> = kept.map(|it| world.disk.place_of(&it.payload)).collect();
+    let places: Vec<(FileId, u64)> = kept.map(|it| world.disk.locate(&it.payload)).collect();
     let oldest = places[0].0;
     let here: Vec<u64> = places
         .iter()
@@ -212,28 +212,28 @@ fn what_can_not_be_read_for_a_while_outlives_the_cleaner() {
         .map(|(_, at)| *at)
         .collect();
     assert!(here.len() > 2, "one has neighbours: {here:?}");
-    let mut segments = world.journal.writer.book.segments.values();
+    let mut segments = world.journal.writer.catalog.segments.values();
     let segment = segments.find(|segment| segment.file == oldest);
     let segment = segment.expect("a segment in that file");
     let (number, footer) = (segment.number, segment.footer.expect("it is sealed"));
-    world.disk.refused = vec![
+    world.disk.unreadable = vec![
         (oldest, u64::from(footer.at), u32::MAX),
         (oldest, here[here.len() / 2], u32::MAX),
     ];
 
-    // So little is left of the segment that the cleaner would carry it elsewhere.
+    // Make the segment sparse enough for the cleaner to pick it.
     for stream in 17..56 {
         let end = world.end_of(stream);
         world.trim(stream, end);
     }
     for _ in 0..1_000 {
-        world.stage_patiently(99, 1, 600);
+        world.stage_retrying(99, 1, 600);
         world.step();
     }
     world.settle();
-    let segment = world.journal.writer.book.segments.get(&number);
+    let segment = world.journal.writer.catalog.segments.get(&number);
     assert!(segment.is_some_and(|segment| segment.has_holes));
-    world.disk.refused.clear();
+    world.disk.unreadable.clear();
     world.reopen().expect("a journal opens");
 
     world.check_all();
@@ -246,7 +246,7 @@ fn segments_whose_streams_are_trimmed_are_used_again() {
 
     for number in 0..6_000 {
         let stream = 16 + number % 8;
-        world.stage_patiently(stream, 1, 2_000);
+        world.stage_retrying(stream, 1, 2_000);
         world.step();
         if number % 50 == 49 {
             for stream in 16..24 {
@@ -267,15 +267,15 @@ fn segments_whose_streams_are_trimmed_are_used_again() {
 }
 
 fn newest(world: &World) -> u32 {
-    let mut segments = world.journal.writer.book.segments.keys();
+    let mut segments = world.journal.writer.catalog.segments.keys();
     *segments.next_back().expect("one")
 }
 
-/// Fills segments and gives them up, so that new ones begin in their files.
+/// Fills and trims segments, so that new ones use recycled files.
 fn world_in_used_files(seed: u64) -> World {
     let mut world = World::with(seed, tight());
     for number in 0..4_000 {
-        world.stage_patiently(16 + number % 8, 1, 2_000);
+        world.stage_retrying(16 + number % 8, 1, 2_000);
         world.step();
         if number % 50 == 49 {
             for stream in 16..24 {
@@ -288,7 +288,7 @@ fn world_in_used_files(seed: u64) -> World {
 }
 
 #[test]
-fn of_a_used_file_only_the_front_is_prepared() {
+fn only_the_front_of_a_recycled_file_is_prepared() {
     let world = world_in_used_files(10);
 
     let begun = u64::from(newest(&world));
@@ -299,23 +299,23 @@ fn of_a_used_file_only_the_front_is_prepared() {
 
 #[test]
 fn a_lost_first_group_of_a_used_file_costs_that_group_alone() {
-    let mut told = 0;
+    let mut reported = 0;
     for seed in 0..20 {
         let mut world = world_in_used_files(seed);
         let before = newest(&world);
         world.disk.lose_front = true;
         while newest(&world) == before {
-            world.stage_patiently(16, 1, 2_000);
+            world.stage_retrying(16, 1, 2_000);
             world.step();
         }
         world.settle();
         let file = world.disk.lost.expect("it was lost");
         let first = Index(world.end_of(17));
         for _ in 0..10 {
-            world.stage_patiently(17, 1, 2_000);
+            world.stage_retrying(17, 1, 2_000);
             world.settle();
         }
-        let is_open = world.journal.writer.book.segments[&newest(&world)].file == file;
+        let is_open = world.journal.writer.catalog.segments[&newest(&world)].file == file;
         world.disk.crash(&mut world.random);
 
         world.reopen().expect("a journal opens after a crash");
@@ -328,7 +328,7 @@ fn a_lost_first_group_of_a_used_file_costs_that_group_alone() {
             "seed {seed}: {damage:?}"
         );
         assert!(damage.iter().all(|it| it.file == file), "seed {seed}");
-        told += damage.len();
+        reported += damage.len();
         let read = world.read(StreamId(17), first.0, first.0 + 10, 100_000);
         let indexes: Vec<_> = read
             .expect("it reads")
@@ -341,40 +341,40 @@ fn a_lost_first_group_of_a_used_file_costs_that_group_alone() {
             "seed {seed}"
         );
     }
-    assert!(told > 3, "{told} were told at the start");
+    assert!(reported > 3, "{reported} were reported by recovery");
 }
 
 #[test]
-fn what_a_used_file_still_holds_is_never_taken_for_its_new_segments() {
+fn stale_data_in_a_recycled_file_is_never_attributed_to_its_new_segment() {
     for seed in 0..40 {
         let mut world = world_in_used_files(seed);
-        // Up to the first groups of a segment that begins in a used file, and on from there: its
-        // groups are torn, or were never written, over those of the segment before.
+        // Crash just after rolling into a recycled file, so that the new segment's first groups are
+        // torn or unwritten on top of the old segment's.
         let before = newest(&world);
         while newest(&world) == before {
-            world.stage_patiently(16, 1, 2_000);
+            world.stage_retrying(16, 1, 2_000);
             world.step();
         }
         for _ in 0..seed % 4 {
-            world.stage_patiently(17, 1, 2_000);
+            world.stage_retrying(17, 1, 2_000);
             world.step();
         }
         world.crash_and_reopen();
-        world.stage_patiently(18, 1, 2_000);
+        world.stage_retrying(18, 1, 2_000);
         world.settle();
         world.crash_and_reopen();
     }
 }
 
 #[test]
-fn a_stream_that_was_wholly_trimmed_keeps_its_place() {
+fn a_fully_trimmed_stream_keeps_its_end_index() {
     let mut world = World::with(4, tight());
     for _ in 0..10 {
-        world.stage_patiently(16, 1, 1_000);
+        world.stage_retrying(16, 1, 1_000);
     }
     world.trim(16, 10);
     for _ in 0..1_000 {
-        world.stage_patiently(17, 1, 2_000);
+        world.stage_retrying(17, 1, 2_000);
         world.step();
         let end = world.end_of(17);
         world.trim(17, (end - 20).max(0));
@@ -391,15 +391,15 @@ fn a_stream_that_was_wholly_trimmed_keeps_its_place() {
 }
 
 #[test]
-fn a_trickle_takes_twice_its_data_and_four_segments() {
+fn a_slow_writer_uses_at_most_twice_its_data_plus_four_segments() {
     let mut world = World::with(6, tight());
     let segment = settings().segment_bytes.0;
     let (kept, length) = (1_500, 100);
-    world.stage_patiently(99, 1, 500);
+    world.stage_retrying(99, 1, 500);
 
     for number in 0..8_000_u64 {
         let stream = 16 + number % 3;
-        world.stage_patiently(stream, 1, length);
+        world.stage_retrying(stream, 1, length);
         while world.step() {}
         if number % 100 == 99 {
             for stream in 16..19 {
@@ -415,7 +415,7 @@ fn a_trickle_takes_twice_its_data_and_four_segments() {
         );
     }
 
-    assert!(world.journal.cleaner.carried_bytes > 0);
+    assert!(world.journal.cleaner.relocated_bytes > 0);
     world.check_all();
     world.close();
     world.reopen().expect("a journal opens");
@@ -423,7 +423,7 @@ fn a_trickle_takes_twice_its_data_and_four_segments() {
 }
 
 #[test]
-fn a_full_disk_refuses_entries_but_takes_trims_and_then_goes_on() {
+fn a_full_disk_rejects_entries_but_accepts_trims_and_then_recovers() {
     let mut world = World::with(7, tight());
     let segment = settings().segment_bytes.0;
     world.settings.reserve_bytes = ByteCount(segment);
@@ -453,14 +453,14 @@ fn a_full_disk_refuses_entries_but_takes_trims_and_then_goes_on() {
     );
     world.check_all();
 
-    check_room_comes_back(&mut world);
+    check_space_is_reclaimed(&mut world);
 }
 
 #[test]
 fn a_journal_whose_superblock_is_lost_is_found_again() {
     let mut world = World::with(9, tight());
     for number in 0..2_000 {
-        world.stage_patiently(16 + number % 10, 1, 2_000);
+        world.stage_retrying(16 + number % 10, 1, 2_000);
         world.step();
         if number % 100 == 99 {
             let end = world.end_of(16);
@@ -478,7 +478,7 @@ fn a_journal_whose_superblock_is_lost_is_found_again() {
 }
 
 #[test]
-fn what_gives_up_data_is_taken_however_long_a_disk_is_full() {
+fn deletions_are_accepted_however_long_the_disk_is_full() {
     let mut world = World::with(11, tight());
     let segment = settings().segment_bytes.0;
     world.settings.reserve_bytes = ByteCount(4 * segment);
@@ -493,7 +493,7 @@ fn what_gives_up_data_is_taken_however_long_a_disk_is_full() {
     assert_eq!(refused, Some(JournalError::Full));
 
     for first in 1..60 {
-        // Each costs two units and frees nothing: the other streams lie beside it.
+        // Each trim uses two blocks and frees nothing, because other streams share the segments.
         world.trim(16, first);
         world.settle();
     }
@@ -504,20 +504,20 @@ fn what_gives_up_data_is_taken_however_long_a_disk_is_full() {
         "all of the reserve is gone"
     );
 
-    check_room_comes_back(&mut world);
+    check_space_is_reclaimed(&mut world);
 }
 
 #[test]
 fn a_busy_device_does_not_keep_checkpoints_from_being_taken() {
-    let roomy = Settings {
+    let large = Settings {
         segment_bytes: ByteCount::mib(4),
         chunk_bytes: ByteCount::mib(2),
         ..settings()
     };
-    let mut world = World::with(12, roomy);
+    let mut world = World::with(12, large);
     for _ in 0..2_400 {
-        world.stage_patiently(16, 1, 30_000);
-        // As many bytes wait as with clients that keep the device busy.
+        world.stage_retrying(16, 1, 30_000);
+        // Keep a backlog like that of clients which saturate the device.
         while world.journal.writer.unwritten_bytes() > 2_600_000 {
             world.step();
         }
@@ -529,10 +529,10 @@ fn a_busy_device_does_not_keep_checkpoints_from_being_taken() {
 }
 
 #[test]
-fn the_largest_time_is_found_without_a_look_at_every_segment() {
+fn the_largest_timestamp_is_found_without_reading_every_segment() {
     let mut world = World::with(13, tight());
     for _ in 0..3_000 {
-        world.stage_patiently(16, 1, 2_000);
+        world.stage_retrying(16, 1, 2_000);
         world.step();
     }
     world.close();
@@ -549,8 +549,8 @@ fn the_largest_time_is_found_without_a_look_at_every_segment() {
     );
 }
 
-/// Streams 16 to 19, which have filled the disk, are given up but for their last entries.
-fn check_room_comes_back(world: &mut World) {
+/// Trims streams 16 to 19, which filled the disk, and checks that appends succeed again.
+fn check_space_is_reclaimed(world: &mut World) {
     for stream in 16..20 {
         let end = world.end_of(stream);
         world.trim(stream, end - 1);
@@ -560,7 +560,7 @@ fn check_room_comes_back(world: &mut World) {
     world.settle();
 
     for number in 0..50 {
-        world.stage_patiently(16 + number % 4, 1, 2_000);
+        world.stage_retrying(16 + number % 4, 1, 2_000);
     }
     world.check_all();
 }

@@ -1,4 +1,4 @@
-//! What a start reads, and how often.
+//! Tests of what recovery reads, and how often.
 
 use super::world::World;
 use crate::base::ByteCount;
@@ -10,24 +10,24 @@ const UNIT: u64 = 4096;
 /// Stages entries of twenty streams until the segment of this number begins.
 fn fill(world: &mut World, number: u32) {
     let mut staged = 0;
-    while !world.journal.writer.book.segments.contains_key(&number) {
-        world.stage_patiently(20 + staged % 20, 1, 3_000);
+    while !world.journal.writer.catalog.segments.contains_key(&number) {
+        world.stage_retrying(20 + staged % 20, 1, 3_000);
         world.step();
         staged += 1;
     }
     world.settle();
 }
 
-/// Where the footers begin, from this segment on.
+/// Returns the positions of the footers of segments `from` and later.
 fn footers(world: &World, from: u32) -> Vec<(FileId, u64)> {
-    let segments = world.journal.writer.book.segments.range(from..);
+    let segments = world.journal.writer.catalog.segments.range(from..);
     let places = segments.filter_map(|(_, it)| Some((it.file, u64::from(it.footer?.at))));
     places.collect()
 }
 
-/// How often each of them is read by a start.
+/// Reopens the journal and returns how often each footer was read.
 fn reads_at_start(world: &mut World, footers: &[(FileId, u64)]) -> Vec<usize> {
-    world.disk.places_read.clear();
+    world.disk.ranges_read.clear();
     world.reopen().expect("a journal opens");
     let footers = footers.iter();
     let reads = footers.map(|(file, at)| world.disk.reads_of(*file, *at));
@@ -37,11 +37,11 @@ fn reads_at_start(world: &mut World, footers: &[(FileId, u64)]) -> Vec<usize> {
 #[test]
 fn a_start_reads_a_footer_once_as_long_as_there_is_memory_for_it() {
     let mut world = World::new(41);
-    // A round saves two streams, so that a start needs about ten segments.
+    // A round saves two streams, so recovery needs about ten segments.
     world.journal.writer.checkpoints.streams_min = 1;
     fill(&mut world, 25);
     let mut needed = footers(&world, world.journal.writer.checkpoints.replay_from);
-    // The newest table may be older than the last one.
+    // The newest segment table may predate the last footer.
     needed.pop();
     assert!(needed.len() > 4, "{} footers", needed.len());
 
@@ -58,7 +58,7 @@ fn a_start_reads_only_the_open_segment_though_each_brings_a_new_stream() {
     let mut world = World::new(43);
 
     for number in 2..12 {
-        world.stage_patiently(100 + u64::from(number), 1, 100);
+        world.stage_retrying(100 + u64::from(number), 1, 100);
         fill(&mut world, number);
 
         let needed = world.journal.writer.checkpoints.replay_from;
@@ -70,11 +70,11 @@ fn a_start_reads_only_the_open_segment_though_each_brings_a_new_stream() {
 fn a_loss_that_was_accepted_makes_no_later_start_read_old_footers() {
     let mut world = World::new(42);
     fill(&mut world, 6);
-    world.stage_patiently(20, 1, 3_000);
+    world.stage_retrying(20, 1, 3_000);
     world.settle();
     let payload = &world.staged.last().expect("just staged").payload;
-    let (file, at) = world.disk.place_of(&payload[..64]);
-    world.stage_patiently(21, 1, 3_000);
+    let (file, at) = world.disk.locate(&payload[..64]);
+    world.stage_retrying(21, 1, 3_000);
     world.settle();
     let sealed = footers(&world, 1);
     assert_eq!(sealed.len(), 5);
@@ -84,12 +84,12 @@ fn a_loss_that_was_accepted_makes_no_later_start_read_old_footers() {
     for start in 0..3 {
         let reads = reads_at_start(&mut world, &sealed);
         read.push(reads.iter().filter(|reads| **reads > 0).count());
-        // Its segment is still open, so that each start finds it.
+        // The damaged segment is still open, so every recovery finds the loss.
         assert_eq!(world.journal.damage().len(), 1, "start {start}");
         world.settle();
     }
 
-    // The first has to: the newest checkpoint of a stream may have been in the lost group.
+    // The first recovery must read them: the lost group may have held a stream's newest checkpoint.
     assert_eq!(read, [5, 0, 0]);
 }
 
@@ -99,7 +99,7 @@ fn after_a_clean_stop_a_start_reads_no_payloads_and_after_a_crash_all_of_the_ope
     settings.segment_bytes = ByteCount::mib(16);
     let mut world = World::with(43, settings);
     for stream in 0..30 {
-        world.stage_patiently(20 + stream, 1, 200_000);
+        world.stage_retrying(20 + stream, 1, 200_000);
         world.settle();
     }
     let stored: u64 = world.staged.iter().map(|it| it.payload.len() as u64).sum();

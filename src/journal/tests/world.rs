@@ -1,4 +1,4 @@
-//! A journal, its disk, and what must be true of them.
+//! The journal test harness: a journal, its disk, and a model of the expected contents.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,18 @@ use crate::runtime::{BlockPool, DiskOp};
 
 use super::disk::Disk;
 
-/// The head of every payload here: patched bytes, summed by the journal.
+/// The length of each test payload's head, which the journal checksums.
 pub const HEAD: usize = 12;
 
-/// What a caller keeps of a stream, rebuilt by replay and written as its snapshot.
+/// The caller's state of a stream, saved in snapshots and rebuilt by replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub first: i64,
     pub end: i64,
-    /// A sum over all entries ever, in order.
+    /// An order-sensitive hash of all entries ever appended.
     pub digest: u64,
-    /// The stream was cut: no sum can go back.
-    pub is_cut: bool,
+    /// Whether replay truncated the stream, which invalidates `digest`.
+    pub is_truncated: bool,
 }
 
 impl State {
@@ -45,7 +45,7 @@ pub struct Caller {
     pub streams: BTreeMap<StreamId, State>,
     pub restored: usize,
     pub entries: usize,
-    /// The last word of how far the opening was.
+    /// The last recovery progress reported.
     pub progress: (u32, u32),
 }
 
@@ -57,12 +57,12 @@ impl Replay for Caller {
             first: first.0,
             end: end.0,
             digest,
-            is_cut: false,
+            is_truncated: false,
         };
         let known = self.streams.insert(stream, state);
         assert!(
             known.is_none(),
-            "{stream:?} was restored after other news of it"
+            "{stream:?} was restored after other events for it"
         );
     }
 
@@ -85,7 +85,7 @@ impl Replay for Caller {
     fn cut(&mut self, stream: StreamId, end: Index) {
         let state = self.streams.entry(stream).or_default();
         assert!(end.0 < state.end, "cut at {end:?}: {state:?}");
-        (state.end, state.is_cut) = (end.0, true);
+        (state.end, state.is_truncated) = (end.0, true);
     }
 
     fn dropped(&mut self, stream: StreamId) {
@@ -109,7 +109,7 @@ impl Snapshots for Caller {
     }
 }
 
-/// Something that was staged, and when it becomes durable.
+/// A staged entry and the write group that makes it durable.
 #[derive(Clone, Debug)]
 pub struct Staged {
     pub stream: StreamId,
@@ -125,15 +125,15 @@ pub struct World {
     pub now: Now,
     pub journal: Journal,
     pub caller: Caller,
-    /// What the last opening told.
+    /// The state that the last recovery replayed.
     pub replayed: Caller,
     pub staged: Vec<Staged>,
     /// Every entry ever staged and not lost in a crash, by stream.
     pub history: BTreeMap<StreamId, Vec<EntryHead>>,
-    /// Trims and drops: the stream, the first index kept (None: dropped), the group.
+    /// Trims and drops: the stream, its new first index (`None` for a drop), and the group.
     pub removals: Vec<(StreamId, Option<i64>, Sequence)>,
     pub finished: Vec<ReadDone>,
-    /// What is staged now may stay unflushed for five milliseconds.
+    /// Whether new entries are relaxed, with a flush deadline of 5 ms.
     pub relaxed: bool,
 }
 
@@ -186,7 +186,7 @@ impl World {
             .map_or(0, |(_, end)| end.0)
     }
 
-    /// Stages noise of `length` bytes that covers `count` numbers.
+    /// Stages `length` random bytes that cover `count` indexes.
     pub fn stage(
         &mut self,
         stream: u64,
@@ -246,10 +246,13 @@ impl World {
         self.removals.push((id, Some(first), placed.group));
     }
 
-    /// Gives up all entries that reach beyond `end`.
-    pub fn cut(&mut self, stream: u64, end: i64) -> Placed {
+    /// Truncates the stream to `end` in the journal and in the model.
+    pub fn truncate(&mut self, stream: u64, end: i64) -> Placed {
         let id = StreamId(stream);
-        let placed = self.journal.cut(id, Index(end)).expect("a cut is taken");
+        let placed = self
+            .journal
+            .truncate(id, Index(end))
+            .expect("the truncation is accepted");
         self.staged.retain(|it| it.stream != id || it.first < end);
         let history = self.history.entry(id).or_default();
         history.retain(|head| head.end().0 <= end);
@@ -271,7 +274,7 @@ impl World {
         let mut operations: Vec<DiskOp> = Vec::new();
         self.journal
             .end_turn(self.now, &self.caller, &mut operations);
-        self.disk.under_way.extend(operations);
+        self.disk.in_flight.extend(operations);
         self.finished.extend(self.journal.take_finished());
         let (flushed, written, staged) = (
             self.journal.flushed(),
@@ -284,10 +287,10 @@ impl World {
         );
     }
 
-    /// Ends one operation of the device; false if there was none.
+    /// Completes one disk operation. Returns false if there was none.
     pub fn step(&mut self) -> bool {
         self.turn();
-        let Some(done) = self.disk.end_one(&mut self.random) else {
+        let Some(done) = self.disk.complete_one(&mut self.random) else {
             return false;
         };
         self.journal.completed(self.now, done);
@@ -295,7 +298,7 @@ impl World {
         true
     }
 
-    /// Runs until nothing is left to do, time included.
+    /// Runs until no disk operation or near-term timer is left.
     pub fn settle(&mut self) {
         for _ in 0..1_000_000 {
             if self.step() {
@@ -308,11 +311,11 @@ impl World {
                 _ => return,
             }
         }
-        panic!("the journal does not come to rest");
+        panic!("the journal does not become idle");
     }
 
-    /// Stages, with completions in between when the journal is busy.
-    pub fn stage_patiently(&mut self, stream: u64, count: u32, length: usize) -> Placed {
+    /// Stages an entry, completing disk operations and retrying while the journal is busy.
+    pub fn stage_retrying(&mut self, stream: u64, count: u32, length: usize) -> Placed {
         for _ in 0..10_000 {
             match self.stage(stream, count, length) {
                 Ok(placed) => return placed,
@@ -325,12 +328,12 @@ impl World {
         panic!("staging never succeeds");
     }
 
-    /// Opens what the disk now holds. The caller's state becomes what replay tells.
+    /// Reopens the journal from the disk and replaces the caller's state with the replayed one.
     pub fn reopen(&mut self) -> Result<(), JournalError> {
         self.reopen_knowing(Some(&[]))
     }
 
-    /// The same for a caller that has these streams on record; None: it has not said so yet.
+    /// Reopens the journal and reconciles it with `streams`. `None` skips reconciliation.
     pub fn reopen_knowing(&mut self, streams: Option<&[u64]>) -> Result<(), JournalError> {
         let mut replayed = Caller::default();
         let pool = BlockPool::default();
@@ -348,7 +351,7 @@ impl World {
         Ok(())
     }
 
-    /// The power fails and comes back.
+    /// Simulates a power cut, recovers, and verifies the contents.
     pub fn crash_and_reopen(&mut self) {
         let flushed = self.journal.flushed();
         self.disk.crash(&mut self.random);
@@ -362,7 +365,7 @@ impl World {
         self.check_all();
     }
 
-    /// Everything flushed must be there; what is not there any more is forgotten.
+    /// Checks that everything flushed survived, and removes lost unflushed entries from the model.
     pub fn forget_lost(&mut self, flushed: Sequence) {
         let journal = &self.journal;
         for (stream, first, group) in std::mem::take(&mut self.removals) {
@@ -402,7 +405,7 @@ impl World {
             heads.iter().for_each(|head| truth.add(head));
             let mut unknown = State::default();
             let known = self.caller.streams.get_mut(stream).unwrap_or(&mut unknown);
-            if std::mem::take(&mut known.is_cut) {
+            if std::mem::take(&mut known.is_truncated) {
                 known.digest = truth.digest;
             }
             assert_eq!(
@@ -412,11 +415,11 @@ impl World {
         }
     }
 
-    /// What each segment counts is what the streams' parts make up.
+    /// Checks that each segment's counters match the streams' parts.
     pub fn check_counts(&self) {
-        let book = &self.journal.writer.book;
+        let catalog = &self.journal.writer.catalog;
         let mut counts: BTreeMap<u32, (i64, i32, i32)> = BTreeMap::new();
-        let streams = (0..book.streams.slots()).filter_map(|slot| book.streams.at(slot));
+        let streams = (0..catalog.streams.slots()).filter_map(|slot| catalog.streams.at(slot));
         for stream in streams.clone() {
             let is_trimmed = |part: &Part| part.end <= stream.first;
             assert!(!stream.parts.iter().any(is_trimmed), "{stream:?}");
@@ -427,7 +430,7 @@ impl World {
             count.1 += share.parts;
             count.2 += share.folded;
         }
-        for segment in book.segments.values() {
+        for segment in catalog.segments.values() {
             let (bytes, parts, folded) = counts.remove(&segment.number).unwrap_or_default();
             assert_eq!(segment.parts as i32, parts, "parts in {}", segment.number);
             assert_eq!(
@@ -447,17 +450,17 @@ impl World {
         );
     }
 
-    /// How many parts the stream of the most parts has, and how many parts are folded.
+    /// Returns the largest number of parts in a stream, and the total number of folded parts.
     pub fn parts(&self) -> (usize, usize) {
-        let streams = &self.journal.writer.book.streams;
+        let streams = &self.journal.writer.catalog.streams;
         let streams = (0..streams.slots()).filter_map(|slot| streams.at(slot));
-        streams.fold((0, 0), |(most, folded), stream| {
+        streams.fold((0, 0), |(max, folded), stream| {
             let here = stream.parts.iter().filter(|part| part.older.is_some());
-            (most.max(stream.parts.len()), folded + here.count())
+            (max.max(stream.parts.len()), folded + here.count())
         })
     }
 
-    /// Every entry that is still kept is read back, exact and in order.
+    /// Checks that every retained entry reads back unchanged and in order.
     pub fn check_all(&mut self) {
         self.settle();
         if self.journal.damage().is_empty() {
@@ -575,10 +578,10 @@ impl World {
         panic!("a read never ends");
     }
 
-    /// A clean stop.
+    /// Stops the journal cleanly.
     pub fn close(&mut self) {
         self.journal.close();
         self.settle();
-        assert!(self.journal.at_rest(), "a closed journal comes to rest");
+        assert!(self.journal.is_idle(), "a closed journal becomes idle");
     }
 }

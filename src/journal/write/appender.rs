@@ -1,7 +1,7 @@
-//! The group being filled, the groups on their way to the device, and how far each has come.
+//! The open write group, and the progress of sealed groups toward durability.
 //!
-//! A chunk of memory mirrors a region of the segment. Groups fill it front to back, so that a
-//! group's write, its copy in the cache and every slice that a reader takes are views of it.
+//! A chunk of memory mirrors a region of the segment. Groups fill it front to back, so a group's
+//! disk write, its cache entry and every slice that a reader takes share that memory.
 
 use std::collections::VecDeque;
 
@@ -9,15 +9,15 @@ use crate::base::limits::GROUP_BYTES_MAX;
 use crate::base::{ByteCount, Span, Ticks};
 use crate::journal::entry::Sequence;
 use crate::journal::format::group::{HEADER_BYTES, Header, ROW_BYTES, Row, group_bytes};
-use crate::journal::index::book::Tail;
+use crate::journal::index::catalog::Tail;
 use crate::runtime::{Block, BlockPool, FileId, Ticket};
 
 use super::sealed::{Progress, SealedGroup};
 use super::unflushed::Unflushed;
 
-/// Where the next row would go.
+/// The first location in which the next row fits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Room {
+pub enum Fit {
     ThisGroup,
     NextGroup,
     NextChunk,
@@ -26,15 +26,15 @@ pub enum Room {
 
 struct Chunk {
     block: Block,
-    /// The place in the segment of the block's first byte.
+    /// The segment position of the block's first byte.
     start: u32,
-    /// How much of the block may be used: the segment may end earlier.
+    /// The usable length of the block, which is less than its size at the end of a segment.
     limit: usize,
 }
 
-/// What stays the same while a journal is open.
+/// Parameters that are fixed while a journal is open.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct AppenderConfig {
     pub segment_bytes: usize,
     pub chunk_bytes: usize,
     pub incarnation: u64,
@@ -43,13 +43,13 @@ pub struct Shape {
 
 /// A journal's append path.
 pub struct Appender {
-    shape: Shape,
+    config: AppenderConfig,
     pool: BlockPool,
-    /// Of the groups that are sealed from now on.
+    /// The format version of newly sealed groups.
     pub version: u16,
-    /// Relaxed groups are flushed with their write, like all others.
+    /// Whether relaxed groups are flushed with their write, like all others.
     pub flushes_every_group: bool,
-    /// Where the open group begins, and its number.
+    /// The position and sequence of the open group.
     tail: Tail,
     chunk: Option<Chunk>,
     /// Bytes of header and payloads in the open group; 0 before its first row.
@@ -57,23 +57,23 @@ pub struct Appender {
     /// The open group's rows as they will be written.
     table: Vec<u8>,
     rows: u32,
-    /// As in `Entry`, of the most urgent row of the open group.
+    /// The shortest `Entry::flush_within` among the open group's rows.
     flush_within: Option<Span>,
-    /// Sealed groups on their way to the device, in order.
+    /// Sealed groups that are queued or being written, in order.
     pub groups: VecDeque<SealedGroup>,
-    /// Those before, written and not flushed.
+    /// Groups that are written but not yet flushed.
     pub unflushed: Unflushed,
     pub flushed: Sequence,
     pub written: Sequence,
-    /// Bytes staged whose write has not ended.
+    /// Staged bytes whose write has not completed.
     pub unwritten_bytes: u64,
 }
 
 impl Appender {
-    pub fn new(shape: Shape, version: u16, pool: BlockPool, tail: Tail) -> Self {
+    pub fn new(config: AppenderConfig, version: u16, pool: BlockPool, tail: Tail) -> Self {
         let durable = Sequence(tail.sequence.0 - 1);
         Self {
-            shape,
+            config,
             pool,
             version,
             flushes_every_group: false,
@@ -95,16 +95,16 @@ impl Appender {
         self.tail
     }
 
-    /// True if the open group has no row.
+    /// Returns whether the open group has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows == 0
     }
 
-    /// Where a payload of `length` bytes would go, with `reserve` bytes left free at the end of
-    /// the segment.
-    pub fn room(&self, length: usize, reserve: usize) -> Room {
+    /// Returns where a payload of `length` bytes fits, keeping `reserve` bytes free at the
+    /// segment's end.
+    pub fn fit(&self, length: usize, reserve: usize) -> Fit {
         let alone = group_bytes(length, 1);
-        let end = self.shape.segment_bytes.saturating_sub(reserve);
+        let end = self.config.segment_bytes.saturating_sub(reserve);
         let start = self.tail.at as usize;
         let here = if self.rows == 0 {
             alone
@@ -113,28 +113,28 @@ impl Appender {
         };
         let small = self.rows == 0 || here <= GROUP_BYTES_MAX.as_usize();
         if small && start + here <= end && here <= self.chunk_left() {
-            return Room::ThisGroup;
+            return Fit::ThisGroup;
         }
         let used = if self.rows == 0 { 0 } else { self.open_bytes() };
         if start + used + alone > end {
-            return Room::NextSegment;
+            return Fit::NextSegment;
         }
         if self.chunk_left().saturating_sub(used) >= alone {
-            return Room::NextGroup;
+            return Fit::NextGroup;
         }
-        Room::NextChunk
+        Fit::NextChunk
     }
 
-    /// True if background work (cleaning, checkpoints) may stage a slice of rows: at once while at
-    /// most `waiting` bytes wait for the device, else once per write group. `last` is the group of
-    /// its last slice. So space is freed under any load.
-    pub fn spares_a_slice(&self, waiting: u64, last: Sequence) -> bool {
+    /// Returns whether background work (cleaning, checkpoints) may stage more rows: always while at
+    /// most `waiting` bytes are unwritten, otherwise once per write group, so that space is freed
+    /// under any load. `last` is the group it last staged in.
+    pub fn admits_background(&self, waiting: u64, last: Sequence) -> bool {
         self.unwritten_bytes <= waiting || self.tail.sequence > last
     }
 
-    /// True if the segment has room for an empty group.
+    /// Returns whether an empty group still fits in the segment.
     pub fn has_unit(&self) -> bool {
-        self.tail.at as usize + group_bytes(0, 0) <= self.shape.segment_bytes
+        self.tail.at as usize + group_bytes(0, 0) <= self.config.segment_bytes
     }
 
     fn chunk_left(&self) -> usize {
@@ -160,7 +160,7 @@ impl Appender {
         (copy, self.rows as usize - skipped)
     }
 
-    /// As in `Entry`, of the most urgent row of the open group.
+    /// Returns the shortest `Entry::flush_within` among the open group's rows.
     pub fn flush_within(&self) -> Option<Span> {
         self.flush_within
     }
@@ -180,12 +180,12 @@ impl Appender {
         )
     }
 
-    /// Takes memory for the region that begins at the open group's place. That group is empty.
-    /// Returns how many bytes of the chunk before it stay unused.
+    /// Starts a new chunk at the open group, which must be empty. Returns the previous chunk's
+    /// unused bytes.
     pub fn next_chunk(&mut self, length: usize) -> usize {
-        assert_eq!(self.rows, 0, "a group can not change its chunk");
-        let left = self.shape.segment_bytes - self.tail.at as usize;
-        let wanted = group_bytes(length, 1).max(self.shape.chunk_bytes);
+        assert_eq!(self.rows, 0, "a group cannot change its chunk");
+        let left = self.config.segment_bytes - self.tail.at as usize;
+        let wanted = group_bytes(length, 1).max(self.config.chunk_bytes);
         let block = self.pool.take(ByteCount(wanted as u64));
         let limit = wanted.min(left);
         let chunk = Chunk {
@@ -203,29 +203,29 @@ impl Appender {
         chunk.map_or(0, |chunk| chunk.block.capacity() - chunk.block.filled())
     }
 
-    /// Goes on at the start of another segment. The open group is empty. Returns how many bytes of
-    /// the last chunk stay unused.
+    /// Moves to the start of a new segment; the open group must be empty. Returns the last chunk's
+    /// unused bytes.
     pub fn next_segment(&mut self, segment: u32, file: FileId) -> usize {
-        assert_eq!(self.rows, 0, "a group can not change its segment");
+        assert_eq!(self.rows, 0, "a group cannot change its segment");
         (self.tail.segment, self.tail.file, self.tail.at) = (segment, file, 0);
         self.end_chunk()
     }
 
-    /// Copies a payload into the open group, which has room for it; returns its place in the
-    /// segment. `flush_within`: as in `Entry`.
+    /// Copies a payload into the open group, where it must fit, and returns its position in the
+    /// segment.
     pub fn put(&mut self, row: &Row, head: &[u8], body: &[u8], flush_within: Option<Span>) -> u32 {
         self.flush_within = match (self.flush_within, flush_within) {
-            (Some(open), Some(own)) => Some(open.min(own)),
-            (_, own) if self.rows == 0 => own,
+            (Some(open), Some(new)) => Some(open.min(new)),
+            (_, new) if self.rows == 0 => new,
             (_, _) => None,
         };
         let length = head.len() + body.len();
         assert_eq!(
             length, row.length as usize,
-            "a row must tell its payload's length"
+            "a row must state its payload's length"
         );
         let filled = self.filled.max(HEADER_BYTES);
-        let chunk = self.chunk.as_mut().expect("room was made");
+        let chunk = self.chunk.as_mut().expect("a chunk was allocated");
         let spare = chunk.block.spare();
         spare[filled..filled + head.len()].copy_from_slice(head);
         spare[filled + head.len()..filled + length].copy_from_slice(body);
@@ -238,14 +238,14 @@ impl Appender {
         self.tail.at + filled as u32
     }
 
-    /// Ends the open group, even if it is empty, and begins the next.
+    /// Seals the open group, even if it is empty, and opens the next.
     pub fn seal(&mut self) -> &SealedGroup {
         if self.chunk_left() == 0 {
             self.next_chunk(0);
         }
         let length = self.open_bytes();
         let filled = self.filled.max(HEADER_BYTES);
-        let chunk = self.chunk.as_mut().expect("room was made");
+        let chunk = self.chunk.as_mut().expect("a chunk was allocated");
         assert_eq!(
             chunk.start as usize + chunk.block.filled(),
             self.tail.at as usize,
@@ -256,12 +256,12 @@ impl Appender {
         group[filled + self.table.len()..].fill(0);
         let header = Header {
             version: self.version,
-            incarnation: self.shape.incarnation,
+            incarnation: self.config.incarnation,
             sequence: self.tail.sequence,
             flushed: self.flushed,
             segment: self.tail.segment,
             at: self.tail.at,
-            session: self.shape.session,
+            session: self.config.session,
             length: length as u32,
             table_at: filled as u32,
             rows: self.rows,
@@ -295,34 +295,34 @@ impl Appender {
         self.groups.back().expect("just pushed")
     }
 
-    /// The oldest segment with groups that are not flushed.
+    /// Returns the oldest segment with unflushed groups.
     pub fn unflushed_from(&self) -> Option<u32> {
         let queued = self.groups.front().map(|group| group.segment);
         self.unflushed.first_segment().or(queued)
     }
 
-    /// The bytes of the largest sealed group on its way.
+    /// Returns the size of the largest group that is queued or being written.
     pub fn largest_group(&self) -> usize {
         let sizes = self.groups.iter().map(|group| group.bytes.len());
         sizes.max().unwrap_or(0)
     }
 
-    /// Groups that were handed to the device and are not acknowledged yet: relaxed ones until they
-    /// are written, others until they are flushed.
+    /// Returns the number of submitted groups not yet acknowledged. Relaxed groups count until
+    /// written, others until flushed.
     pub fn in_flight(&self) -> usize {
-        let under_way = |group: &&SealedGroup| match group.progress {
+        let is_in_flight = |group: &&SealedGroup| match group.progress {
             Progress::Queued | Progress::Flushed => false,
             Progress::Writing { .. } => true,
             Progress::Written => !group.is_relaxed(),
         };
-        self.groups.iter().filter(under_way).count() + self.unflushed.strict()
+        self.groups.iter().filter(is_in_flight).count() + self.unflushed.strict()
     }
 
-    /// The oldest group that has not been handed to the device; it is from now on. `durable`: the
-    /// device may make a write durable by itself. Returns whether this one is.
-    pub fn begin_write(&mut self, now: Ticks, durable: bool) -> Option<(&SealedGroup, bool)> {
-        // Behind a group that needs a flush a durable write would have to wait for that flush
-        // nevertheless: so one flush is for both.
+    /// Marks the oldest queued group as being written, and returns it and whether to write it
+    /// durably. `durable` allows durable (O_DSYNC) writes.
+    pub fn start_write(&mut self, now: Ticks, durable: bool) -> Option<(&SealedGroup, bool)> {
+        // After a group that needs a flush, a durable write would have to wait for that flush
+        // anyway, so both share it.
         let flush_ahead =
             !self.unflushed.is_empty() || self.groups.iter().any(SealedGroup::needs_flush);
         let queued = |group: &&mut SealedGroup| group.progress == Progress::Queued;
@@ -338,7 +338,7 @@ impl Appender {
         self.groups.iter().any(queued)
     }
 
-    /// A group's write ended, whole.
+    /// Records that a group's write completed in full.
     pub fn wrote(&mut self, sequence: Sequence) {
         let group = self
             .groups
@@ -359,7 +359,7 @@ impl Appender {
         self.settle();
     }
 
-    /// A flush ended: the groups that it covered are durable.
+    /// Records that a flush completed, so the groups that it covered are durable.
     pub fn flushed_by(&mut self, ticket: Ticket) {
         self.unflushed.flushed_by(ticket);
         self.settle();

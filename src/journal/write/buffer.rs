@@ -28,7 +28,7 @@ const SEGMENT_SHARE: u64 = 8;
 /// A half holds the copies of four full groups, so that it is rarely needed before it is free.
 const GROUPS_PER_HALF: usize = 4;
 
-/// Counts the copies in a write buffer, from 1.
+/// The sequence number of a copy in the write buffer, starting at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CopyNumber(pub u64);
 
@@ -49,13 +49,14 @@ enum State {
     Failed,
 }
 
-/// How far the journal is when an entry is offered to the buffer.
+/// The journal's progress at the time that an entry is offered to the buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Groups {
     /// The group that has the entry.
     pub open: Sequence,
     pub written: Sequence,
-    /// As in `CopyHeader`.
+    /// The last write group with a row of this stream that has no copy. Recovery needs it to use
+    /// this copy.
     pub requires: Sequence,
 }
 
@@ -110,7 +111,7 @@ impl WriteBuffer {
         matches!(self.state, State::Creating(_) | State::Writing { .. })
     }
 
-    /// Copies a relaxed entry. None: it is too large, or the file is not ready or is full.
+    /// Copies a relaxed entry. Returns `None` if it is too large, or the file is full or not ready.
     pub fn copy(&mut self, row: &Row, payload: [&[u8]; 2], groups: Groups) -> Option<CopyNumber> {
         let length = COPY_HEADER_BYTES + row.length as usize;
         if u64::from(row.length) > BUFFERED_ENTRY_BYTES_MAX.0 || length > self.half_bytes {
@@ -160,7 +161,7 @@ impl WriteBuffer {
     #[inline]
     pub fn end_turn(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         if self.state == State::Wanted {
-            let ticket = tickets.draw();
+            let ticket = tickets.allocate();
             self.state = State::Creating(ticket);
             disk.push(DiskOp::Prepare {
                 ticket,
@@ -168,7 +169,7 @@ impl WriteBuffer {
                 length: ByteCount(2 * self.half_bytes as u64),
             });
         } else if self.state == State::Idle && self.stored < self.copied {
-            self.write_next(tickets.draw(), disk);
+            self.write_next(tickets.allocate(), disk);
         }
     }
 

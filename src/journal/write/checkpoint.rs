@@ -1,30 +1,30 @@
-//! When checkpoints are taken, and of which streams.
+//! Checkpoint scheduling: when checkpoints are taken, and of which streams.
 //!
-//! A round begins when a segment does. It stages the states of the next share of streams, a slice
-//! per turn, then the table of segments; when that is flushed the superblock names it, and with it
-//! the segment from which a restart replays. Few streams are one share, so that a restart reads
-//! little more than the open segment.
+//! A round starts with each new segment. It stages the states of the next subset of streams, a few
+//! per turn, and then the segment table. Once that is flushed, the superblock records the table and
+//! the segment where replay starts. With few streams one round covers all, so recovery reads little
+//! more than the open segment.
 //!
-//! After damage the round takes all streams, in as many segments as that needs. The damage raised
-//! the ends of some, and footers that the table names hide it from later starts: so the ends must
-//! be saved first.
+//! After damage a round covers all streams, however many segments that takes. Recovery advanced
+//! some stream ends, and the footers listed in the table would hide the damage from later restarts,
+//! so those ends must be saved first.
 
 use crate::base::limits::{CHECKPOINT_SHARES, CHECKPOINT_STREAMS_MIN};
 use crate::journal::entry::Sequence;
 
-/// How far the round has come.
+/// The state of a checkpoint round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Round {
-    /// None is due.
+    /// No round is due.
     #[default]
-    Rest,
-    /// There is damage, and the caller has not yet said that it goes on: `accept_damage`.
+    Idle,
+    /// Checkpoints are blocked by damage until the caller calls `accept_damage`.
     Held,
-    /// A segment began.
+    /// A round is due because a new segment has started.
     Due,
-    /// States of the slots from here up to there are left.
+    /// The states of the streams in slots `next..until` remain to be staged.
     Streams { next: u32, until: u32 },
-    /// The table is staged in this group, which lies there once it is sealed.
+    /// The segment table is staged in `group`, at the given position, and awaits its flush.
     Table {
         group: Sequence,
         segment: u32,
@@ -35,25 +35,25 @@ pub enum Round {
     Superblock { replay_from: u32 },
 }
 
-/// The round, and where the next one goes on.
+/// The current checkpoint round, and the stream at which the next one starts.
 #[derive(Debug, Default)]
 pub struct Checkpoints {
     pub round: Round,
     cursor: u32,
-    /// The slots that there were when the round began.
+    /// The number of stream slots when the round started.
     slots: u32,
-    /// The next round takes all streams, however many.
-    whole: bool,
+    /// Whether the next round covers all streams.
+    all_streams: bool,
     /// Bytes of states that this round has staged.
     pub staged_bytes: u64,
-    /// The write group of the last slice.
+    /// The write group in which states were last staged.
     pub slice_in: Sequence,
-    /// As in `limits`; tests take fewer streams at a time.
+    /// The minimum number of streams per round. Tests lower it.
     pub streams_min: u32,
-    /// A restart replays from this segment on: the superblock says so, durably.
+    /// The segment where replay starts, as durably recorded in the superblock.
     pub replay_from: u32,
-    /// The last round that took all streams began in this write group. So no stream's newest
-    /// checkpoint is older: what is lost before this group can not be one.
+    /// The write group in which the last round over all streams started. A loss before it cannot
+    /// include any stream's newest checkpoint.
     pub saved_from: Sequence,
 }
 
@@ -67,44 +67,44 @@ impl Checkpoints {
         }
     }
 
-    /// A segment began. A round that is under way goes on; what it leaves out, the next takes.
-    pub fn begin(&mut self) {
-        if self.round == Round::Rest {
+    /// Schedules a round for a new segment, unless one is in progress.
+    pub fn schedule(&mut self) {
+        if self.round == Round::Idle {
             self.round = Round::Due;
         }
     }
 
-    /// No round begins before `release`.
+    /// Blocks checkpoints until `release`.
     pub fn hold(&mut self) {
         self.round = Round::Held;
     }
 
-    /// The caller goes on in spite of the damage: its ends must be saved before all else.
+    /// Unblocks checkpoints after damage, starting with a full round to save the advanced stream
+    /// ends.
     pub fn release(&mut self) {
         if self.round == Round::Held {
-            self.begin_whole();
+            self.schedule_full();
         }
     }
 
-    /// A round is due that takes all streams.
-    pub fn begin_whole(&mut self) {
+    /// Schedules a round over all streams.
+    pub fn schedule_full(&mut self) {
         self.round = Round::Due;
-        self.whole = true;
+        self.all_streams = true;
     }
 
-    /// The round that is due begins: with the share of the `slots` whose turn it is. `staged` is
-    /// the open group.
-    pub fn begin_streams(&mut self, slots: u32, staged: Sequence) {
+    /// Starts the due round with the next subset of the `slots`. `staged` is the open group.
+    pub fn start_round(&mut self, slots: u32, staged: Sequence) {
         let share = slots.div_ceil(CHECKPOINT_SHARES).max(self.streams_min);
-        if self.cursor >= slots || self.whole {
+        if self.cursor >= slots || self.all_streams {
             self.cursor = 0;
         }
-        if self.whole {
-            // No table says so before the round has ended.
+        if self.all_streams {
+            // This is persisted only with the table at the end of the round.
             self.saved_from = staged;
         }
         let next = self.cursor;
-        let until = match self.whole {
+        let until = match self.all_streams {
             true => slots,
             false => next.saturating_add(share).min(slots),
         };
@@ -113,26 +113,26 @@ impl Checkpoints {
         self.staged_bytes = 0;
     }
 
-    /// States are staged up to the slot `next`; `bytes_max` is what a round may stage. Returns
-    /// whether the round has all that it takes.
+    /// Records that states are staged up to slot `next`. Returns whether the round has staged all
+    /// of its streams or reached `bytes_max`.
     pub fn staged_up_to(&mut self, next: u32, until: u32, bytes_max: u64) -> bool {
         // Streams of many parts have large states: they must not fill the segments.
-        let is_full = self.staged_bytes >= bytes_max && !self.whole;
+        let is_full = self.staged_bytes >= bytes_max && !self.all_streams;
         let until = if is_full { next } else { until };
         self.round = Round::Streams { next, until };
         next >= until
     }
 
-    /// The table is staged behind the states of the streams up to `next`.
+    /// Records that the table is staged after the states of the slots below `next`.
     pub fn table_staged(&mut self, next: u32, table: Round) {
         self.round = table;
-        // Streams that are new since then wait like all others: a round of them alone would leave
-        // the old ones in need of their segments.
+        // Wrap around even if streams were added meanwhile: a round for only those would leave the
+        // old ones pinning their segments.
         self.cursor = if next >= self.slots { 0 } else { next };
-        self.whole = false;
+        self.all_streams = false;
     }
 
-    /// The superblock that names the table is durable.
+    /// Completes the round once the superblock that points to its table is durable.
     pub fn ended(&mut self, replay_from: u32) {
         let before = self.replay_from;
         assert!(
@@ -140,6 +140,6 @@ impl Checkpoints {
             "replay went back: {before} -> {replay_from}"
         );
         self.replay_from = replay_from;
-        self.round = Round::Rest;
+        self.round = Round::Idle;
     }
 }

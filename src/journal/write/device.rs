@@ -1,4 +1,4 @@
-//! What is written next, and what follows from its end.
+//! Issuing the writer's disk operations and handling their completions.
 
 use crate::base::limits::JOURNAL_SEAL_WAIT;
 use crate::base::{ByteCount, Now, Position, Ticks, is_planted};
@@ -13,25 +13,24 @@ use super::pacer::PACED_BYTES_MAX;
 use super::writer::{Purpose, Writer};
 
 impl Writer {
-    fn begin(&mut self, purpose: Purpose, tickets: &mut Tickets) -> Ticket {
-        let ticket = tickets.draw();
-        self.under_way.insert(ticket, purpose);
+    fn track(&mut self, purpose: Purpose, tickets: &mut Tickets) -> Ticket {
+        let ticket = tickets.allocate();
+        self.in_flight.insert(ticket, purpose);
         ticket
     }
 
-    /// Hands write groups to the device while it is free for one: those that wait, then the open
-    /// one.
+    /// Submits write groups up to the in-flight limit: the queued ones first, then the open one.
     pub fn write_groups(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         while self.appender.in_flight() < self.groups_in_flight {
             let full = self.appender.unflushed.is_full();
             if full || (!self.appender.has_queued() && !self.seal_if_due(now)) {
                 break;
             }
-            if self.files.is_reached_by_zeroes(self.appender.tail()) || self.awaits_version() {
+            if self.files.overlaps_zeroing(self.appender.tail()) || self.awaits_version() {
                 break;
             }
             let durable = self.writes_durable;
-            let Some((group, durable)) = self.appender.begin_write(now.ticks, durable) else {
+            let Some((group, durable)) = self.appender.start_write(now.ticks, durable) else {
                 break;
             };
             let (file, at) = (group.file, Position(u64::from(group.at)));
@@ -48,7 +47,7 @@ impl Writer {
                 began: now.ticks,
             };
             self.pacer.on_write(now.ticks, self.counts.entries);
-            let ticket = self.begin(purpose, tickets);
+            let ticket = self.track(purpose, tickets);
             disk.push(DiskOp::Write {
                 ticket,
                 file,
@@ -59,7 +58,7 @@ impl Writer {
         }
     }
 
-    /// Seals the open group if it has rows that are due, or if nothing was to write for a while.
+    /// Seals the open group if its rows are due, or as an empty seal after an idle period.
     fn seal_if_due(&mut self, now: Now) -> bool {
         if self.appender.is_empty() {
             let due = self.unsealed && (self.is_idle(now) || self.closing);
@@ -67,7 +66,8 @@ impl Writer {
                 return false;
             }
             if !self.appender.has_unit() {
-                // No room, so no group can follow here; the superblock makes the claim at a stop.
+                // The segment is full, so no seal fits. The superblock records the flush at
+                // shutdown.
                 self.unsealed = false;
                 return false;
             }
@@ -87,46 +87,46 @@ impl Writer {
         applies.then(|| self.pacer.next_write())
     }
 
-    /// One flush for every file with groups that were written without one, if it is due: relaxed
-    /// ones, and those behind them. What `write_groups` writes durably needs none.
+    /// Issues one flush per file with unflushed groups, if due. These are relaxed groups and those
+    /// after them; durable writes need no flush.
     pub fn flush_written(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let unflushed = &self.appender.unflushed;
         let due = unflushed.is_due(now.ticks, self.appender.tail().segment);
         if !due && !self.closing && !self.is_idle(now) {
             return;
         }
-        while let Some((ticket, file)) = self.appender.unflushed.next_flush(|| tickets.draw()) {
-            self.under_way.insert(ticket, Purpose::Flush);
+        while let Some((ticket, file)) = self.appender.unflushed.next_flush(|| tickets.allocate()) {
+            self.in_flight.insert(ticket, Purpose::Flush);
             self.counts.flushes += 1;
             disk.push(DiskOp::Flush { ticket, file });
         }
     }
 
-    /// True if no group has come for a while.
+    /// Returns whether there has been nothing to write for `JOURNAL_SEAL_WAIT`.
     fn is_idle(&self, now: Now) -> bool {
-        self.is_still() && now.ticks >= self.idle_since + JOURNAL_SEAL_WAIT
+        self.is_all_written() && now.ticks >= self.idle_since + JOURNAL_SEAL_WAIT
     }
 
-    /// Takes the footer of the oldest sealed segment that lacks one a slice further.
+    /// Writes the next pages of the oldest pending footer.
     pub fn write_footer(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
-        if self.footers.under_way || self.files.is_reached_by_zeroes(self.appender.tail()) {
+        if self.footers.in_flight || self.files.overlaps_zeroing(self.appender.tail()) {
             return;
         }
         let unflushed = self.appender.unflushed_from();
-        let Some(writer) = self.footers.next(&self.book, &self.settings, unflushed) else {
+        let Some(writer) = self.footers.next(&self.catalog, &self.settings, unflushed) else {
             return;
         };
         let length = ByteCount(writer.next_bytes());
-        let ticket = tickets.draw();
-        disk.push(writer.next(&self.book, &self.pool, ticket));
-        self.footers.under_way = true;
-        self.under_way.insert(ticket, Purpose::Footer { length });
+        let ticket = tickets.allocate();
+        disk.push(writer.next(&self.catalog, &self.pool, ticket));
+        self.footers.in_flight = true;
+        self.in_flight.insert(ticket, Purpose::Footer { length });
     }
 
-    /// The superblock's next generation: when a table of segments is durable, at a clean stop, or
-    /// when groups have a new version.
+    /// Writes the next superblock generation when a segment table is durable, at a clean stop, or
+    /// when the format version rises.
     pub fn write_superblock(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
-        if self.superblock_under_way {
+        if self.superblock_in_flight {
             return;
         }
         let flushed = self.appender.flushed;
@@ -148,12 +148,12 @@ impl Writer {
         }
         self.superblock.flushed = flushed;
         self.superblock.generation += 1;
-        self.superblock_under_way = true;
+        self.superblock_in_flight = true;
         let mut block = self.pool.take(ByteCount(UNIT as u64));
         self.superblock.write(block.spare());
         block.advance(UNIT);
         let version = self.superblock.version;
-        let ticket = self.begin(Purpose::Superblock { version }, tickets);
+        let ticket = self.track(Purpose::Superblock { version }, tickets);
         disk.push(DiskOp::Write {
             ticket,
             file: SUPERBLOCK_FILE,
@@ -163,40 +163,40 @@ impl Writer {
         });
     }
 
-    /// Zeroes ahead of the tail, while the device has little else to do.
+    /// Zeroes the file ahead of the tail while the device has spare capacity.
     pub fn write_zeroes(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let tail = self.appender.tail();
-        if self.closing || !self.files.may_owe_zeroes(tail) || self.is_only_buffering() {
+        if self.closing || !self.files.may_need_zeroes(tail) || self.is_only_buffering() {
             return;
         }
-        let beside = (!self.is_still()).then(|| self.appender.largest_group());
+        let beside = (!self.is_all_written()).then(|| self.appender.largest_group());
         self.files
             .write_zeroes(tail, beside, &self.pool, tickets, disk);
     }
 
-    /// Takes the end of an operation that is not a read.
+    /// Handles the completion of a disk operation other than a read.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         let ticket = done.ticket;
-        match self.under_way.remove(&ticket) {
+        match self.in_flight.remove(&ticket) {
             None if (self.relaxed.as_mut()).is_some_and(|it| it.buffer.completed(&done)) => return,
             None => {
                 let left = self.files.completed(now, done);
                 assert!(left.is_none(), "an operation ended that was never begun");
             }
             Some(purpose) => match done.result {
-                // What a failed flush was to make stable may be gone, and another one that ends
-                // well behind it did not bring it back: after a failure nothing counts any more.
+                // A failed flush may have dropped data that a later successful one does not
+                // restore, so ignore all completions after a failure.
                 Ok(_) if self.failure.is_some() => {}
-                Ok(output) => self.write_ended(now.ticks, ticket, purpose, output),
+                Ok(output) => self.on_write_done(now.ticks, ticket, purpose, output),
                 Err(error) => self.fail(error),
             },
         }
-        if self.is_still() {
+        if self.is_all_written() {
             self.idle_since = now.ticks;
         }
     }
 
-    fn write_ended(&mut self, now: Ticks, ticket: Ticket, purpose: Purpose, output: DiskOutput) {
+    fn on_write_done(&mut self, now: Ticks, ticket: Ticket, purpose: Purpose, output: DiskOutput) {
         let count = match output {
             DiskOutput::Written(count) => count,
             DiskOutput::Flushed
@@ -216,38 +216,43 @@ impl Writer {
                 if length.as_usize() <= PACED_BYTES_MAX {
                     self.pacer.on_written(began, now);
                 }
-                self.group_ended(sequence, (file, at), count == length);
+                self.on_group_written(sequence, (file, at), count == length);
             }
             Purpose::Flush => self.appender.flushed_by(ticket),
             Purpose::Superblock { version } if count.0 == UNIT as u64 => {
                 self.version = version;
-                self.superblock_ended();
+                self.on_superblock_written();
             }
             Purpose::Superblock { .. } => {
                 self.fail(short_write(SUPERBLOCK_FILE, self.superblock.at()))
             }
             Purpose::Footer { length } => {
-                if let Some(file) = self.footers.ended(&mut self.book, count == length) {
+                if let Some(file) = self.footers.ended(&mut self.catalog, count == length) {
                     self.fail(short_write(file, Position(0)));
                 }
             }
         }
     }
 
-    fn group_ended(&mut self, sequence: Sequence, place: (FileId, Position), whole: bool) {
-        if whole {
+    fn on_group_written(
+        &mut self,
+        sequence: Sequence,
+        position: (FileId, Position),
+        is_complete: bool,
+    ) {
+        if is_complete {
             self.appender.wrote(sequence);
         } else {
-            self.fail(short_write(place.0, place.1));
+            self.fail(short_write(position.0, position.1));
         }
     }
 
-    fn superblock_ended(&mut self) {
-        self.superblock_under_way = false;
+    fn on_superblock_written(&mut self) {
+        self.superblock_in_flight = false;
         self.closed = self.superblock.clean;
         if let Round::Superblock { replay_from } = self.checkpoints.round {
             self.checkpoints.ended(replay_from);
-            self.book.sweep_due = true;
+            self.catalog.sweep_due = true;
         }
     }
 

@@ -1,12 +1,12 @@
-//! Writing the footer of a sealed segment, a slice at a time.
+//! Writing the footer of a sealed segment incrementally.
 //!
-//! Not while the segment fills: a run's record has its end, and a run's rows lie together, so no
-//! page is final before the seal, and what is written early would be written again. What the
-//! footer is made from, the index, does grow with every row, so the seal itself makes nothing. A
-//! slice is 128 KiB of pages, and the next is made when it is on the device: no turn makes more.
+//! The footer cannot be written while the segment fills: a run's record holds its end and its rows
+//! are contiguous, so no page is final before the seal. Its source, the in-memory index, grows with
+//! every row, so sealing itself costs nothing. Pages are encoded 128 KiB at a time, each slice
+//! after the previous one is written, which bounds the work per turn.
 //!
-//! Its writes are not durable by themselves; one flush at the end makes the footer count. Until
-//! then the segment's index stays in memory, and a restart scans the segment.
+//! One flush at the end makes the footer durable. Until then the segment's index stays in memory,
+//! and recovery scans the segment.
 
 use std::collections::VecDeque;
 
@@ -15,23 +15,23 @@ use crate::journal::format::group::UNIT;
 use crate::journal::format::pages::{
     FOOTER_ROW_BYTES, Footer, PageId, RUN_BYTES, RowRecord, RunId, RunRecord, seal_page,
 };
-use crate::journal::index::book::{Book, Segment};
+use crate::journal::index::catalog::{Catalog, Segment};
 use crate::journal::index::parts::{NONE, Part};
 use crate::journal::index::segment::SegmentIndex;
 use crate::journal::requests::Settings;
 use crate::runtime::{Block, BlockPool, DiskOp, FileId, Ticket};
 
-/// The most pages of one write: a slice must not take longer than a turn may.
+/// The maximum number of pages per write, which bounds the encoding time in one turn.
 const PAGES_PER_SLICE: u32 = 32;
 
 /// The footers that sealed segments still lack.
 #[derive(Debug)]
 pub struct Footers {
-    /// The segments, oldest first, without the one whose footer is being written.
+    /// Segments waiting for a footer, oldest first, excluding the one being written.
     due: VecDeque<u32>,
     writer: Option<FooterWriter>,
-    /// A slice of it, or its flush, is on its way.
-    pub under_way: bool,
+    /// Whether a footer write or flush is in flight.
+    pub in_flight: bool,
 }
 
 impl Footers {
@@ -39,7 +39,7 @@ impl Footers {
         Self {
             due: due.into(),
             writer: None,
-            under_way: false,
+            in_flight: false,
         }
     }
 
@@ -47,12 +47,12 @@ impl Footers {
         self.writer.is_none() && self.due.is_empty()
     }
 
-    /// The segment was sealed.
-    pub fn owe(&mut self, segment: u32) {
+    /// Queues the footer of a newly sealed segment.
+    pub fn enqueue(&mut self, segment: u32) {
         self.due.push_back(segment);
     }
 
-    pub fn are_owed_to(&self, segment: u32) -> bool {
+    pub fn is_pending(&self, segment: u32) -> bool {
         self.due.contains(&segment) || self.is_writing(segment)
     }
 
@@ -61,16 +61,16 @@ impl Footers {
         writer.is_some_and(|writer| writer.segment == segment)
     }
 
-    /// The segment is needed no more.
+    /// Cancels the queued footer of a freed segment.
     pub fn forget(&mut self, segment: u32) {
         self.due.retain(|due| *due != segment);
     }
 
-    /// The footer to write on, if one is due. `unflushed` is the oldest segment with groups that
-    /// are not flushed.
+    /// Returns the footer writer to advance, if any. `unflushed` is the oldest segment with
+    /// unflushed groups.
     pub fn next(
         &mut self,
-        book: &Book,
+        catalog: &Catalog,
         settings: &Settings,
         unflushed: Option<u32>,
     ) -> Option<&mut FooterWriter> {
@@ -80,17 +80,17 @@ impl Footers {
                 return None;
             }
             self.due.pop_front();
-            self.writer = begin(book, settings, number);
+            self.writer = writer_for(catalog, settings, number);
         }
         self.writer.as_mut()
     }
 
-    /// A slice, or the flush, ended: then the footer counts. Returns the file if a write of it was
-    /// cut short.
-    pub fn ended(&mut self, book: &mut Book, is_whole: bool) -> Option<FileId> {
-        self.under_way = false;
+    /// Handles a completed footer write, or the final flush, which publishes the footer. Returns
+    /// the file after a short write.
+    pub fn ended(&mut self, catalog: &mut Catalog, is_whole: bool) -> Option<FileId> {
+        self.in_flight = false;
         let writer = self.writer.as_ref()?;
-        let segment = book.segments.get_mut(&writer.segment);
+        let segment = catalog.segments.get_mut(&writer.segment);
         if writer.is_last() {
             if let Some(segment) = segment {
                 segment.footer = Some(writer.footer);
@@ -102,24 +102,24 @@ impl Footers {
     }
 }
 
-/// The footer of a segment, if it has room for one.
-fn begin(book: &Book, settings: &Settings, number: u32) -> Option<FooterWriter> {
-    let segment = book.segments.get(&number)?;
+/// Creates the footer writer for a segment, if the footer fits.
+fn writer_for(catalog: &Catalog, settings: &Settings, number: u32) -> Option<FooterWriter> {
+    let segment = catalog.segments.get(&number)?;
     let index = segment.index.as_ref()?;
     let writer = FooterWriter::new(segment, index, settings.incarnation);
-    // A footer of no rows takes no room, but hides from a start what may come back there.
+    // An empty footer needs no space, but would hide groups that may become readable from recovery.
     let is_full = u64::from(segment.used) >= settings.segment_bytes.0;
     if !is_full && writer.end() <= settings.segment_bytes.0 {
         return Some(writer);
     }
     tracing::warn!(
         segment = number,
-        "no room for a footer; its index stays in memory"
+        "no space for a footer; its index stays in memory"
     );
     None
 }
 
-/// What the writer waits for.
+/// The operation that a footer writer is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Writing,
@@ -141,8 +141,8 @@ pub struct FooterWriter {
     rows_of: u32,
     next_row: u32,
     rows_written: u32,
-    /// Where the search for rows without data goes on.
-    loose: u32,
+    /// The next index entry to examine for rows that are in no run.
+    unlinked: u32,
 }
 
 impl FooterWriter {
@@ -162,13 +162,13 @@ impl FooterWriter {
             rows_of: 0,
             next_row: index.runs.first().map_or(NONE, |run| run.head),
             rows_written: 0,
-            loose: 0,
+            unlinked: 0,
         }
     }
 
-    /// The next slice, or, behind the last one, the flush.
-    pub fn next(&mut self, book: &Book, pool: &BlockPool, ticket: Ticket) -> DiskOp {
-        let segment = &book.segments[&self.segment];
+    /// Returns the write of the next pages, or the final flush.
+    pub fn next(&mut self, catalog: &Catalog, pool: &BlockPool, ticket: Ticket) -> DiskOp {
+        let segment = &catalog.segments[&self.segment];
         let index = segment
             .index
             .as_ref()
@@ -182,7 +182,7 @@ impl FooterWriter {
         }
         let mut block = pool.take(ByteCount(u64::from(count) * UNIT as u64));
         for _ in 0..count {
-            self.fill_page(book, index, &mut block);
+            self.fill_page(catalog, index, &mut block);
         }
         DiskOp::Write {
             ticket,
@@ -193,35 +193,35 @@ impl FooterWriter {
         }
     }
 
-    /// Bytes of the next slice; none for the flush.
+    /// Returns the size of the next write, or 0 for the flush.
     pub fn next_bytes(&self) -> u64 {
         let pages = self.footer.pages() - self.next_page;
         u64::from(pages.min(PAGES_PER_SLICE)) * UNIT as u64
     }
 
-    /// Where the footer ends.
+    /// Returns the footer's end position in the segment.
     pub fn end(&self) -> u64 {
         u64::from(self.footer.at) + self.footer.bytes()
     }
 
-    /// True once the flush was handed out.
+    /// Returns whether the final flush has been issued.
     pub fn is_last(&self) -> bool {
         self.phase == Phase::Flushing
     }
 
-    fn fill_page(&mut self, book: &Book, index: &SegmentIndex, block: &mut Block) {
+    fn fill_page(&mut self, catalog: &Catalog, index: &SegmentIndex, block: &mut Block) {
         let page = &mut block.spare()[..UNIT];
         page.fill(0);
-        let mut place = self.footer.run(0).1;
+        let mut offset = self.footer.run(0).1;
         if self.next_run < self.footer.runs {
-            while place + RUN_BYTES <= UNIT && self.next_run < self.footer.runs {
-                self.run(book, index).write(&mut page[place..]);
-                place += RUN_BYTES;
+            while offset + RUN_BYTES <= UNIT && self.next_run < self.footer.runs {
+                self.run(catalog, index).write(&mut page[offset..]);
+                offset += RUN_BYTES;
             }
         } else {
-            while place + FOOTER_ROW_BYTES <= UNIT && self.rows_written < self.footer.rows {
-                self.row(index).write(&mut page[place..]);
-                place += FOOTER_ROW_BYTES;
+            while offset + FOOTER_ROW_BYTES <= UNIT && self.rows_written < self.footer.rows {
+                self.row(index).write(&mut page[offset..]);
+                offset += FOOTER_ROW_BYTES;
             }
         }
         let id = PageId {
@@ -233,9 +233,9 @@ impl FooterWriter {
         self.next_page += 1;
     }
 
-    fn run(&mut self, book: &Book, index: &SegmentIndex) -> RunRecord {
+    fn run(&mut self, catalog: &Catalog, index: &SegmentIndex) -> RunRecord {
         let run = &index.runs[self.next_run as usize];
-        let before = book
+        let before = catalog
             .streams
             .get(run.stream)
             .and_then(|stream| stream.part_before(run.first));
@@ -258,11 +258,11 @@ impl FooterWriter {
             self.next_row = index.entries[number as usize].next;
             number
         } else {
-            while !index.entries[self.loose as usize].is_loose() {
-                self.loose += 1;
+            while !index.entries[self.unlinked as usize].is_unlinked() {
+                self.unlinked += 1;
             }
-            self.loose += 1;
-            self.loose - 1
+            self.unlinked += 1;
+            self.unlinked - 1
         };
         let entry = &index.entries[number as usize];
         RowRecord {

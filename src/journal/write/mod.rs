@@ -1,14 +1,14 @@
-//! From a staged entry to one that is flushed.
+//! The write path, from staging an entry to flushing it.
 //!
-//! Knows: the write group that is being filled, those on their way to the device, footers of sealed
-//! segments, checkpoints, and when the superblock is written.
+//! Knows: the open write group, groups in flight, footers of sealed segments, checkpoints, and when
+//! the superblock is written.
 //! Must not know: reads, cleaning, recovery.
 //! May use: `format`, `index`, `files`.
 //!
-//! Begin at `Writer::put`, which copies the entry; `device` has its write and its flush.
-//! `Appender::begin_write` decides whether a write is durable by itself, and `Unflushed::is_due`
-//! when those that are not get a flush of their own. `buffer` and `relaxed` acknowledge relaxed
-//! entries before their group is written, and `pacer` spaces out the groups on a throttled device.
+//! Start reading at `Writer::put`, which copies the entry; `device` writes and flushes it.
+//! `Appender::start_write` decides whether a write is durable by itself, and `Unflushed::is_due`
+//! when the others are flushed. `buffer` and `relaxed` acknowledge relaxed entries before their
+//! group is written, and `pacer` spaces out the groups on a throttled device.
 
 pub mod buffer;
 pub mod checkpoint;

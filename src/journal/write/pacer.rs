@@ -31,9 +31,9 @@ const THROTTLED_MAX: u32 = 3;
 const ENTRIES_PERCENT_MIN: u64 = 90;
 /// How long a limit stays as it is, and how long none is tried after one was dropped.
 const HOLD: Span = Span::seconds(20);
-/// After that the limit rises by this percentage per window, as the device may give more by now.
+/// After `HOLD`, the limit rises by this percentage per window, to probe for more capacity.
 const RAISE_PERCENT: u64 = 5;
-/// It ends when it has risen to this multiple of the rate that was throttled.
+/// The limit is lifted when it reaches this multiple of the throttled rate.
 const RAISE_FACTOR_MAX: u64 = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,7 +73,8 @@ impl Window {
         self.groups * Span::seconds(1).0 / WINDOW.0
     }
 
-    /// Entries that did not share groups even during stalls come from a producer that waits.
+    /// Returns whether the device throttled this window and pacing could help. It cannot if entries
+    /// did not share groups even during stalls, since the producer then waits for each response.
     fn is_throttled(self) -> bool {
         self.stalls >= STALLS_MIN
             && self.rate() > RATE_MIN
@@ -87,12 +88,12 @@ impl Pacer {
         self.limit.map(|limit| limit.rate)
     }
 
-    /// Returns the earliest time for the next small group. After a pause it has passed.
+    /// Returns the earliest time for the next small group, which is in the past after a pause.
     pub fn next_write(&self) -> Ticks {
         self.next_write
     }
 
-    /// Notes that the write of a group begins. `entries` counts all that the journal has staged.
+    /// Records the start of a group write. `entries` is the journal's total of staged entries.
     #[inline]
     pub fn on_write(&mut self, now: Ticks, entries: u64) {
         if now >= self.window_ends {
@@ -104,7 +105,7 @@ impl Pacer {
         }
     }
 
-    /// Notes that the write of a small group has ended.
+    /// Records the completion of a small group's write, counting a stall if it was slow.
     #[inline]
     pub fn on_written(&mut self, began: Ticks, now: Ticks) {
         if now >= began + STALL_MIN && now >= self.stall_ended + SAME_STALL {

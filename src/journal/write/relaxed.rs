@@ -1,7 +1,7 @@
 //! The writer's use of the write buffer: which entries are acknowledged by their copies, how long
-//! their group stays open, and how a start appends the copies that the journal lacks.
+//! their group stays open, and how recovery appends the copies that the journal lacks.
 
-use super::appender::Room;
+use super::appender::Fit;
 use super::buffer::{Groups, WriteBuffer};
 use super::writer::{Relaxed, Writer};
 use crate::base::limits::RELAXED_LINGER;
@@ -31,8 +31,8 @@ impl Writer {
             return;
         };
         relaxed.last_copy = None;
-        if matches!(row.kind, Kind::Entry | Kind::Trim | Kind::Cut)
-            && let Some(stream) = self.book.streams.get_mut(row.stream)
+        if matches!(row.kind, Kind::Entry | Kind::Trim | Kind::Truncate)
+            && let Some(stream) = self.catalog.streams.get_mut(row.stream)
         {
             let requires = stream.uncopied_in;
             let groups = Groups {
@@ -48,8 +48,8 @@ impl Writer {
                     relaxed.last_copy = Some(copy);
                     return;
                 }
-                // A kill could still lose an earlier entry, and then this one has no place. Its
-                // copy lets the entries after it be acknowledged from the buffer again.
+                // A kill could still lose an earlier entry and leave a gap before this one. Its
+                // copy lets later entries be acknowledged from the buffer again.
                 Some(_) => {}
             }
         }
@@ -85,7 +85,7 @@ impl Writer {
         Some(since + flush_within.min(RELAXED_LINGER))
     }
 
-    /// Has the open group written as soon as the device is free.
+    /// Ends lingering, so that the open group is written as soon as the device is free.
     pub fn end_linger(&mut self) {
         let newest = self.newest_staged();
         if let Some(relaxed) = &mut self.relaxed {
@@ -93,14 +93,15 @@ impl Writer {
         }
     }
 
-    /// Returns true if nobody waits for the newest groups, so that their latency does not matter.
+    /// Returns whether no acknowledgement waits for the newest groups, so their latency does not
+    /// matter.
     pub(super) fn is_only_buffering(&self) -> bool {
         let relaxed = self.relaxed.as_ref();
         relaxed.is_some_and(|it| it.awaited < it.lingered.0)
     }
 
-    /// Appends and flushes the entries that a start has found in the write buffer only. In a
-    /// journal that `is_damaged` they may follow a gap.
+    /// Appends and flushes the entries that recovery found only in the write buffer. If
+    /// `is_damaged`, they may follow a gap.
     pub fn append_recovered(
         &mut self,
         entries: &[(Row, Vec<u8>)],
@@ -109,27 +110,27 @@ impl Writer {
         replay: &mut dyn Replay,
     ) -> Result<(), JournalError> {
         for (row, payload) in entries {
-            // An interrupted start may have appended it already.
-            let stream = self.book.streams.get(row.stream);
+            // An interrupted recovery may already have appended this entry.
+            let stream = self.catalog.streams.get(row.stream);
             let has_gap = row.first > stream.map_or(Index(0), |it| it.end);
             if stream.is_some_and(|it| !it.may_be_followed_by(row)) || has_gap && !is_damaged {
                 continue;
             }
             // The entry was acknowledged, so it may use the space that is kept for removals.
-            let reserve = self.book.index_mut(self.open_segment()).footer_reserve();
-            let room = self.appender.room(payload.len(), reserve);
-            if room == Room::NextSegment {
+            let reserve = self.catalog.index_mut(self.open_segment()).footer_reserve();
+            let fit = self.appender.fit(payload.len(), reserve);
+            if fit == Fit::NextSegment {
                 self.files.prepare_at_boot(directory)?;
             }
-            self.move_to(room, payload.len(), Need::Data)?;
+            self.move_to(fit, payload.len(), Need::Data)?;
             let at = self.appender.put(row, &[], payload, None);
-            self.book.place(self.open_segment(), row, at);
+            self.catalog.add_row(self.open_segment(), row, at);
             replay.entry(&row.head());
         }
         if self.has_open_rows() {
             self.seal_group();
         }
-        while let Some((group, _)) = self.appender.begin_write(self.now, true) {
+        while let Some((group, _)) = self.appender.start_write(self.now, true) {
             let sequence = group.sequence;
             directory.write(group.file, Position(u64::from(group.at)), &group.bytes)?;
             directory.flush(group.file)?;

@@ -1,4 +1,4 @@
-//! A write group that takes no more rows, on its way to the device.
+//! Sealed write groups and their progress toward durability.
 
 use bytes::Bytes;
 
@@ -6,11 +6,11 @@ use crate::base::{Span, Ticks};
 use crate::journal::entry::Sequence;
 use crate::runtime::FileId;
 
-/// How far a sealed group has come.
+/// The I/O state of a sealed group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     Queued,
-    /// `durable`: when the write ends, the group is flushed, too.
+    /// The write is in flight. If `durable`, its completion also means that the group is flushed.
     Writing {
         durable: bool,
     },
@@ -26,20 +26,20 @@ pub struct SealedGroup {
     pub segment: u32,
     pub at: u32,
     pub bytes: Bytes,
-    /// As in `Entry`, of its most urgent entry.
+    /// The shortest `Entry::flush_within` among the group's entries.
     pub flush_within: Option<Span>,
-    /// When `flush_within` is over; known once it is handed to the device.
+    /// The flush deadline, set when the write is submitted.
     pub flush_by: Ticks,
     pub progress: Progress,
 }
 
 impl SealedGroup {
-    /// True if all its entries are acknowledged when it is written, before it is flushed.
+    /// Returns whether all entries are acknowledged once written, before the flush.
     pub fn is_relaxed(&self) -> bool {
         self.flush_within.is_some()
     }
 
-    /// True if it is written, or is being written, and takes a flush to be durable.
+    /// Returns whether the group's write was issued and needs a separate flush to be durable.
     pub fn needs_flush(&self) -> bool {
         matches!(
             self.progress,

@@ -1,5 +1,4 @@
-//! Staging what a checkpoint saves: the states of streams, then the table of segments. How they are
-//! laid out: `index::saved`.
+//! Staging a checkpoint: stream states, then the segment table. See `index::saved` for the format.
 
 use crate::journal::entry::StreamId;
 use crate::journal::error::JournalError;
@@ -9,24 +8,24 @@ use crate::journal::requests::Snapshots;
 use super::checkpoint::Round;
 use super::writer::Writer;
 
-/// The most that one turn stages for a checkpoint.
+/// Limits on the checkpoint bytes and streams staged per turn.
 const SLICE_BYTES_MAX: usize = 64 << 10;
 const SLICE_SLOTS_MAX: u32 = 512;
 /// A round stages at most 1/16 of a segment.
 const ROUND_SHARE: u64 = 16;
-/// Checkpoints step back while more than this waits for the device.
+/// Checkpoints are throttled while more than this many bytes wait to be written.
 const UNWRITTEN_BYTES_MAX: u64 = 1 << 20;
 
 impl Writer {
-    /// Takes the round of checkpoints a step further.
+    /// Advances the checkpoint round by one step.
     pub fn checkpoint(&mut self, snapshots: &dyn Snapshots) {
         if self.checkpoints.round == Round::Due && self.footers.are_done() {
-            let (slots, staged) = (self.book.streams.slots(), self.staged());
-            self.checkpoints.begin_streams(slots, staged);
+            let (slots, staged) = (self.catalog.streams.slots(), self.staged());
+            self.checkpoints.start_round(slots, staged);
         }
         let last = self.checkpoints.slice_in;
         if let Round::Streams { next, until } = self.checkpoints.round
-            && self.appender.spares_a_slice(UNWRITTEN_BYTES_MAX, last)
+            && self.appender.admits_background(UNWRITTEN_BYTES_MAX, last)
         {
             let bytes_max = self.settings.segment_bytes.0 / ROUND_SHARE;
             let next = self.stage_states(snapshots, next, until, bytes_max);
@@ -39,7 +38,7 @@ impl Writer {
         }
     }
 
-    /// Stages the states of slots from `next` on, as many as a turn may; returns the next slot.
+    /// Stages stream states from slot `next` on, within the per-turn limits. Returns the next slot.
     fn stage_states(
         &mut self,
         snapshots: &dyn Snapshots,
@@ -52,7 +51,7 @@ impl Writer {
         let mut staged = 0;
         let mut state = std::mem::take(&mut self.scratch);
         while next < slice_end && staged < slice_bytes {
-            if let Some(stream) = self.book.streams.at(next) {
+            if let Some(stream) = self.catalog.streams.at(next) {
                 state.clear();
                 let row = state_of(stream, snapshots, &mut state);
                 if self.put(&row, &[], &state, None).is_err() {
@@ -67,31 +66,31 @@ impl Writer {
         next
     }
 
-    /// Stages the state of one stream out of its turn.
+    /// Stages the state of one stream outside a checkpoint round.
     pub fn stage_state(
         &mut self,
         snapshots: &dyn Snapshots,
         stream: StreamId,
     ) -> Result<(), JournalError> {
         let mut state = Vec::new();
-        let Some(stream) = self.book.streams.get(stream) else {
+        let Some(stream) = self.catalog.streams.get(stream) else {
             return Ok(());
         };
         let row = state_of(stream, snapshots, &mut state);
         self.put(&row, &[], &state, None).map(|_| ())
     }
 
-    /// Where the table was staged; None: there is no room.
+    /// Stages the segment table and returns the round's next state, or `None` if there is no space.
     fn stage_table(&mut self) -> Option<Round> {
         let mut table = Vec::new();
-        let row = table_of(&self.book, self.checkpoints.saved_from, &mut table);
+        let row = table_of(&self.catalog, self.checkpoints.saved_from, &mut table);
         let placed = self.put(&row, &[], &table, None).ok()?;
         let tail = self.appender.tail();
         Some(Round::Table {
             group: placed.group,
             segment: tail.segment,
             at: tail.at,
-            replay_from: self.book.replay_from().unwrap_or(tail.segment),
+            replay_from: self.catalog.replay_from().unwrap_or(tail.segment),
         })
     }
 }

@@ -1,10 +1,10 @@
-//! What is written and not flushed, oldest first: `flushed` moves on only behind a flush of it.
+//! Tracking of written but unflushed groups, and when to flush them.
 //!
-//! Most write groups are acknowledged when they are flushed, so a flush is due at once. Relaxed
-//! ones are acknowledged when they are written: they are flushed when their time is up, when they
-//! are many, when the segment is left, or when nothing else is to do. A durable write that follows
-//! them does not count as their flush: how much of a file's earlier writes it makes durable is the
-//! file system's affair, so an fdatasync has to return that began after they ended.
+//! Most groups are acknowledged when flushed, so their flush is due immediately. Relaxed groups are
+//! acknowledged when written, and flushed at their deadline, when many bytes accumulate, when the
+//! segment rolls, or when the journal is idle. A later durable write does not count as their flush,
+//! because its effect on earlier writes depends on the file system. Only an fdatasync started after
+//! they completed does.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ use crate::runtime::{FileId, Ticket};
 
 use super::sealed::SealedGroup;
 
-/// How far the flush of a stretch has come.
+/// The flush state of a range of groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Written,
@@ -23,53 +23,53 @@ enum Progress {
     Flushed,
 }
 
-/// Neighbouring groups of one file.
+/// Consecutive written groups of one file.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
+struct GroupRange {
     file: FileId,
     segment: u32,
     last: Sequence,
     bytes: u64,
-    /// How many of them are not relaxed.
+    /// The number of groups that are not relaxed.
     strict: usize,
-    /// The latest time for a flush.
+    /// The flush deadline.
     flush_by: Ticks,
     progress: Progress,
 }
 
-/// Written groups, as stretches: few, however many groups there are.
+/// Written but unflushed groups, coalesced into a few ranges.
 #[derive(Debug, Default)]
 pub struct Unflushed {
-    stretches: VecDeque<Stretch>,
+    ranges: VecDeque<GroupRange>,
 }
 
 impl Unflushed {
     pub fn is_empty(&self) -> bool {
-        self.stretches.is_empty()
+        self.ranges.is_empty()
     }
 
-    /// The last group that is written.
+    /// Returns the last written group.
     pub fn last(&self) -> Option<Sequence> {
-        self.stretches.back().map(|stretch| stretch.last)
+        self.ranges.back().map(|range| range.last)
     }
 
-    /// The segment of the oldest.
+    /// Returns the segment of the oldest unflushed group.
     pub fn first_segment(&self) -> Option<u32> {
-        self.stretches.front().map(|stretch| stretch.segment)
+        self.ranges.front().map(|range| range.segment)
     }
 
-    /// How many groups are not relaxed: their entries are acknowledged when they are flushed.
+    /// Returns the number of non-relaxed groups, whose acknowledgement waits for the flush.
     pub fn strict(&self) -> usize {
-        self.stretches.iter().map(|stretch| stretch.strict).sum()
+        self.ranges.iter().map(|range| range.strict).sum()
     }
 
     fn bytes(&self) -> u64 {
-        self.stretches.iter().map(|stretch| stretch.bytes).sum()
+        self.ranges.iter().map(|range| range.bytes).sum()
     }
 
-    /// Adds the group that follows.
+    /// Adds the next written group.
     pub fn push(&mut self, group: &SealedGroup) {
-        let stretch = Stretch {
+        let range = GroupRange {
             file: group.file,
             segment: group.segment,
             last: group.sequence,
@@ -78,77 +78,76 @@ impl Unflushed {
             flush_by: group.flush_by,
             progress: Progress::Written,
         };
-        match self.stretches.back_mut() {
+        match self.ranges.back_mut() {
             Some(back) if back.progress == Progress::Written && back.file == group.file => {
-                back.last = stretch.last;
-                back.bytes += stretch.bytes;
-                back.strict += stretch.strict;
-                back.flush_by = back.flush_by.min(stretch.flush_by);
+                back.last = range.last;
+                back.bytes += range.bytes;
+                back.strict += range.strict;
+                back.flush_by = back.flush_by.min(range.flush_by);
             }
-            _ => self.stretches.push_back(stretch),
+            _ => self.ranges.push_back(range),
         }
     }
 
-    /// True if a flush must begin though the journal is not idle: a group is not relaxed, or (one
-    /// flush at a time then) the time of one is up, they have become much, or the segment is left:
-    /// `open` is another one.
+    /// Returns whether a busy journal must flush now. A non-relaxed group always requires it. If no
+    /// flush is in flight, so do an expired deadline, many unflushed bytes, or groups outside the
+    /// `open` segment.
     pub fn is_due(&self, now: Ticks, open: u32) -> bool {
-        let late = |stretch: &Stretch| stretch.flush_by <= now || stretch.segment != open;
+        let late = |range: &GroupRange| range.flush_by <= now || range.segment != open;
         let much = self.bytes() >= UNFLUSHED_BYTES_MAX.0 / 2;
         let free = !self.is_flushing();
         let mut written = self.written();
-        written.any(|stretch| stretch.strict > 0 || (free && (much || late(stretch))))
+        written.any(|range| range.strict > 0 || (free && (much || late(range))))
     }
 
-    /// True if no more may be written before a flush has ended; one is under way, or due.
+    /// Returns whether writes must pause until a flush completes. One is then in flight or due.
     pub fn is_full(&self) -> bool {
         self.bytes() >= UNFLUSHED_BYTES_MAX.0
     }
 
-    /// The time at which a flush is due though nothing happens; None if one is under way or there
-    /// is nothing to flush.
+    /// Returns the earliest flush deadline, or `None` if a flush is in flight or none is needed.
     pub fn flush_by(&self) -> Option<Ticks> {
         match self.is_flushing() {
             true => None,
-            false => self.written().map(|stretch| stretch.flush_by).min(),
+            false => self.written().map(|range| range.flush_by).min(),
         }
     }
 
     fn is_flushing(&self) -> bool {
-        let flushing = |stretch: &Stretch| matches!(stretch.progress, Progress::Flushing(_));
-        self.stretches.iter().any(flushing)
+        let flushing = |range: &GroupRange| matches!(range.progress, Progress::Flushing(_));
+        self.ranges.iter().any(flushing)
     }
 
-    fn written(&self) -> impl Iterator<Item = &Stretch> {
-        let written = |stretch: &&Stretch| stretch.progress == Progress::Written;
-        self.stretches.iter().filter(written)
+    fn written(&self) -> impl Iterator<Item = &GroupRange> {
+        let written = |range: &&GroupRange| range.progress == Progress::Written;
+        self.ranges.iter().filter(written)
     }
 
-    /// The next file that needs a flush; `ticket` covers all that is written of it.
+    /// Returns the next file to flush, and a ticket that covers all its written groups.
     pub fn next_flush(&mut self, ticket: impl FnOnce() -> Ticket) -> Option<(Ticket, FileId)> {
         let file = self.written().next()?.file;
         let ticket = ticket();
-        for stretch in &mut self.stretches {
-            if stretch.file == file && stretch.progress == Progress::Written {
-                stretch.progress = Progress::Flushing(ticket);
+        for range in &mut self.ranges {
+            if range.file == file && range.progress == Progress::Written {
+                range.progress = Progress::Flushing(ticket);
             }
         }
         Some((ticket, file))
     }
 
-    /// A flush ended.
+    /// Marks the groups covered by a completed flush as flushed.
     pub fn flushed_by(&mut self, ticket: Ticket) {
-        for stretch in &mut self.stretches {
-            if stretch.progress == Progress::Flushing(ticket) {
-                stretch.progress = Progress::Flushed;
+        for range in &mut self.ranges {
+            if range.progress == Progress::Flushing(ticket) {
+                range.progress = Progress::Flushed;
             }
         }
     }
 
-    /// Forgets the oldest stretch if it is flushed; its last group.
+    /// Removes the oldest range if it is flushed, and returns its last group.
     pub fn pop_flushed(&mut self) -> Option<Sequence> {
-        let front = self.stretches.front()?;
+        let front = self.ranges.front()?;
         let flushed = front.progress == Progress::Flushed;
-        flushed.then(|| self.stretches.pop_front())?.map(|s| s.last)
+        flushed.then(|| self.ranges.pop_front())?.map(|s| s.last)
     }
 }

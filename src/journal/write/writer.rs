@@ -1,19 +1,19 @@
-//! The way from a staged row to its write group, and all that goes on while data is written.
+//! The writer: places staged rows in write groups, and owns the state of the write path.
 
 use crate::base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
 use crate::base::{ByteCount, IdMap, Now, Position, Span, Ticks};
 use crate::journal::entry::{Index, Placed, Sequence, StreamId};
 use crate::journal::error::JournalError;
 use crate::journal::files::next::{Files, FilesFound, Need};
-use crate::journal::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_CUTS};
+use crate::journal::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
 use crate::journal::format::superblock::Superblock;
-use crate::journal::index::book::{Book, Segment, Tail};
-use crate::journal::index::cache::{Cache, Shelf};
+use crate::journal::index::cache::{Cache, ReadView};
+use crate::journal::index::catalog::{Catalog, Segment, Tail};
 use crate::journal::index::segment::SegmentIndex;
 use crate::journal::requests::Settings;
 use crate::runtime::{BlockPool, DiskError, FileId, Ticket};
 
-use super::appender::{Appender, Room, Shape};
+use super::appender::{Appender, AppenderConfig, Fit};
 use super::buffer::{CopyNumber, WriteBuffer};
 use super::checkpoint::Checkpoints;
 use super::footer::Footers;
@@ -22,7 +22,7 @@ use super::pacer::Pacer;
 /// Without a next segment, 1/32 of the open one is reserved for trims, drops and checkpoints.
 pub const REMOVALS_SHARE: usize = 32;
 
-/// What an operation under way is for.
+/// The purpose of a write or flush in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Group {
@@ -36,13 +36,13 @@ pub(super) enum Purpose {
     Superblock {
         version: u16,
     },
-    /// A slice of a footer, or the flush behind the last one (of no bytes).
+    /// A write of footer pages, or the footer's final flush if `length` is 0.
     Footer {
         length: ByteCount,
     },
 }
 
-/// What was written since the journal was opened.
+/// Write statistics since the journal was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub groups: u64,
@@ -52,94 +52,96 @@ pub struct Counts {
     pub written: ByteCount,
 }
 
-/// What a start gives the writer to go on with.
+/// The recovered state from which a writer starts.
 #[derive(Debug)]
 pub struct Start {
-    pub book: Book,
+    pub catalog: Catalog,
     pub tail: Tail,
     pub superblock: Superblock,
     pub files: FilesFound,
     /// Sealed segments without a footer.
     pub footers_due: Vec<u32>,
-    /// As in `Checkpoints`.
+    /// The write group since which every stream has been checkpointed.
     pub saved_from: Sequence,
-    /// Acknowledged data is lost: checkpoints wait until the caller goes on all the same.
+    /// Whether acknowledged data is lost, so that checkpoints wait for `accept_damage`.
     pub is_damaged: bool,
 }
 
-/// The write buffer, and what the writer knows about the groups of its copies.
+/// The write buffer, and the linger state of the groups whose entries it holds.
 #[derive(Debug)]
 pub struct Relaxed {
     pub buffer: WriteBuffer,
-    /// The copy by which the last staged row is acknowledged. None: it waits for its group.
+    /// The copy that acknowledges the last staged row, or `None` if that row waits for its group.
     pub last_copy: Option<CopyNumber>,
-    /// The newest group with a row that waits for it.
+    /// The newest group whose write some row's acknowledgement depends on.
     pub(super) awaited: Sequence,
     /// The newest group that has lingered, and since when.
     pub(super) lingered: (Sequence, Ticks),
 }
 
-/// All that is written, and the book of what is where.
+/// The journal's write path, which also owns the catalog and the tail cache.
 pub struct Writer {
     pub settings: Settings,
-    pub book: Book,
+    pub catalog: Catalog,
     /// Written groups that are still in memory.
     pub cache: Cache,
     pub files: Files,
     pub(in crate::journal) appender: Appender,
-    /// None: relaxed entries are acknowledged when their group is written.
+    /// The write buffer, if enabled. Without it, relaxed entries wait for their group's write.
     pub relaxed: Option<Relaxed>,
     pub pacer: Pacer,
     pub checkpoints: Checkpoints,
     pub(super) footers: Footers,
     pub superblock: Superblock,
-    pub(super) superblock_under_way: bool,
-    /// The superblock says this version, durably.
+    pub(super) superblock_in_flight: bool,
+    /// The format version that is durable in the superblock.
     pub(super) version: u16,
     pub(super) pool: BlockPool,
     pub(super) groups_in_flight: usize,
     pub(super) writes_durable: bool,
     pub(super) counts: Counts,
-    /// The newest sealed group holds rows: no seal has followed it.
+    /// Whether the newest sealed group holds rows, so that an empty seal group must still follow.
     pub(super) unsealed: bool,
     /// When the last turn ended.
     pub now: Ticks,
-    /// When there last came to be nothing to write, or a flush then ended.
+    /// The time of the last disk completion that left nothing to write.
     pub(super) idle_since: Ticks,
     pub(super) closing: bool,
-    /// The clean stop is marked.
+    /// Whether the clean stop is recorded in the superblock.
     pub(super) closed: bool,
-    /// The device's, after which nothing more is written.
+    /// The disk error that stopped all writes, if any.
     pub(super) failure: Option<DiskError>,
-    pub(super) under_way: IdMap<Ticket, Purpose>,
-    /// For states while they are staged, so that not each takes memory of its own.
+    pub(super) in_flight: IdMap<Ticket, Purpose>,
+    /// A reusable buffer for encoding stream states.
     pub(super) scratch: Vec<u8>,
 }
 
-/// What a row is for, when there is hardly any space.
+/// Classifies a row for access to the free-space reserve.
 fn need_of(row: &Row) -> Need {
     match row.kind {
-        // Topics are deleted, and given less retention, by entries of the metadata.
+        // Deleting a topic or lowering its retention takes a metadata entry.
         Kind::Entry if row.stream.is_internal() => Need::Removal,
         Kind::Entry => Need::Data,
         Kind::Moved => Need::Cleaning,
-        // No segment is freed before a checkpoint does without it.
-        Kind::Trim | Kind::Cut | Kind::Drop | Kind::Checkpoint | Kind::Segments => Need::Removal,
+        // A segment is freed only after a checkpoint makes it unnecessary.
+        Kind::Trim | Kind::Truncate | Kind::Drop | Kind::Checkpoint | Kind::Segments => {
+            Need::Removal
+        }
     }
 }
 
 impl Writer {
     pub fn new(settings: Settings, pool: BlockPool, start: Start, now: Now) -> Self {
-        let mut book = start.book;
-        book.parts_max = settings.parts_max;
-        let shape = Shape {
+        let mut catalog = start.catalog;
+        catalog.parts_max = settings.parts_max;
+        let config = AppenderConfig {
             segment_bytes: settings.segment_bytes.as_usize(),
             chunk_bytes: settings.chunk_bytes.as_usize(),
             incarnation: settings.incarnation,
             session: start.superblock.session,
         };
         // Segments with a stream's only readable checkpoint are kept until a round has saved all.
-        let needed = book.replay_from().unwrap_or(0);
+        let needed = catalog.replay_from().unwrap_or(0);
         let replay_from = start.superblock.replay_from.min(needed);
         let mut checkpoints = Checkpoints::new(replay_from, start.saved_from);
         if start.is_damaged {
@@ -147,16 +149,16 @@ impl Writer {
         }
         Self {
             settings,
-            book,
+            catalog,
             cache: Cache::default(),
             files: Files::new(&settings, start.files, now.ticks),
-            appender: Appender::new(shape, start.superblock.version, pool.clone(), start.tail),
+            appender: Appender::new(config, start.superblock.version, pool.clone(), start.tail),
             relaxed: None,
             pacer: Pacer::default(),
             checkpoints,
             footers: Footers::new(start.footers_due),
             superblock: start.superblock,
-            superblock_under_way: false,
+            superblock_in_flight: false,
             version: start.superblock.version,
             pool,
             groups_in_flight: JOURNAL_GROUPS_IN_FLIGHT,
@@ -168,20 +170,22 @@ impl Writer {
             closing: false,
             closed: false,
             failure: None,
-            under_way: IdMap::default(),
+            in_flight: IdMap::default(),
             scratch: Vec::new(),
         }
     }
 
-    /// See `Journal::tune`.
+    /// Sets the limit on groups in flight, and whether writes are durable without a flush.
     pub fn tune(&mut self, groups_in_flight: usize, writes_durable: bool) {
-        assert!(groups_in_flight > 0, "some group must be allowed to leave");
+        assert!(
+            groups_in_flight > 0,
+            "at least one group must be allowed in flight"
+        );
         self.groups_in_flight = groups_in_flight;
         self.writes_durable = writes_durable;
     }
 
-    /// Makes room for a row, copies its payload and notes where it is. `flush_within`: as in
-    /// `Entry`.
+    /// Stages a row: reserves space, copies the payload and updates the catalog.
     pub fn put(
         &mut self,
         row: &Row,
@@ -192,74 +196,74 @@ impl Writer {
         if self.failure.is_some() || self.closing {
             return Err(JournalError::Stopped);
         }
-        self.make_room(row)?;
+        self.make_space(row)?;
         let at = self.appender.put(row, head, body, flush_within);
         self.counts.entries += 1;
         self.counts.staged.0 += u64::from(row.length);
         let tail = self.appender.tail();
-        self.book.place(tail.segment, row, at);
+        self.catalog.add_row(tail.segment, row, at);
         self.buffer_row(row, [head, body], flush_within.is_some());
         Ok(Placed {
             group: tail.sequence,
         })
     }
 
-    /// Stages a row that gives up the end of a stream. The first in a journal raises the version,
-    /// and no group is written before the superblock says so: a binary that does not know the row
-    /// must not open the journal, or it would take the groups for damaged.
-    pub fn put_cut(&mut self, stream: StreamId, end: Index) -> Result<Placed, JournalError> {
-        let placed = self.put(&Row::bare(Kind::Cut, stream, end), &[], &[], None)?;
-        self.superblock.version = VERSION_WITH_CUTS;
-        self.appender.version = VERSION_WITH_CUTS;
+    /// Stages a truncation row. The first one raises the format version, and no group is written
+    /// until the superblock has it: an older binary must not open the journal, or it would treat
+    /// the groups as damaged.
+    pub fn put_truncation(&mut self, stream: StreamId, end: Index) -> Result<Placed, JournalError> {
+        let placed = self.put(&Row::bare(Kind::Truncate, stream, end), &[], &[], None)?;
+        self.superblock.version = VERSION_WITH_TRUNCATION;
+        self.appender.version = VERSION_WITH_TRUNCATION;
         Ok(placed)
     }
 
-    /// True while the superblock does not say the version that groups have by now.
+    /// Returns whether the superblock's durable version is still below that of new groups.
     pub(super) fn awaits_version(&self) -> bool {
         self.version < self.appender.version
     }
 
-    fn make_room(&mut self, row: &Row) -> Result<(), JournalError> {
+    fn make_space(&mut self, row: &Row) -> Result<(), JournalError> {
         let length = row.length as usize;
         let open = self.appender.tail().segment;
-        let mut reserve = self.book.index_mut(open).footer_reserve();
+        let mut reserve = self.catalog.index_mut(open).footer_reserve();
         let need = need_of(row);
         if !self.files.has_prepared(Need::Data) {
             reserve += self.kept_for_removals(need, length, reserve)?;
         }
-        self.move_to(self.appender.room(length, reserve), length, need)
+        self.move_to(self.appender.fit(length, reserve), length, need)
     }
 
-    /// Begins the group, chunk or segment that `room` names, for a payload of `length` bytes.
+    /// Starts the group, chunk or segment that `fit` names, for a payload of `length` bytes.
     #[inline]
     pub(super) fn move_to(
         &mut self,
-        mut room: Room,
+        mut fit: Fit,
         length: usize,
         need: Need,
     ) -> Result<(), JournalError> {
-        if room == Room::ThisGroup {
+        if fit == Fit::ThisGroup {
             return Ok(());
         }
-        if room == Room::NextSegment && !self.files.may_begin(need) {
+        if fit == Fit::NextSegment && !self.files.may_roll(need) {
             return Err(self.files.why_no_segment());
         }
         if !self.appender.is_empty() {
             self.seal_group();
         }
-        if room == Room::NextSegment {
+        if fit == Fit::NextSegment {
             self.roll();
-            room = Room::NextChunk;
+            fit = Fit::NextChunk;
         }
-        if room == Room::NextChunk {
+        if fit == Fit::NextChunk {
             let unused = self.appender.next_chunk(length);
             self.cache.end_chunk(unused);
         }
         Ok(())
     }
 
-    /// Without a segment to go on in, the end of this one is for giving up what is old, and all of
-    /// it if it lies in the reserve. Returns how much of the end a row of this need must leave.
+    /// Returns how many bytes a row must leave free when no next segment is ready. The end of the
+    /// open segment is then kept for deletions, or all of it if it came from the reserve.
     fn kept_for_removals(
         &mut self,
         need: Need,
@@ -273,8 +277,8 @@ impl Writer {
                 false => Ok(removals),
             };
         }
-        if self.appender.room(length, reserve + removals) == Room::NextSegment {
-            self.files.want_reserve(need);
+        if self.appender.fit(length, reserve + removals) == Fit::NextSegment {
+            self.files.request_reserve(need);
         }
         Ok(match need {
             Need::Data | Need::Cleaning => removals,
@@ -282,7 +286,7 @@ impl Writer {
         })
     }
 
-    /// Ends the open group and keeps a view of it for readers.
+    /// Seals the open group and adds it to the tail cache.
     pub fn seal_group(&mut self) {
         let rows = !self.appender.is_empty();
         let group = self.appender.seal();
@@ -292,15 +296,15 @@ impl Writer {
             at: group.at,
         };
         self.cache.push(start, group.bytes.clone());
-        if let Some(segment) = self.book.segments.get_mut(&start.segment) {
+        if let Some(segment) = self.catalog.segments.get_mut(&start.segment) {
             segment.used = end;
         }
         self.unsealed = rows;
     }
 
-    /// See `Journal::end_segment`.
+    /// Rolls to a new segment early, if a file is prepared.
     pub fn end_segment(&mut self) {
-        if !self.runs() || self.closing || !self.files.may_begin(Need::Data) {
+        if !self.is_running() || self.closing || !self.files.may_roll(Need::Data) {
             return;
         }
         if self.has_open_rows() {
@@ -309,39 +313,39 @@ impl Writer {
         self.roll();
     }
 
-    /// Goes on in the prepared file.
+    /// Seals the open segment and starts a new one in the prepared file.
     fn roll(&mut self) {
         let (number, file) = self.files.take_prepared();
         let sealed = self.appender.tail().segment;
-        self.footers.owe(sealed);
-        self.book.index_bytes += self.book.index_mut(sealed).memory_bytes();
-        self.checkpoints.begin();
+        self.footers.enqueue(sealed);
+        self.catalog.index_bytes += self.catalog.index_mut(sealed).memory_bytes();
+        self.checkpoints.schedule();
         let mut segment = Segment::new(number, file);
         segment.first = self.staged();
-        segment.began = Some(self.now);
+        segment.opened_at = Some(self.now);
         segment.index = Some(SegmentIndex::default());
-        self.book.segments.insert(number, segment);
+        self.catalog.segments.insert(number, segment);
         let unused = self.appender.next_segment(number, file);
         self.cache.end_chunk(unused);
     }
 
-    /// All that answers come from, for the time of one call.
-    pub fn shelf(&mut self) -> Shelf<'_> {
+    /// Borrows the catalog and the tail cache for the read path.
+    pub fn read_view(&mut self) -> ReadView<'_> {
         let has_copies = self.relaxed.is_some() && self.has_open_rows();
-        Shelf {
+        ReadView {
             horizon: self.horizon(),
             open: if has_copies {
                 self.appender.open_payloads()
             } else {
                 &[]
             },
-            book: &mut self.book,
+            catalog: &mut self.catalog,
             cache: &self.cache,
             incarnation: self.settings.incarnation,
         }
     }
 
-    /// Rows from here on can not be read yet.
+    /// Returns the start of the open group, from where on rows are not yet readable.
     pub fn horizon(&self) -> SegmentPosition {
         let tail = self.appender.tail();
         SegmentPosition {
@@ -350,32 +354,32 @@ impl Writer {
         }
     }
 
-    /// The segment that grows.
+    /// Returns the segment that is being appended to.
     pub fn open_segment(&self) -> u32 {
         self.appender.tail().segment
     }
 
-    /// See `Journal::flushed`.
+    /// Returns the last write group that is on stable storage.
     pub fn flushed(&self) -> Sequence {
         self.appender.flushed
     }
 
-    /// See `Journal::written`.
+    /// Returns the last write group whose write has completed.
     pub fn written(&self) -> Sequence {
         self.appender.written
     }
 
-    /// The open group, which takes the next row.
+    /// Returns the open group, which takes the next row.
     pub fn staged(&self) -> Sequence {
         self.appender.tail().sequence
     }
 
-    /// True if the open group holds rows.
+    /// Returns whether the open group holds rows.
     pub fn has_open_rows(&self) -> bool {
         !self.appender.is_empty()
     }
 
-    /// The newest group that holds a row.
+    /// Returns the newest group that holds a row.
     pub fn newest_staged(&self) -> Sequence {
         let open = self.staged();
         if self.has_open_rows() {
@@ -385,7 +389,7 @@ impl Writer {
         }
     }
 
-    /// Where the oldest group begins that the device may still read from memory.
+    /// Returns the position of the oldest group whose write may still be pending.
     pub fn unwritten_from(&self) -> SegmentPosition {
         let oldest = self.appender.groups.front();
         oldest.map_or(self.horizon(), |group| SegmentPosition {
@@ -394,34 +398,34 @@ impl Writer {
         })
     }
 
-    /// Bytes staged whose write has not ended.
+    /// Returns the staged bytes whose write has not completed.
     pub fn unwritten_bytes(&self) -> u64 {
         self.appender.unwritten_bytes
     }
 
-    /// See `Appender::spares_a_slice`.
-    pub fn spares_a_slice(&self, waiting: u64, last: Sequence) -> bool {
-        self.appender.spares_a_slice(waiting, last)
+    /// Returns whether background work may stage more rows (`Appender::admits_background`).
+    pub fn admits_background(&self, waiting: u64, last: Sequence) -> bool {
+        self.appender.admits_background(waiting, last)
     }
 
-    /// A restart replays from this segment on; only older ones are cleaned or freed.
+    /// Returns the segment where replay starts. Only older ones are cleaned or freed.
     pub fn replay_from(&self) -> u32 {
         self.checkpoints.replay_from
     }
 
-    /// True if the segment's index is still needed in memory to write its footer.
-    pub fn owes_footer(&self, segment: u32) -> bool {
-        self.footers.are_owed_to(segment)
+    /// Returns whether the segment's footer is still to be written from its in-memory index.
+    pub fn is_footer_pending(&self, segment: u32) -> bool {
+        self.footers.is_pending(segment)
     }
 
-    /// Takes a segment that is needed no more out of the book; its file is for later ones. False if
-    /// its footer is being written.
+    /// Removes a segment from the catalog and recycles its file. Returns false if its footer is
+    /// being written.
     pub fn free_segment(&mut self, number: u32) -> bool {
         if self.footers.is_writing(number) {
             return false;
         }
         self.footers.forget(number);
-        if let Some(segment) = self.book.remove_segment(number) {
+        if let Some(segment) = self.catalog.remove_segment(number) {
             self.files.add_used(segment.file);
         }
         true
@@ -435,8 +439,9 @@ impl Writer {
         self.failure
     }
 
-    /// True while something may be written: the device works, and no clean stop is marked.
-    pub fn runs(&self) -> bool {
+    /// Returns whether writes are possible: the device has not failed and the journal is not
+    /// closed.
+    pub fn is_running(&self) -> bool {
         self.failure.is_none() && !self.closed
     }
 
@@ -448,30 +453,36 @@ impl Writer {
         self.closing
     }
 
-    /// See `Journal::at_rest`; reads aside.
-    pub fn is_at_rest(&self) -> bool {
+    /// Returns whether the write path has no work left and no I/O in flight.
+    pub fn is_quiescent(&self) -> bool {
         let is_buffering = self.relaxed.as_ref().is_some_and(|it| it.buffer.is_busy());
-        let is_busy = !self.under_way.is_empty() || self.files.is_busy() || is_buffering;
-        let is_closed_if_asked = self.closed || !self.closing;
-        let is_done = self.is_drained() && !self.unsealed && is_closed_if_asked;
+        let is_busy = !self.in_flight.is_empty() || self.files.is_busy() || is_buffering;
+        let is_close_done = self.closed || !self.closing;
+        let is_done = self.is_drained() && !self.unsealed && is_close_done;
         !is_busy && (self.failure.is_some() || is_done)
     }
 
-    /// True when no group is on its way, and all are flushed.
+    /// Returns whether all staged rows are written and flushed.
     pub(super) fn is_drained(&self) -> bool {
-        self.is_still() && self.appender.unflushed.is_empty()
+        self.is_all_written() && self.appender.unflushed.is_empty()
     }
 
-    /// True when nothing is to be written.
-    pub(super) fn is_still(&self) -> bool {
+    /// Returns whether all staged rows are written, though possibly not flushed.
+    pub(super) fn is_all_written(&self) -> bool {
         self.appender.is_empty() && self.appender.groups.is_empty()
     }
 
-    /// When there is something to flush or to seal though nothing happens.
+    /// Returns the next deadline for a write, a flush or a seal.
     pub fn wake_at(&self) -> Option<Ticks> {
         let flush = self.appender.unflushed.flush_by();
         let idle = self.idle_since + JOURNAL_SEAL_WAIT;
-        let flush = flush.map(|at| if self.is_still() { at.min(idle) } else { at });
+        let flush = flush.map(|at| {
+            if self.is_all_written() {
+                at.min(idle)
+            } else {
+                at
+            }
+        });
         let seal = (self.is_drained() && self.unsealed).then_some(idle);
         // If that time has passed, the group waits for the device, whose completion brings a turn.
         let write = self.lingers_until().max(self.paced_until());

@@ -1,7 +1,7 @@
 use super::*;
 
-fn filling(sizes: &[usize], batch_bytes: usize) -> Filling {
-    Filling {
+fn spec(sizes: &[usize], batch_bytes: usize) -> BatchSpec {
+    BatchSpec {
         sizes: sizes.iter().map(|it| (*it, 1)).collect(),
         batch_bytes,
         records_max: u32::MAX,
@@ -10,22 +10,27 @@ fn filling(sizes: &[usize], batch_bytes: usize) -> Filling {
     }
 }
 
-fn shape(sizes: &[usize], batch_bytes: usize) -> BatchShape {
-    BatchShape::new(&filling(sizes, batch_bytes), |_| None::<[u8; 0]>)
+fn template(sizes: &[usize], batch_bytes: usize) -> BatchTemplate {
+    BatchTemplate::new(&spec(sizes, batch_bytes), |_| None::<[u8; 0]>)
 }
 
-/// Every batch that `shape` becomes has the sums of one that is summed whole.
-fn check_patches(shape: &BatchShape) {
-    let mut bytes = shape.bytes().to_vec();
-    let mut now = Identity::default();
+/// Checks that patching `template` yields the same checksums as computing them in full.
+fn check_patches(template: &BatchTemplate) {
+    let mut bytes = template.bytes().to_vec();
+    let mut now = BatchId::default();
     for (stream, number) in [(1, 0), (1, 1), (70_000, 1 << 33), (0, 0), (9, 255)] {
-        let next = Identity { stream, number };
-        shape.patch(&mut bytes, now, next);
+        let next = BatchId { stream, number };
+        template.patch(&mut bytes, now, next);
         now = next;
 
-        let sum = crc32c(&bytes[SUMMED_AT..]).to_be_bytes();
-        assert_eq!(bytes[SUM_AT..SUMMED_AT], sum, "{} records", shape.records);
-        for (index, value) in shape.values.iter().enumerate() {
+        let crc = crc32c(&bytes[CRC_DATA_AT..]).to_be_bytes();
+        assert_eq!(
+            bytes[CRC_AT..CRC_DATA_AT],
+            crc,
+            "{} records",
+            template.records
+        );
+        for (index, value) in template.values.iter().enumerate() {
             let stamp = Stamp::read_checked(&bytes[value.at..value.at + value.bytes]);
             let index = index as u32;
             assert_eq!(
@@ -41,17 +46,17 @@ fn check_patches(shape: &BatchShape) {
 }
 
 #[test]
-fn a_patched_batch_has_the_sums_of_one_encoded_afresh() {
-    check_patches(&shape(&[100], 65_536));
-    check_patches(&shape(&[20], 100));
-    check_patches(&shape(&[1_024], 1 << 20));
-    check_patches(&shape(&[21], 9_000));
+fn a_patched_batch_has_the_checksums_of_a_newly_encoded_one() {
+    check_patches(&template(&[100], 65_536));
+    check_patches(&template(&[20], 100));
+    check_patches(&template(&[1_024], 1 << 20));
+    check_patches(&template(&[21], 9_000));
 }
 
 #[test]
-fn so_has_one_with_keys_and_records_of_several_lengths() {
-    check_patches(&shape(&[100, 20, 333], 16_384));
-    let keyed = BatchShape::new(&filling(&[50, 60], 8_192), |it| {
+fn a_patched_batch_with_keys_or_mixed_sizes_has_correct_checksums() {
+    check_patches(&template(&[100, 20, 333], 16_384));
+    let keyed = BatchTemplate::new(&spec(&[50, 60], 8_192), |it| {
         Some((it.next_u64() as u32).to_be_bytes())
     });
     check_patches(&keyed);
@@ -59,47 +64,47 @@ fn so_has_one_with_keys_and_records_of_several_lengths() {
 
 #[test]
 fn the_lengths_are_the_same_whatever_the_keys() {
-    let filling = filling(&[50, 60, 700], 8_192);
-    let one = BatchShape::new(&filling, |_| Some(*b"one"));
-    let other = BatchShape::new(&filling, |_| Some(*b"two"));
+    let spec = spec(&[50, 60, 700], 8_192);
+    let one = BatchTemplate::new(&spec, |_| Some(*b"one"));
+    let other = BatchTemplate::new(&spec, |_| Some(*b"two"));
 
     assert_eq!(one.values(), other.values());
 }
 
 #[test]
-fn a_batch_has_no_more_records_than_it_may() {
-    let few = Filling {
+fn a_batch_respects_the_record_limit() {
+    let few = BatchSpec {
         records_max: 3,
-        ..filling(&[100], 64 << 10)
+        ..spec(&[100], 64 << 10)
     };
 
-    assert_eq!(BatchShape::new(&few, |_| None::<[u8; 0]>).records, 3);
+    assert_eq!(BatchTemplate::new(&few, |_| None::<[u8; 0]>).records, 3);
 }
 
 #[test]
-fn an_idempotent_producers_batches_count_their_records() {
-    let shape = shape(&[100], 16 << 10);
-    let mut bytes = shape.bytes().to_vec();
-    shape.adopt(&mut bytes, ProducerId { id: 9, epoch: 3 });
-    let records = u64::from(shape.records);
+fn idempotent_sequence_numbers_count_records() {
+    let template = template(&[100], 16 << 10);
+    let mut bytes = template.bytes().to_vec();
+    template.init_producer(&mut bytes, ProducerId { id: 9, epoch: 3 });
+    let records = u64::from(template.records);
     let numbers = [0, 1, 2, 70_000, (1 << 31) / records + 1];
     for pair in numbers.windows(2) {
-        shape.patch_sequence(&mut bytes, pair[0], pair[1]);
+        template.patch_sequence(&mut bytes, pair[0], pair[1]);
 
         let sequence = (pair[1] * records % (1 << 31)) as u32;
         assert_eq!(bytes[SEQUENCE_AT..COUNT_AT], sequence.to_be_bytes());
         assert_eq!(
-            bytes[SUM_AT..SUMMED_AT],
-            crc32c(&bytes[SUMMED_AT..]).to_be_bytes()
+            bytes[CRC_AT..CRC_DATA_AT],
+            crc32c(&bytes[CRC_DATA_AT..]).to_be_bytes()
         );
     }
 }
 
 #[test]
-fn a_batch_is_as_full_as_it_may_be_and_no_fuller() {
-    let shape = shape(&[100], 64 << 10);
+fn a_batch_is_filled_up_to_its_size_limit() {
+    let template = template(&[100], 64 << 10);
 
-    let slack = 65_536 - shape.bytes().len();
+    let slack = 65_536 - template.bytes().len();
 
     assert!(slack < 111, "{slack}");
 }

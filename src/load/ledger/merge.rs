@@ -1,21 +1,20 @@
-//! One reading out of many: what the members of a group have read between them.
+//! Merges the read histories of a consumer group's members.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use super::{Reading, StreamReading};
+use super::{ReadHistory, StreamHistory};
 
-/// Disjoint, ascending.
+/// Disjoint ranges of record positions, ascending.
 type Ranges = Vec<Range<u64>>;
 
-impl Reading {
-    /// What a group has read, from what each member read in each generation, and how much of it was
-    /// read once more after a rebalance. That is allowed: records that were not committed are read
-    /// again by the next member. It is wrong if two members read the same records in one
-    /// generation.
-    pub fn of_group(mut parts: Vec<(i32, Reading)>) -> (Self, u64) {
+impl ReadHistory {
+    /// Merges the members' histories, each tagged with its generation. Also returns the number of
+    /// records reread after a rebalance, which is allowed for uncommitted records. Records read by
+    /// two members in one generation count as duplicated.
+    pub fn of_group(mut parts: Vec<(i32, ReadHistory)>) -> (Self, u64) {
         parts.sort_by_key(|it| it.0);
-        let mut whole = Reading::default();
+        let mut whole = ReadHistory::default();
         let mut generations: BTreeMap<i32, HashMap<u32, Ranges>> = BTreeMap::new();
         for (generation, part) in parts {
             whole.verdict.absorb(part.verdict);
@@ -38,13 +37,13 @@ impl Reading {
         }
         let streams = all.into_iter();
         whole.streams = streams
-            .map(|(stream, ranges)| (stream, StreamReading::that_covers(&ranges)))
+            .map(|(stream, ranges)| (stream, StreamHistory::that_covers(&ranges)))
             .collect();
         (whole, reread)
     }
 }
 
-impl StreamReading {
+impl StreamHistory {
     fn covered(&self) -> Ranges {
         let mut gaps = self.gaps.clone();
         gaps.sort_by_key(|it| it.start);
@@ -71,7 +70,7 @@ impl StreamReading {
     }
 }
 
-/// Adds `more` to `ranges`; returns how much of it was there already.
+/// Merges `more` into `ranges`, and returns the size of their overlap.
 fn add(ranges: &mut Ranges, more: Ranges) -> u64 {
     let length = |it: &Ranges| it.iter().map(|it| it.end - it.start).sum::<u64>();
     let before = length(ranges) + length(&more);
@@ -90,15 +89,15 @@ fn add(ranges: &mut Ranges, more: Ranges) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Ledger, Seen};
+    use super::super::{Ledger, RecordRange};
     use super::*;
 
     const STREAM: u32 = 3;
 
-    fn reading(runs: &[(u64, u64)]) -> Reading {
-        let mut reading = Reading::default();
+    fn reading(runs: &[(u64, u64)]) -> ReadHistory {
+        let mut reading = ReadHistory::default();
         for (first, end) in runs {
-            reading.records(Seen {
+            reading.records(RecordRange {
                 stream: STREAM,
                 first: *first,
                 count: end - first,
@@ -107,7 +106,7 @@ mod tests {
         reading
     }
 
-    /// Ten batches of ten.
+    /// Returns a ledger with ten batches of ten records.
     fn ledger() -> Ledger {
         Ledger {
             batch_records: 10,
@@ -118,23 +117,23 @@ mod tests {
 
     #[test]
     fn a_group_that_hands_a_partition_over_has_read_everything_once() {
-        let (whole, reread) = Reading::of_group(vec![
+        let (whole, reread) = ReadHistory::of_group(vec![
             (1, reading(&[(0, 40)])),
             (2, reading(&[(40, 70)])),
             (5, reading(&[(70, 100)])),
         ]);
 
-        let verdict = whole.judge(&ledger(), true);
+        let verdict = whole.verify(&ledger(), true);
         assert_eq!((reread, verdict.lost, verdict.duplicated), (0, 0, 0));
         assert!(verdict.holds() && verdict.read == 100, "{verdict:?}");
     }
 
     #[test]
-    fn what_is_read_again_after_a_rebalance_is_counted_and_allowed() {
+    fn records_reread_after_a_rebalance_are_counted_and_allowed() {
         let (whole, reread) =
-            Reading::of_group(vec![(2, reading(&[(20, 100)])), (1, reading(&[(0, 40)]))]);
+            ReadHistory::of_group(vec![(2, reading(&[(20, 100)])), (1, reading(&[(0, 40)]))]);
 
-        let verdict = whole.judge(&ledger(), true);
+        let verdict = whole.verify(&ledger(), true);
         assert_eq!(reread, 20);
         assert!(verdict.holds() && verdict.read == 120, "{verdict:?}");
     }
@@ -142,21 +141,21 @@ mod tests {
     #[test]
     fn two_members_that_read_the_same_in_one_generation_fail() {
         let (whole, reread) =
-            Reading::of_group(vec![(1, reading(&[(0, 100)])), (1, reading(&[(30, 40)]))]);
+            ReadHistory::of_group(vec![(1, reading(&[(0, 100)])), (1, reading(&[(30, 40)]))]);
 
-        let verdict = whole.judge(&ledger(), true);
+        let verdict = whole.verify(&ledger(), true);
         assert_eq!((reread, verdict.duplicated), (0, 10));
         assert!(!verdict.holds());
     }
 
     #[test]
-    fn what_no_member_read_is_lost() {
-        let (whole, _) = Reading::of_group(vec![
+    fn records_that_no_member_read_are_lost() {
+        let (whole, _) = ReadHistory::of_group(vec![
             (1, reading(&[(0, 30), (50, 60)])),
             (2, reading(&[(40, 50), (60, 90)])),
         ]);
 
-        let verdict = whole.judge(&ledger(), true);
+        let verdict = whole.verify(&ledger(), true);
 
         assert_eq!(verdict.lost, 20, "{verdict:?}");
     }

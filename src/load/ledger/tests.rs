@@ -2,7 +2,7 @@ use super::*;
 
 const STREAM: u32 = 3;
 
-/// Five acknowledged batches of ten records.
+/// Returns a ledger with five acknowledged batches of ten records.
 fn ledger() -> Ledger {
     let offsets = (0..5).map(|number| number * 10).collect();
     Ledger {
@@ -13,19 +13,19 @@ fn ledger() -> Ledger {
 }
 
 fn check(ledger: &Ledger, runs: &[(u64, u64)]) -> Verdict {
-    let mut reading = Reading::default();
+    let mut reading = ReadHistory::default();
     for (first, count) in runs {
-        reading.records(Seen {
+        reading.records(RecordRange {
             stream: STREAM,
             first: *first,
             count: *count,
         });
     }
-    reading.judge(ledger, true)
+    reading.verify(ledger, true)
 }
 
 #[test]
-fn every_record_once_and_in_order_holds() {
+fn reading_every_record_once_and_in_order_passes() {
     let verdict = check(&ledger(), &[(0, 10), (10, 30), (40, 10)]);
 
     assert!(verdict.holds(), "{verdict:?}");
@@ -67,7 +67,7 @@ fn a_record_that_comes_late_is_reordered_and_not_lost() {
 }
 
 #[test]
-fn what_was_refused_may_be_missing() {
+fn a_rejected_batch_may_be_missing() {
     let mut ledger = ledger();
     ledger.streams.get_mut(&STREAM).unwrap()[2] = NOT_ACKNOWLEDGED;
 
@@ -79,46 +79,46 @@ fn what_was_refused_may_be_missing() {
 
 #[test]
 fn an_offset_that_was_not_the_acknowledged_one_is_misplaced() {
-    let mut reading = Reading::default();
+    let mut reading = ReadHistory::default();
     reading.batch_at(STREAM, 1, 11);
-    reading.records(Seen {
+    reading.records(RecordRange {
         stream: STREAM,
         first: 0,
         count: 50,
     });
 
-    assert_eq!(reading.judge(&ledger(), true).misplaced, 1);
+    assert_eq!(reading.verify(&ledger(), true).misplaced, 1);
 }
 
 #[test]
-fn a_stream_of_nobody_is_corrupt() {
-    let mut reading = Reading::default();
-    reading.records(Seen {
+fn an_unknown_stream_is_corrupt() {
+    let mut reading = ReadHistory::default();
+    reading.records(RecordRange {
         stream: STREAM,
         first: 0,
         count: 50,
     });
-    reading.records(Seen {
+    reading.records(RecordRange {
         stream: 9,
         first: 0,
         count: 1,
     });
 
-    assert_eq!(reading.judge(&ledger(), true).corrupt, 1);
+    assert_eq!(reading.verify(&ledger(), true).corrupt, 1);
 }
 
 #[test]
-fn what_was_deleted_for_its_age_is_not_lost_and_what_is_younger_is() {
+fn only_records_below_the_log_start_count_as_expired() {
     let mut ledger = ledger();
-    ledger.begins = vec![20];
-    let mut reading = Reading::default();
-    reading.records(Seen {
+    ledger.log_starts = vec![20];
+    let mut reading = ReadHistory::default();
+    reading.records(RecordRange {
         stream: STREAM,
         first: 30,
         count: 20,
     });
 
-    let verdict = reading.judge(&ledger, true);
+    let verdict = reading.verify(&ledger, true);
 
     assert_eq!((verdict.expired, verdict.lost), (20, 10), "{verdict:?}");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stub::{Lie, Stub};
+use super::stub::{Fault, Stub};
 use crate::base::ByteCount;
 use crate::load::admin::Admin;
 use crate::load::{Length, Observer, Outcome, Plan, Workload, run};
@@ -21,7 +21,7 @@ struct NoObserver;
 
 impl Observer for NoObserver {}
 
-/// 100 batches of 9 records to three partitions with three replicas.
+/// Returns a plan for 100 batches of 9 records to three partitions with three replicas.
 fn plan(stub: &Stub, (workload, joins): (Workload, bool)) -> Plan {
     Plan {
         workload,
@@ -54,7 +54,7 @@ fn check_holds(plan: &Plan) -> Outcome {
 fn one_partition_is_reached_through_a_broker_that_neither_leads_nor_coordinates() {
     for workload in WORKLOADS {
         for replicas in [1, 3] {
-            let stub = Stub::of_brokers(3, Lie::None);
+            let stub = Stub::of_brokers(3, Fault::None);
 
             check_holds(&Plan {
                 address: stub.broker(2),
@@ -67,9 +67,9 @@ fn one_partition_is_reached_through_a_broker_that_neither_leads_nor_coordinates(
 }
 
 #[test]
-fn every_workload_goes_on_when_leaders_and_coordinator_move_while_it_produces() {
+fn every_workload_survives_leader_and_coordinator_changes() {
     for workload in WORKLOADS {
-        let stub = Stub::of_brokers(3, Lie::Elect(40));
+        let stub = Stub::of_brokers(3, Fault::Elect(40));
 
         let outcome = check_holds(&plan(&stub, workload));
 
@@ -80,10 +80,10 @@ fn every_workload_goes_on_when_leaders_and_coordinator_move_while_it_produces() 
 }
 
 #[test]
-fn a_topic_is_read_on_when_leaders_move_after_it_was_filled() {
+fn consumers_follow_leaders_that_move_after_the_topic_was_filled() {
     for joins in [false, true] {
         // The check of the filled topic takes one fetch of each partition.
-        let stub = Stub::of_brokers(3, Lie::ElectAtFetch(4));
+        let stub = Stub::of_brokers(3, Fault::ElectAtFetch(4));
         let mut plan = plan(&stub, (Workload::Consume, joins));
         plan.length = Length::Records(2_700);
 
@@ -93,7 +93,7 @@ fn a_topic_is_read_on_when_leaders_move_after_it_was_filled() {
 
 #[test]
 fn an_end_to_end_batch_whose_response_was_lost_is_resent_and_counts_once() {
-    let stub = Stub::of_brokers(3, Lie::HangUp(40));
+    let stub = Stub::of_brokers(3, Fault::HangUp(40));
 
     let outcome = check_holds(&plan(&stub, (Workload::EndToEnd, false)));
 
@@ -102,7 +102,7 @@ fn an_end_to_end_batch_whose_response_was_lost_is_resent_and_counts_once() {
 
 #[test]
 fn requests_to_a_broker_that_is_still_loading_are_retried() {
-    let stub = Stub::that(Lie::Loading);
+    let stub = Stub::with(Fault::Loading);
 
     check_holds(&Plan {
         replicas: 1,
@@ -112,7 +112,7 @@ fn requests_to_a_broker_that_is_still_loading_are_retried() {
 
 #[test]
 fn a_refused_topic_is_reported_with_name_and_message_and_without_retries() {
-    let stub = Stub::of_brokers(2, Lie::None);
+    let stub = Stub::of_brokers(2, Fault::None);
 
     let error = run(&plan(&stub, WORKLOADS[0]), &mut NoObserver).unwrap_err();
 
@@ -127,7 +127,7 @@ fn a_refused_topic_is_reported_with_name_and_message_and_without_retries() {
 #[test]
 fn a_refused_batch_ends_every_workload_at_once() {
     for workload in WORKLOADS {
-        let stub = Stub::of_brokers(3, Lie::TooLarge);
+        let stub = Stub::of_brokers(3, Fault::TooLarge);
         let mut plan = plan(&stub, workload);
         plan.length = Length::Time(Duration::from_secs(60));
 
@@ -143,7 +143,7 @@ fn a_refused_batch_ends_every_workload_at_once() {
 
 #[test]
 fn the_default_factor_is_the_clusters_or_that_of_the_existing_topic() {
-    let stub = Stub::of_brokers(3, Lie::None);
+    let stub = Stub::of_brokers(3, Fault::None);
     let mut plan = plan(&stub, WORKLOADS[0]);
     let mut admin = Admin::connect(stub.address).unwrap();
 
@@ -162,7 +162,7 @@ fn the_default_factor_is_the_clusters_or_that_of_the_existing_topic() {
 #[test]
 fn the_outcome_names_its_replicas_and_says_if_leaders_were_not_followed() {
     for (in_flight, obstacle) in [(5, None), (6, Some("more than 5 requests are in flight"))] {
-        let stub = Stub::of_brokers(3, Lie::None);
+        let stub = Stub::of_brokers(3, Fault::None);
 
         let outcome = check_holds(&Plan {
             in_flight,
@@ -177,7 +177,7 @@ fn the_outcome_names_its_replicas_and_says_if_leaders_were_not_followed() {
 
 #[test]
 fn a_stall_until_the_end_of_an_open_loop_is_a_missed_rate() {
-    let stub = Stub::of_brokers(3, Lie::Stall(1, Duration::from_millis(1_500)));
+    let stub = Stub::of_brokers(3, Fault::Stall(1, Duration::from_millis(1_500)));
     let mut plan = plan(&stub, WORKLOADS[0]);
     (plan.rate, plan.replicas) = (Some(1_000), 1);
     plan.length = Length::Time(Duration::from_millis(400));
@@ -191,8 +191,8 @@ fn a_stall_until_the_end_of_an_open_loop_is_a_missed_rate() {
     );
 }
 
-/// Too many partitions for a connection to each. Those of one connection get different leaders,
-/// several times.
+/// With too many partitions for one connection each, a connection's partitions move to different
+/// leaders several times.
 #[test]
 fn every_workload_follows_the_leaders_of_many_partitions() {
     let shapes = [(1, 300, 1), (1, 300, 40), (3, 100, 7), (1, 300, 100)];
@@ -200,7 +200,7 @@ fn every_workload_follows_the_leaders_of_many_partitions() {
     let runs = WORKLOADS.map(|it| (it, None)).into_iter();
     for (workload, rate) in runs.chain(open_loops.map(|it| (it, Some(100_000)))) {
         for (topics, partitions, request_batches) in shapes {
-            let stub = Stub::of_brokers(3, Lie::Scatter(700));
+            let stub = Stub::of_brokers(3, Fault::Scatter(700));
             let plan = Plan {
                 topics,
                 partitions,
@@ -227,7 +227,7 @@ fn every_workload_follows_the_leaders_of_many_partitions() {
 fn readers_of_many_partitions_follow_leaders_that_move_after_the_topic_was_filled() {
     for joins in [false, true] {
         // The check of the filled topic takes one fetch of each partition.
-        let stub = Stub::of_brokers(3, Lie::ElectAtFetch(350));
+        let stub = Stub::of_brokers(3, Fault::ElectAtFetch(350));
         let mut plan = plan(&stub, (Workload::Consume, joins));
         (plan.partitions, plan.fill) = (300, ByteCount::kib(600));
         plan.length = Length::Records(20_000);

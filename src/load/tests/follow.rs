@@ -1,20 +1,20 @@
 use std::time::Duration;
 
-use super::stub::{Lie, Stub};
+use super::stub::{Fault, Stub};
 use crate::base::ByteCount;
 use crate::load::{Length, Observer, Outcome, Plan, Workload, run};
 
-struct Nobody;
+struct NoObserver;
 
-impl Observer for Nobody {}
+impl Observer for NoObserver {}
 
-/// 200 batches of 9 records, to three brokers of which something befalls one at the 40th.
-fn outcome(lie: Lie, rate: Option<u64>, idempotent: bool) -> Outcome {
-    outcome_of(Workload::Produce, lie, rate, idempotent)
+/// Produces 200 batches of 9 records to three brokers with the given fault.
+fn outcome(fault: Fault, rate: Option<u64>, idempotent: bool) -> Outcome {
+    outcome_of(Workload::Produce, fault, rate, idempotent)
 }
 
-fn outcome_of(workload: Workload, lie: Lie, rate: Option<u64>, idempotent: bool) -> Outcome {
-    let stub = Stub::of_brokers(3, lie);
+fn outcome_of(workload: Workload, fault: Fault, rate: Option<u64>, idempotent: bool) -> Outcome {
+    let stub = Stub::of_brokers(3, fault);
     let plan = Plan {
         workload,
         consumers: u32::from(workload == Workload::Both),
@@ -28,34 +28,37 @@ fn outcome_of(workload: Workload, lie: Lie, rate: Option<u64>, idempotent: bool)
         length: Length::Records(1_800),
         ..Plan::new(stub.address, "t")
     };
-    run(&plan, &mut Nobody).unwrap()
+    run(&plan, &mut NoObserver).unwrap()
 }
 
-fn check_repeats(lie: Lie) {
+fn check_repeats(fault: Fault) {
     for rate in [None, Some(20_000)] {
-        let outcome = outcome(lie, rate, true);
+        let outcome = outcome(fault, rate, true);
 
         let (verdict, failure) = (&outcome.verdict, &outcome.failure);
-        assert!(outcome.holds(), "{lie:?} {rate:?}: {verdict:?} {failure:?}");
-        assert!(outcome.produced.repeated > 0, "{lie:?} {rate:?}");
-        assert!(verdict.read >= 1_800, "{lie:?} {rate:?}: {verdict:?}");
-        assert_eq!(verdict.read, verdict.acknowledged, "{lie:?} {rate:?}");
-        assert_eq!(outcome.produced.records, verdict.acknowledged, "{lie:?}");
+        assert!(
+            outcome.holds(),
+            "{fault:?} {rate:?}: {verdict:?} {failure:?}"
+        );
+        assert!(outcome.produced.repeated > 0, "{fault:?} {rate:?}");
+        assert!(verdict.read >= 1_800, "{fault:?} {rate:?}: {verdict:?}");
+        assert_eq!(verdict.read, verdict.acknowledged, "{fault:?} {rate:?}");
+        assert_eq!(outcome.produced.records, verdict.acknowledged, "{fault:?}");
     }
 }
 
 #[test]
-fn producers_go_on_with_the_leaders_that_were_elected_meanwhile() {
-    check_repeats(Lie::Elect(40));
+fn producers_follow_newly_elected_leaders() {
+    check_repeats(Fault::Elect(40));
 }
 
 #[test]
-fn consumers_read_on_from_the_leaders_that_were_elected_meanwhile() {
-    let outcome = outcome_of(Workload::Both, Lie::Elect(40), Some(20_000), true);
+fn consumers_follow_newly_elected_leaders() {
+    let outcome = outcome_of(Workload::Both, Fault::Elect(40), Some(20_000), true);
 
     let (verdict, failure) = (&outcome.verdict, &outcome.failure);
     assert!(outcome.holds(), "{verdict:?} {failure:?}");
-    // Of 1,800, with 360 before the election.
+    // Out of 1,800 records, 360 precede the election.
     assert!(
         outcome.consumed.records > 1_000,
         "{:?}",
@@ -65,17 +68,17 @@ fn consumers_read_on_from_the_leaders_that_were_elected_meanwhile() {
 
 #[test]
 fn a_batch_that_a_broker_refuses_once_is_sent_again() {
-    check_repeats(Lie::Refuse(40));
+    check_repeats(Fault::Refuse(40));
 }
 
 #[test]
-fn a_batch_whose_answer_was_lost_is_sent_again_and_counts_once() {
-    check_repeats(Lie::HangUp(40));
+fn a_batch_whose_response_was_lost_is_resent_and_counts_once() {
+    check_repeats(Fault::HangUp(40));
 }
 
 #[test]
-fn batches_without_numbers_are_not_repeated_as_they_could_be_there_twice() {
-    let outcome = outcome(Lie::Refuse(40), None, false);
+fn a_non_idempotent_producer_does_not_resend_batches() {
+    let outcome = outcome(Fault::Refuse(40), None, false);
 
     assert!(!outcome.holds());
     assert_eq!(outcome.produced.repeated, 0);
@@ -83,14 +86,14 @@ fn batches_without_numbers_are_not_repeated_as_they_could_be_there_twice() {
 
 #[test]
 fn a_run_whose_only_broker_dies_has_an_outcome_that_says_so() {
-    let stub = Stub::that(Lie::Die(40));
+    let stub = Stub::with(Fault::Die(40));
     let plan = Plan {
         batch_bytes: ByteCount(1_050),
         warm_up: Duration::ZERO,
         ..Plan::new(stub.address, "t")
     };
 
-    let outcome = run(&plan, &mut Nobody).unwrap();
+    let outcome = run(&plan, &mut NoObserver).unwrap();
 
     assert!(outcome.failure.is_some() && !outcome.holds());
     assert!(outcome.not_read_back.is_some() && outcome.guarantees.is_some());

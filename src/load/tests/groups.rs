@@ -1,17 +1,17 @@
-//! Consumers that are members of groups, each against a stub with a coordinator.
+//! Tests of consumer group workloads against a stub with a coordinator.
 
 use std::time::Duration;
 
-use super::stub::{Lie, Stub};
+use super::stub::{Fault, Stub};
 use crate::base::ByteCount;
 use crate::load::{Length, Observer, Outcome, Plan, Workload, run};
 
-struct Nobody;
+struct NoObserver;
 
-impl Observer for Nobody {}
+impl Observer for NoObserver {}
 
-fn outcome(lie: Lie, brokers: usize, change: impl FnOnce(&mut Plan)) -> Outcome {
-    let stub = Stub::of_brokers(brokers, lie);
+fn outcome(fault: Fault, brokers: usize, change: impl FnOnce(&mut Plan)) -> Outcome {
+    let stub = Stub::of_brokers(brokers, fault);
     let mut plan = Plan {
         workload: Workload::Both,
         joins: true,
@@ -25,7 +25,7 @@ fn outcome(lie: Lie, brokers: usize, change: impl FnOnce(&mut Plan)) -> Outcome 
         ..Plan::new(stub.address, "t")
     };
     change(&mut plan);
-    run(&plan, &mut Nobody).unwrap()
+    run(&plan, &mut NoObserver).unwrap()
 }
 
 fn check_exactly_once(outcome: &Outcome) {
@@ -42,8 +42,8 @@ fn check_exactly_once(outcome: &Outcome) {
 #[test]
 fn without_a_rebalance_each_group_reads_everything_exactly_once() {
     for brokers in [1, 2] {
-        check_exactly_once(&outcome(Lie::None, brokers, |_| {}));
-        check_exactly_once(&outcome(Lie::None, brokers, |plan| {
+        check_exactly_once(&outcome(Fault::None, brokers, |_| {}));
+        check_exactly_once(&outcome(Fault::None, brokers, |plan| {
             plan.workload = Workload::Consume;
             plan.length = Length::Time(Duration::from_secs(20));
         }));
@@ -51,8 +51,8 @@ fn without_a_rebalance_each_group_reads_everything_exactly_once() {
 }
 
 #[test]
-fn a_member_that_comes_and_goes_makes_others_read_again_and_nobody_miss_a_record() {
-    let outcome = outcome(Lie::None, 1, |plan| {
+fn a_rejoining_member_causes_rereads_but_no_lost_records() {
+    let outcome = outcome(Fault::None, 1, |plan| {
         plan.rejoin_every = Some(Duration::from_millis(200));
         plan.rate = Some(3_000);
     });
@@ -66,24 +66,24 @@ fn a_member_that_comes_and_goes_makes_others_read_again_and_nobody_miss_a_record
 }
 
 #[test]
-fn a_broker_that_lies_to_a_group_fails_its_ledger() {
-    for lie in [
-        Lie::ForgetBatch(40),
-        Lie::RepeatBatch(40),
-        Lie::SwapBatch(40),
+fn a_faulty_broker_fails_the_verification_of_every_group() {
+    for fault in [
+        Fault::ForgetBatch(40),
+        Fault::RepeatBatch(40),
+        Fault::SwapBatch(40),
     ] {
-        let outcome = outcome(lie, 1, |_| {});
+        let outcome = outcome(fault, 1, |_| {});
 
-        assert!(!outcome.verdict.holds(), "{lie:?}: {:?}", outcome.verdict);
+        assert!(!outcome.verdict.holds(), "{fault:?}: {:?}", outcome.verdict);
         for group in &outcome.groups {
-            assert!(!group.verdict.holds(), "{lie:?}: {group:?}");
+            assert!(!group.verdict.holds(), "{fault:?}: {group:?}");
         }
     }
 }
 
 #[test]
-fn a_backlog_is_caught_up_with_while_producers_go_on() {
-    let outcome = outcome(Lie::None, 1, |plan| {
+fn a_group_catches_up_with_a_backlog_while_producers_continue() {
+    let outcome = outcome(Fault::None, 1, |plan| {
         plan.groups = 1;
         plan.consumers = 1;
         plan.rate = Some(5_000);

@@ -1,9 +1,9 @@
-//! Whether the load generator tells the truth, tested with brokers that do not.
+//! Tests of the load engine against stub brokers with injected faults.
 
 mod cluster;
 mod follow;
 mod groups;
 mod stub;
 mod stub_groups;
-mod truth;
+mod verification;
 mod workloads;

@@ -1,4 +1,4 @@
-//! A small broker in memory that can be told to lie.
+//! A small in-memory broker with fault injection.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::stub_groups::{Groups, not_coordinator};
 use crate::base::crc::crc32c;
 use crate::load::batch::{
-    COUNT_AT, HEAD_BYTES, LENGTH_AT, PRODUCER_AT, SEQUENCE_AT, SUM_AT, SUMMED_AT,
+    COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LENGTH_AT, PRODUCER_AT, SEQUENCE_AT,
 };
 use crate::wire::StrBytes;
 use crate::wire::messages::api_versions_response::ApiVersion;
@@ -31,53 +31,52 @@ use crate::wire::messages::produce_response::{PartitionProduceResponse, TopicPro
 use crate::wire::messages::*;
 use crate::wire::{ApiKey, ApiSet, ReplyTo, Request, RequestHeader, reply, request};
 
-/// What is wrong with a broker, once, at the batch of this number (counted over all).
+/// A fault or event to inject. A number is the triggering batch, counted across all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lie {
+pub enum Fault {
     None,
-    /// Answers no client for this long.
+    /// Stalls all clients for this long.
     Stall(u64, Duration),
-    /// Acknowledges the batch and does not keep it.
+    /// Acknowledges the batch without storing it.
     ForgetBatch(u64),
-    /// Keeps the batch twice.
+    /// Stores the batch twice.
     RepeatBatch(u64),
-    /// Keeps the batch after the next one of its partition.
+    /// Stores the batch after the next one of its partition.
     SwapBatch(u64),
     /// Flips a bit in the batch.
     FlipBit(u64),
-    /// Flips a bit in a record, and makes the batch's sum agree.
+    /// Flips a bit in a record and recomputes the batch CRC.
     FlipBitAndSum(u64),
-    /// Takes one record out of the batch, and makes the batch agree.
+    /// Removes one record and fixes up the batch header.
     ForgetRecord(u64),
-    /// Exchanges two neighbouring records of the batch, and makes the batch agree.
+    /// Swaps two adjacent records and fixes up the batch header.
     SwapRecords(u64),
-    /// Puts one record in a second time in place of its neighbour.
+    /// Overwrites one record with a copy of the previous one.
     RepeatRecord(u64),
     /// Refuses the batch with NOT_LEADER_OR_FOLLOWER.
     Refuse(u64),
-    /// No lie: from this batch on each partition is led by the broker after the one that led it.
+    /// Moves each partition's leadership to the next broker, from this batch on.
     Elect(u64),
-    /// No lie: after every so many batches, the partitions of each broker get different leaders.
+    /// Spreads each broker's partitions over different leaders, at this interval of batches.
     Scatter(u64),
-    /// No lie: keeps the batch, and closes the connection without an answer.
+    /// Stores the batch and closes the connection without responding.
     HangUp(u64),
-    /// No lie: from this batch on, closes every connection without an answer.
+    /// Closes every connection without responding, from this batch on.
     Die(u64),
     /// Refuses every batch with MESSAGE_TOO_LARGE.
     TooLarge,
-    /// No lie: answers the first CreateTopics, InitProducerId and FindCoordinator with
+    /// Responds to the first CreateTopics, InitProducerId and FindCoordinator with
     /// COORDINATOR_LOAD_IN_PROGRESS.
     Loading,
-    /// No lie: as `Elect`, but after this number of fetches that found records.
+    /// Moves leaderships like `Elect`, after this number of non-empty fetches.
     ElectAtFetch(u64),
-    /// Refuses to say where partitions end.
+    /// Rejects ListOffsets.
     NoEnds,
-    /// Takes this long for every fetch.
+    /// Delays every fetch by this long.
     SlowFetches(Duration),
     /// After this number of fetches, flips a bit in the last record of every batch.
     SpoilFetches(u64),
-    /// None of these: supports Produce and Fetch up to these versions, says so, and closes the
-    /// connection at newer ones.
+    /// Advertises Produce and Fetch only up to these versions, and disconnects on newer ones.
     Older {
         produce: i16,
         fetch: i16,
@@ -89,20 +88,20 @@ pub struct Stub {
     world: Arc<Mutex<World>>,
 }
 
-/// What all brokers of a stub share.
+/// The state shared by all brokers of a stub.
 struct World {
-    lie: Lie,
+    fault: Fault,
     batches: u64,
-    /// Partitions that were fetched and had something, counted each time.
+    /// The number of partition fetches that returned records.
     fetched: u64,
     partitions: HashMap<(TopicName, i32), Partition>,
     /// The brokers' ports. Partition p is led by broker `p % ports.len()`.
     ports: Vec<u16>,
-    /// The next connection that would be answered is closed.
+    /// Whether to close the connection instead of sending the next response.
     hangs_up: bool,
-    /// Connections so far: each greets once.
-    greeted: usize,
-    /// The `acks` that producers asked for.
+    /// The number of connections so far, counted by their ApiVersions requests.
+    connections: usize,
+    /// The `acks` values seen in Produce requests.
     acks: BTreeSet<i16>,
     /// The API keys that were answered with COORDINATOR_LOAD_IN_PROGRESS.
     loaded: BTreeSet<i16>,
@@ -110,9 +109,9 @@ struct World {
     deletions: usize,
 }
 
-/// One of the brokers, by its place among the ports.
+/// The index of a stub broker in `World::ports`.
 #[derive(Clone, Copy)]
-struct Me(usize);
+struct BrokerIndex(usize);
 
 #[derive(Default)]
 struct Partition {
@@ -131,13 +130,13 @@ struct Batch {
 }
 
 impl Stub {
-    /// Serves on a free port until the test process ends.
-    pub fn that(lie: Lie) -> Self {
-        Self::of_brokers(1, lie)
+    /// Starts one broker on a free port. It serves until the test process exits.
+    pub fn with(fault: Fault) -> Self {
+        Self::of_brokers(1, fault)
     }
 
-    /// `count` brokers, each of which refuses partitions that another leads.
-    pub fn of_brokers(count: usize, lie: Lie) -> Self {
+    /// Starts `count` brokers, each of which rejects partitions that another leads.
+    pub fn of_brokers(count: usize, fault: Fault) -> Self {
         let bind = |_| TcpListener::bind("127.0.0.1:0").unwrap();
         let listeners: Vec<TcpListener> = (0..count).map(bind).collect();
         let addresses: Vec<SocketAddr> = listeners
@@ -146,56 +145,61 @@ impl Stub {
             .collect();
         let groups = Arc::new(Groups::default());
         let world = Arc::new(Mutex::new(World {
-            lie,
+            fault,
             batches: 0,
             fetched: 0,
             partitions: HashMap::new(),
             ports: addresses.iter().map(SocketAddr::port).collect(),
             hangs_up: false,
-            greeted: 0,
+            connections: 0,
             acks: BTreeSet::new(),
             loaded: BTreeSet::new(),
             deletions: 0,
         }));
-        let own = Arc::clone(&world);
+        let shared = Arc::clone(&world);
         for (index, listener) in listeners.into_iter().enumerate() {
             let (world, groups) = (Arc::clone(&world), Arc::clone(&groups));
             thread::spawn(move || {
                 for stream in listener.incoming().flatten() {
                     let (world, groups) = (Arc::clone(&world), Arc::clone(&groups));
-                    thread::spawn(move || serve(stream, Me(index), &world, &groups));
+                    thread::spawn(move || serve(stream, BrokerIndex(index), &world, &groups));
                 }
             });
         }
         Self {
             address: addresses[0],
-            world: own,
+            world: shared,
         }
     }
 
-    /// The number of connections so far, and the acknowledgements that producers asked for.
-    pub fn asked(&self) -> (usize, Vec<i16>) {
+    /// Returns the number of connections so far and the `acks` values seen.
+    pub fn stats(&self) -> (usize, Vec<i16>) {
         let world = self.world.lock().unwrap();
-        (world.greeted, world.acks.iter().copied().collect())
+        (world.connections, world.acks.iter().copied().collect())
     }
 
-    /// The address of the broker with this id.
+    /// Returns the address of broker `id`.
     pub fn broker(&self, id: usize) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.world.lock().unwrap().ports[id])
     }
 
-    /// The number of DeleteTopics requests so far.
+    /// Returns the number of DeleteTopics requests so far.
     pub fn deletions(&self) -> usize {
         self.world.lock().unwrap().deletions
     }
 
-    /// Of all topics that there are now.
+    /// Returns the total number of partitions of all existing topics.
     pub fn partitions(&self) -> usize {
         self.world.lock().unwrap().partitions.len()
     }
 }
 
-fn serve(mut stream: TcpStream, me: Me, world: &Mutex<World>, groups: &Groups) -> Option<()> {
+fn serve(
+    mut stream: TcpStream,
+    broker_id: BrokerIndex,
+    world: &Mutex<World>,
+    groups: &Groups,
+) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     loop {
         let mut length = [0; 4];
@@ -204,41 +208,47 @@ fn serve(mut stream: TcpStream, me: Me, world: &Mutex<World>, groups: &Groups) -
         stream.read_exact(&mut frame).ok()?;
         let mut frame = Bytes::from(frame);
         let header = RequestHeader::parse(&mut frame).unwrap();
-        let offered = world.lock().unwrap().lie.offered();
-        let own = offered.iter().find(|it| it.api_key == header.api as i16);
-        if own.is_some_and(|it| it.max_version < header.version) {
+        let offered = world.lock().unwrap().fault.offered();
+        let supported = offered.iter().find(|it| it.api_key == header.api as i16);
+        if supported.is_some_and(|it| it.max_version < header.version) {
             return None;
         }
         let request = request::decode(&header, frame).unwrap();
-        let answer = answer(header.reply_to(), request, me, world, groups);
+        let response = response(header.reply_to(), request, broker_id, world, groups);
         let mut world = world.lock().unwrap();
-        let is_dead = matches!(world.lie, Lie::Die(at) if at <= world.batches);
+        let is_dead = matches!(world.fault, Fault::Die(at) if at <= world.batches);
         if std::mem::take(&mut world.hangs_up) || is_dead {
             return None;
         }
         drop(world);
-        stream.write_all(&answer).ok()?;
+        stream.write_all(&response).ok()?;
     }
 }
 
-fn answer(to: ReplyTo, request: Request, me: Me, world: &Mutex<World>, groups: &Groups) -> Bytes {
+fn response(
+    to: ReplyTo,
+    request: Request,
+    broker_id: BrokerIndex,
+    world: &Mutex<World>,
+    groups: &Groups,
+) -> Bytes {
     let locked = || world.lock().unwrap();
-    let is_coordinator = locked().leads(me, 0);
+    let is_coordinator = locked().leads(broker_id, 0);
     if let Some(refusal) = not_coordinator(to, &request).filter(|_| !is_coordinator) {
         return refusal;
     }
-    let answer = match request {
+    let response = match request {
         Request::ApiVersions(_) => {
             let mut world = locked();
-            world.greeted += 1;
-            let offered = world.lie.offered();
+            world.connections += 1;
+            let offered = world.fault.offered();
             reply::encode(to, &ApiVersionsResponse::default().with_api_keys(offered))
         }
         Request::CreateTopics(it) => reply::encode(to, &create(&it, &mut locked())),
         Request::Metadata(it) => reply::encode(to, &metadata(&it, &locked())),
-        Request::ListOffsets(it) => reply::encode(to, &ends(&it, me, &locked())),
-        Request::Produce(it) => reply::encode(to, &produce(&it, me, &mut locked())),
-        Request::Fetch(it) => reply::encode(to, &fetch(&it, me, world)),
+        Request::ListOffsets(it) => reply::encode(to, &ends(&it, broker_id, &locked())),
+        Request::Produce(it) => reply::encode(to, &produce(&it, broker_id, &mut locked())),
+        Request::Fetch(it) => reply::encode(to, &fetch(&it, broker_id, world)),
         Request::DeleteTopics(it) => reply::encode(to, &delete(it, &mut locked())),
         Request::DescribeConfigs(_) => reply::encode(to, &DescribeConfigsResponse::default()),
         Request::InitProducerId(_) => {
@@ -257,18 +267,18 @@ fn answer(to: ReplyTo, request: Request, me: Me, world: &Mutex<World>, groups: &
         }
         Request::JoinGroup(it) => reply::encode(to, &groups.join(&it)),
         Request::SyncGroup(it) => reply::encode(to, &groups.sync(&it)),
-        Request::Heartbeat(it) => reply::encode(to, &groups.beat(&it)),
+        Request::Heartbeat(it) => reply::encode(to, &groups.heartbeat(&it)),
         Request::LeaveGroup(it) => reply::encode(to, &groups.leave(&it)),
         Request::OffsetCommit(it) => reply::encode(to, &groups.commit(&it)),
         Request::OffsetFetch(it) => reply::encode(to, &groups.committed(&it)),
         Request::DeleteGroups(_) => reply::encode(to, &DeleteGroupsResponse::default()),
         other => panic!("the stub does not know {:?}", other.api()),
     };
-    answer.unwrap()
+    response.unwrap()
 }
 
-impl Lie {
-    /// The versions that the broker lists. Most list none.
+impl Fault {
+    /// Returns the API versions to advertise; empty except for `Older`.
     fn offered(self) -> Vec<ApiVersion> {
         let Self::Older { produce, fetch } = self else {
             return Vec::new();
@@ -283,21 +293,21 @@ impl Lie {
 }
 
 impl World {
-    fn leads(&self, me: Me, partition: i32) -> bool {
-        self.leader(partition) == me.0
+    fn leads(&self, broker_id: BrokerIndex, partition: i32) -> bool {
+        self.leader(partition) == broker_id.0
     }
 
     fn leader(&self, partition: i32) -> usize {
-        if let Lie::Scatter(every) = self.lie {
+        if let Fault::Scatter(every) = self.fault {
             return (partition as usize >> (self.batches / every % 3)) % self.ports.len();
         }
-        let elected = matches!(self.lie, Lie::Elect(at) if at <= self.batches)
-            || matches!(self.lie, Lie::ElectAtFetch(at) if at <= self.fetched);
+        let elected = matches!(self.fault, Fault::Elect(at) if at <= self.batches)
+            || matches!(self.fault, Fault::ElectAtFetch(at) if at <= self.fetched);
         (partition as usize + usize::from(elected)) % self.ports.len()
     }
 
     fn loading_error(&mut self, api: ApiKey) -> i16 {
-        let is_loading = self.lie == Lie::Loading && self.loaded.insert(api as i16);
+        let is_loading = self.fault == Fault::Loading && self.loaded.insert(api as i16);
         if is_loading { 14 } else { 0 }
     }
 }
@@ -350,9 +360,9 @@ fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
             .with_port(i32::from(*port))
     };
     let mut topics = Vec::new();
-    for asked in request.topics.iter().flatten() {
+    for requested in request.topics.iter().flatten() {
         let of_topic = world.partitions.iter();
-        let of_topic = of_topic.filter(|(key, _)| Some(&key.0) == asked.name.as_ref());
+        let of_topic = of_topic.filter(|(key, _)| Some(&key.0) == requested.name.as_ref());
         let partitions = of_topic.map(|((_, index), partition)| {
             let replicas = (0..i32::from(partition.replicas)).map(Into::into);
             MetadataResponsePartition::default()
@@ -361,7 +371,7 @@ fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
                 .with_replica_nodes(replicas.clone().collect())
                 .with_isr_nodes(replicas.collect())
         });
-        let topic = MetadataResponseTopic::default().with_name(asked.name.clone());
+        let topic = MetadataResponseTopic::default().with_name(requested.name.clone());
         topics.push(topic.with_partitions(partitions.collect()));
     }
     let brokers = world.ports.iter().enumerate().map(broker).collect();
@@ -370,15 +380,19 @@ fn metadata(request: &MetadataRequest, world: &World) -> MetadataResponse {
         .with_brokers(brokers)
 }
 
-fn ends(request: &ListOffsetsRequest, me: Me, world: &World) -> ListOffsetsResponse {
+fn ends(
+    request: &ListOffsetsRequest,
+    broker_id: BrokerIndex,
+    world: &World,
+) -> ListOffsetsResponse {
     let of_topic = |topic: &ListOffsetsTopic| {
-        let of_partition = |asked: &ListOffsetsPartition| {
-            let index = asked.partition_index;
-            let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
-            match world.leads(me, index) {
-                _ if world.lie == Lie::NoEnds => answer.with_error_code(29),
-                true => answer.with_offset(world.partitions[&(topic.name.clone(), index)].end),
-                false => answer.with_error_code(6),
+        let of_partition = |requested: &ListOffsetsPartition| {
+            let index = requested.partition_index;
+            let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
+            match world.leads(broker_id, index) {
+                _ if world.fault == Fault::NoEnds => response.with_error_code(29),
+                true => response.with_offset(world.partitions[&(topic.name.clone(), index)].end),
+                false => response.with_error_code(6),
             }
         };
         ListOffsetsTopicResponse::default()
@@ -389,50 +403,55 @@ fn ends(request: &ListOffsetsRequest, me: Me, world: &World) -> ListOffsetsRespo
     ListOffsetsResponse::default().with_topics(topics)
 }
 
-fn produce(request: &ProduceRequest, me: Me, world: &mut World) -> ProduceResponse {
+fn produce(request: &ProduceRequest, broker_id: BrokerIndex, world: &mut World) -> ProduceResponse {
     let mut topics = Vec::new();
     world.acks.insert(request.acks);
     for topic in &request.topic_data {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for data in &topic.partition_data {
             let key = (topic.name.clone(), data.index);
             let records = data.records.clone().unwrap_or_default();
-            let (code, base) = produce_batch(key, records, me, world);
-            let answer = PartitionProduceResponse::default().with_index(data.index);
-            answers.push(answer.with_error_code(code).with_base_offset(base));
+            let (code, base) = produce_batch(key, records, broker_id, world);
+            let response = PartitionProduceResponse::default().with_index(data.index);
+            responses.push(response.with_error_code(code).with_base_offset(base));
         }
         let topic = TopicProduceResponse::default().with_name(topic.name.clone());
-        topics.push(topic.with_partition_responses(answers));
+        topics.push(topic.with_partition_responses(responses));
     }
     ProduceResponse::default().with_responses(topics)
 }
 
-/// The error code and base offset for one batch.
-fn produce_batch(key: (TopicName, i32), records: Bytes, me: Me, world: &mut World) -> (i16, i64) {
-    if !world.leads(me, key.1) {
+/// Appends one batch, and returns its error code and base offset.
+fn produce_batch(
+    key: (TopicName, i32),
+    records: Bytes,
+    broker_id: BrokerIndex,
+    world: &mut World,
+) -> (i16, i64) {
+    if !world.leads(broker_id, key.1) {
         return (6, -1);
     }
     world.batches += 1;
-    if world.lie == Lie::Refuse(world.batches) {
+    if world.fault == Fault::Refuse(world.batches) {
         return (6, -1);
     }
-    if world.lie == Lie::TooLarge {
+    if world.fault == Fault::TooLarge {
         return (10, -1);
     }
-    // The lock is held, so no other client gets an answer either.
-    if let Lie::Stall(at, time) = world.lie
+    // The lock is held, so all other clients stall too.
+    if let Fault::Stall(at, time) = world.fault
         && at == world.batches
     {
         thread::sleep(time);
     }
-    let (number, lie) = (world.batches, world.lie);
-    world.hangs_up |= lie == Lie::HangUp(number);
+    let (number, fault) = (world.batches, world.fault);
+    world.hangs_up |= fault == Fault::HangUp(number);
     let partition = world.partitions.get_mut(&key).unwrap();
     let (base, bytes) = (partition.end, records.to_vec());
     if u32_at(&bytes, PRODUCER_AT) != u32::MAX {
         let sequence = u32_at(&bytes, SEQUENCE_AT);
         if sequence < partition.sequence {
-            // It is there already. With one producer a record's number is its offset.
+            // A duplicate. With one producer, a record's sequence number equals its offset.
             return (0, i64::from(sequence));
         }
         if sequence != partition.sequence {
@@ -440,45 +459,45 @@ fn produce_batch(key: (TopicName, i32), records: Bytes, me: Me, world: &mut Worl
         }
         partition.sequence += u32_at(&bytes, COUNT_AT);
     }
-    partition.keep(bytes, number, lie);
+    partition.keep(bytes, number, fault);
     (0, base)
 }
 
 impl Partition {
-    fn keep(&mut self, mut bytes: Vec<u8>, number: u64, lie: Lie) {
+    fn keep(&mut self, mut bytes: Vec<u8>, number: u64, fault: Fault) {
         let records = i64::from(u32_at(&bytes, COUNT_AT));
-        match lie {
-            Lie::ForgetBatch(at) if at == number => {
+        match fault {
+            Fault::ForgetBatch(at) if at == number => {
                 self.end += records;
                 return;
             }
-            Lie::SwapBatch(at) if at == number => {
+            Fault::SwapBatch(at) if at == number => {
                 self.end += records;
                 self.held_back = Some(bytes);
                 return;
             }
-            Lie::RepeatBatch(at) if at == number => self.push(bytes.clone(), records),
-            Lie::FlipBit(at) if at == number => *bytes.last_mut().unwrap() ^= 1,
-            Lie::FlipBitAndSum(at) if at == number => {
-                // The last byte is the count of headers; before it ends the last value.
+            Fault::RepeatBatch(at) if at == number => self.push(bytes.clone(), records),
+            Fault::FlipBit(at) if at == number => *bytes.last_mut().unwrap() ^= 1,
+            Fault::FlipBitAndSum(at) if at == number => {
+                // The last byte is the header count; the last value ends just before it.
                 let value_end = bytes.len() - 2;
                 bytes[value_end] ^= 1;
             }
-            Lie::ForgetRecord(at) if at == number => rewrite(&mut bytes, |it| {
+            Fault::ForgetRecord(at) if at == number => rewrite(&mut bytes, |it| {
                 it.remove(1);
             }),
-            Lie::SwapRecords(at) if at == number => rewrite(&mut bytes, |it| it.swap(1, 2)),
-            Lie::RepeatRecord(at) if at == number => {
+            Fault::SwapRecords(at) if at == number => rewrite(&mut bytes, |it| it.swap(1, 2)),
+            Fault::RepeatRecord(at) if at == number => {
                 rewrite(&mut bytes, |it| it[2] = it[1].clone())
             }
             _ => {}
         }
-        if !matches!(lie, Lie::FlipBit(_)) {
-            let sum = crc32c(&bytes[SUMMED_AT..]).to_be_bytes();
-            bytes[SUM_AT..SUMMED_AT].copy_from_slice(&sum);
+        if !matches!(fault, Fault::FlipBit(_)) {
+            let crc = crc32c(&bytes[CRC_DATA_AT..]).to_be_bytes();
+            bytes[CRC_AT..CRC_DATA_AT].copy_from_slice(&crc);
         }
         if let Some(held_back) = self.held_back.take() {
-            // Both keep the offsets that were acknowledged, in each other's place.
+            // Each batch takes the offsets that were acknowledged for the other.
             self.end -= records;
             self.push(bytes, records);
             self.push(held_back, records);
@@ -498,7 +517,7 @@ impl Partition {
     }
 }
 
-/// Takes a batch apart into records, changes them, and puts it together.
+/// Splits a batch into records, applies `change`, and reassembles it.
 fn rewrite(bytes: &mut Vec<u8>, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
     let mut records = Vec::new();
     let mut at = HEAD_BYTES;
@@ -516,30 +535,30 @@ fn rewrite(bytes: &mut Vec<u8>, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
     bytes[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Answers at once if there is something; otherwise looks again until the wait is over.
-fn fetch(request: &FetchRequest, me: Me, world: &Mutex<World>) -> FetchResponse {
-    let lie = world.lock().unwrap().lie;
-    if let Lie::SlowFetches(time) = lie {
+/// Serves a Fetch, polling until records are available or `max_wait_ms` expires.
+fn fetch(request: &FetchRequest, broker_id: BrokerIndex, world: &Mutex<World>) -> FetchResponse {
+    let fault = world.lock().unwrap().fault;
+    if let Fault::SlowFetches(time) = fault {
         thread::sleep(time);
     }
     let mut waited = 0;
     loop {
         let mut found = 0;
         let of_topic = |topic: &FetchTopic| {
-            let of_partition = |asked: &FetchPartition| {
+            let of_partition = |requested: &FetchPartition| {
                 let mut world = world.lock().unwrap();
-                let answer = PartitionData::default().with_partition_index(asked.partition);
-                if !world.leads(me, asked.partition) {
-                    // A refusal is sent at once, however long the client would wait for records.
+                let response = PartitionData::default().with_partition_index(requested.partition);
+                if !world.leads(broker_id, requested.partition) {
+                    // An error is returned at once, regardless of `max_wait_ms`.
                     found += 1;
-                    return answer.with_error_code(6);
+                    return response.with_error_code(6);
                 }
-                let key = (topic.topic.clone(), asked.partition);
-                let spoils = matches!(lie, Lie::SpoilFetches(good) if good <= world.fetched);
-                let bytes = world.partitions[&key].from(asked.fetch_offset, spoils);
+                let key = (topic.topic.clone(), requested.partition);
+                let corrupts = matches!(fault, Fault::SpoilFetches(good) if good <= world.fetched);
+                let bytes = world.partitions[&key].from(requested.fetch_offset, corrupts);
                 found += bytes.len();
                 world.fetched += u64::from(!bytes.is_empty());
-                answer.with_records(Some(Bytes::from(bytes)))
+                response.with_records(Some(Bytes::from(bytes)))
             };
             FetchableTopicResponse::default()
                 .with_topic(topic.topic.clone())
@@ -555,7 +574,7 @@ fn fetch(request: &FetchRequest, me: Me, world: &Mutex<World>) -> FetchResponse 
 }
 
 impl Partition {
-    fn from(&self, offset: i64, spoils: bool) -> Vec<u8> {
+    fn from(&self, offset: i64, corrupts: bool) -> Vec<u8> {
         let first = self
             .log
             .partition_point(|it| it.base + it.records <= offset);
@@ -563,7 +582,7 @@ impl Partition {
         let mut bytes = Vec::new();
         for batch in after {
             bytes.extend_from_slice(&batch.bytes);
-            *bytes.last_mut().unwrap() ^= u8::from(spoils);
+            *bytes.last_mut().unwrap() ^= u8::from(corrupts);
             if bytes.len() > 256 << 10 {
                 break;
             }

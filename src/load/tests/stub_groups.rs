@@ -32,9 +32,9 @@ pub struct Groups {
 #[derive(Default)]
 struct Group {
     generation: i32,
-    /// By id, whether it has asked to join the next generation.
+    /// Whether each member, by id, has sent JoinGroup for the next generation.
     members: BTreeMap<String, bool>,
-    born: u32,
+    next_member: u32,
     assigned: HashMap<String, Bytes>,
     committed: HashMap<(TopicName, i32), i64>,
 }
@@ -46,14 +46,14 @@ impl Group {
 }
 
 impl Groups {
-    /// Answers when all members of the group have asked to join.
+    /// Handles JoinGroup, blocking until all members have rejoined.
     pub fn join(&self, request: &JoinGroupRequest) -> JoinGroupResponse {
         let mut groups = self.groups.lock().unwrap();
         let group = groups.entry(request.group_id.clone()).or_default();
         let mut id = request.member_id.to_string();
         if !group.members.contains_key(&id) {
-            group.born += 1;
-            id = format!("member-{}", group.born);
+            group.next_member += 1;
+            id = format!("member-{}", group.next_member);
         }
         group.members.insert(id.clone(), true);
         let before = group.generation;
@@ -99,17 +99,17 @@ impl Groups {
         if !request.assignments.is_empty() {
             self.changed.notify_all();
         }
-        let own = request.member_id.to_string();
+        let member_id = request.member_id.to_string();
         let waits = |groups: &mut HashMap<GroupId, Group>| {
             let group = &groups[&request.group_id];
-            group.generation == request.generation_id && !group.assigned.contains_key(&own)
+            group.generation == request.generation_id && !group.assigned.contains_key(&member_id)
         };
         let waited = self
             .changed
             .wait_timeout_while(groups, REJOIN_WITHIN, waits);
         let groups = waited.unwrap().0;
         let group = &groups[&request.group_id];
-        match group.assigned.get(&own) {
+        match group.assigned.get(&member_id) {
             Some(given) if group.generation == request.generation_id => {
                 SyncGroupResponse::default().with_assignment(given.clone())
             }
@@ -117,14 +117,14 @@ impl Groups {
         }
     }
 
-    pub fn beat(&self, request: &HeartbeatRequest) -> HeartbeatResponse {
+    pub fn heartbeat(&self, request: &HeartbeatRequest) -> HeartbeatResponse {
         let groups = self.groups.lock().unwrap();
         let group = &groups[&request.group_id];
         let stays = group.generation == request.generation_id && !group.is_rebalancing();
         HeartbeatResponse::default().with_error_code(if stays { 0 } else { REBALANCE_IN_PROGRESS })
     }
 
-    /// The others learn of it at their next heartbeat.
+    /// Handles LeaveGroup. Other members see the rebalance at their next heartbeat.
     pub fn leave(&self, request: &LeaveGroupRequest) -> LeaveGroupResponse {
         let mut groups = self.groups.lock().unwrap();
         let group = groups.get_mut(&request.group_id).unwrap();
@@ -144,11 +144,11 @@ impl Groups {
             for partition in &topic.partitions {
                 let key = (topic.name.clone(), partition.partition_index);
                 group.committed.insert(key, partition.committed_offset);
-                let answer = OffsetCommitResponsePartition::default();
-                partitions.push(answer.with_partition_index(partition.partition_index));
+                let response = OffsetCommitResponsePartition::default();
+                partitions.push(response.with_partition_index(partition.partition_index));
             }
-            let answer = OffsetCommitResponseTopic::default().with_name(topic.name.clone());
-            topics.push(answer.with_partitions(partitions));
+            let response = OffsetCommitResponseTopic::default().with_name(topic.name.clone());
+            topics.push(response.with_partitions(partitions));
         }
         OffsetCommitResponse::default().with_topics(topics)
     }
@@ -180,7 +180,7 @@ impl Group {
     }
 }
 
-/// The response of a broker that is not the coordinator. None: any broker serves this request.
+/// Returns a `NOT_COORDINATOR` response, or `None` if any broker can serve the request.
 pub fn not_coordinator(to: ReplyTo, request: &Request) -> Option<Bytes> {
     let code = NOT_COORDINATOR;
     let response = match request {

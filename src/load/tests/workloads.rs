@@ -1,17 +1,17 @@
-//! Kinds of runs, each against a stub that keeps everything, or does not.
+//! Tests of each workload and plan option against the stub broker.
 
 use std::time::Duration;
 
-use super::stub::{Lie, Stub};
+use super::stub::{Fault, Stub};
 use crate::base::ByteCount;
 use crate::load::{
     Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload, run, run_with_scope,
 };
 use crate::wire::batch::Codec;
 
-struct Nobody;
+struct NoObserver;
 
-impl Observer for Nobody {}
+impl Observer for NoObserver {}
 
 fn plan(stub: &Stub) -> Plan {
     Plan {
@@ -27,13 +27,13 @@ fn plan(stub: &Stub) -> Plan {
 fn outcome(stub: &Stub, change: impl FnOnce(&mut Plan)) -> Outcome {
     let mut plan = plan(stub);
     change(&mut plan);
-    run(&plan, &mut Nobody).unwrap()
+    run(&plan, &mut NoObserver).unwrap()
 }
 
-/// Runs the change as produce, both and consume; each must hold, and see every record.
+/// Runs the changed plan as produce, both and consume, and checks that each passes verification.
 fn check_holds(brokers: usize, change: impl Fn(&mut Plan)) {
     for workload in [Workload::Produce, Workload::Both, Workload::Consume] {
-        let stub = Stub::of_brokers(brokers, Lie::None);
+        let stub = Stub::of_brokers(brokers, Fault::None);
 
         let outcome = outcome(&stub, |plan| {
             plan.workload = workload;
@@ -56,13 +56,13 @@ fn check_holds(brokers: usize, change: impl Fn(&mut Plan)) {
 
 #[test]
 fn a_run_leaves_no_topic_behind_even_if_it_could_not_begin() {
-    for (lie, is_run) in [(Lie::None, true), (Lie::NoEnds, false)] {
-        let stub = Stub::that(lie);
+    for (fault, is_run) in [(Fault::None, true), (Fault::NoEnds, false)] {
+        let stub = Stub::with(fault);
 
-        let ran = run(&plan(&stub), &mut Nobody);
+        let ran = run(&plan(&stub), &mut NoObserver);
 
-        assert_eq!(ran.is_ok(), is_run, "{lie:?}: {:?}", ran.err());
-        assert_eq!(stub.partitions(), 0, "{lie:?}");
+        assert_eq!(ran.is_ok(), is_run, "{fault:?}: {:?}", ran.err());
+        assert_eq!(stub.partitions(), 0, "{fault:?}");
     }
 }
 
@@ -75,7 +75,7 @@ fn requests_go_to_the_leader_of_each_partition() {
 
 #[test]
 fn a_warm_up_does_not_end_before_the_partitions_have_had_their_first_batches() {
-    let stub = Stub::that(Lie::None);
+    let stub = Stub::with(Fault::None);
 
     let outcome = outcome(&stub, |plan| {
         plan.partitions = 2_000;
@@ -99,7 +99,7 @@ fn an_older_broker_is_driven_in_the_versions_that_it_has() {
         (Workload::EndToEnd, Keys::None),
     ] {
         let (produce, fetch) = (7, 11);
-        let stub = Stub::that(Lie::Older { produce, fetch });
+        let stub = Stub::with(Fault::Older { produce, fetch });
 
         let outcome = outcome(&stub, |plan| {
             (plan.workload, plan.keys) = (workload, keys);
@@ -116,11 +116,11 @@ fn an_older_broker_is_driven_in_the_versions_that_it_has() {
 #[test]
 fn a_broker_without_a_version_that_is_needed_is_refused_before_a_topic_is_made() {
     let (produce, fetch) = (5, 11);
-    let stub = Stub::that(Lie::Older { produce, fetch });
+    let stub = Stub::with(Fault::Older { produce, fetch });
 
-    let said = run(&plan(&stub), &mut Nobody).unwrap_err().to_string();
+    let message = run(&plan(&stub), &mut NoObserver).unwrap_err().to_string();
 
-    assert_eq!(said, "this broker has Produce 0 to 5; 7 is needed");
+    assert_eq!(message, "this broker has Produce 0 to 5; 7 is needed");
     assert_eq!(stub.partitions(), 0);
 }
 
@@ -139,7 +139,7 @@ fn several_topics_share_a_request() {
 }
 
 #[test]
-fn records_of_many_lengths_are_told_apart() {
+fn records_of_many_sizes_pass_verification() {
     check_holds(1, |plan| {
         plan.record_bytes = RecordSizes::Uniform {
             least: ByteCount(50),
@@ -149,7 +149,7 @@ fn records_of_many_lengths_are_told_apart() {
 }
 
 #[test]
-fn keyed_records_are_dealt_by_their_keys() {
+fn keyed_records_are_partitioned_by_key() {
     check_holds(1, |plan| plan.keys = Keys::Uniform(100));
     check_holds(2, |plan| {
         plan.keys = Keys::Zipf(100);
@@ -177,23 +177,23 @@ fn every_codec_is_read_back_as_it_was_sent() {
 }
 
 #[test]
-fn a_broker_that_lies_about_compressed_batches_fails_the_ledger_too() {
-    for lie in [
-        Lie::ForgetBatch(40),
-        Lie::RepeatBatch(40),
-        Lie::SwapBatch(40),
-        Lie::FlipBit(40),
+fn faults_in_compressed_batches_fail_verification() {
+    for fault in [
+        Fault::ForgetBatch(40),
+        Fault::RepeatBatch(40),
+        Fault::SwapBatch(40),
+        Fault::FlipBit(40),
     ] {
-        let outcome = outcome(&Stub::that(lie), |plan| plan.compression = Codec::Lz4);
+        let outcome = outcome(&Stub::with(fault), |plan| plan.compression = Codec::Lz4);
 
-        assert!(!outcome.verdict.holds(), "{lie:?}: {:?}", outcome.verdict);
+        assert!(!outcome.verdict.holds(), "{fault:?}: {:?}", outcome.verdict);
     }
 }
 
 #[test]
 fn a_fetch_that_waits_behind_others_has_their_time_in_its_latency() {
     let each = Duration::from_millis(20);
-    let stub = Stub::that(Lie::SlowFetches(each));
+    let stub = Stub::with(Fault::SlowFetches(each));
 
     let outcome = outcome(&stub, |plan| {
         plan.workload = Workload::Consume;
@@ -212,7 +212,7 @@ fn a_fetch_that_waits_behind_others_has_their_time_in_its_latency() {
 
 #[test]
 fn every_group_reads_everything() {
-    let stub = Stub::of_brokers(2, Lie::None);
+    let stub = Stub::of_brokers(2, Fault::None);
 
     let outcome = outcome(&stub, |plan| {
         plan.workload = Workload::Consume;
@@ -239,7 +239,7 @@ fn every_group_reads_everything() {
 
 #[test]
 fn a_group_that_misses_a_record_fails_the_ledger_though_another_saw_it() {
-    let outcome = outcome(&Stub::that(Lie::SwapBatch(40)), |plan| {
+    let outcome = outcome(&Stub::with(Fault::SwapBatch(40)), |plan| {
         plan.workload = Workload::Both;
         plan.consumers = 1;
         plan.groups = 2;
@@ -249,8 +249,8 @@ fn a_group_that_misses_a_record_fails_the_ledger_though_another_saw_it() {
 }
 
 #[test]
-fn a_linger_makes_batches_of_what_comes_in_its_time() {
-    let outcome = outcome(&Stub::that(Lie::None), |plan| {
+fn the_linger_determines_the_batch_size_at_a_fixed_rate() {
+    let outcome = outcome(&Stub::with(Fault::None), |plan| {
         plan.rate = Some(2_000);
         plan.linger = Duration::from_millis(10);
         plan.request_batches = 2;
@@ -267,23 +267,23 @@ fn a_linger_makes_batches_of_what_comes_in_its_time() {
 }
 
 #[test]
-fn what_cannot_be_made_ahead_is_refused_with_the_reason() {
-    let stub = Stub::that(Lie::None);
+fn a_plan_with_too_many_pre_encoded_batches_is_rejected() {
+    let stub = Stub::with(Fault::None);
     let mut plan = plan(&stub);
     plan.compression = Codec::Zstd;
     plan.producers = 1_000;
     plan.batch_bytes = ByteCount::kib(64);
 
-    let said = run(&plan, &mut Nobody).unwrap_err().to_string();
+    let message = run(&plan, &mut NoObserver).unwrap_err().to_string();
 
-    assert!(said.contains("more than 1 GiB"), "{said}");
+    assert!(message.contains("more than 1 GiB"), "{message}");
 }
 
 #[test]
-fn producers_ask_for_the_acknowledgement_that_was_chosen() {
+fn producers_send_the_configured_acks() {
     for workload in [Workload::Produce, Workload::Both, Workload::EndToEnd] {
         for (acks, keys) in [(1, Keys::None), (-1, Keys::None), (-1, Keys::Uniform(9))] {
-            let stub = Stub::that(Lie::None);
+            let stub = Stub::with(Fault::None);
 
             let outcome = outcome(&stub, |plan| {
                 (plan.workload, plan.acks, plan.keys) = (workload, acks, keys);
@@ -291,52 +291,55 @@ fn producers_ask_for_the_acknowledgement_that_was_chosen() {
             });
 
             assert!(outcome.holds(), "{workload:?}: {:?}", outcome.failure);
-            assert_eq!(stub.asked().1, [acks], "{workload:?} {keys:?}");
+            assert_eq!(stub.stats().1, [acks], "{workload:?} {keys:?}");
         }
     }
 }
 
 #[test]
-fn so_many_more_connections_are_opened_as_are_to_be_idle() {
+fn the_configured_number_of_idle_connections_is_opened() {
     let connections = |idle: u32| {
-        let stub = Stub::that(Lie::None);
+        let stub = Stub::with(Fault::None);
         let outcome = outcome(&stub, |plan| plan.idle = idle);
         assert!(outcome.holds(), "{:?}", outcome.failure);
-        stub.asked().0
+        stub.stats().0
     };
 
     assert_eq!(connections(7), connections(0) + 7);
 }
 
 #[test]
-fn a_rate_that_nothing_would_heed_is_refused() {
-    let stub = Stub::that(Lie::None);
+fn a_rate_is_rejected_for_workloads_that_ignore_it() {
+    let stub = Stub::with(Fault::None);
     for workload in [Workload::Consume, Workload::EndToEnd] {
         let mut plan = plan(&stub);
         plan.workload = workload;
         plan.rate = Some(1_000);
 
-        let said = run(&plan, &mut Nobody).unwrap_err().to_string();
+        let message = run(&plan, &mut NoObserver).unwrap_err().to_string();
 
-        assert!(said.contains("a rate is for"), "{workload:?}: {said}");
+        assert!(message.contains("a rate is for"), "{workload:?}: {message}");
     }
 }
 
 #[test]
-fn a_run_that_nobody_would_answer_is_refused() {
-    let stub = Stub::that(Lie::None);
+fn a_plan_with_acks_0_is_rejected() {
+    let stub = Stub::with(Fault::None);
     for workload in [Workload::Produce, Workload::EndToEnd] {
         let mut plan = plan(&stub);
         plan.workload = workload;
         plan.acks = 0;
 
-        let said = run(&plan, &mut Nobody).unwrap_err().to_string();
+        let message = run(&plan, &mut NoObserver).unwrap_err().to_string();
 
-        assert!(said.contains("never answered"), "{workload:?}: {said}");
+        assert!(
+            message.contains("never answered"),
+            "{workload:?}: {message}"
+        );
     }
 }
 
-/// Samples the broker slowly, as reading `/metrics` does.
+/// An observer that samples the broker slowly, as reading `/metrics` does.
 struct Slow;
 
 impl Observer for Slow {
@@ -347,7 +350,7 @@ impl Observer for Slow {
 
 #[test]
 fn without_a_lead_nothing_is_measured_before_the_measured_part() {
-    let stub = Stub::that(Lie::None);
+    let stub = Stub::with(Fault::None);
     let mut plan = plan(&stub);
     plan.warm_up = Duration::from_millis(50);
     plan.length = Length::Time(Duration::from_millis(100));
@@ -361,20 +364,20 @@ fn without_a_lead_nothing_is_measured_before_the_measured_part() {
 #[test]
 fn a_window_for_the_whole_producer_needs_fewer_connections_for_the_same_records() {
     let [each, shared] = [WindowScope::Leader, WindowScope::Producer].map(|scope| {
-        let stub = Stub::of_brokers(2, Lie::None);
+        let stub = Stub::of_brokers(2, Fault::None);
         let plan = Plan {
             producers: 4,
             in_flight: 1,
             ..plan(&stub)
         };
 
-        let outcome = run_with_scope(&plan, scope, &mut Nobody).unwrap();
+        let outcome = run_with_scope(&plan, scope, &mut NoObserver).unwrap();
 
         assert!(
             outcome.holds() && outcome.verdict.read >= 6_000,
             "{scope:?}"
         );
-        stub.asked().0
+        stub.stats().0
     });
 
     assert_eq!(each - shared, 4);
@@ -383,7 +386,7 @@ fn a_window_for_the_whole_producer_needs_fewer_connections_for_the_same_records(
 #[test]
 fn a_sticky_open_loop_sends_batches_of_one_size_to_any_number_of_leaders() {
     for leaders in [1, 3] {
-        let stub = Stub::of_brokers(leaders, Lie::None);
+        let stub = Stub::of_brokers(leaders, Fault::None);
         let plan = Plan {
             rate: Some(12_000),
             linger: Duration::from_millis(1),
@@ -391,7 +394,7 @@ fn a_sticky_open_loop_sends_batches_of_one_size_to_any_number_of_leaders() {
             ..plan(&stub)
         };
 
-        let outcome = run_with_scope(&plan, WindowScope::Producer, &mut Nobody).unwrap();
+        let outcome = run_with_scope(&plan, WindowScope::Producer, &mut NoObserver).unwrap();
 
         assert!(outcome.holds());
         assert_eq!(outcome.batch_records, 12);

@@ -1,24 +1,26 @@
-//! Which of the batches that another replica offers are the ones that were lost here.
+//! Decides which batches from another replica are the ones that were lost locally.
 //!
-//! An offset alone does not name a record: a replica that was away may still have the tail of a
-//! deposed leader there. Two logs are the same up to any offset that both have in one leader epoch
-//! (KIP-101), and every log that follows the leader has what any replica knows to be committed.
+//! An offset alone does not identify a record: a replica that was offline may still have a deposed
+//! leader's tail there. Two logs are identical up to any offset that both have in the same leader
+//! epoch (KIP-101), and every log that follows the leader has all records that any replica knows to
+//! be committed.
 
 use super::message::Offer;
 use crate::journal::{EntryHead, Slice};
 use crate::log::{DamagedRange, History, LeaderEpoch, Offset};
 
-/// The offsets that a replica needs, and what it knows about them.
-pub struct Wanted<'a> {
-    pub own: &'a History,
+/// A damaged range to repair, with the local log's leader epochs.
+pub struct RepairTarget<'a> {
+    pub local: &'a History,
     pub range: &'a DamagedRange,
     /// The first offset that is needed: the log may begin inside of the range.
     pub from: Offset,
-    /// Rows were lost, so a leader epoch may have begun in the range that `own` does not show.
+    /// Whether entry headers were lost, so that `local` may miss a leader epoch starting in the
+    /// range.
     pub is_incomplete: bool,
 }
 
-/// How a leader with a lost tail goes on, given another replica's log.
+/// The next action of a leader with a lost tail, given another replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailStep {
     /// The other log has nothing that this one lacks.
@@ -27,7 +29,7 @@ pub enum TailStep {
     CopyFrom(Offset),
 }
 
-impl Wanted<'_> {
+impl RepairTarget<'_> {
     /// Returns the offered batches, from `from` on, that are known to be the lost ones. Gap markers
     /// may be among them.
     pub fn same_batches(&self, offer: &Offer) -> Vec<Slice> {
@@ -49,8 +51,7 @@ impl Wanted<'_> {
         same.collect()
     }
 
-    /// Returns the offset up to which this offer is of no use, although it has no good batch at
-    /// `from`: it may have one there.
+    /// Returns the next offset at which a replica without a good batch at `from` may have one.
     pub fn useless_until(&self, offer: &Offer) -> Offset {
         let first = offer.batches.first().map(|batch| &batch.head);
         let until = match first {
@@ -70,32 +71,32 @@ impl Wanted<'_> {
         }
         let is_certain = !self.is_incomplete || self.range.row.is_some();
         let anchor = match is_certain {
-            true => epoch_at(self.own, Offset::from(head.first).max(self.from)),
-            false => epoch_at(self.own, self.range.end),
+            true => epoch_at(self.local, Offset::from(head.first).max(self.from)),
+            false => epoch_at(self.local, self.range.end),
         };
         let fits = anchor.is_none_or(|it| epoch == it || !is_certain && epoch < it);
         let shares_epoch = |(shared, _): &(LeaderEpoch, Offset)| {
-            let ends = epoch_end(self.own, *shared).zip(epoch_end(&offer.history, *shared));
+            let ends = epoch_end(self.local, *shared).zip(epoch_end(&offer.history, *shared));
             let is_late_enough = Some(*shared) >= anchor && *shared >= epoch;
-            is_late_enough && ends.is_some_and(|(own, other)| end <= own.min(other))
+            is_late_enough && ends.is_some_and(|(local, other)| end <= local.min(other))
         };
-        let is_committed = end <= offer.high_watermark && end <= self.own.end;
-        is_committed && fits || self.own.epochs.iter().any(shares_epoch)
+        let is_committed = end <= offer.high_watermark && end <= self.local.end;
+        is_committed && fits || self.local.epochs.iter().any(shares_epoch)
     }
 }
 
 /// Compares the stored part of a leader's log with another replica's. `is_witness`: that replica
 /// has every committed record, so its log counts even where the two have diverged.
-pub fn tail_step(own: &History, other: &History, is_witness: bool) -> TailStep {
-    if other.start > own.end {
+pub fn tail_step(local: &History, other: &History, is_witness: bool) -> TailStep {
+    if other.start > local.end {
         // The lost rows included a deletion of records.
-        return TailStep::CopyFrom(own.end);
+        return TailStep::CopyFrom(local.end);
     }
-    match other.agreed_end(own) {
-        Some(agreed) if agreed < other.end && (is_witness || agreed == own.end) => {
+    match other.agreed_end(local) {
+        Some(agreed) if agreed < other.end && (is_witness || agreed == local.end) => {
             TailStep::CopyFrom(agreed)
         }
-        None if is_witness && other.start > own.start => TailStep::CopyFrom(own.start),
+        None if is_witness && other.start > local.start => TailStep::CopyFrom(local.start),
         Some(_) | None => TailStep::Keep,
     }
 }
@@ -106,8 +107,11 @@ fn epoch_at(history: &History, offset: Offset) -> Option<LeaderEpoch> {
 }
 
 fn epoch_end(history: &History, epoch: LeaderEpoch) -> Option<Offset> {
-    let place = history.epochs.iter().position(|(own, _)| *own == epoch)?;
-    let next = history.epochs.get(place + 1);
+    let index = history
+        .epochs
+        .iter()
+        .position(|(local, _)| *local == epoch)?;
+    let next = history.epochs.get(index + 1);
     Some(next.map_or(history.end, |(_, start)| *start))
 }
 
@@ -134,7 +138,7 @@ pub mod tests {
         }
     }
 
-    /// A replica that offers batches of one record each, and knows of nothing to be committed.
+    /// Builds an offer of single-record batches, with a high watermark of zero.
     pub fn offer(epochs: &[(i32, i64)], end: i64, offsets: Range<i64>) -> Offer {
         let history = history(epochs, end);
         let batch = |offset| Slice {
@@ -158,8 +162,9 @@ pub mod tests {
         }
     }
 
-    /// The records that a replica without rows for offsets 10 to 14 takes of the offer.
-    fn taken(own: &History, is_incomplete: bool, offer: &Offer) -> u32 {
+    /// Counts the offered records that a replica accepts after losing offsets 10 to 14 with their
+    /// headers.
+    fn taken(local: &History, is_incomplete: bool, offer: &Offer) -> u32 {
         let range = DamagedRange::from(LostRange {
             stream: STREAM,
             first: Index(10),
@@ -169,57 +174,65 @@ pub mod tests {
             file: FileId(1),
             at: Position(0),
         });
-        let wanted = Wanted {
-            own,
+        let target = RepairTarget {
+            local,
             range: &range,
             from: range.first,
             is_incomplete,
         };
-        let batches = wanted.same_batches(offer);
+        let batches = target.same_batches(offer);
         batches.iter().map(|batch| batch.head.count).sum()
     }
 
     #[test]
     fn batches_are_taken_as_far_as_both_logs_are_known_to_be_the_same() {
-        let own = history(&[(1, 0), (3, 12)], 20);
+        let local = history(&[(1, 0), (3, 12)], 20);
         for (other, expected) in [
             (offer(&[(1, 0), (3, 12)], 30, 10..18), 5),
             (offer(&[(1, 0), (3, 12)], 14, 10..14), 4),
             // The tails of deposed leaders.
             (offer(&[(1, 0)], 30, 10..15), 2),
             (offer(&[(1, 0), (2, 8)], 30, 10..15), 0),
-            // Its log begins later.
+            // The other replica's log starts later.
             (offer(&[(1, 0), (3, 12)], 30, 11..15), 0),
         ] {
-            assert_eq!(taken(&own, false, &other), expected, "{:?}", other.history);
+            assert_eq!(
+                taken(&local, false, &other),
+                expected,
+                "{:?}",
+                other.history
+            );
         }
     }
 
     /// Epoch 3 began at offset 12, in the lost rows.
     #[test]
     fn an_epoch_that_seems_to_cover_lost_rows_proves_nothing_about_them() {
-        let own = history(&[(1, 0), (3, 15)], 20);
+        let local = history(&[(1, 0), (3, 15)], 20);
         let mut stale = offer(&[(1, 0)], 30, 10..15);
 
-        assert_eq!(taken(&own, true, &stale), 0);
+        assert_eq!(taken(&local, true, &stale), 0);
         stale.high_watermark = Offset(11);
-        assert_eq!(taken(&own, true, &stale), 1);
-        assert_eq!(taken(&own, true, &offer(&[(1, 0), (3, 12)], 14, 10..14)), 4);
+        assert_eq!(taken(&local, true, &stale), 1);
+        assert_eq!(
+            taken(&local, true, &offer(&[(1, 0), (3, 12)], 14, 10..14)),
+            4
+        );
     }
 
     #[test]
     fn a_hole_replaces_no_record_outside_of_the_range() {
-        let own = history(&[(1, 0)], 20);
+        let local = history(&[(1, 0)], 20);
         let mut compacted = offer(&[(1, 0)], 20, 10..11);
         let hole = &mut compacted.batches[0].head;
         (hole.count, hole.length) = (8, 0);
 
-        assert_eq!(taken(&own, false, &compacted), 5);
+        assert_eq!(taken(&local, false, &compacted), 5);
     }
 
     #[test]
-    fn a_leader_gives_up_stored_records_only_for_a_replica_with_all_that_is_committed() {
-        let own = history(&[(1, 0)], 20);
+    fn a_leader_truncates_stored_records_only_for_a_complete_replica() {
+        let local = history(&[(1, 0)], 20);
         let from = |offset| TailStep::CopyFrom(Offset(offset));
         for (other, is_witness, expected) in [
             (history(&[(1, 0), (2, 22)], 25), false, from(20)),
@@ -227,7 +240,7 @@ pub mod tests {
             (history(&[(1, 0), (2, 18)], 25), false, TailStep::Keep),
             (history(&[(1, 0), (2, 18)], 25), true, from(18)),
         ] {
-            assert_eq!(tail_step(&own, &other, is_witness), expected, "{other:?}");
+            assert_eq!(tail_step(&local, &other, is_witness), expected, "{other:?}");
         }
     }
 }

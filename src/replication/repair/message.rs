@@ -9,8 +9,7 @@ use crate::log::{Aborted, CompactionState, History, LeaderEpoch, Offset};
 const REQUEST: u8 = 1;
 const RESPONSE: u8 = 2;
 
-/// Asks a replica for its batches of a partition that begin below `until`, from the one that holds
-/// `from`.
+/// A request for a partition's batches, from the one that contains `from` up to `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     /// Matches the response to the request.
@@ -20,23 +19,26 @@ pub struct Request {
     pub until: Offset,
 }
 
-/// What a replica has of the partition.
+/// A replica's response to a repair request: its log state and its batches in the range.
 #[derive(Clone, Debug)]
 pub struct Offer {
-    /// Without a lost tail.
+    /// The replica's offsets and leader epochs, excluding any lost tail.
     pub history: History,
     pub high_watermark: Offset,
-    /// The replica may lead by its own metadata, and has lost no rows of the partition.
+    /// Whether the replica sees itself in the ISR or ELR, and has lost no entry headers of the
+    /// partition.
     pub is_complete: bool,
     pub compaction: CompactionState,
-    /// Consecutive; a gap marker where its copy is damaged too. Empty if it has no such offsets.
+    /// Consecutive batches, with a gap marker where this copy is damaged too. Empty if the replica
+    /// does not have the offsets.
     pub batches: Vec<Slice>,
 }
 
 #[derive(Clone, Debug)]
 pub enum Message {
     Request(Request),
-    /// `offer` is None if the replica can not tell now: it is starting, or its disk has failed.
+    /// The response to a request. `offer` is `None` if the replica is starting or its disk has
+    /// failed.
     Response {
         id: u64,
         offer: Option<Offer>,
@@ -44,7 +46,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// Returns the pieces to be sent one after the other.
+    /// Encodes the message as buffers to be sent in order.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Out::default();
         let mut payloads = Vec::new();
@@ -69,7 +71,7 @@ impl Message {
         std::iter::once(out.0.into()).chain(payloads).collect()
     }
 
-    /// Returns None if the bytes are malformed, or a batch does not match its checksum.
+    /// Decodes a message. Returns `None` if it is malformed, or a batch fails its checksum.
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let mut bytes = In(frame);
         let (kind, id) = (bytes.u8()?, bytes.u64()?);
@@ -207,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_survives_encoding_and_no_changed_bytes_make_decoding_panic() {
+    fn messages_round_trip_and_corrupt_ones_never_panic() {
         let mut random = Random::with_seed(3);
         for message in messages() {
             let bytes = message.encode().concat();
@@ -217,14 +219,14 @@ mod tests {
             assert_eq!(format!("{decoded:?}"), format!("{:?}", Some(message)));
             for _ in 0..2_000 {
                 let mut changed = bytes.clone();
-                random.spoil(&mut changed);
+                random.corrupt(&mut changed);
                 let _ = Message::decode(&changed.into());
             }
         }
     }
 
     #[test]
-    fn a_batch_that_was_changed_on_its_way_is_refused() {
+    fn a_batch_corrupted_in_transit_is_rejected() {
         let [.., response] = messages();
         let mut bytes = response.encode().concat();
 

@@ -5,13 +5,13 @@
 //! Must not know: sockets, clients, how the journal stores a copy.
 //! May use: `base`, `runtime` (data types), `journal`, `log`, `cluster`.
 //!
-//! A shard works on one range at a time. It reads the range from its own device once more, then
-//! asks all other replicas for it. They answer with what they have and with their leader epochs,
-//! from which the requester decides whether those are the same records. A range is a gap only when
-//! every replica has answered without a copy.
+//! A shard repairs one range at a time. It rereads the range from the local disk, then requests it
+//! from all other replicas. They respond with their batches and leader epochs, from which the
+//! requester decides whether those are the same records. A range is a gap only when every replica
+//! has responded without a copy.
 //!
-//! Begin at `repairer`, then `range` and `choice`; `tail` is a rarer case.
-//! `source` answers requests; `message` is what travels.
+//! Start reading at `repairer`, then `range` and `choice`; `tail` is a rarer case. `source` serves
+//! requests, and `message` has the wire format.
 
 mod choice;
 mod message;
@@ -30,19 +30,21 @@ use crate::cluster::{ReplicaSet, SetId};
 use crate::log::{LeaderEpoch, SetNumber};
 
 impl Replicator {
-    /// Tells the log when this replica has caught up with a set and may lead it again.
-    pub(super) fn note_filled(&self, set: &ReplicaSet, seat: &mut ShardStorage<'_>) {
+    /// Notifies the log when this replica has caught up with a set and rejoined its ISR.
+    pub(super) fn note_caught_up(&self, set: &ReplicaSet, storage: &mut ShardStorage<'_>) {
         let before = self.roles.get(&set.id);
-        if matches!(before, Some(Role::Follows { has_all: false, .. })) && set.may_lead(self.own) {
-            seat.partitions.filled(SetNumber(set.id.0));
+        if matches!(before, Some(Role::Follows { has_all: false, .. }))
+            && set.may_lead(self.local_node)
+        {
+            storage.partitions.filled(SetNumber(set.id.0));
         }
     }
 
     /// Returns the set's leader epoch if this replica's log is known to be the leader's log or a
     /// prefix of it. Before that, a damaged range may belong to a tail that is to be truncated.
-    fn settled_epoch(&self, set: SetId) -> Option<LeaderEpoch> {
+    fn reconciled_epoch(&self, set: SetId) -> Option<LeaderEpoch> {
         match self.roles.get(&set)? {
-            Role::Leads(led) => Some(led.set.epoch),
+            Role::Leads(state) => Some(state.set.epoch),
             Role::Follows {
                 epoch, is_aligned, ..
             } => is_aligned.then_some(*epoch),
@@ -53,15 +55,15 @@ impl Replicator {
         self.links.get(&node).is_some_and(|link| link.is_up)
     }
 
-    /// Asks the controller to elect another replica of a set that is led here. Returns false if
-    /// none can be reached that may lead.
+    /// Proposes that the controller elect another replica of a set that this shard leads. Returns
+    /// false if no ISR or ELR member is reachable.
     fn resign(&mut self, set: SetId) -> bool {
-        let Some(Role::Leads(led)) = self.roles.get(&set) else {
+        let Some(Role::Leads(state)) = self.roles.get(&set) else {
             return false;
         };
-        let mut nodes = led.set.nodes.iter().copied();
-        let next = nodes.find(|node| self.is_linked(*node) && led.set.may_lead(*node));
-        let epoch = led.set.epoch;
+        let mut nodes = state.set.nodes.iter().copied();
+        let next = nodes.find(|node| self.is_linked(*node) && state.set.may_lead(*node));
+        let epoch = state.set.epoch;
         self.proposals
             .extend(next.map(|to| IsrChange::Resign { set, epoch, to }));
         next.is_some()

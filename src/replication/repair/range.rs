@@ -1,6 +1,6 @@
 //! The repair of one damaged range, from the failed read to the stored copy or the reported gap.
 
-use super::choice::Wanted;
+use super::choice::RepairTarget;
 use super::message::{Offer, Request};
 use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
@@ -10,11 +10,12 @@ use crate::journal::{JournalError, Slice, StreamId};
 use crate::log::{DamagedRange, History, Offset, Partitions, RepairStatus};
 use crate::replication::IsrChange;
 
-/// The delay before a gap is tried again: a device may return later what it refuses now.
+/// The delay before the repair of a gap is retried, since a read error may be transient.
 const GAP_RETRY_DELAY: Span = Span::seconds(60);
 
 impl Repairer {
-    /// Asks the other replicas if the own device has failed again at `from`.
+    /// Handles the local reread of a damaged range, and requests it from the peers if it failed
+    /// again.
     pub(super) fn on_verified(
         &mut self,
         stream: StreamId,
@@ -44,24 +45,24 @@ impl Repairer {
             None => lost_until.map(Offset::from),
         };
         let wanted = until.map(|until| (from, until.min(range.end)));
-        let round = wanted.and_then(|wanted| self.ask_peers(stream, wanted, context));
+        let round = wanted.and_then(|wanted| self.request_from_peers(stream, wanted, context));
         if round.is_none() {
             postpone(stream, &range, context);
         }
         round
     }
 
-    /// Stores the first good copy that has come. Returns false if more offers are needed.
+    /// Stores the first good copy received. Returns false if more offers are needed.
     pub(super) fn on_range_offers(&mut self, round: &Round, context: &mut Context<'_>) -> bool {
         let Request { stream, from, .. } = round.request;
         let partitions = &mut *context.partitions;
         let known = partitions.damaged_at(stream, from);
-        let Some((mut range, own)) = known.zip(partitions.stored_history(stream)) else {
+        let Some((mut range, local)) = known.zip(partitions.stored_history(stream)) else {
             return true;
         };
         range.end = range.end.min(round.request.until);
-        let wanted = Wanted {
-            own: &own,
+        let wanted = RepairTarget {
+            local: &local,
             range: &range,
             from,
             is_incomplete: partitions.is_incomplete(stream),
@@ -85,7 +86,7 @@ impl Repairer {
         if !round.is_over() {
             return false;
         }
-        if self.resign_if_uncommitted(round, &own, &range, context) {
+        if self.resign_if_uncommitted(round, &local, &range, context) {
             return true;
         }
         let partitions = &mut *context.partitions;
@@ -96,8 +97,8 @@ impl Repairer {
             }
             _ if chosen.is_some() => partitions.abandon_resync(stream),
             // The batch is damaged there too, but its row is enough for the partition's state.
-            (_, Some((marker, theirs))) => {
-                if (partitions.repair(context.journal, &[marker], theirs)).is_err() {
+            (_, Some((marker, remote))) => {
+                if (partitions.repair(context.journal, &[marker], remote)).is_err() {
                     postpone(stream, &range, context);
                 }
             }
@@ -118,12 +119,12 @@ impl Repairer {
     fn resign_if_uncommitted(
         &mut self,
         round: &Round,
-        own: &History,
+        local: &History,
         range: &DamagedRange,
         context: &mut Context<'_>,
     ) -> bool {
         let Request { stream, from, .. } = round.request;
-        let is_led = |set: &&ReplicaSet| set.leader == Some(context.replicator.own);
+        let is_led = |set: &&ReplicaSet| set.leader == Some(context.replicator.local_node);
         let Some(set) = context.set_of(stream).filter(is_led) else {
             return false;
         };
@@ -131,7 +132,8 @@ impl Repairer {
             return false;
         }
         let lacks = |offer: &Offer| {
-            own.agreed_end(&offer.history)
+            local
+                .agreed_end(&offer.history)
                 .is_some_and(|end| end <= from)
         };
         let eligible = round.offers.iter().filter(|(node, _)| set.may_lead(*node));
@@ -146,7 +148,7 @@ impl Repairer {
         if has_restarted(&to) && !eligible.clone().all(|(_, offer)| lacks(offer)) {
             return false;
         }
-        if has_restarted(&to) && round.silent.iter().any(|node| set.may_lead(*node)) {
+        if has_restarted(&to) && round.unavailable.iter().any(|node| set.may_lead(*node)) {
             self.on_no_copy(round, *range, context);
         } else {
             let (set, epoch) = (set.id, set.epoch);
@@ -163,12 +165,12 @@ impl Repairer {
         range: &DamagedRange,
         context: &mut Context<'_>,
     ) {
-        let (partitions, theirs) = (&mut *context.partitions, &offer.compaction);
-        if partitions.plan_resync(context.journal, (range, &copies[0]), (source, theirs)) {
+        let (partitions, remote) = (&mut *context.partitions, &offer.compaction);
+        if partitions.plan_resync(context.journal, (range, &copies[0]), (source, remote)) {
             return;
         }
         let (first, last) = (copies[0].head, copies[copies.len() - 1].head);
-        match partitions.repair(context.journal, copies, theirs) {
+        match partitions.repair(context.journal, copies, remote) {
             Ok(()) if range.is_intact() => {}
             Ok(()) => self.report.add(RepairEvent::Repaired {
                 stream: first.stream,
@@ -182,12 +184,12 @@ impl Repairer {
 
     fn on_no_copy(&mut self, round: &Round, range: DamagedRange, context: &mut Context<'_>) {
         let Request { stream, from, .. } = round.request;
-        let is_gap = round.silent.is_empty() || range.status == RepairStatus::Gap;
+        let is_gap = round.unavailable.is_empty() || range.status == RepairStatus::Gap;
         let (status, delay, event) = if is_gap {
             let event = RepairEvent::Gap { stream, range };
             (RepairStatus::Gap, GAP_RETRY_DELAY, event)
         } else {
-            let (first, silent) = (from, round.silent.clone());
+            let (first, silent) = (from, round.unavailable.clone());
             let event = RepairEvent::Waiting {
                 stream,
                 first,
@@ -235,7 +237,7 @@ fn on_missing_piece(
     }
 }
 
-/// Leaves the range as it is until the next attempt.
+/// Defers the repair of a range by `RETRY_DELAY`.
 fn postpone(stream: StreamId, range: &DamagedRange, context: &mut Context<'_>) {
     let (offsets, retry_at) = ((range.first, range.end), context.now.ticks + RETRY_DELAY);
     let partitions = &mut *context.partitions;

@@ -8,25 +8,25 @@ use super::message::{Message, Offer, Request};
 use super::report::Report;
 use super::source::Source;
 use crate::base::{NodeId, Now, Span, Ticks};
-use crate::cluster::{Metadata, REPAIR_LEVEL, ReplicaSet, SetId};
+use crate::cluster::{Metadata, REPAIR_VERSION, ReplicaSet, SetId};
 use crate::journal::{Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
 use crate::log::{LeaderEpoch, Offset, Partitions};
 use crate::replication::Replicator;
 
-/// How often the damage is looked through for attempts that are due.
+/// The interval between scans for damaged ranges whose repair is due.
 const SCAN_INTERVAL: Span = Span::millis(100);
-/// A replica with a link that has not answered by then counts as unreachable for this attempt.
+/// The time after which a connected replica without a response counts as unreachable.
 const RESPONSE_TIMEOUT: Span = Span::seconds(10);
 /// The delay before the next attempt, if a replica was unreachable or the journal was busy.
 pub(super) const RETRY_DELAY: Span = Span::millis(500);
 /// While repair is not available, a leader resigns at most this often for one replica set.
 const RESIGN_INTERVAL: Span = Span::seconds(10);
-/// Steps that one turn takes at most.
+/// Maximum repair steps per turn.
 const STEPS_PER_TURN: usize = 64;
-/// Messages that wait for the next turn at most. A peer has one request open at a time.
+/// Maximum messages queued for the next turn. A peer has one request in flight at a time.
 const INBOX_MAX: usize = 1_024;
 
-/// What a repair works with, for the time of one call.
+/// The shard state that a repair borrows for one call.
 pub struct Context<'a> {
     pub journal: &'a mut Journal,
     pub partitions: &'a mut Partitions,
@@ -41,21 +41,21 @@ pub(super) struct Round {
     pub request: Request,
     deadline: Ticks,
     pending: Vec<NodeId>,
-    /// Replicas that could not be reached, or could not tell.
-    pub silent: Vec<NodeId>,
+    /// Replicas that were unreachable, or responded without an offer.
+    pub unavailable: Vec<NodeId>,
     pub offers: Vec<(NodeId, Offer)>,
 }
 
-/// What the work on a partition waits for.
+/// The operation that a partition's repair is waiting for.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// The own device, for the entry at this offset.
+    /// A reread of the entry at this offset from the local disk.
     Verify(Offset),
-    /// The other replicas, for a damaged range.
+    /// A request to the other replicas for a damaged range.
     FetchRange(Round),
-    /// The other replicas, for a lost tail.
+    /// A request to the other replicas for a lost tail.
     FetchTail(Round),
-    /// The own journal, for rows to rebuild the partition's state from.
+    /// A read of entry headers from the local journal, to rebuild the partition's state.
     Replay,
 }
 
@@ -72,7 +72,7 @@ struct Job {
 #[derive(Debug, Default)]
 pub struct Repairer {
     job: Option<Job>,
-    /// The result of the job's read of the own journal.
+    /// The result of the job's read from the local journal.
     read: Option<ReadDone>,
     /// Partitions with damage that the current scan has not finished with.
     queue: VecDeque<StreamId>,
@@ -81,7 +81,7 @@ pub struct Repairer {
     inbox: Vec<(NodeId, Message)>,
     source: Source,
     out: Vec<(NodeId, Message)>,
-    /// When partitions with a lost tail are tried again, after an attempt that had to wait.
+    /// The next retry time of each partition whose tail repair had to wait.
     pub(super) tail_retries: BTreeMap<StreamId, Ticks>,
     resigned_at: BTreeMap<SetId, Ticks>,
     pub(super) report: Report,
@@ -96,18 +96,18 @@ impl Context<'_> {
     /// Returns the other replicas of the partition.
     pub(super) fn peers_of(&self, stream: StreamId) -> Vec<NodeId> {
         let nodes = self.set_of(stream).into_iter().flat_map(|set| &set.nodes);
-        let peers = nodes.filter(|node| **node != self.replicator.own);
+        let peers = nodes.filter(|node| **node != self.replicator.local_node);
         peers.copied().collect()
     }
 
     fn role_in(&self, stream: StreamId) -> Option<(SetId, LeaderEpoch)> {
         let set = SetId(self.partitions.set_of(stream)?.0);
-        Some((set, self.replicator.settled_epoch(set)?))
+        Some((set, self.replicator.reconciled_epoch(set)?))
     }
 }
 
 impl Round {
-    /// True if no further offer is expected.
+    /// Returns true if no further offer is expected.
     pub fn is_over(&self) -> bool {
         self.pending.is_empty()
     }
@@ -119,19 +119,20 @@ impl Round {
         self.pending.retain(|other| *other != node);
         match offer.filter(|offer| offer.history.stream == self.request.stream) {
             Some(offer) => self.offers.push((node, offer)),
-            None => self.silent.push(node),
+            None => self.unavailable.push(node),
         }
     }
 
-    fn give_up_silent(&mut self, context: &Context<'_>) {
+    fn expire_pending(&mut self, context: &Context<'_>) {
         let is_late = context.now.ticks >= self.deadline;
         let is_silent = |node: &mut NodeId| is_late || !context.replicator.is_linked(*node);
-        self.silent.extend(self.pending.extract_if(.., is_silent));
+        self.unavailable
+            .extend(self.pending.extract_if(.., is_silent));
     }
 }
 
 impl Repairer {
-    /// Takes a peer's message, for the next `advance`. Returns false if it is malformed.
+    /// Queues a peer's message for the next `advance`. Returns false if it is malformed.
     pub fn on_frame(&mut self, node: NodeId, frame: &Bytes) -> bool {
         let Some(message) = Message::decode(frame) else {
             return false;
@@ -142,7 +143,7 @@ impl Repairer {
         true
     }
 
-    /// Answers the requests so far without an offer: the shard has not opened its partitions yet.
+    /// Answers all queued requests without an offer, while the shard's partitions are not yet open.
     pub fn decline_requests(&mut self) {
         for (node, message) in self.inbox.drain(..) {
             if let Message::Request(Request { id, .. }) = message {
@@ -151,7 +152,7 @@ impl Repairer {
         }
     }
 
-    /// Returns the messages that are to be sent, each in pieces.
+    /// Removes and returns the outgoing messages, each encoded as a list of buffers.
     pub fn take_frames(&mut self) -> impl Iterator<Item = (NodeId, Vec<Bytes>)> {
         let all = self.out.drain(..).chain(self.source.responses.drain(..));
         all.map(|(node, message)| (node, message.encode()))
@@ -161,8 +162,8 @@ impl Repairer {
         self.job.is_some()
     }
 
-    /// Takes the repairs further; to be called in every turn. Removes its own from `reads`, the
-    /// reads of the journal that have ended.
+    /// Drives the repairs, and removes their completed journal reads from `reads`. Called every
+    /// turn.
     pub fn advance(&mut self, reads: &mut Vec<ReadDone>, context: &mut Context<'_>) {
         self.take_input(reads, context);
         let now = context.now.ticks;
@@ -173,7 +174,7 @@ impl Repairer {
             self.next_scan = now + SCAN_INTERVAL;
             self.queue = context.partitions.damaged_streams().into();
             let partitions = &mut *context.partitions;
-            partitions.allow_gap_markers(context.metadata.level() >= REPAIR_LEVEL);
+            partitions.allow_gap_markers(context.metadata.metadata_version() >= REPAIR_VERSION);
             self.tail_retries
                 .retain(|stream, _| partitions.lost_tail(*stream).is_some());
         }
@@ -193,9 +194,9 @@ impl Repairer {
 
     fn take_input(&mut self, reads: &mut Vec<ReadDone>, context: &mut Context<'_>) {
         let source = &self.source;
-        let is_own =
+        let is_repair_read =
             |it: &mut ReadDone| matches!(it.token, VERIFY | ROWS_ONLY) || source.awaits(it.token);
-        for done in reads.extract_if(.., is_own).collect::<Vec<_>>() {
+        for done in reads.extract_if(.., is_repair_read).collect::<Vec<_>>() {
             match done.token {
                 VERIFY | ROWS_ONLY => self.read = Some(done),
                 _ => self.source.on_read(done, context),
@@ -241,7 +242,9 @@ impl Repairer {
                 let retry_at = self.tail_retries.get(&stream);
                 let is_due = retry_at.is_none_or(|at| *at <= context.now.ticks);
                 let wanted = is_due.then_some((from, Offset(i64::MAX)))?;
-                return self.ask_peers(stream, wanted, context).map(Step::FetchTail);
+                return self
+                    .request_from_peers(stream, wanted, context)
+                    .map(Step::FetchTail);
             }
         }
         if let Some(from) = context.partitions.damage_due(stream, context.now.ticks) {
@@ -260,14 +263,14 @@ impl Repairer {
 
     /// Sends a request to every other replica. Returns None while the cluster has nodes that do not
     /// know the request: a leader then resigns, so that clients read another copy.
-    pub(super) fn ask_peers(
+    pub(super) fn request_from_peers(
         &mut self,
         stream: StreamId,
         (from, until): (Offset, Offset),
         context: &mut Context<'_>,
     ) -> Option<Round> {
         let (peers, now) = (context.peers_of(stream), context.now.ticks);
-        if !peers.is_empty() && context.metadata.level() < REPAIR_LEVEL {
+        if !peers.is_empty() && context.metadata.metadata_version() < REPAIR_VERSION {
             let (set, _) = context.role_in(stream)?;
             let last = self.resigned_at.get(&set);
             let is_due = last.is_none_or(|at| now.since(*at) >= RESIGN_INTERVAL);
@@ -290,18 +293,18 @@ impl Repairer {
             request,
             deadline: now + RESPONSE_TIMEOUT,
             pending: peers,
-            silent: Vec::new(),
+            unavailable: Vec::new(),
             offers: Vec::new(),
         })
     }
 
-    /// Returns true if the job has ended, false if it waits.
+    /// Continues a repair job. Returns true if it has finished, or false if it must wait.
     fn continue_job(&mut self, job: &mut Job, context: &mut Context<'_>) -> bool {
         let stream = job.stream;
         let is_valid =
             job.role == context.role_in(stream) && job.truncations == context.partitions.truncated;
         if let Step::FetchRange(round) | Step::FetchTail(round) = &mut job.step {
-            round.give_up_silent(context);
+            round.expire_pending(context);
         }
         match &job.step {
             Step::FetchRange(round) => !is_valid || self.on_range_offers(round, context),

@@ -1,4 +1,4 @@
-//! What repairs tell the operator: events for the log, and metrics.
+//! Log events and metrics of repairs.
 
 use super::repairer::Repairer;
 use crate::base::{Metric, NodeId, Reading};
@@ -28,7 +28,8 @@ pub enum RepairEvent {
         end: Offset,
         source: NodeId,
     },
-    /// No replica that answers has the records from `first` on, and the `silent` ones may.
+    /// No reachable replica has the records from `first` on, but the unreachable ones in `silent`
+    /// may.
     Waiting {
         stream: StreamId,
         first: Offset,
@@ -43,7 +44,7 @@ pub enum RepairEvent {
     EndUnconfirmed { stream: StreamId, end: Offset },
 }
 
-/// The events that were not taken yet.
+/// The repair events that are not yet logged, and the count of repaired ranges.
 #[derive(Debug, Default)]
 pub struct Report {
     events: Vec<RepairEvent>,
@@ -74,7 +75,7 @@ impl Report {
 }
 
 impl Repairer {
-    /// Returns the new events, except for a last one that the work under way may extend.
+    /// Returns the new events, except for a last one that the repair in progress may extend.
     pub fn take_events(&mut self) -> Vec<RepairEvent> {
         let kept = usize::from(self.is_busy());
         let events = &mut self.report.events;

@@ -1,5 +1,5 @@
-//! Answers another replica's request with what this one has. Whether those are the records that
-//! were lost is for the requester to decide.
+//! Serves repair requests from the local log. The requester decides whether the returned records
+//! are the ones that it lost.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,16 @@ use crate::base::{ByteCount, NodeId};
 use crate::journal::{JournalError, ReadDone, ReadRequest, ReadToken, Slice};
 use crate::log::Offset;
 
-/// Bounds of one response. A batch is sent whole, whatever its size.
+/// The size limits of a repair response. A batch is sent whole, whatever its size.
 const RESPONSE_BYTES: ByteCount = ByteCount::mib(1);
 const RESPONSE_BATCHES_MAX: usize = 4_096;
-/// Each peer has one request open, but may give up on it while the disk is slow.
+/// Maximum concurrent reads. Each peer has one request in flight, but may time out and send
+/// another.
 const READS_MAX: usize = 64;
-/// The reads for responses are numbered from here on, apart from those of catch-up.
+/// The first token for the reads of repair responses, distinct from those of catch-up.
 const FIRST_READ: u64 = 0xD << 60;
 
-/// The requests that wait for the disk.
+/// The serving side of repair: requests that wait for the disk, and outgoing responses.
 #[derive(Debug, Default)]
 pub struct Source {
     reads: BTreeMap<ReadToken, (NodeId, Request)>,
@@ -67,7 +68,7 @@ impl Source {
         let batches = match done.result {
             Ok(mut batches) => {
                 batches.retain(|batch| Offset::from(batch.head.first) < request.until);
-                // An empty result says nothing: the batches are not sealed yet.
+                // An empty result is inconclusive: the batches are not sealed yet.
                 Some(batches).filter(|batches| !batches.is_empty())
             }
             // None if holes lie before the damage. It is known now, so the next read ends there.
@@ -89,7 +90,9 @@ impl Source {
     ) {
         let (stream, partitions) = (request.stream, &*context.partitions);
         let offer = batches.and_then(|batches| {
-            let may_lead = context.set_of(stream)?.may_lead(context.replicator.own);
+            let may_lead = context
+                .set_of(stream)?
+                .may_lead(context.replicator.local_node);
             Some(Offer {
                 history: partitions.stored_history(stream)?,
                 high_watermark: partitions.facts(context.journal, stream)?.high_watermark,

@@ -14,14 +14,14 @@ use crate::journal::{Entry, StreamId};
 use crate::log::{LogError, Offset};
 
 impl Repairer {
-    /// Takes one step with the offers that have come. Returns false if more are needed.
+    /// Continues a tail repair with the offers received. Returns false if more are needed.
     pub(super) fn on_tail_offers(&mut self, round: &Round, context: &mut Context<'_>) -> bool {
         let stream = round.request.stream;
-        let (own, set) = (
+        let (local, set) = (
             context.partitions.stored_history(stream),
             context.set_of(stream),
         );
-        let Some((own, set)) = own.zip(set) else {
+        let Some((local, set)) = local.zip(set) else {
             return true;
         };
         let mut offers = round.offers.iter();
@@ -30,9 +30,9 @@ impl Repairer {
             return false;
         }
         let retry_at = context.now.ticks + RETRY_DELAY;
-        if witness.is_none() && !round.silent.is_empty() {
+        if witness.is_none() && !round.unavailable.is_empty() {
             if self.tail_retries.insert(stream, retry_at).is_none() {
-                let (first, silent) = (own.end, round.silent.clone());
+                let (first, silent) = (local.end, round.unavailable.clone());
                 self.report.add(RepairEvent::Waiting {
                     stream,
                     first,
@@ -41,7 +41,7 @@ impl Repairer {
             }
             return true;
         }
-        let step = |offer: &Offer| tail_step(&own, &offer.history, witness.is_some());
+        let step = |offer: &Offer| tail_step(&local, &offer.history, witness.is_some());
         let longer = round
             .offers
             .iter()
@@ -59,7 +59,7 @@ impl Repairer {
             }
             Some(_) | None => self.end_tail(stream, witness.is_some(), context),
         };
-        if outcome.is_err() || context.partitions.lost_tail(stream) == Some(own.end) {
+        if outcome.is_err() || context.partitions.lost_tail(stream) == Some(local.end) {
             self.tail_retries.insert(stream, retry_at);
         }
         true
@@ -76,7 +76,8 @@ impl Repairer {
         let (partitions, journal) = (&mut *context.partitions, &mut *context.journal);
         let stream = offer.history.stream;
         partitions.truncate_lost_tail(journal, stream)?;
-        let mut outcome = partitions.align(journal, stream, (offer.history.start, from));
+        let mut outcome =
+            partitions.truncate_to_leader(journal, stream, (offer.history.start, from));
         for batch in &offer.batches {
             let (entry, group) = (Entry::copy_of(batch), journal.staged());
             let append = |()| partitions.follow(journal, &entry, group, context.now);

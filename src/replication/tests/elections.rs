@@ -7,8 +7,8 @@ use crate::log::LeaderEpoch;
 
 impl Cluster {
     /// Fences a node, which may still run.
-    pub(super) fn give_up(&mut self, place: usize) {
-        let Node { id, process, .. } = self.nodes[place];
+    pub(super) fn fence(&mut self, index: usize) {
+        let Node { id, process, .. } = self.nodes[index];
         let _ = self.decide(&Command::FenceNode {
             node: id,
             process,
@@ -30,7 +30,7 @@ impl Cluster {
         let _ = self.decide(&Command::ElectReported { overdue });
     }
 
-    /// Reports logs that are the longer the more the replica is preferred.
+    /// Builds a log report in which more preferred replicas have longer logs.
     fn report_of(&self, node: NodeId) -> Option<Command> {
         let known = self.latest();
         let facts = known.member(node)?;

@@ -1,15 +1,15 @@
-//! Three shards with journals of their own, a quorum that never fails, and everything else that
-//! does: power, disks, links, and news that come late.
+//! Replication tests: three shards with their own journals, and a controller that never fails.
+//! Power, disks and links do fail, and metadata arrives late.
 //!
-//! `stories` has one story per test, each with the mistakes that it must catch; `sets` has those of
-//! partitions that change their set, or share a leader with another one; `filling` those of what a
-//! follower gets first; `chance` draws many from seeds.
+//! `scenarios` has one scenario per test, with the planted bugs that it must detect. `sets` covers
+//! partitions that change their set and sets that share a leader, `catch_up` the order of catch-up,
+//! and `randomized` seeded random runs.
 
-mod chance;
+mod catch_up;
 mod elections;
-mod filling;
+mod randomized;
+mod scenarios;
 mod sets;
-mod stories;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::*;
 use crate::base::random::Random;
 use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::{
-    Command, Findings, Metadata, NodeFacts, NodeState, Placement, Refusal, Replicas, SetId,
+    Command, Findings, Metadata, NodeState, Placement, Refusal, Registration, Replicas, SetId,
     SetKind, Uuid,
 };
 use crate::journal::StreamId;
@@ -35,55 +35,55 @@ struct Node {
     id: NodeId,
     world: World,
     replicator: Option<Replicator>,
-    /// The version that it knows.
+    /// The `Metadata::version` that the node has applied.
     known: usize,
-    /// No partition that it has heard of has a later stream.
+    /// An upper limit on the stream ids of all partitions that the node has seen.
     streams_end: u64,
     process: u64,
-    /// How often it got an empty disk.
+    /// The number of times that the node's disk was wiped.
     wiped: u64,
-    /// Its disk does nothing.
-    is_stuck: bool,
-    /// It hears nothing of the quorum.
-    is_deaf: bool,
-    /// The quorum hears nothing of it.
-    is_mute: bool,
-    /// Records that wait for an acknowledgement: where they are, by token.
+    /// Whether the node's disk is hung.
+    is_disk_hung: bool,
+    /// Whether the node receives no metadata updates.
+    drops_metadata: bool,
+    /// Whether the node's ISR changes are dropped on the way to the controller.
+    drops_proposals: bool,
+    /// The stream, offset and id of each unacknowledged record, by token.
     waiting: BTreeMap<u64, (StreamId, i64, i64)>,
-    /// What consumers may have read here.
+    /// The last high watermark that the node exposed for each partition.
     visible: BTreeMap<StreamId, i64>,
 }
 
 struct Cluster {
     random: Random,
-    /// The metadata in every version that there was.
+    /// Every version of the metadata so far.
     versions: Vec<Metadata>,
     nodes: Vec<Node>,
-    /// What is on its way, in order for each pair.
+    /// The frames in flight, in order for each pair of nodes.
     wires: BTreeMap<(NodeId, NodeId), VecDeque<Frame>>,
-    /// Whose links are cut.
+    /// The pairs of nodes that are partitioned from each other.
     cut: Vec<(NodeId, NodeId)>,
-    /// With which process the second of a pair has greeted the first.
-    greeted: BTreeMap<(NodeId, NodeId), u64>,
-    /// One frame arrives at a time.
+    /// For each pair of nodes, the incarnation id that the second sent in its handshake.
+    handshakes: BTreeMap<(NodeId, NodeId), u64>,
+    /// Whether frames are delivered one at a time.
     trickles: bool,
-    /// What this node sends is still on its way.
+    /// A node whose outgoing frames are delayed.
     held: Option<NodeId>,
-    /// Nodes that start know only what they knew before.
+    /// Whether restarted nodes keep their stale metadata.
     start_old: bool,
     processes: u64,
     next_record: i64,
     plant: Option<Plant>,
-    /// What was acknowledged: the record at an offset.
+    /// The id of the acknowledged record at each stream and offset.
     acked: BTreeMap<(StreamId, i64), i64>,
-    begun: Vec<Begun>,
+    transactions: Vec<Transaction>,
 }
 
-/// A transaction, which has a producer of its own.
-struct Begun {
+/// A started transaction. Each has its own producer id.
+struct Transaction {
     stream: StreamId,
     producer: i64,
-    /// The markers that were written, as records. Any of them may be lost.
+    /// The record ids of the transaction markers written. Any of them may be lost.
     markers: Vec<i64>,
 }
 
@@ -97,9 +97,9 @@ impl Cluster {
             streams_end: 0,
             process: 0,
             wiped: 0,
-            is_stuck: false,
-            is_deaf: false,
-            is_mute: false,
+            is_disk_hung: false,
+            drops_metadata: false,
+            drops_proposals: false,
             waiting: BTreeMap::new(),
             visible: BTreeMap::new(),
         };
@@ -109,7 +109,7 @@ impl Cluster {
             nodes: NODES.iter().map(node).collect(),
             wires: BTreeMap::new(),
             cut: Vec::new(),
-            greeted: BTreeMap::new(),
+            handshakes: BTreeMap::new(),
             trickles: false,
             held: None,
             start_old: false,
@@ -117,7 +117,7 @@ impl Cluster {
             next_record: 1_000_000,
             plant,
             acked: BTreeMap::new(),
-            begun: Vec::new(),
+            transactions: Vec::new(),
         };
         for node in NODES {
             let shards = vec![ShardId(0)];
@@ -125,7 +125,7 @@ impl Cluster {
                 .decide(&Command::RegisterNode { node, shards })
                 .expect("it is new");
         }
-        (0..3).for_each(|place| cluster.start(place));
+        (0..3).for_each(|index| cluster.start(index));
         cluster.create("first", 4);
         cluster
     }
@@ -159,42 +159,42 @@ impl Cluster {
         });
     }
 
-    /// A process begins: it registers, and knows all that was decided before.
-    fn start(&mut self, place: usize) {
-        let id = self.nodes[place].id;
+    /// Starts a new incarnation of a node, which registers and loads the metadata.
+    fn start(&mut self, index: usize) {
+        let id = self.nodes[index].id;
         let before = self.latest().member(id).map(|member| member.process);
-        let goes_on = self.plant == Some(Plant::EpochKept) && before.is_some();
-        if !goes_on {
+        let keeps_epoch = self.plant == Some(Plant::EpochKept) && before.is_some();
+        if !keeps_epoch {
             self.processes += 1;
-            self.nodes[place].process = self.processes;
+            self.nodes[index].process = self.processes;
         }
-        self.enroll(place, before);
+        self.register(index, before);
         let latest = self.versions.len() - 1;
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[index];
         let version = if self.start_old { node.known } else { latest };
         node.known = 0;
         let mut replicator = Replicator::new(id, ShardId(0));
         replicator.plant = self.plant;
         node.replicator = Some(replicator);
-        node.learn(version, &self.versions[version]);
+        node.apply_metadata(version, &self.versions[version]);
         for other in NODES.into_iter().filter(|other| *other != id) {
             self.link(id, other);
         }
     }
 
-    /// The process that is there takes part, or does so again.
-    fn enroll(&mut self, place: usize, ended: Option<u64>) {
-        let own = &self.nodes[place];
-        let (node, process) = (own.id, own.process);
-        let facts = Arc::new(NodeFacts {
+    /// Registers the node's current incarnation, which also unfences it.
+    fn register(&mut self, index: usize, ended: Option<u64>) {
+        let member = &self.nodes[index];
+        let (node, process) = (member.id, member.process);
+        let facts = Arc::new(Registration {
             process,
             state: NodeState::Live,
             listeners: Vec::new(),
             peer: String::new(),
-            journals: vec![u64::from(node.0) + 10 * own.wiped],
+            journals: vec![u64::from(node.0) + 10 * member.wiped],
             troubled: Vec::new(),
             room: None,
-            level: crate::cluster::LEVEL,
+            level: crate::cluster::METADATA_VERSION,
             rack: None,
             relaxes_by_default: false,
         });
@@ -212,7 +212,7 @@ impl Cluster {
         self.cut.contains(&(one, other)) || self.cut.contains(&(other, one))
     }
 
-    /// Both ends of a new link.
+    /// Connects two nodes, if both are up and not partitioned.
     fn link(&mut self, one: NodeId, other: NodeId) {
         if self.is_cut(one, other) {
             return;
@@ -225,7 +225,7 @@ impl Cluster {
         self.wires.insert((other, one), VecDeque::new());
         for (end, peer) in [(one, other), (other, one)] {
             let process = self.nodes[usize::from(peer.0) - 1].process;
-            self.greeted.insert((end, peer), process);
+            self.handshakes.insert((end, peer), process);
             let node = &mut self.nodes[usize::from(end.0) - 1];
             let replicator = node.replicator.as_mut().expect("it is up");
             replicator.link_began(peer, &node.world.journal, node.world.now);
@@ -255,10 +255,10 @@ impl Cluster {
         }
     }
 
-    /// The power of a node fails. The quorum is not told.
-    fn cut_power(&mut self, place: usize) {
-        let id = self.nodes[place].id;
-        let node = &mut self.nodes[place];
+    /// Cuts a node's power without fencing it.
+    fn cut_power(&mut self, index: usize) {
+        let id = self.nodes[index].id;
+        let node = &mut self.nodes[index];
         node.replicator = None;
         node.waiting.clear();
         node.visible.clear();
@@ -268,57 +268,57 @@ impl Cluster {
         }
     }
 
-    /// The power of a node fails, and the others soon see that it has ended.
-    fn crash(&mut self, place: usize) {
-        self.cut_power(place);
-        self.give_up(place);
+    /// Cuts a node's power and fences it.
+    fn crash(&mut self, index: usize) {
+        self.cut_power(index);
+        self.fence(index);
     }
 
-    /// A node that is down gets an empty disk.
-    fn wipe(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    /// Replaces the disk of a stopped node with an empty one.
+    fn wipe(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         node.wiped += 1;
         node.world = World::empty();
     }
 
     fn pass(&mut self) {
-        for place in 0..self.nodes.len() {
+        for index in 0..self.nodes.len() {
             let latest = self.versions.len() - 1;
-            let node = &mut self.nodes[place];
+            let node = &mut self.nodes[index];
             if node.replicator.is_none() {
                 continue;
             }
-            if node.known < latest && !node.is_deaf && self.random.one_in(3) {
+            if node.known < latest && !node.drops_metadata && self.random.one_in(3) {
                 let next = node.known + 1;
-                node.learn(next, &self.versions[next]);
+                node.apply_metadata(next, &self.versions[next]);
             }
-            if self.random.one_in(2) && !node.is_stuck {
+            if self.random.one_in(2) && !node.is_disk_hung {
                 node.world.step();
             }
             node.world.now.ticks = node.world.now.ticks + Span::millis(2);
-            self.turn(place);
-            self.deliver(place);
+            self.turn(index);
+            self.deliver(index);
         }
     }
 
-    fn turn(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn turn(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         let id = node.id;
         let now = node.world.now;
         let replicator = node.replicator.as_mut().expect("it is up");
-        let mut seat = ShardStorage {
+        let mut storage = ShardStorage {
             journal: &mut node.world.journal,
             partitions: &mut node.world.partitions,
         };
-        for done in seat.journal.take_finished() {
-            replicator.read_ended(done, &mut seat, now);
+        for done in storage.journal.take_finished() {
+            replicator.read_ended(done, &mut storage, now);
         }
-        let broken = replicator.end_turn(&mut seat, now);
+        let broken = replicator.end_turn(&mut storage, now);
         assert!(broken.is_empty(), "{broken:?}");
         if self.random.one_in(20) {
             replicator.tick(now);
         }
-        let (frames, wishes) = (replicator.frames(), replicator.wishes());
+        let (frames, changes) = (replicator.frames(), replicator.take_isr_changes());
         node.world.settle();
         let acked = std::mem::take(&mut node.world.acked);
         for token in acked {
@@ -328,25 +328,25 @@ impl Cluster {
             }
         }
         for (to, mut frame) in frames {
-            self.tell_one_number(place, &mut frame);
+            self.plant_shared_watermark(index, &mut frame);
             if let Some(wire) = self.wires.get_mut(&(id, to)) {
                 wire.push_back(frame);
             }
         }
-        if !self.nodes[place].is_mute {
-            wishes
+        if !self.nodes[index].drops_proposals {
+            changes
                 .into_iter()
-                .for_each(|change| self.propose_isr_change(place, change));
+                .for_each(|change| self.propose_isr_change(index, change));
         }
     }
 
-    fn propose_isr_change(&mut self, place: usize, change: IsrChange) {
+    fn propose_isr_change(&mut self, index: usize, change: IsrChange) {
         let command = match change {
             IsrChange::Enter { set, version, node } => Command::EnterInSync {
                 set,
                 version,
                 node,
-                process: self.greeted[&(self.nodes[place].id, node)],
+                process: self.handshakes[&(self.nodes[index].id, node)],
             },
             IsrChange::Leave {
                 set,
@@ -360,20 +360,20 @@ impl Cluster {
                 has_lost,
             },
             IsrChange::Distrust { set, epoch, .. } => {
-                let by = self.nodes[place].id;
+                let by = self.nodes[index].id;
                 Command::DistrustLeader { set, epoch, by }
             }
             IsrChange::Resign { set, epoch, to } => Command::DistrustLeader { set, epoch, by: to },
         };
         if self.decide(&command).is_err() {
-            let replicator = self.nodes[place].replicator.as_mut();
+            let replicator = self.nodes[index].replicator.as_mut();
             replicator.expect("it is up").refused(change);
         }
     }
 
-    /// Some of what is on its way to a node arrives; bytes of their own, as over a socket.
-    fn deliver(&mut self, place: usize) {
-        let to = self.nodes[place].id;
+    /// Delivers some of the frames in flight to a node, encoded and decoded as over a socket.
+    fn deliver(&mut self, index: usize) {
+        let to = self.nodes[index].id;
         for from in NODES {
             let Some(wire) = self.wires.get_mut(&(from, to)) else {
                 continue;
@@ -381,51 +381,54 @@ impl Cluster {
             if self.held == Some(from) {
                 continue;
             }
-            let most = if self.trickles { 1 } else { wire.len() };
-            let count = self.random.below(1 + wire.len().min(most) as u64) as usize;
+            let max = if self.trickles { 1 } else { wire.len() };
+            let count = self.random.below(1 + wire.len().min(max) as u64) as usize;
             for frame in wire.drain(..count).collect::<Vec<_>>() {
                 let bytes = frame.encode().concat();
                 let frame = Frame::decode(&bytes.into()).expect("it was whole");
-                self.cut_for(place, &frame);
-                let node = &mut self.nodes[place];
-                let mut seat = ShardStorage {
+                self.plant_late_truncation(index, &frame);
+                let node = &mut self.nodes[index];
+                let mut storage = ShardStorage {
                     journal: &mut node.world.journal,
                     partitions: &mut node.world.partitions,
                 };
                 let replicator = node.replicator.as_mut().expect("it is up");
-                assert!(replicator.hear(from, frame, &mut seat, node.world.now));
+                assert!(replicator.on_frame(from, frame, &mut storage, node.world.now));
             }
         }
     }
 
-    /// A client writes a batch to a partition on a node. False: the node refuses it, because it
-    /// does not lead the partition, or because too few replicas are in sync.
-    fn append(&mut self, place: usize, stream: StreamId) -> bool {
-        if !self.can_append(place, stream) {
+    /// Produces a batch on a node. Returns false if it is not the leader, or the set is under min
+    /// ISR.
+    fn append(&mut self, index: usize, stream: StreamId) -> bool {
+        if !self.can_append(index, stream) {
             return false;
         }
         self.next_record += 1;
         let record = self.next_record;
         let records = vec![record; 1 + self.random.below(4) as usize];
-        self.append_batch(place, stream, record, &batch(&records))
+        self.append_batch(index, stream, record, &batch(&records))
     }
 
-    fn can_append(&self, place: usize, stream: StreamId) -> bool {
-        let node = &self.nodes[place];
+    fn can_append(&self, index: usize, stream: StreamId) -> bool {
+        let node = &self.nodes[index];
         let set = node.world.partitions.set_of(stream);
-        let own = node.replicator.as_ref();
-        set.is_some_and(|set| own.is_some_and(|own| own.can_commit(SetId(set.0))))
+        let replicator = node.replicator.as_ref();
+        set.is_some_and(|set| {
+            replicator.is_some_and(|replicator| replicator.can_commit(SetId(set.0)))
+        })
     }
 
-    /// `record`: its time, by which it is known.
+    /// Appends a batch and tracks its acknowledgement. `record` is its timestamp, which serves as
+    /// its id.
     fn append_batch(
         &mut self,
-        place: usize,
+        index: usize,
         stream: StreamId,
         record: i64,
         batch: &CheckedBatch,
     ) -> bool {
-        let node = &mut self.nodes[place];
+        let node = &mut self.nodes[index];
         let appended = node.world.append_to(stream, batch);
         if let Ok((appended, token)) = &appended {
             let at = (stream, appended.base_offset.0, record);
@@ -434,9 +437,9 @@ impl Cluster {
         appended.is_ok()
     }
 
-    /// All that a node has of a partition: offset, epoch, and which record.
-    fn contents(&mut self, place: usize, stream: StreamId) -> Vec<(i64, i32, i64)> {
-        let world = &mut self.nodes[place].world;
+    /// Returns the offset, leader epoch and record id of each batch in a node's log.
+    fn contents(&mut self, index: usize, stream: StreamId) -> Vec<(i64, i32, i64)> {
+        let world = &mut self.nodes[index].world;
         let entries = world.entries(stream);
         entries
             .iter()
@@ -447,13 +450,13 @@ impl Cluster {
     fn streams(&self) -> Vec<StreamId> {
         let topics = self.latest().topics();
         let places = topics.flat_map(|topic| topic.partitions());
-        places.map(|place| place.stream).collect()
+        places.map(|location| location.stream).collect()
     }
 
-    /// True if all nodes are in sync, know the same, and have the same.
-    fn is_whole(&mut self) -> bool {
+    /// Returns true if every ISR is full, and all nodes have the same metadata and log ends.
+    fn has_converged(&mut self) -> bool {
         let version = self.versions.len() - 1;
-        let in_sync = self.latest().sets().all(|set| set.is_whole());
+        let in_sync = self.latest().sets().all(|set| set.has_full_isr());
         let all_know = self.nodes.iter().all(|node| node.known == version);
         in_sync
             && all_know
@@ -466,12 +469,12 @@ impl Cluster {
             })
     }
 
-    /// What consumers have read does not go away.
+    /// Asserts that no high watermark has moved backward.
     fn check_visible(&mut self) {
         let streams = self.streams();
         for node in self.nodes.iter_mut().filter(|it| it.replicator.is_some()) {
-            let own = &node.world.partitions;
-            for stream in streams.iter().filter(|it| own.contains(**it)) {
+            let partitions = &node.world.partitions;
+            for stream in streams.iter().filter(|it| partitions.contains(**it)) {
                 let facts = node.world.facts(*stream);
                 let now = match facts.log_start == facts.end {
                     true => 0,
@@ -487,27 +490,27 @@ impl Cluster {
         }
     }
 
-    /// Everything is mended; then all replicas must have the same, with every record that was
-    /// acknowledged in its place.
-    fn end(&mut self) {
+    /// Clears all faults, then asserts that the replicas are identical and have every acknowledged
+    /// record at its offset.
+    fn heal_and_check(&mut self) {
         (self.trickles, self.held, self.start_old) = (false, None, false);
         for node in &mut self.nodes {
-            (node.is_stuck, node.is_deaf, node.is_mute) = (false, false, false);
+            (node.is_disk_hung, node.drops_metadata, node.drops_proposals) = (false, false, false);
         }
         self.heal();
-        for place in 0..3 {
-            if self.nodes[place].replicator.is_none() {
-                self.start(place);
+        for index in 0..3 {
+            if self.nodes[index].replicator.is_none() {
+                self.start(index);
             }
-            self.take_back(place);
+            self.unfence(index);
         }
-        self.until("the replicas come together", Self::is_whole);
+        self.until("the replicas converge", Self::has_converged);
         self.check();
     }
 
-    fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Self) -> bool) {
+    fn until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
         for _ in 0..20_000 {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
             self.pass();
@@ -521,12 +524,13 @@ impl Cluster {
 
     fn check(&mut self) {
         for stream in self.streams() {
-            // A leader may have begun a deletion of which the next one has not heard.
+            // A leader may have advanced its log start offset without the next leader learning of
+            // it.
             let nodes = self.nodes.iter();
             let starts = nodes.map(|node| node.world.facts(stream).log_start.0);
             let start = starts.max().expect("there are nodes");
-            let [first, others @ ..] = [0, 1, 2].map(|place| {
-                let mut all = self.contents(place, stream);
+            let [first, others @ ..] = [0, 1, 2].map(|index| {
+                let mut all = self.contents(index, stream);
                 all.retain(|it| it.0 >= start);
                 all
             });
@@ -544,50 +548,53 @@ impl Cluster {
 
 impl Node {
     /// Applies the metadata as it was in this version.
-    fn learn(&mut self, version: usize, metadata: &Metadata) {
+    fn apply_metadata(&mut self, version: usize, metadata: &Metadata) {
         let begins = std::mem::replace(&mut self.known, version) == 0;
-        let plant = self.replicator.as_ref().and_then(|own| own.plant);
+        let plant = self
+            .replicator
+            .as_ref()
+            .and_then(|replicator| replicator.plant);
         let forgets = plant == Some(Plant::WaitersForgotten);
         let mut listed = BTreeSet::new();
         for topic in metadata.topics() {
-            for place in topic.partitions() {
-                listed.insert(place.stream);
-                if !metadata.holds(self.id, place) {
+            for location in topic.partitions() {
+                listed.insert(location.stream);
+                if !metadata.holds(self.id, location) {
                     continue;
                 }
                 let epoch = metadata
-                    .leader_of(place)
+                    .leader_of(location)
                     .map_or_else(Default::default, |it| it.1);
                 let partitions = &mut self.world.partitions;
-                partitions.create(place.stream, epoch, config(&[]));
-                match place.set.map(|set| SetNumber(set.0)) {
-                    Some(set) if begins => partitions.enter_set(place.stream, set),
-                    Some(set) if forgets => partitions.change_set_alone(place.stream, set),
-                    Some(set) => partitions.change_set(place.stream, set),
+                partitions.create(location.stream, epoch, config(&[]));
+                match location.set.map(|set| SetNumber(set.0)) {
+                    Some(set) if begins => partitions.enter_set(location.stream, set),
+                    Some(set) if forgets => partitions.change_set_alone(location.stream, set),
+                    Some(set) => partitions.change_set(location.stream, set),
                     None => {}
                 }
             }
         }
-        let mut seat = ShardStorage {
+        let mut storage = ShardStorage {
             journal: &mut self.world.journal,
             partitions: &mut self.world.partitions,
         };
         self.streams_end = self.streams_end.max(metadata.next_stream().0);
         let all = (StreamId::FIRST_FREE..self.streams_end).map(StreamId);
         for stream in all.filter(|stream| !listed.contains(stream)) {
-            if seat.partitions.contains(stream) {
-                let deleted = seat.partitions.delete(seat.journal, stream);
+            if storage.partitions.contains(stream) {
+                let deleted = storage.partitions.delete(storage.journal, stream);
                 deleted.expect("it is there");
             }
         }
         let replicator = self.replicator.as_mut().expect("it is up");
-        for token in replicator.metadata_changed(metadata, &mut seat) {
+        for token in replicator.metadata_changed(metadata, &mut storage) {
             self.waiting.remove(&token.0);
         }
         // A set without partitions commits nothing, which would hide the planted bug.
         for role in replicator.roles.values_mut().filter(|_| forgets) {
-            if let replicator::Role::Leads(led) = role {
-                led.has_partitions = true;
+            if let replicator::Role::Leads(state) = role {
+                state.has_partitions = true;
             }
         }
     }

@@ -1,13 +1,13 @@
-//! Partitions that change their replica set, and sets that have a leader in common: what is true of
-//! one set, or was true before, says nothing of another.
+//! Tests of partitions that change their replica set, and of sets that share a leader. The state of
+//! one set must not affect another.
 
-use super::stories::{Cast, play};
+use super::scenarios::{Roles, run_scenario};
 use super::*;
 use crate::cluster::{Change, ChangeKind, Membership, ReplicaSet, SetId, Topic};
 use crate::replication::replicator::Role;
 
 impl Cluster {
-    /// A topic of three replicas, in sets of this kind.
+    /// Creates a topic with three replicas, in sets of this kind.
     pub(super) fn create_with(&mut self, name: &str, kind: SetKind) {
         let replicas = Replicas::Factor(3);
         let _ = self.decide(&Command::PrepareSets {
@@ -32,16 +32,16 @@ impl Cluster {
         self.latest().topic(name).expect("it is there")
     }
 
-    /// The partition of a topic that this node leads.
+    /// Returns the stream and set of a partition of the topic that this node leads.
     pub(super) fn led_by(&self, place: usize, name: &str) -> (StreamId, SetId) {
         let mut all = self.topic(name).partitions();
-        let found = all.find(|it| self.cast(it.stream).leader == place);
+        let found = all.find(|it| self.roles(it.stream).leader == place);
         let found = found.expect("each node leads one");
         (found.stream, found.set.expect("it is replicated"))
     }
 
-    /// The quorum goes on without a node in one set, and with it in all others.
-    pub(super) fn put_out(&mut self, set: SetId, place: usize) {
+    /// Removes a node from the ISR of one set only.
+    pub(super) fn remove_from_isr(&mut self, set: SetId, place: usize) {
         let version = self.latest().set(set).expect("it is there").version;
         let left = self.decide(&Command::LeaveInSync {
             set,
@@ -52,29 +52,29 @@ impl Cluster {
         left.expect("it was in sync");
     }
 
-    /// The founding node takes a batch for a partition that only it has.
-    fn append_alone(&mut self, stream: StreamId) {
+    /// Appends a batch to an unreplicated partition on the founding node.
+    fn append_unreplicated(&mut self, stream: StreamId) {
         self.next_record += 1;
         let record = self.next_record;
         let node = &mut self.nodes[0];
         let appended = node.world.append_to(stream, &batch(&[record, record]));
-        let (appended, token) = appended.expect("there is room");
+        let (appended, token) = appended.expect("the journal has capacity");
         let at = (stream, appended.base_offset.0, record);
         node.waiting.insert(token, at);
     }
 
-    fn shown(&self, place: usize, stream: StreamId) -> i64 {
+    fn high_watermark(&self, place: usize, stream: StreamId) -> i64 {
         self.nodes[place].world.facts(stream).high_watermark.0
     }
 
-    /// The mistakes `HighestForAll` and `LowestForAll`, in what a leader has to say.
-    pub(super) fn tell_one_number(&self, place: usize, frame: &mut Frame) {
+    /// Applies the planted bugs `HighestForAll` and `LowestForAll` to a leader's outgoing frame.
+    pub(super) fn plant_shared_watermark(&self, place: usize, frame: &mut Frame) {
         let Frame::Committed { group, .. } = frame else {
             return;
         };
-        let own = self.nodes[place].replicator.as_ref().expect("it is up");
-        let committed = own.roles.values().filter_map(|role| match role {
-            Role::Leads(led) => Some(led.committed),
+        let local = self.nodes[place].replicator.as_ref().expect("it is up");
+        let committed = local.roles.values().filter_map(|role| match role {
+            Role::Leads(state) => Some(state.high_watermark),
             Role::Follows { .. } => None,
         });
         let one = match self.plant {
@@ -85,7 +85,7 @@ impl Cluster {
         *group = one.unwrap_or(*group);
     }
 
-    /// The founding node's topics get replicas.
+    /// Replicates a topic that exists only on the founding node.
     fn replicate(&mut self, name: &str) {
         let (id, kind) = (self.topic(name).id, KIND);
         let factor = 3;
@@ -97,12 +97,12 @@ impl Cluster {
             let mut set = ReplicaSet::clone(set);
             set.in_sync.clone_from(&set.nodes);
             set.version += 1;
-            self.change(set);
+            self.force_set(set);
         }
     }
 
-    /// All partitions of a topic get replicas on all nodes, the first one leading.
-    fn widen(&mut self, name: &str) {
+    /// Reassigns all partitions of a topic to all nodes, with the first as preferred leader.
+    fn add_replicas(&mut self, name: &str) {
         let topic = self.topic(name);
         let (id, partitions) = (topic.id, topic.partition_count() as usize);
         let widened = self.decide(&Command::AddReplicas {
@@ -114,18 +114,19 @@ impl Cluster {
         widened.expect("they were fewer");
     }
 
-    /// Another replica in sync leads, as after a planned stop, and all have compared.
+    /// Moves leadership to another ISR member, as in a controlled shutdown, and waits for
+    /// reconciliation.
     fn hand_over(&mut self, set: SetId, place: usize) {
         let mut set = ReplicaSet::clone(self.latest().set(set).expect("it is there"));
         set.leader = Some(NODES[place]);
         set.epoch.0 += 100;
         set.version += 1;
-        self.change(set);
+        self.force_set(set);
         self.passes(100);
     }
 
-    /// The quorum decides this, however wrong it is.
-    fn change(&mut self, set: ReplicaSet) {
+    /// Commits this state of a set without validation.
+    fn force_set(&mut self, set: ReplicaSet) {
         let mut next = self.latest().clone();
         let version = next.version() + 1;
         let kind = ChangeKind::Membership(Arc::new(Membership {
@@ -140,17 +141,17 @@ impl Cluster {
     }
 }
 
-/// In one set all replicas are waited for, in the other one of them is not: what is committed there
-/// is not committed here, and what waits here does not hold up what is read there.
+/// A disconnected follower is in the ISR of one set but not of the other. Neither set's high
+/// watermark may affect the other's.
 #[test]
-fn how_far_a_set_is_committed_is_told_for_each_set_of_a_leader() {
-    fn story(cluster: &mut Cluster, cast: &Cast) {
-        let Cast {
+fn a_leader_sends_a_separate_high_watermark_for_each_set() {
+    fn scenario(cluster: &mut Cluster, roles: &Roles) {
+        let Roles {
             leader,
             one,
             other,
             stream,
-        } = *cast;
+        } = *roles;
         let min_in_sync = 1;
         cluster.create_with(
             "second",
@@ -160,19 +161,19 @@ fn how_far_a_set_is_committed_is_told_for_each_set_of_a_leader() {
             },
         );
         let (second, set) = cluster.led_by(leader, "second");
-        cluster.until("the cluster is whole", Cluster::is_whole);
+        cluster.until("the cluster is whole", Cluster::has_converged);
         cluster.cut(NODES[leader], NODES[one]);
-        cluster.nodes[leader].is_mute = true;
-        cluster.put_out(set, one);
+        cluster.nodes[leader].drops_proposals = true;
+        cluster.remove_from_isr(set, one);
 
         assert!(cluster.append(leader, stream), "it leads");
         (0..3).for_each(|_| assert!(cluster.append(leader, second), "it leads"));
         cluster.until("all of the second is shown", |cluster| {
             let ends = [leader, other].map(|place| cluster.nodes[place].world.end(second));
-            ends == [cluster.shown(other, second); 2]
+            ends == [cluster.high_watermark(other, second); 2]
         });
 
-        let shown = [leader, other].map(|place| cluster.shown(place, stream));
+        let shown = [leader, other].map(|place| cluster.high_watermark(place, stream));
         assert!(
             shown[1] <= shown[0],
             "committed up to {}, shown to {}",
@@ -180,13 +181,13 @@ fn how_far_a_set_is_committed_is_told_for_each_set_of_a_leader() {
             shown[1]
         );
     }
-    play(story, &[Plant::HighestForAll, Plant::LowestForAll]);
+    run_scenario(scenario, &[Plant::HighestForAll, Plant::LowestForAll]);
 }
 
-/// What the founding node acknowledged alone, and what it acknowledges while the others get that.
+/// Covers records acknowledged both before and during the catch-up of the new replicas.
 #[test]
 fn a_partition_that_gets_more_replicas_loses_nothing_meanwhile() {
-    fn story(cluster: &mut Cluster, _: &Cast) {
+    fn scenario(cluster: &mut Cluster, _: &Roles) {
         cluster.create_at("alone", Placement::Spread);
         let stream = cluster
             .topic("alone")
@@ -197,50 +198,50 @@ fn a_partition_that_gets_more_replicas_loses_nothing_meanwhile() {
             cluster.nodes[0].world.partitions.contains(stream)
         });
         for _ in 0..4 {
-            cluster.append_alone(stream);
+            cluster.append_unreplicated(stream);
         }
         cluster.until("all is acknowledged", |cluster| {
             cluster.nodes[0].waiting.is_empty()
         });
-        cluster.nodes[1].is_stuck = true;
+        cluster.nodes[1].is_disk_hung = true;
         cluster.replicate("alone");
         for _ in 0..30 {
             cluster.passes(5);
             cluster.append(0, stream);
         }
-        cluster.black_out(1);
+        cluster.power_cycle_all(1);
     }
-    play(story, &[Plant::UnfilledInSync]);
+    run_scenario(scenario, &[Plant::UnfilledInSync]);
 }
 
-/// As many replicas as before must have a record until all have everything.
+/// The old min ISR applies until all new replicas have caught up.
 #[test]
-fn producers_go_on_while_a_partition_gets_more_replicas() {
-    fn story(cluster: &mut Cluster, _: &Cast) {
+fn producers_continue_while_replicas_are_added() {
+    fn scenario(cluster: &mut Cluster, _: &Roles) {
         cluster.create_at("alone", Placement::Spread);
         let stream = cluster.topic("alone").partitions().next();
         let stream = stream.expect("it has some").stream;
         cluster.until("it is there", |cluster| {
             cluster.nodes[0].world.partitions.contains(stream)
         });
-        (0..4).for_each(|_| cluster.append_alone(stream));
-        (1..3).for_each(|place| cluster.nodes[place].is_stuck = true);
-        cluster.widen("alone");
+        (0..4).for_each(|_| cluster.append_unreplicated(stream));
+        (1..3).for_each(|place| cluster.nodes[place].is_disk_hung = true);
+        cluster.add_replicas("alone");
         cluster.write(0, stream, 5);
-        cluster.nodes[2].is_stuck = false;
+        cluster.nodes[2].is_disk_hung = false;
         for _ in 0..30 {
             cluster.passes(5);
             cluster.append(0, stream);
         }
-        cluster.black_out(1);
+        cluster.power_cycle_all(1);
     }
-    play(story, &[]);
+    run_scenario(scenario, &[]);
 }
 
-/// A record that waits for two replicas is sent to the other one as part of the new set only.
+/// A record that waits for the follower is sent to it only as part of the new set.
 #[test]
-fn a_record_that_waits_when_its_partition_changes_its_set_is_not_forgotten() {
-    fn story(cluster: &mut Cluster, _: &Cast) {
+fn a_pending_append_is_not_lost_when_its_partition_changes_its_set() {
+    fn scenario(cluster: &mut Cluster, _: &Roles) {
         let replicas = Replicas::Listed(vec![NODES[..2].to_vec(); 4]);
         let kind = KIND;
         let prepared = cluster.decide(&Command::PrepareSets {
@@ -252,25 +253,25 @@ fn a_record_that_waits_when_its_partition_changes_its_set_is_not_forgotten() {
         let stream = cluster.topic("pair").partitions().next();
         let stream = stream.expect("it has some").stream;
         cluster.write(0, stream, 5);
-        cluster.nodes[1].is_deaf = true;
-        cluster.widen("pair");
+        cluster.nodes[1].drops_metadata = true;
+        cluster.add_replicas("pair");
         let latest = cluster.versions.len() - 1;
         while cluster.nodes[0].known < latest {
             cluster.append(0, stream);
             cluster.pass();
         }
         cluster.passes(20);
-        cluster.nodes[1].is_deaf = false;
+        cluster.nodes[1].drops_metadata = false;
         cluster.crash(0);
         cluster.write(1, stream, 2);
     }
-    play(story, &[Plant::WaitersForgotten]);
+    run_scenario(scenario, &[Plant::WaitersForgotten]);
 }
 
 /// The follower has the partition in its new set already, while the leader still writes to the old.
 #[test]
-fn a_follower_does_not_confirm_what_it_skips_when_a_partition_changes_its_set() {
-    fn story(cluster: &mut Cluster, _: &Cast) {
+fn a_follower_does_not_acknowledge_entries_skipped_during_a_reassignment() {
+    fn scenario(cluster: &mut Cluster, _: &Roles) {
         let replicas = Replicas::Listed(vec![NODES[..2].to_vec(); 4]);
         let prepared = cluster.decide(&Command::PrepareSets {
             replicas: replicas.clone(),
@@ -287,8 +288,8 @@ fn a_follower_does_not_confirm_what_it_skips_when_a_partition_changes_its_set() 
         let stream = cluster.topic("pair").partitions().next();
         let stream = stream.expect("it has some").stream;
         cluster.write(0, stream, 5);
-        cluster.nodes[0].is_deaf = true;
-        cluster.widen("pair");
+        cluster.nodes[0].drops_metadata = true;
+        cluster.add_replicas("pair");
         cluster.passes(30);
 
         assert!(cluster.append(0, stream), "it leads");
@@ -297,22 +298,22 @@ fn a_follower_does_not_confirm_what_it_skips_when_a_partition_changes_its_set() 
         cluster.crash(0);
         cluster.write(1, stream, 2);
     }
-    play(story, &[Plant::SkippedConfirmed]);
+    run_scenario(scenario, &[Plant::SkippedConfirmed]);
 }
 
-/// A node was away, and hears of both at once.
+/// A node that was down learns of the deletion and the creation at the same time.
 #[test]
-fn a_topic_made_anew_has_nothing_of_the_one_that_was_deleted() {
-    fn story(cluster: &mut Cluster, cast: &Cast) {
+fn a_recreated_topic_has_no_records_of_the_deleted_one() {
+    fn scenario(cluster: &mut Cluster, roles: &Roles) {
         let next = cluster.latest().next_stream();
         cluster.create_with("second", KIND);
-        let (stream, _) = cluster.led_by(cast.leader, "second");
+        let (stream, _) = cluster.led_by(roles.leader, "second");
         let topic = cluster.topic("second");
         let index = topic.partitions().position(|it| it.stream == stream);
         let index = index.expect("it is one of them") as u32;
-        cluster.write(cast.leader, stream, 6);
-        cluster.until("the cluster is whole", Cluster::is_whole);
-        cluster.crash(cast.one);
+        cluster.write(roles.leader, stream, 6);
+        cluster.until("the cluster is whole", Cluster::has_converged);
+        cluster.crash(roles.one);
 
         let id = cluster.topic("second").id;
         cluster
@@ -321,58 +322,59 @@ fn a_topic_made_anew_has_nothing_of_the_one_that_was_deleted() {
         cluster.acked.retain(|(of, _), _| *of != stream);
         if cluster.plant == Some(Plant::StreamUsedAgain) {
             let latest = cluster.versions.last_mut().expect("there is one");
-            latest.use_streams_again(next);
+            latest.reuse_streams(next);
         }
         cluster.create_with("second", KIND);
         let place = cluster.topic("second").partition(index);
         let stream = place.expect("it has as many").stream;
-        let leader = cluster.cast(stream).leader;
+        let leader = cluster.roles(stream).leader;
         cluster.write(leader, stream, 3);
     }
-    play(story, &[Plant::StreamUsedAgain]);
+    run_scenario(scenario, &[Plant::StreamUsedAgain]);
 }
 
-/// The leader's disk stands still with a batch that is not sealed, while another node leads and it
-/// cuts that batch, and until it leads again.
-fn lead_again_on_a_slow_disk(cluster: &mut Cluster, cast: &Cast) {
-    let (leader, stream) = (cast.leader, cast.stream);
+/// Hangs the leader's disk with an unsealed batch. Leadership moves away, so that the node
+/// truncates the batch, and then moves back.
+fn lead_again_on_a_slow_disk(cluster: &mut Cluster, roles: &Roles) {
+    let (leader, stream) = (roles.leader, roles.stream);
     let (_, set) = cluster.led_by(leader, "first");
     cluster.write(leader, stream, 2);
-    cluster.nodes[leader].is_stuck = true;
+    cluster.nodes[leader].is_disk_hung = true;
     assert!(cluster.append(leader, stream), "it leads");
-    cluster.hand_over(set, cast.one);
+    cluster.hand_over(set, roles.one);
     cluster.hand_over(set, leader);
 }
 
 #[test]
-fn a_leader_sends_nothing_that_it_has_cut() {
-    fn story(cluster: &mut Cluster, cast: &Cast) {
-        lead_again_on_a_slow_disk(cluster, cast);
-        cluster.nodes[cast.leader].is_stuck = false;
+fn a_leader_sends_no_truncated_entries() {
+    fn scenario(cluster: &mut Cluster, roles: &Roles) {
+        lead_again_on_a_slow_disk(cluster, roles);
+        cluster.nodes[roles.leader].is_disk_hung = false;
         cluster.passes(100);
 
-        let [own, other] = [cast.leader, cast.one].map(|it| cluster.contents(it, cast.stream));
-        assert_eq!(own, other);
+        let [local, other] = [roles.leader, roles.one].map(|it| cluster.contents(it, roles.stream));
+        assert_eq!(local, other);
     }
-    play(story, &[Plant::CutSent]);
+    run_scenario(scenario, &[Plant::CutSent]);
 }
 
-/// As from a leader of an older version, which sends what it has cut.
+/// Simulates a leader on an older release, which sends truncated entries.
 #[test]
-fn a_follower_does_not_take_other_records_at_an_offset_for_a_repetition() {
-    let story = || {
+fn a_follower_does_not_treat_different_records_at_an_offset_as_duplicates() {
+    let scenario = || {
         let mut cluster = Cluster::new(1, Some(Plant::CutSent));
-        cluster.until("the cluster is whole", Cluster::is_whole);
-        let cast = cluster.cast(cluster.streams()[0]);
-        lead_again_on_a_slow_disk(&mut cluster, &cast);
+        cluster.until("the cluster is whole", Cluster::has_converged);
+        let roles = cluster.roles(cluster.streams()[0]);
+        lead_again_on_a_slow_disk(&mut cluster, &roles);
         for record in 0..6 {
-            let written = cluster.append_batch(cast.leader, cast.stream, record, &batch(&[record]));
+            let written =
+                cluster.append_batch(roles.leader, roles.stream, record, &batch(&[record]));
             assert!(written, "it leads");
         }
-        cluster.end();
+        cluster.heal_and_check();
     };
-    story();
+    scenario();
 
     let _planted = crate::base::plant::plant("an offset names its record");
-    assert!(std::panic::catch_unwind(story).is_err());
+    assert!(std::panic::catch_unwind(scenario).is_err());
 }

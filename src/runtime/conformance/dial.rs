@@ -1,54 +1,57 @@
-//! Connections that the machine makes: it learns what became of each, and has them as if a peer had
-//! come.
+//! Outbound connections: each dial has one result, and the connection acts like an accepted one.
 
 use bytes::Bytes;
 
-use super::net::{noise, wish};
-use super::{Network, Rig, Shape};
+use super::net::{noise, receive_request};
+use super::{Network, Rig, Topology};
 use crate::base::{Now, ShardId};
 use crate::runtime::event::{Actions, ConnectionId, DetachedSocket, Dial, DialTicket, Event, Send};
 use crate::runtime::machine::{Boot, Machine};
 
-const SEVERAL: Shape = Shape {
+const MULTI_CORE: Topology = Topology {
     shards: 3,
     cores: 2,
 };
 
 pub fn run(rig: &mut impl Rig) {
-    for (shape, moves) in [(Shape::ONE, false), (SEVERAL, false), (SEVERAL, true)] {
-        dials_reach_who_listens_and_no_other(rig, shape, moves);
+    for (topology, moves) in [
+        (Topology::ONE, false),
+        (MULTI_CORE, false),
+        (MULTI_CORE, true),
+    ] {
+        a_dial_connects_to_a_listener_and_is_otherwise_refused(rig, topology, moves);
     }
 }
 
 const BYTES: usize = 30_000;
 
-/// What an asker is told of a dial that was refused.
+/// The reply to the client when a dial was refused.
 const REFUSED: &[u8] = b"refused";
 
-/// Dials each port that an asker names, in two bytes, and echoes what comes from there.
-struct Caller {
-    /// Who gets the connections: None is this shard itself.
+/// Dials each two-byte port that the client sends, and echoes on the new connection.
+struct DiallingEcho {
+    /// The shard to migrate new connections to, or `None` to keep them.
     neighbour: Option<ShardId>,
-    /// The connection that was accepted, and the bytes of an unfinished port.
-    asker: Option<(ConnectionId, Vec<u8>)>,
+    /// The client's connection, and the bytes of a partly received port.
+    client: Option<(ConnectionId, Vec<u8>)>,
     dials: u64,
-    answers: u64,
+    results: u64,
 }
 
-impl Caller {
+impl DiallingEcho {
     fn new(boot: &Boot<'_>, moves: bool) -> Self {
         let next = (boot.shard.0 + 1) % boot.shards.len() as u16;
         Self {
             neighbour: moves.then_some(ShardId(next)),
-            asker: None,
+            client: None,
             dials: 0,
-            answers: 0,
+            results: 0,
         }
     }
 
     fn received(&mut self, from: ConnectionId, bytes: Bytes, actions: &mut Actions<Moved>) {
-        actions.receive.push(wish(from));
-        let Some((_, port)) = self.asker.as_mut().filter(|(asker, _)| *asker == from) else {
+        actions.receive.push(receive_request(from));
+        let Some((_, port)) = self.client.as_mut().filter(|(client, _)| *client == from) else {
             return actions.send.push(send(from, bytes));
         };
         port.extend(&bytes);
@@ -66,7 +69,7 @@ impl Caller {
     fn dialled(&mut self, connection: ConnectionId, actions: &mut Actions<Moved>) {
         match self.neighbour {
             Some(_) => actions.detach.push(connection),
-            None => actions.receive.push(wish(connection)),
+            None => actions.receive.push(receive_request(connection)),
         }
     }
 }
@@ -78,26 +81,26 @@ fn send(connection: ConnectionId, bytes: Bytes) -> Send {
     Send { connection, pieces }
 }
 
-impl Machine for Caller {
+impl Machine for DiallingEcho {
     type Message = Moved;
 
     fn handle(&mut self, _: Now, event: Event<Moved>, actions: &mut Actions<Moved>) {
         match event {
             Event::Started => actions.listen = true,
             Event::Accepted { connection, .. } => {
-                self.asker = Some((connection, Vec::new()));
-                actions.receive.push(wish(connection));
+                self.client = Some((connection, Vec::new()));
+                actions.receive.push(receive_request(connection));
             }
             Event::Dialled { ticket, outcome } => {
-                self.answers += 1;
-                assert_eq!(ticket, DialTicket(self.answers), "one dial at a time");
+                self.results += 1;
+                assert_eq!(ticket, DialTicket(self.results), "one dial at a time");
                 match outcome {
                     Ok(connection) => self.dialled(connection, actions),
                     Err(refusal) => {
                         assert!(refusal.nobody_listens, "{refusal:?}");
-                        let (asker, _) = self.asker.as_ref().expect("somebody asked");
-                        let words = Bytes::from_static(REFUSED);
-                        actions.send.push(send(*asker, words));
+                        let (client, _) = self.client.as_ref().expect("a waiting client");
+                        let reply = Bytes::from_static(REFUSED);
+                        actions.send.push(send(*client, reply));
                     }
                 }
             }
@@ -106,7 +109,7 @@ impl Machine for Caller {
                 actions.mesh.push((to, socket));
             }
             Event::Mesh { message, .. } => actions.attach.push(message),
-            Event::Attached { connection } => actions.receive.push(wish(connection)),
+            Event::Attached { connection } => actions.receive.push(receive_request(connection)),
             Event::Received {
                 connection,
                 count: 0,
@@ -117,22 +120,22 @@ impl Machine for Caller {
             } => self.received(connection, block.freeze(), actions),
             Event::Sent { .. } | Event::Closed { .. } => {}
             Event::Stop => {
-                assert_eq!(self.answers, self.dials, "every dial is answered once");
+                assert_eq!(self.results, self.dials, "every dial is answered once");
                 actions.stopped = Some(0);
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
     fn end_turn(&mut self, _: Now, _: &mut Actions<Moved>) {}
 }
 
-fn asking_client(network: &mut dyn Network) {
+fn dialling_client(network: &mut dyn Network) {
     let sent = &noise()[..BYTES];
-    let mut asker = network.connect();
+    let mut client = network.connect();
     let port = network.listen();
     for _ in 0..2 {
-        asker.send(&port.to_be_bytes());
+        client.send(&port.to_be_bytes());
         let mut peer = network.accept();
         for piece in sent.chunks(1_000) {
             peer.send(piece);
@@ -143,15 +146,19 @@ fn asking_client(network: &mut dyn Network) {
         assert!(back == sent, "what came back is not what was sent");
     }
     network.shut();
-    asker.send(&port.to_be_bytes());
-    assert_eq!(asker.read(REFUSED.len()), REFUSED);
+    client.send(&port.to_be_bytes());
+    assert_eq!(client.read(REFUSED.len()), REFUSED);
     network.stop();
 }
 
-fn dials_reach_who_listens_and_no_other(rig: &mut impl Rig, shape: Shape, moves: bool) {
-    let make = move |boot: Boot<'_>| Caller::new(&boot, moves);
+fn a_dial_connects_to_a_listener_and_is_otherwise_refused(
+    rig: &mut impl Rig,
+    topology: Topology,
+    moves: bool,
+) {
+    let make = move |boot: Boot<'_>| DiallingEcho::new(&boot, moves);
 
-    let code = rig.run(shape, make, asking_client);
+    let code = rig.run(topology, make, dialling_client);
 
     assert_eq!(code, 0);
 }

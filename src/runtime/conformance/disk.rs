@@ -1,7 +1,7 @@
-//! The directory, by events and for a machine that boots.
+//! Basic disk operations, through events and through the blocking `Directory`.
 
 use super::ops::{FILE, OTHER, page, pages};
-use super::{PAGE, Rig, Script, Shape, no_client};
+use super::{PAGE, Rig, Script, Topology, no_client};
 use crate::base::ByteCount;
 use crate::runtime::disk::{Directory, DiskDone, DiskOp, DiskOutput, Ticket};
 use crate::runtime::event::{Actions, Event};
@@ -11,7 +11,7 @@ const PAGES: u64 = 16;
 
 pub fn run(rig: &mut impl Rig) {
     a_boot_reads_what_it_wrote(rig);
-    operations_end_as_they_should(rig);
+    each_operation_completes_with_its_expected_result(rig);
 }
 
 fn a_boot_reads_what_it_wrote(rig: &mut impl Rig) {
@@ -24,7 +24,7 @@ fn a_boot_reads_what_it_wrote(rig: &mut impl Rig) {
         })
     };
 
-    let code = rig.run(Shape::ONE, make, no_client);
+    let code = rig.run(Topology::ONE, make, no_client);
 
     assert_eq!(code, 0);
 }
@@ -62,7 +62,7 @@ fn check_directory(directory: &mut dyn Directory) {
     assert!(directory.space().expect("space").usable > ByteCount::mib(1));
 }
 
-/// One operation after the other, and what each must bring.
+/// A sequence of disk operations with their expected results.
 struct Steps {
     step: u64,
 }
@@ -138,7 +138,7 @@ impl Steps {
     }
 }
 
-fn operations_end_as_they_should(rig: &mut impl Rig) {
+fn each_operation_completes_with_its_expected_result(rig: &mut impl Rig) {
     let make = |_: Boot<'_>| {
         let mut steps = Steps { step: 0 };
         Script(move |_, event, actions: &mut Actions<u64>| {
@@ -148,7 +148,7 @@ fn operations_end_as_they_should(rig: &mut impl Rig) {
                     steps.check(done);
                     steps.step += 1;
                 }
-                other => panic!("nobody asked for {other:?}"),
+                other => panic!("unexpected {other:?}"),
             }
             match steps.op() {
                 Some(op) => actions.disk.push(op),
@@ -157,7 +157,7 @@ fn operations_end_as_they_should(rig: &mut impl Rig) {
         })
     };
 
-    let code = rig.run(Shape::ONE, make, no_client);
+    let code = rig.run(Topology::ONE, make, no_client);
 
     assert_eq!(code, 0);
 }

@@ -1,24 +1,22 @@
-//! Many disk operations at once: each ends once, as itself; what is not there is refused; files
-//! come and go.
+//! Concurrent disk operations, missing files, and file removal and recreation.
 
 use super::Rig;
 use super::ops::{
-    ENOENT, Ended, FILE, OTHER, Place, Plan, flush, listed, page, place, prepare, read, remove,
-    run_plan, stored, write, write_durably,
+    BatchResults, ENOENT, Extent, FILE, OTHER, Plan, extent, flush, listed, page, prepare, read,
+    remove, run_plan, stored, write, write_durably,
 };
 use crate::runtime::disk::{DiskOp, FileId, Ticket};
 
 pub fn run(rig: &mut impl Rig) {
-    each_of_many_in_flight_ends_once_and_as_it_was_asked(rig);
+    each_concurrent_operation_completes_once_with_its_length(rig);
     reads_end_where_the_file_does(rig);
-    what_is_not_there_is_refused_and_is_not_made(rig);
+    io_on_a_missing_file_fails_and_does_not_create_it(rig);
     a_file_prepared_again_is_zeroes_in_front_and_keeps_the_rest(rig);
-    a_file_that_was_removed_and_made_anew_is_not_the_old_one(rig);
+    a_recreated_file_does_not_have_the_old_contents(rig);
 }
 
-/// How many operations a large batch has, how many pages lie between the starts of two, and the
-/// most pages that one has. Some are so large that the real driver leaves them to the kernel's
-/// workers.
+/// Operations per batch. They are `STRIDE` pages apart, and some are large enough for the real
+/// driver to use kernel workers.
 const MANY: u64 = 24;
 const STRIDE: u64 = 18;
 const SPAN: u64 = MANY * STRIDE;
@@ -27,9 +25,9 @@ fn length(number: u64) -> u64 {
     1 + number * 5 % (STRIDE - 1)
 }
 
-/// The pages of one operation, in the first or the second half of the file.
-fn part(half: u64, number: u64) -> Place {
-    place(FILE, half * SPAN + number * STRIDE, length(number))
+/// Returns an operation's pages in the first or second half of the file.
+fn part(half: u64, number: u64) -> Extent {
+    extent(FILE, half * SPAN + number * STRIDE, length(number))
 }
 
 fn fill(half: u64, number: u64) -> u8 {
@@ -43,7 +41,7 @@ fn many_writes(half: u64) -> Vec<DiskOp> {
         } else {
             write
         };
-        // Not in the order of handing over.
+        // Tickets are not in submission order.
         write(1_000 - number, part(half, number), fill(half, number))
     };
     (0..MANY).map(write).collect()
@@ -52,7 +50,7 @@ fn many_writes(half: u64) -> Vec<DiskOp> {
 fn many_reads(half: u64) -> Vec<DiskOp> {
     let read = |number: u64| {
         let first = half * SPAN + number * STRIDE;
-        read(number, place(FILE, first, STRIDE))
+        read(number, extent(FILE, first, STRIDE))
     };
     (0..MANY).map(read).collect()
 }
@@ -77,8 +75,8 @@ fn many(batch: usize) -> Vec<DiskOp> {
     }
 }
 
-fn check_many(batch: usize, ended: &Ended) {
-    assert!(ended.is_well());
+fn check_many(batch: usize, ended: &BatchResults) {
+    assert!(ended.all_ok());
     for number in (0..MANY).filter(|_| matches!(batch, 1 | 2)) {
         assert_eq!(ended.written(1_000 - number), length(number));
     }
@@ -90,7 +88,7 @@ fn check_many(batch: usize, ended: &Ended) {
     }
 }
 
-fn each_of_many_in_flight_ends_once_and_as_it_was_asked(rig: &mut impl Rig) {
+fn each_concurrent_operation_completes_once_with_its_length(rig: &mut impl Rig) {
     let plan = Plan {
         batch: many,
         check: check_many,
@@ -104,17 +102,17 @@ fn each_of_many_in_flight_ends_once_and_as_it_was_asked(rig: &mut impl Rig) {
 fn reads_end_where_the_file_does(rig: &mut impl Rig) {
     let batch = |number| match number {
         0 => vec![prepare(0, FILE, 4)],
-        1 => vec![write_durably(0, place(FILE, 3, 1), 8)],
+        1 => vec![write_durably(0, extent(FILE, 3, 1), 8)],
         2 => vec![
-            read(0, place(FILE, 2, 40)),
-            read(1, place(FILE, 4, 1)),
-            read(2, place(FILE, 400, 2)),
-            read(3, place(FILE, 0, 4)),
+            read(0, extent(FILE, 2, 40)),
+            read(1, extent(FILE, 4, 1)),
+            read(2, extent(FILE, 400, 2)),
+            read(3, extent(FILE, 0, 4)),
         ],
         _ => Vec::new(),
     };
-    let check = |number, ended: &Ended| {
-        assert!(ended.is_well());
+    let check = |number, ended: &BatchResults| {
+        assert!(ended.all_ok());
         if number == 2 {
             assert_eq!(ended.read(0), [0, 8]);
             assert!(ended.read(1).is_empty());
@@ -126,30 +124,30 @@ fn reads_end_where_the_file_does(rig: &mut impl Rig) {
     run_plan(rig, Plan { batch, check }, |_| {});
 }
 
-/// All that needs a file, on one that is not there.
+/// Returns one of each operation that needs `file` to exist.
 fn all_of(file: FileId) -> Vec<DiskOp> {
     vec![
-        write(0, place(file, 1, 2), 1),
-        write_durably(1, place(file, 2, 1), 2),
-        read(2, place(file, 1, 1)),
+        write(0, extent(file, 1, 2), 1),
+        write_durably(1, extent(file, 2, 1), 2),
+        read(2, extent(file, 1, 1)),
         flush(3, file),
     ]
 }
 
-fn what_is_not_there_is_refused_and_is_not_made(rig: &mut impl Rig) {
+fn io_on_a_missing_file_fails_and_does_not_create_it(rig: &mut impl Rig) {
     let batch = |number| match number {
         0 => all_of(OTHER),
         1 => vec![prepare(0, FILE, 4)],
-        2 => vec![write(0, place(FILE, 0, 4), 9)],
+        2 => vec![write(0, extent(FILE, 0, 4), 9)],
         3 => vec![remove(0, FILE), remove(1, OTHER)],
         4 => all_of(FILE),
         _ => Vec::new(),
     };
-    let check = |number, ended: &Ended| {
+    let check = |number, ended: &BatchResults| {
         let file = match number {
             0 => OTHER,
             4 => FILE,
-            _ => return assert!(ended.is_well()),
+            _ => return assert!(ended.all_ok()),
         };
         for (ticket, at) in [(0, page(1)), (1, page(2)), (2, page(1)), (3, page(0))] {
             let error = ended.error(ticket).expect("there is no such file");
@@ -165,13 +163,13 @@ fn what_is_not_there_is_refused_and_is_not_made(rig: &mut impl Rig) {
 fn a_file_prepared_again_is_zeroes_in_front_and_keeps_the_rest(rig: &mut impl Rig) {
     let batch = |number| match number {
         0 => vec![prepare(0, FILE, 8)],
-        1 => vec![write(0, place(FILE, 0, 8), 5)],
+        1 => vec![write(0, extent(FILE, 0, 8), 5)],
         2 => vec![prepare(0, FILE, 2)],
-        3 => vec![read(0, place(FILE, 0, 8))],
+        3 => vec![read(0, extent(FILE, 0, 8))],
         _ => Vec::new(),
     };
-    let check = |number, ended: &Ended| {
-        assert!(ended.is_well());
+    let check = |number, ended: &BatchResults| {
+        assert!(ended.all_ok());
         if number == 3 {
             assert_eq!(ended.read(0), [0, 0, 5, 5, 5, 5, 5, 5]);
         }
@@ -183,24 +181,24 @@ fn a_file_prepared_again_is_zeroes_in_front_and_keeps_the_rest(rig: &mut impl Ri
     });
 }
 
-/// A read that comes while a file is removed may find it or not, but must not keep it alive.
-fn a_file_that_was_removed_and_made_anew_is_not_the_old_one(rig: &mut impl Rig) {
+/// A read that races with a removal may succeed, but must not keep the old file open.
+fn a_recreated_file_does_not_have_the_old_contents(rig: &mut impl Rig) {
     let batch = |number| match number {
         0 => vec![prepare(0, FILE, 4)],
-        1 => vec![write_durably(0, place(FILE, 1, 1), 7)],
-        2 => vec![remove(0, FILE), read(1, place(FILE, 0, 4))],
+        1 => vec![write_durably(0, extent(FILE, 1, 1), 7)],
+        2 => vec![remove(0, FILE), read(1, extent(FILE, 0, 4))],
         3 => vec![prepare(0, FILE, 4)],
-        4 => vec![write_durably(0, place(FILE, 2, 1), 9)],
-        5 => vec![read(0, place(FILE, 0, 4))],
+        4 => vec![write_durably(0, extent(FILE, 2, 1), 9)],
+        5 => vec![read(0, extent(FILE, 0, 4))],
         _ => Vec::new(),
     };
-    let check = |number, ended: &Ended| match number {
+    let check = |number, ended: &BatchResults| match number {
         2 => match ended.error(1) {
             Some(error) => assert_eq!(error.errno, ENOENT),
             None => assert_eq!(ended.read(1), [0, 7, 0, 0]),
         },
         5 => assert_eq!(ended.read(0), [0, 0, 9, 0]),
-        _ => assert!(ended.is_well()),
+        _ => assert!(ended.all_ok()),
     };
 
     run_plan(rig, Plan { batch, check }, |directory| {

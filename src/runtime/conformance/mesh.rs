@@ -1,25 +1,25 @@
 //! Messages between shards.
 
-use super::{Rig, Script, Shape, no_client, stops_on_request};
+use super::{Rig, Script, Topology, no_client, stops_on_request};
 use crate::base::{Now, ShardId, Span, Ticks};
 use crate::runtime::event::{Actions, Errand, Event};
 use crate::runtime::machine::Boot;
 
-/// Two senders send more of them than the real driver gathers at a time.
+/// Messages per sender. Two senders together exceed the real driver's limit per turn.
 const MESSAGES: u64 = 2_500;
-/// Says that a shard has seen all that it should.
+/// The marker for the end of a sender's messages.
 const DONE: u64 = u64::MAX;
 
 pub fn run(rig: &mut impl Rig) {
     for cores in 1..=3 {
         messages_of_one_sender_arrive_in_order(rig, cores);
-        who_has_stopped_hears_nothing_more(rig, cores);
-        errands_and_chores_come_back_to_who_sent_them(rig, cores);
+        a_stopped_shard_receives_no_more_events(rig, cores);
+        background_task_results_return_to_their_shard(rig, cores);
     }
 }
 
 fn messages_of_one_sender_arrive_in_order(rig: &mut impl Rig, cores: usize) {
-    let shape = Shape { shards: 3, cores };
+    let topology = Topology { shards: 3, cores };
     let make = |boot: Boot<'_>| {
         let me = boot.shard;
         let others: Vec<ShardId> = boot
@@ -55,24 +55,24 @@ fn messages_of_one_sender_arrive_in_order(rig: &mut impl Rig, cores: usize) {
                     actions.stopped = Some(0);
                 }
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         })
     };
 
-    let code = rig.run(shape, make, no_client);
+    let code = rig.run(topology, make, no_client);
 
     assert_eq!(code, 0);
 }
 
-/// A shard that has wound up may have dropped all it had while others still send to it.
-fn who_has_stopped_hears_nothing_more(rig: &mut impl Rig, cores: usize) {
-    let shape = Shape { shards: 2, cores };
+/// A stopped shard may have dropped its state while others still send to it.
+fn a_stopped_shard_receives_no_more_events(rig: &mut impl Rig, cores: usize) {
+    let topology = Topology { shards: 2, cores };
     let make = |boot: Boot<'_>| {
         let is_first = boot.shard == ShardId(0);
         let mut stopped_at: Option<Ticks> = None;
-        let mut words = 0;
+        let mut sent = 0;
         Script(move |now: Now, event, actions: &mut Actions<u64>| {
-            // What had come by then belongs to the same turn.
+            // Events that were already queued belong to the same turn.
             let turn = stopped_at.unwrap_or(now.ticks);
             assert_eq!(now.ticks, turn, "{event:?} after the end");
             match event {
@@ -80,26 +80,26 @@ fn who_has_stopped_hears_nothing_more(rig: &mut impl Rig, cores: usize) {
                     stopped_at = Some(now.ticks);
                     actions.stopped = Some(0);
                 }
-                Event::Started | Event::Wake if words < 5 => {
-                    words += 1;
-                    actions.mesh.push((ShardId(0), words));
+                Event::Started | Event::Wake if sent < 5 => {
+                    sent += 1;
+                    actions.mesh.push((ShardId(0), sent));
                     actions.wake_at = Some(now.ticks + Span::millis(1));
                 }
                 Event::Wake => actions.stopped = Some(0),
                 Event::Stop | Event::Mesh { .. } => {}
-                other => panic!("nobody asked for {other:?}"),
+                other => panic!("unexpected {other:?}"),
             }
         })
     };
 
-    let code = rig.run(shape, make, stops_on_request);
+    let code = rig.run(topology, make, stops_on_request);
 
     assert_eq!(code, 0);
 }
 
-fn errands_and_chores_come_back_to_who_sent_them(rig: &mut impl Rig, cores: usize) {
+fn background_task_results_return_to_their_shard(rig: &mut impl Rig, cores: usize) {
     const ERRANDS: u64 = 50;
-    let shape = Shape { shards: 3, cores };
+    let topology = Topology { shards: 3, cores };
     let make = |boot: Boot<'_>| {
         let me = boot.shard;
         let mut done = Vec::new();
@@ -119,11 +119,11 @@ fn errands_and_chores_come_back_to_who_sent_them(rig: &mut impl Rig, cores: usiz
                     actions.stopped = Some(0);
                 }
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         })
     };
 
-    let code = rig.run(shape, make, no_client);
+    let code = rig.run(topology, make, no_client);
 
     assert_eq!(code, 0);
 }

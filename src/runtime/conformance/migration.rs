@@ -1,8 +1,8 @@
-//! Connections that move between shards: no byte is lost, doubled or out of order on the way.
+//! Connection migration between shards: no byte is lost, duplicated or reordered.
 
 use bytes::Bytes;
 
-use super::{Network, Rig, Script, Shape};
+use super::{Network, Rig, Script, Topology};
 use crate::base::{ByteCount, Now, ShardId};
 use crate::runtime::block::BlockPool;
 use crate::runtime::event::{Actions, ConnectionId, DetachedSocket, Event, Receive, Send};
@@ -10,45 +10,45 @@ use crate::runtime::machine::{Boot, Machine};
 
 pub fn run(rig: &mut impl Rig) {
     a_moving_connection_keeps_every_byte_in_order(rig);
-    a_connection_that_is_dropped_on_its_way_is_closed(rig);
-    a_block_that_was_lent_comes_back_as_it_was(rig);
+    dropping_a_detached_socket_closes_the_connection(rig);
+    detaching_returns_the_receive_block_unchanged(rig);
 }
 
 const SHARDS: u16 = 3;
 const CORES: usize = 2;
-const SHAPE: Shape = Shape {
+const TOPOLOGY: Topology = Topology {
     shards: SHARDS,
     cores: CORES,
 };
 
-/// A connection moves on after this many bytes were echoed.
+/// Bytes to echo before a connection migrates again.
 const STAY_BYTES: usize = 10_000;
 const BYTES: usize = 400_000;
 
-/// A connection, and what was received of it after its machine had decided to let it go.
+/// A migrating socket, and the bytes received after the decision to migrate it.
 type Moved = (DetachedSocket, Vec<u8>);
 
 /// Echoes for a while, then hands its connection to the next shard.
-struct Wanderer {
+struct MigratingEcho {
     shard: ShardId,
     echoed: usize,
     unsent: usize,
-    /// A wish to move; nothing more is asked for until it has.
-    leaving: bool,
-    /// Received while it was leaving.
+    /// Whether a migration is pending, during which no new receive is submitted.
+    migrating: bool,
+    /// Bytes received while the migration was pending.
     unread: Vec<u8>,
-    /// Drops what it detaches.
+    /// Whether to drop detached sockets instead of forwarding them.
     drops: bool,
     arrivals: usize,
 }
 
-impl Wanderer {
+impl MigratingEcho {
     fn new(boot: &Boot<'_>, drops: bool) -> Self {
         Self {
             shard: boot.shard,
             echoed: 0,
             unsent: 0,
-            leaving: false,
+            migrating: false,
             unread: Vec::new(),
             drops,
             arrivals: 0,
@@ -60,13 +60,13 @@ impl Wanderer {
     }
 
     fn received(&mut self, id: ConnectionId, bytes: Bytes, actions: &mut Actions<Moved>) {
-        if self.leaving {
+        if self.migrating {
             return self.unread.extend(&bytes);
         }
         self.echo(id, bytes, actions);
-        self.leaving = self.echoed >= STAY_BYTES;
-        if !self.leaving {
-            self.wish(id, actions);
+        self.migrating = self.echoed >= STAY_BYTES;
+        if !self.migrating {
+            self.receive(id, actions);
         }
     }
 
@@ -77,7 +77,7 @@ impl Wanderer {
         actions.send.push(Send { connection, pieces });
     }
 
-    fn wish(&self, connection: ConnectionId, actions: &mut Actions<Moved>) {
+    fn receive(&self, connection: ConnectionId, actions: &mut Actions<Moved>) {
         actions.receive.push(Receive {
             connection,
             into: None,
@@ -85,27 +85,27 @@ impl Wanderer {
         });
     }
 
-    fn came(&mut self, id: ConnectionId, actions: &mut Actions<Moved>) {
+    fn on_connected(&mut self, id: ConnectionId, actions: &mut Actions<Moved>) {
         self.echoed = 0;
-        self.leaving = false;
+        self.migrating = false;
         let unread = std::mem::take(&mut self.unread);
         if !unread.is_empty() {
             self.echo(id, unread.into(), actions);
         }
-        self.wish(id, actions);
+        self.receive(id, actions);
     }
 }
 
-impl Machine for Wanderer {
+impl Machine for MigratingEcho {
     type Message = Moved;
 
     fn handle(&mut self, _: Now, event: Event<Moved>, actions: &mut Actions<Moved>) {
         match event {
             Event::Started => actions.listen = true,
-            Event::Accepted { connection, .. } => self.came(connection, actions),
+            Event::Accepted { connection, .. } => self.on_connected(connection, actions),
             Event::Attached { connection } => {
                 self.arrivals += 1;
-                self.came(connection, actions);
+                self.on_connected(connection, actions);
             }
             Event::Received {
                 connection,
@@ -122,16 +122,16 @@ impl Machine for Wanderer {
             }
             Event::Sent { connection } => {
                 self.unsent -= 1;
-                if self.leaving && self.unsent == 0 {
-                    // Every other stay ends with a receive under way: the driver takes it back.
+                if self.migrating && self.unsent == 0 {
+                    // Every other migration has a pending receive, which the driver must cancel.
                     if self.arrivals % 2 == 1 {
-                        self.wish(connection, actions);
+                        self.receive(connection, actions);
                     }
                     actions.detach.push(connection);
                 }
             }
             Event::Detached { socket, block, .. } => {
-                assert!(block.is_none(), "no block was lent");
+                assert!(block.is_none(), "no block was supplied");
                 if !self.drops {
                     let unread = std::mem::take(&mut self.unread);
                     actions.mesh.push((self.next(), (socket, unread)));
@@ -143,14 +143,14 @@ impl Machine for Wanderer {
             }
             Event::Closed { .. } => {}
             Event::Stop => actions.stopped = Some(0),
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
     fn end_turn(&mut self, _: Now, _: &mut Actions<Moved>) {}
 }
 
-/// Asks for less than a stay at a time, so that the wanderer's receives are not cut short.
+/// Sends chunks smaller than `STAY_BYTES`, first one at a time and then pipelined.
 fn talkative_client(network: &mut dyn Network) {
     let mut sent = vec![0; BYTES];
     crate::base::random::Random::with_seed(11).fill(&mut sent);
@@ -161,7 +161,7 @@ fn talkative_client(network: &mut dyn Network) {
             let back = peer.read(piece.len());
             assert!(back == piece, "what came back is not what was sent");
         }
-        // And without waiting.
+        // Now without waiting for the echo.
         for piece in sent.chunks(STAY_BYTES / 3) {
             peer.send(piece);
         }
@@ -173,9 +173,9 @@ fn talkative_client(network: &mut dyn Network) {
 }
 
 fn a_moving_connection_keeps_every_byte_in_order(rig: &mut impl Rig) {
-    let make = |boot: Boot<'_>| Wanderer::new(&boot, false);
+    let make = |boot: Boot<'_>| MigratingEcho::new(&boot, false);
 
-    let code = rig.run(SHAPE, make, talkative_client);
+    let code = rig.run(TOPOLOGY, make, talkative_client);
 
     assert_eq!(code, 0);
 }
@@ -191,35 +191,35 @@ fn abandoned_client(network: &mut dyn Network) {
     network.stop();
 }
 
-fn a_connection_that_is_dropped_on_its_way_is_closed(rig: &mut impl Rig) {
-    let make = |boot: Boot<'_>| Wanderer::new(&boot, true);
+fn dropping_a_detached_socket_closes_the_connection(rig: &mut impl Rig) {
+    let make = |boot: Boot<'_>| MigratingEcho::new(&boot, true);
 
-    let code = rig.run(SHAPE, make, abandoned_client);
+    let code = rig.run(TOPOLOGY, make, abandoned_client);
 
     assert_eq!(code, 0);
 }
 
-const LENT: &[u8] = b"half a frame";
+const PARTIAL_FRAME: &[u8] = b"half a frame";
 
 fn patient_client(network: &mut dyn Network) {
     {
         let mut peer = network.connect();
-        // Sends only when the connection has come to rest again.
-        assert_eq!(peer.read(LENT.len()), LENT);
+        // Send only after the connection has been attached again.
+        assert_eq!(peer.read(PARTIAL_FRAME.len()), PARTIAL_FRAME);
         peer.send(b"x");
         assert_eq!(peer.read(2), b"x");
     }
     network.stop();
 }
 
-fn a_block_that_was_lent_comes_back_as_it_was(rig: &mut impl Rig) {
+fn detaching_returns_the_receive_block_unchanged(rig: &mut impl Rig) {
     let make = |_: Boot<'_>| {
         let mut closed = false;
         Script(move |_, event, actions: &mut Actions<u64>| match event {
             Event::Started => actions.listen = true,
             Event::Accepted { connection, .. } => {
                 let mut block = BlockPool::default().take(ByteCount::kib(4));
-                block.append(LENT);
+                block.append(PARTIAL_FRAME);
                 let want = ByteCount::kib(4);
                 actions.receive.push(Receive {
                     connection,
@@ -229,12 +229,12 @@ fn a_block_that_was_lent_comes_back_as_it_was(rig: &mut impl Rig) {
                 actions.detach.push(connection);
             }
             Event::Detached { socket, block, .. } => {
-                let block = block.expect("it was lent");
-                assert_eq!(block.filled_bytes(), LENT);
+                let block = block.expect("the supplied block");
+                assert_eq!(block.filled_bytes(), PARTIAL_FRAME);
                 actions.attach.push(socket);
             }
             Event::Attached { connection } => {
-                let pieces = vec![Bytes::from_static(LENT)];
+                let pieces = vec![Bytes::from_static(PARTIAL_FRAME)];
                 actions.send.push(Send { connection, pieces });
                 actions.receive.push(Receive {
                     connection,
@@ -252,14 +252,14 @@ fn a_block_that_was_lent_comes_back_as_it_was(rig: &mut impl Rig) {
             Event::Sent { .. } => {}
             Event::Closed { .. } => closed = true,
             Event::Stop => {
-                assert!(closed, "a connection that was closed is told to be");
+                assert!(closed, "the close was not reported");
                 actions.stopped = Some(0);
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         })
     };
 
-    let code = rig.run(Shape::ONE, make, patient_client);
+    let code = rig.run(Topology::ONE, make, patient_client);
 
     assert_eq!(code, 0);
 }

@@ -1,6 +1,6 @@
-//! Connections: whatever the pieces, bytes keep their order, and ends are told.
+//! Connections: bytes stay in order however they are split, and closes are reported.
 
-use super::{Network, Rig, Script, Shape, stops_on_request};
+use super::{Network, Rig, Script, Topology, stops_on_request};
 use crate::base::ByteCount;
 use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Receive, Send};
 use crate::runtime::machine::Boot;
@@ -9,7 +9,7 @@ const BYTES: usize = 300_000;
 
 pub fn run(rig: &mut impl Rig) {
     an_echo_returns_every_byte_in_order(rig);
-    a_close_lets_what_is_queued_leave_first(rig);
+    a_graceful_close_sends_the_queued_bytes_first(rig);
     a_peer_that_still_sends_reads_all_that_was_sent_before_the_finish(rig);
 }
 
@@ -19,7 +19,7 @@ pub(super) fn noise() -> Vec<u8> {
     bytes
 }
 
-pub(super) fn wish(connection: ConnectionId) -> Receive {
+pub(super) fn receive_request(connection: ConnectionId) -> Receive {
     Receive {
         connection,
         into: None,
@@ -27,7 +27,7 @@ pub(super) fn wish(connection: ConnectionId) -> Receive {
     }
 }
 
-/// Sends everything, says that it has finished, and reads everything back.
+/// Sends everything, half-closes, and reads everything back.
 fn echo_client(network: &mut dyn Network) {
     let sent = noise();
     {
@@ -49,7 +49,7 @@ fn an_echo_returns_every_byte_in_order(rig: &mut impl Rig) {
         let mut closed = false;
         Script(move |_, event, actions: &mut Actions<u64>| match event {
             Event::Started => actions.listen = true,
-            Event::Accepted { connection, .. } => actions.receive.push(wish(connection)),
+            Event::Accepted { connection, .. } => actions.receive.push(receive_request(connection)),
             Event::Received {
                 connection,
                 count: 0,
@@ -66,33 +66,33 @@ fn an_echo_returns_every_byte_in_order(rig: &mut impl Rig) {
                 let pieces = vec![piece.slice(..count / 2), piece.slice(count / 2..)];
                 actions.send.push(Send { connection, pieces });
                 unsent += 1;
-                // A block with room is received into again; a full one is let go.
-                let roomy = block.filled() < block.capacity();
+                // Reuse the block until it is full.
+                let has_space = block.filled() < block.capacity();
                 actions.receive.push(Receive {
-                    into: roomy.then_some(block),
-                    ..wish(connection)
+                    into: has_space.then_some(block),
+                    ..receive_request(connection)
                 });
             }
             Event::Sent { .. } => unsent -= 1,
             Event::Closed { reason, .. } => {
-                assert_eq!(reason, CloseReason::Asked);
-                assert_eq!(unsent, 0, "every send is told before the end");
+                assert_eq!(reason, CloseReason::Requested);
+                assert_eq!(unsent, 0, "every send completes before the close");
                 closed = true;
             }
             Event::Stop => {
-                assert!(closed, "a connection that was closed is told to be");
+                assert!(closed, "the close was not reported");
                 actions.stopped = Some(0);
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         })
     };
 
-    let code = rig.run(Shape::ONE, make, echo_client);
+    let code = rig.run(Topology::ONE, make, echo_client);
 
     assert_eq!(code, 0);
 }
 
-/// Reads to the end, and expects to find it after the last byte.
+/// Expects all bytes, followed by EOF.
 fn reading_client(network: &mut dyn Network) {
     {
         let mut peer = network.connect();
@@ -101,8 +101,8 @@ fn reading_client(network: &mut dyn Network) {
     stops_on_request(network);
 }
 
-fn a_close_lets_what_is_queued_leave_first(rig: &mut impl Rig) {
-    let shape = Shape {
+fn a_graceful_close_sends_the_queued_bytes_first(rig: &mut impl Rig) {
+    let topology = Topology {
         shards: 2,
         cores: 2,
     };
@@ -123,31 +123,31 @@ fn a_close_lets_what_is_queued_leave_first(rig: &mut impl Rig) {
         })
     };
 
-    let code = rig.run(shape, make, reading_client);
+    let code = rig.run(topology, make, reading_client);
 
     assert_eq!(code, 0);
 }
 
-const LAST_WORDS: &[u8] = b"what was owed";
+const LAST_RESPONSE: &[u8] = b"last response";
 
-/// Sends on and on, and reads what comes until the end.
+/// Sends a large request, then reads until EOF.
 fn talking_client(network: &mut dyn Network) {
     {
         let mut peer = network.connect();
         peer.send(&noise());
-        assert_eq!(peer.read(LAST_WORDS.len() + 1), LAST_WORDS);
+        assert_eq!(peer.read(LAST_RESPONSE.len() + 1), LAST_RESPONSE);
     }
     network.stop();
 }
 
-/// A socket that is closed with unread bytes in it is reset, and the peer loses what it has not
-/// read yet: so the machine finishes, reads the rest, and closes then.
+/// Closing a socket with unread input resets it, and the peer loses unread data. So the state
+/// machine half-closes, drains the input, and then closes.
 fn a_peer_that_still_sends_reads_all_that_was_sent_before_the_finish(rig: &mut impl Rig) {
     let make = |_: Boot<'_>| {
         let (mut received, mut answered) = (0, false);
         Script(move |_, event, actions: &mut Actions<u64>| match event {
             Event::Started => actions.listen = true,
-            Event::Accepted { connection, .. } => actions.receive.push(wish(connection)),
+            Event::Accepted { connection, .. } => actions.receive.push(receive_request(connection)),
             Event::Received {
                 connection,
                 count: 0,
@@ -158,12 +158,12 @@ fn a_peer_that_still_sends_reads_all_that_was_sent_before_the_finish(rig: &mut i
             } => {
                 if !answered {
                     answered = true;
-                    let pieces = vec![bytes::Bytes::from_static(LAST_WORDS)];
+                    let pieces = vec![bytes::Bytes::from_static(LAST_RESPONSE)];
                     actions.send.push(Send { connection, pieces });
                     actions.finish.push(connection);
                 }
                 received += count;
-                actions.receive.push(wish(connection));
+                actions.receive.push(receive_request(connection));
             }
             Event::Stop => {
                 assert!(received > 0, "nothing was received");
@@ -173,7 +173,7 @@ fn a_peer_that_still_sends_reads_all_that_was_sent_before_the_finish(rig: &mut i
         })
     };
 
-    let code = rig.run(Shape::ONE, make, talking_client);
+    let code = rig.run(Topology::ONE, make, talking_client);
 
     assert_eq!(code, 0);
 }

@@ -1,10 +1,10 @@
-//! Disk operations in short, and a machine that hands them over batch by batch.
+//! Helpers to build disk operations, and a state machine that submits them in batches.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{PAGE, Rig, Shape, no_client};
+use super::{PAGE, Rig, Topology, no_client};
 use crate::base::{ByteCount, Now, Position};
 use crate::runtime::block::BlockPool;
 use crate::runtime::disk::{Directory, DiskError, DiskOp, DiskOutput, FileId, Ticket};
@@ -14,10 +14,10 @@ use crate::runtime::machine::{Boot, Machine};
 pub const FILE: FileId = FileId(3);
 pub const OTHER: FileId = FileId(12);
 
-/// What Linux calls a file that is not there.
+/// Linux's errno for a missing file.
 pub const ENOENT: i32 = 2;
 
-/// `count` pages, filled with one byte.
+/// Returns `count` pages filled with one byte.
 pub fn pages(count: u64, fill: u8) -> Bytes {
     let pool = BlockPool::default();
     let mut block = pool.take(bytes(count));
@@ -33,7 +33,7 @@ pub fn page(number: u64) -> Position {
     Position(PAGE.0 * number)
 }
 
-/// What each page holds, which is one byte throughout.
+/// Returns each page's fill byte, asserting that the page is uniform.
 pub fn fills(bytes: &[u8]) -> Vec<u8> {
     let fill = |page: &[u8]| {
         assert!(page.iter().all(|byte| *byte == page[0]), "a page is mixed");
@@ -42,32 +42,32 @@ pub fn fills(bytes: &[u8]) -> Vec<u8> {
     bytes.chunks(PAGE.as_usize()).map(fill).collect()
 }
 
-/// The pages of `file` from the first on, as a start finds them.
+/// Returns the fill bytes of the first `count` pages of `file`.
 pub fn stored(directory: &mut dyn Directory, file: FileId, count: u64) -> Vec<u8> {
     let read = directory.read(file, page(0), bytes(count)).expect("read");
     fills(read.filled_bytes())
 }
 
-/// The files, and how many pages each has.
+/// Returns the files and their lengths in pages.
 pub fn listed(directory: &mut dyn Directory) -> Vec<(FileId, u64)> {
     let listed = directory.list().expect("list").into_iter();
     let lengths = listed.map(|found| (found.file, found.length.0 / PAGE.0));
     lengths.collect()
 }
 
-/// A number of pages of a file, from a first one on.
+/// A range of pages in a file.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Extent {
     pub file: FileId,
     pub page: u64,
     pub count: u64,
 }
 
-pub const fn place(file: FileId, page: u64, count: u64) -> Place {
-    Place { file, page, count }
+pub const fn extent(file: FileId, page: u64, count: u64) -> Extent {
+    Extent { file, page, count }
 }
 
-pub fn write(ticket: u64, to: Place, fill: u8) -> DiskOp {
+pub fn write(ticket: u64, to: Extent, fill: u8) -> DiskOp {
     DiskOp::Write {
         ticket: Ticket(ticket),
         file: to.file,
@@ -77,7 +77,7 @@ pub fn write(ticket: u64, to: Place, fill: u8) -> DiskOp {
     }
 }
 
-pub fn write_durably(number: u64, to: Place, fill: u8) -> DiskOp {
+pub fn write_durably(number: u64, to: Extent, fill: u8) -> DiskOp {
     let mut op = write(number, to, fill);
     if let DiskOp::Write { durable, .. } = &mut op {
         *durable = true;
@@ -85,7 +85,7 @@ pub fn write_durably(number: u64, to: Place, fill: u8) -> DiskOp {
     op
 }
 
-pub fn read(ticket: u64, from: Place) -> DiskOp {
+pub fn read(ticket: u64, from: Extent) -> DiskOp {
     DiskOp::Read {
         ticket: Ticket(ticket),
         file: from.file,
@@ -112,10 +112,10 @@ pub fn remove(ticket: u64, file: FileId) -> DiskOp {
     DiskOp::Remove { ticket, file }
 }
 
-/// How the operations of one batch ended.
-pub struct Ended(BTreeMap<u64, Result<DiskOutput, DiskError>>);
+/// The results of one batch, by ticket.
+pub struct BatchResults(BTreeMap<u64, Result<DiskOutput, DiskError>>);
 
-impl Ended {
+impl BatchResults {
     fn of(&self, ticket: u64) -> &DiskOutput {
         match &self.0[&ticket] {
             Ok(output) => output,
@@ -123,7 +123,7 @@ impl Ended {
         }
     }
 
-    /// How many pages were written.
+    /// Returns the number of pages that a write wrote.
     pub fn written(&self, ticket: u64) -> u64 {
         match self.of(ticket) {
             DiskOutput::Written(count) => count.0 / PAGE.0,
@@ -131,7 +131,7 @@ impl Ended {
         }
     }
 
-    /// What the pages that were read hold.
+    /// Returns the fill bytes of the pages that a read returned.
     pub fn read(&self, ticket: u64) -> Vec<u8> {
         match self.of(ticket) {
             DiskOutput::Read(block) => fills(block.filled_bytes()),
@@ -143,27 +143,27 @@ impl Ended {
         self.0[&ticket].as_ref().err()
     }
 
-    /// Nothing was refused.
-    pub fn is_well(&self) -> bool {
+    /// Returns true if all operations succeeded.
+    pub fn all_ok(&self) -> bool {
         self.0.values().all(Result::is_ok)
     }
 }
 
-/// Operations in batches: the next is handed over when every one of the last has ended. An empty
-/// one is the end.
+/// Batches of operations, each submitted after the previous one completed. An empty batch ends the
+/// plan.
 #[derive(Clone, Copy)]
 pub struct Plan {
     pub batch: fn(usize) -> Vec<DiskOp>,
-    pub check: fn(usize, &Ended),
+    pub check: fn(usize, &BatchResults),
 }
 
 struct Batches {
     plan: Plan,
     number: usize,
-    /// Handed over, in that order, and not ended.
-    due: Vec<u64>,
-    ended: Ended,
-    /// One ended before another that was handed over earlier.
+    /// The tickets in flight, in submission order.
+    in_flight: Vec<u64>,
+    ended: BatchResults,
+    /// Whether any operation completed out of order.
     reordered: bool,
 }
 
@@ -175,23 +175,23 @@ impl Machine for Batches {
             Event::Started => {}
             Event::Disk(done) => {
                 let ticket = done.ticket.0;
-                let place = self.due.iter().position(|due| *due == ticket);
-                let place = place.unwrap_or_else(|| panic!("{ticket} is not under way"));
-                self.reordered |= place > 0;
-                self.due.remove(place);
+                let index = self.in_flight.iter().position(|pending| *pending == ticket);
+                let index = index.unwrap_or_else(|| panic!("{ticket} is not in flight"));
+                self.reordered |= index > 0;
+                self.in_flight.remove(index);
                 self.ended.0.insert(ticket, done.result);
-                if !self.due.is_empty() {
+                if !self.in_flight.is_empty() {
                     return;
                 }
                 (self.plan.check)(self.number, &self.ended);
                 self.number += 1;
                 self.ended.0.clear();
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
         actions.disk = (self.plan.batch)(self.number);
-        self.due = actions.disk.iter().map(|op| op.ticket().0).collect();
-        if self.due.is_empty() {
+        self.in_flight = actions.disk.iter().map(|op| op.ticket().0).collect();
+        if self.in_flight.is_empty() {
             actions.stopped = Some(u8::from(self.reordered));
         }
     }
@@ -199,20 +199,20 @@ impl Machine for Batches {
     fn end_turn(&mut self, _: Now, _: &mut Actions<u64>) {}
 }
 
-/// That operations ended in another order than that in which they were handed over.
+/// Recorded when operations completed out of submission order.
 pub const REORDERED: &str = "disk: ended in another order";
 
-/// Runs a plan over an empty directory, then shows what is left of it.
-pub fn run_plan(rig: &mut impl Rig, plan: Plan, look: impl FnOnce(&mut dyn Directory)) {
+/// Runs a plan over an empty directory, and passes the result to `inspect`.
+pub fn run_plan(rig: &mut impl Rig, plan: Plan, inspect: impl FnOnce(&mut dyn Directory)) {
     let make = move |_: Boot<'_>| Batches {
         plan,
         number: 0,
-        due: Vec::new(),
-        ended: Ended(BTreeMap::new()),
+        in_flight: Vec::new(),
+        ended: BatchResults(BTreeMap::new()),
         reordered: false,
     };
 
-    let code = rig.run_and_look(Shape::ONE, make, no_client, look);
+    let code = rig.run_and_inspect(Topology::ONE, make, no_client, inspect);
 
     assert!(code <= 1, "{code}");
     if code == 1 {

@@ -1,10 +1,10 @@
-//! Back-pressure, both ways: nothing is received unasked, and what a peer does not read has not
-//! been sent.
+//! Backpressure: nothing is received without a request, and sends block while the peer does not
+//! read.
 
 use bytes::Bytes;
 
-use super::net::wish;
-use super::{Network, Rig, Script, Shape};
+use super::net::receive_request;
+use super::{Network, Rig, Script, Topology};
 use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Send};
 use crate::runtime::machine::Boot;
 
@@ -12,10 +12,10 @@ const SENDS: usize = 64;
 const EARLY: &[u8] = b"said before anybody listened";
 
 pub fn run(rig: &mut impl Rig) {
-    who_does_not_read_is_not_sent_to_and_who_is_not_asked_is_not_heard(rig);
+    backpressure_applies_to_sends_and_receives(rig);
 }
 
-/// Reads nothing until another peer has heard that this one holds the machine's sends back.
+/// Reads nothing until a second connection confirms that the sends are blocked.
 fn slow_client(network: &mut dyn Network) {
     {
         let mut slow = network.connect();
@@ -42,47 +42,52 @@ fn slow_client(network: &mut dyn Network) {
     network.stop();
 }
 
-/// A machine with one peer that does not read, and one that asks about it.
-struct Held {
+/// A state machine with one peer that does not read, and one that queries the pending sends.
+struct BlockedSender {
     flood: usize,
     slow: Option<ConnectionId>,
     unsent: usize,
-    /// The slow peer may be received from.
-    asked: bool,
-    heard: usize,
+    /// Whether a receive was submitted for the slow peer.
+    is_receiving: bool,
+    received: usize,
     closed: usize,
 }
 
-impl Held {
+impl BlockedSender {
     fn accepted(&mut self, connection: ConnectionId, actions: &mut Actions<u64>) {
         if self.slow.is_some() {
-            return actions.receive.push(wish(connection));
+            return actions.receive.push(receive_request(connection));
         }
         self.slow = Some(connection);
         self.unsent = SENDS;
         for number in 0..SENDS {
             let bytes = Bytes::from(vec![number as u8; self.flood / SENDS]);
-            // A send is what lies between its ends, however many pieces that is.
+            // A send completes once, however many pieces it has.
             let pieces = vec![Bytes::new(), bytes.slice(..7), bytes.slice(7..)];
             actions.send.push(Send { connection, pieces });
         }
     }
 
-    fn asked(&mut self, connection: ConnectionId, word: u8, actions: &mut Actions<u64>) {
-        if word == b'!' {
-            self.asked = true;
-            return actions.receive.extend(self.slow.map(wish));
+    fn on_command(&mut self, connection: ConnectionId, command: u8, actions: &mut Actions<u64>) {
+        if command == b'!' {
+            self.is_receiving = true;
+            return actions.receive.extend(self.slow.map(receive_request));
         }
         let pieces = vec![Bytes::from(vec![self.unsent as u8])];
         actions.send.push(Send { connection, pieces });
-        actions.receive.push(wish(connection));
+        actions.receive.push(receive_request(connection));
     }
 
-    fn heard(&mut self, connection: ConnectionId, count: usize, actions: &mut Actions<u64>) {
-        assert!(self.asked, "received unasked");
-        self.heard += count;
-        match self.heard < EARLY.len() {
-            true => actions.receive.push(wish(connection)),
+    fn on_slow_received(
+        &mut self,
+        connection: ConnectionId,
+        count: usize,
+        actions: &mut Actions<u64>,
+    ) {
+        assert!(self.is_receiving, "received unasked");
+        self.received += count;
+        match self.received < EARLY.len() {
+            true => actions.receive.push(receive_request(connection)),
             false => actions.close.push((connection, false)),
         }
     }
@@ -93,44 +98,44 @@ impl Held {
             Event::Accepted { connection, .. } => self.accepted(connection, actions),
             Event::Received {
                 connection, count, ..
-            } if self.slow == Some(connection) => self.heard(connection, count, actions),
+            } if self.slow == Some(connection) => self.on_slow_received(connection, count, actions),
             Event::Received {
                 connection,
                 block,
                 count: 1..,
-            } => self.asked(connection, block.filled_bytes()[0], actions),
+            } => self.on_command(connection, block.filled_bytes()[0], actions),
             Event::Sent { connection } if self.slow == Some(connection) => self.unsent -= 1,
             Event::Sent { .. } => {}
             Event::Closed { connection, reason } if self.slow == Some(connection) => {
-                assert_eq!(reason, CloseReason::Asked);
-                assert_eq!(self.unsent, 0, "every send is told before the end");
+                assert_eq!(reason, CloseReason::Requested);
+                assert_eq!(self.unsent, 0, "every send completes before the close");
                 self.closed += 1;
             }
             Event::Received { .. } | Event::Closed { .. } => {}
             Event::Stop => {
-                assert_eq!((self.closed, self.heard), (1, EARLY.len()));
+                assert_eq!((self.closed, self.received), (1, EARLY.len()));
                 actions.stopped = Some(0);
             }
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 }
 
-fn who_does_not_read_is_not_sent_to_and_who_is_not_asked_is_not_heard(rig: &mut impl Rig) {
-    let flood = rig.flood();
+fn backpressure_applies_to_sends_and_receives(rig: &mut impl Rig) {
+    let flood = rig.flood_bytes();
     let make = move |_: Boot<'_>| {
-        let mut held = Held {
+        let mut held = BlockedSender {
             flood,
             slow: None,
             unsent: 0,
-            asked: false,
-            heard: 0,
+            is_receiving: false,
+            received: 0,
             closed: 0,
         };
         Script(move |_, event, actions: &mut Actions<u64>| held.handle(event, actions))
     };
 
-    let code = rig.run(Shape::ONE, make, slow_client);
+    let code = rig.run(Topology::ONE, make, slow_client);
 
     assert_eq!(code, 0);
 }

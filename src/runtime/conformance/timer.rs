@@ -1,7 +1,6 @@
-//! The one timer of a machine: told once, not before its time, and the newest wish counts. And what
-//! the kernel says of the wall clock.
+//! The timer fires once, never early, and for the latest deadline. Also tests clock queries.
 
-use super::{Rig, Script, Shape, no_client};
+use super::{Rig, Script, Topology, no_client};
 use crate::base::{Now, Span, Ticks};
 use crate::runtime::disk::{DiskOp, Ticket};
 use crate::runtime::event::{Actions, Event};
@@ -9,11 +8,11 @@ use crate::runtime::machine::Boot;
 
 pub fn run(rig: &mut impl Rig) {
     starts_once_and_wakes_in_time(rig);
-    each_wish_is_told_once_and_not_before_its_time(rig);
-    each_question_about_the_clock_is_answered_once(rig);
+    each_deadline_fires_once_and_never_early(rig);
+    each_clock_query_gets_one_response(rig);
 }
 
-fn each_question_about_the_clock_is_answered_once(rig: &mut impl Rig) {
+fn each_clock_query_gets_one_response(rig: &mut impl Rig) {
     let make = |_: Boot<'_>| {
         let mut answers = 0;
         Script(
@@ -28,12 +27,12 @@ fn each_question_about_the_clock_is_answered_once(rig: &mut impl Rig) {
                     assert_eq!(answers, 3);
                     actions.stopped = Some(0);
                 }
-                other => panic!("nobody asked for {other:?}"),
+                other => panic!("unexpected {other:?}"),
             },
         )
     };
 
-    let code = rig.run(Shape::ONE, make, no_client);
+    let code = rig.run(Topology::ONE, make, no_client);
 
     assert_eq!(code, 0);
 }
@@ -48,42 +47,42 @@ fn starts_once_and_wakes_in_time(rig: &mut impl Rig) {
                     assert!(began.is_none(), "started twice");
                     began = Some(now.ticks);
                     actions.wake_at = Some(Ticks(now.ticks.0 + 1_000 * WAIT));
-                    // The newest wish counts.
+                    // The latest deadline replaces the earlier one.
                     actions.wake_at = Some(Ticks(now.ticks.0 + WAIT));
                 }
                 Event::Wake => {
                     let began = began.expect("started comes first");
                     let waited = now.ticks.since(began).0;
                     assert!(waited >= WAIT, "woken after {waited} ns instead of {WAIT}");
-                    assert!(waited < 500 * WAIT, "the older wish was kept");
+                    assert!(waited < 500 * WAIT, "the older deadline was kept");
                     actions.stopped = Some(0);
                 }
-                other => panic!("nobody asked for {other:?}"),
+                other => panic!("unexpected {other:?}"),
             },
         )
     };
 
-    let code = rig.run(Shape::ONE, make, no_client);
+    let code = rig.run(Topology::ONE, make, no_client);
 
     assert_eq!(code, 0);
 }
 
-/// What a machine with a timer does, step by step.
-struct Wishes {
+/// A script that sets and replaces timer deadlines.
+struct TimerScript {
     step: u32,
-    /// The newest wish, and when it was said.
-    wish: Option<(Ticks, Ticks)>,
+    /// The latest deadline, and when it was set.
+    deadline: Option<(Ticks, Ticks)>,
     turns: u64,
 }
 
-impl Wishes {
-    fn wish(&mut self, now: Now, after: Span, actions: &mut Actions<u64>) {
+impl TimerScript {
+    fn set_deadline(&mut self, now: Now, after: Span, actions: &mut Actions<u64>) {
         let time = now.ticks + after;
-        self.wish = Some((time, now.ticks));
+        self.deadline = Some((time, now.ticks));
         actions.wake_at = Some(time);
     }
 
-    /// Something that ends soon and has nothing to do with time.
+    /// Triggers another turn with a quick disk operation.
     fn turn(&mut self, actions: &mut Actions<u64>) {
         self.turns += 1;
         let ticket = Ticket(self.turns);
@@ -91,42 +90,42 @@ impl Wishes {
     }
 
     fn started(&mut self, now: Now, actions: &mut Actions<u64>) {
-        // For the past: at once.
+        // A deadline in the past fires immediately.
         let time = Ticks(now.ticks.0 - 1);
-        self.wish = Some((time, now.ticks));
+        self.deadline = Some((time, now.ticks));
         actions.wake_at = Some(time);
     }
 
     fn woken(&mut self, now: Now, actions: &mut Actions<u64>) {
-        let (time, said) = self.wish.expect("nothing was wished");
+        let (time, set_at) = self.deadline.expect("a deadline is set");
         if now.ticks < time {
-            // It was on its way when the wish was replaced.
-            assert_eq!(now.ticks, said, "woken before {time:?}");
+            // The event was already queued when the deadline was replaced.
+            assert_eq!(now.ticks, set_at, "woken before {time:?}");
             return;
         }
-        self.wish = None;
+        self.deadline = None;
         self.step += 1;
         match self.step {
-            1 => self.wish(now, Span::millis(3), actions),
-            // Far away, and brought near by the next event.
+            1 => self.set_deadline(now, Span::millis(3), actions),
+            // A distant deadline, which the next event moves closer.
             2 => {
-                self.wish(now, Span::seconds(3_000), actions);
+                self.set_deadline(now, Span::seconds(3_000), actions);
                 self.turn(actions);
             }
-            // Near, and perhaps put off by the next event.
+            // A close deadline, which the next event may postpone.
             3 => {
-                self.wish(now, Span::millis(2), actions);
+                self.set_deadline(now, Span::millis(2), actions);
                 self.turn(actions);
             }
-            // No wish any more, and so no wake.
+            // Without a deadline, the timer must not fire.
             _ => self.turn(actions),
         }
     }
 
     fn turned(&mut self, now: Now, actions: &mut Actions<u64>) {
         match self.step {
-            2 => self.wish(now, Span::millis(1), actions),
-            3 => self.wish(now, Span::millis(20), actions),
+            2 => self.set_deadline(now, Span::millis(1), actions),
+            3 => self.set_deadline(now, Span::millis(20), actions),
             4..10 => {
                 self.step += 1;
                 self.turn(actions);
@@ -136,24 +135,24 @@ impl Wishes {
     }
 }
 
-fn each_wish_is_told_once_and_not_before_its_time(rig: &mut impl Rig) {
+fn each_deadline_fires_once_and_never_early(rig: &mut impl Rig) {
     let make = |_: Boot<'_>| {
-        let mut wishes = Wishes {
+        let mut script = TimerScript {
             step: 0,
-            wish: None,
+            deadline: None,
             turns: 0,
         };
         Script(
             move |now: Now, event, actions: &mut Actions<u64>| match event {
-                Event::Started => wishes.started(now, actions),
-                Event::Wake => wishes.woken(now, actions),
-                Event::Disk(_) => wishes.turned(now, actions),
-                other => panic!("nobody asked for {other:?}"),
+                Event::Started => script.started(now, actions),
+                Event::Wake => script.woken(now, actions),
+                Event::Disk(_) => script.turned(now, actions),
+                other => panic!("unexpected {other:?}"),
             },
         )
     };
 
-    let code = rig.run(Shape::ONE, make, no_client);
+    let code = rig.run(Topology::ONE, make, no_client);
 
     assert_eq!(code, 0);
 }

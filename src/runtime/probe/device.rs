@@ -1,4 +1,4 @@
-//! What the device below a directory does in flushed writes, measured.
+//! Measures the flushed write rate and latency of a directory's device.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -12,7 +12,7 @@ use crate::base::{ByteCount, Span};
 use crate::runtime::block::{Block, BlockPool};
 use crate::runtime::system::{self, Errno};
 
-/// The scratch file of each journal; rewritten from its start when its end is reached.
+/// The size of each journal's scratch file. Writes wrap around at its end.
 const SCRATCH: ByteCount = ByteCount::mib(16);
 
 /// How many single writes are timed.
@@ -20,20 +20,20 @@ const SINGLE_WRITES: usize = 200;
 
 const GROUPS_KIB: [u64; 3] = [64, 256, 1024];
 
-/// How to measure.
+/// The parameters of a device measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct DeviceProbe {
-    /// The most journals that write at once.
+    /// Maximum number of concurrently written journals.
     pub journals: usize,
     /// Time for each rate. A rate is measured for each of three sizes, two depths, and each number
     /// of journals.
     pub each: Span,
-    /// Past the page cache, as the journal writes.
+    /// Whether to use direct I/O, as the journal does.
     pub direct: bool,
 }
 
 impl Default for DeviceProbe {
-    /// About two seconds in all.
+    /// Returns parameters for a measurement of about two seconds.
     fn default() -> Self {
         Self {
             journals: 2,
@@ -43,16 +43,16 @@ impl Default for DeviceProbe {
     }
 }
 
-/// What was measured.
+/// The results of a device measurement.
 #[derive(Clone, Debug)]
 pub struct DeviceFinding {
-    /// One write of 4 KiB, durable, nothing else under way.
+    /// Median latency of a single durable 4 KiB write on an idle device.
     pub single_p50: Span,
     pub single_p99: Span,
     pub rates: Vec<FlushRate>,
 }
 
-/// Bytes per second made durable by groups of one size.
+/// The durable write rate for one write group size and concurrency.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct FlushRate {
     pub group: ByteCount,
@@ -62,15 +62,15 @@ pub struct FlushRate {
 }
 
 impl DeviceFinding {
-    /// The most that the device made durable, whatever the shape.
+    /// Returns the highest measured rate in bytes per second.
     pub fn best(&self) -> f64 {
         let rates = self.rates.iter().map(|rate| rate.bytes_per_s);
         rates.fold(0.0, f64::max)
     }
 }
 
-/// The part of a measured rate that was reached, at most all of it: on a shared machine a rate may
-/// well be higher than the one that was measured before.
+/// Returns `reached / measured`, capped at 1, since a run on a shared machine can exceed the
+/// measurement.
 pub fn share_reached(reached: f64, measured: f64) -> f64 {
     match reached.max(measured) {
         whole if whole > 0.0 => reached / whole,
@@ -78,17 +78,17 @@ pub fn share_reached(reached: f64, measured: f64) -> f64 {
     }
 }
 
-/// Measures in new scratch files below `directory`, which are removed afterwards.
+/// Measures the device with temporary files in `directory`.
 ///
 /// # Errors
-/// What the system said: no space for 16 MiB per journal, or a directory that refuses direct I/O.
+/// An I/O error, such as less than 16 MiB free per journal, or no support for direct I/O.
 pub fn measure(directory: &Path, probe: DeviceProbe) -> io::Result<DeviceFinding> {
     let names: Vec<PathBuf> = (0..probe.journals.max(1))
         .map(|number| directory.join(format!(".probe-{}-{number}", std::process::id())))
         .collect();
     let found = measure_in(&names, probe);
     for name in &names {
-        // A file that could not be made is not there.
+        // The file may never have been created.
         let _ = std::fs::remove_file(name);
     }
     found
@@ -122,7 +122,7 @@ fn measure_in(names: &[PathBuf], probe: DeviceProbe) -> io::Result<DeviceFinding
     })
 }
 
-/// A file written through once, as a prepared segment is.
+/// Creates a fully written file, like a prepared segment.
 fn scratch(name: &Path, direct: bool) -> io::Result<File> {
     let file = OpenOptions::new()
         .create(true)
@@ -156,7 +156,7 @@ fn single_writes(file: &File) -> Result<Vec<u64>, Errno> {
     Ok(times)
 }
 
-/// One thread per write in flight: the writers of a journal share its positions.
+/// Measures one rate, with a thread per write in flight. A journal's threads share its position.
 fn rate_of(rate: FlushRate, files: &[File], each: Span) -> io::Result<FlushRate> {
     let barrier = Barrier::new(files.len() * rate.in_flight);
     let block = block_of(rate.group);
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_reaches_more_than_all() {
+    fn the_share_reached_is_capped_at_one() {
         assert_eq!(share_reached(420.0, 1_000.0), 0.42);
         assert_eq!(share_reached(1_330.0, 1_000.0), 1.0);
         assert_eq!(share_reached(0.0, 0.0), 0.0);

@@ -1,4 +1,4 @@
-//! What the file system below a directory offers.
+//! Probes a directory's file system.
 
 use std::ffi::CString;
 use std::fs;
@@ -14,21 +14,21 @@ use crate::runtime::system::{self, Errno};
 /// A directory's file system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectoryFinding {
-    /// As the mount table names it: `ext4`, `xfs`, `tmpfs`.
+    /// The type in the mount table: `ext4`, `xfs`, `tmpfs`.
     pub file_system: String,
     pub free: ByteCount,
     pub direct_io: DirectIo,
     /// The whole disk's name in /sys/block, where there is one.
     pub device: Option<String>,
-    /// Where it is mounted, and the options of the mount and of the file system.
+    /// The mount point.
     pub mounted_at: String,
     pub options: Vec<String>,
 }
 
-/// Whether files can be written past the page cache.
+/// Whether the file system supports direct I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectIo {
-    /// In our units of 4 KiB. The alignments are what statx tells; zero: it does not.
+    /// Direct 4 KiB writes work. The alignments are from statx, or zero if unknown.
     Works {
         memory_align: u32,
         offset_align: u32,
@@ -38,10 +38,10 @@ pub enum DirectIo {
     },
 }
 
-/// The bytes that this user may still take of the file system below `path`.
+/// Returns the bytes available to this user on the file system of `path`.
 ///
 /// # Errors
-/// What the system said when it was asked for the directory.
+/// The directory cannot be opened or queried.
 pub fn free(path: &Path) -> std::io::Result<ByteCount> {
     let space = system::space_of(&fs::File::open(path)?);
     space
@@ -49,10 +49,10 @@ pub fn free(path: &Path) -> std::io::Result<ByteCount> {
         .map_err(std::io::Error::from_raw_os_error)
 }
 
-/// Asks about `path`, which must be a directory that can be written.
+/// Probes the file system of the writable directory `path`.
 ///
 /// # Errors
-/// What the system said when it was asked for the directory, or for a file in it.
+/// The directory cannot be queried, or a file cannot be created in it.
 pub fn directory(path: &Path) -> std::io::Result<DirectoryFinding> {
     let path = path.canonicalize()?;
     let device = fs::metadata(&path)?.dev();
@@ -69,7 +69,7 @@ pub fn directory(path: &Path) -> std::io::Result<DirectoryFinding> {
     })
 }
 
-/// The flushes that a disk (a name in /sys/block) has carried out since boot.
+/// Returns the number of flushes since boot of a disk in /sys/block.
 pub fn device_flushes(device: &str) -> Option<u64> {
     let stat = fs::read_to_string(format!("/sys/block/{device}/stat")).ok()?;
     stat.split_whitespace().nth(15)?.parse().ok()
@@ -84,23 +84,23 @@ struct Mount {
     options: Vec<String>,
 }
 
-/// The file system that holds `path`: of the mounts above it the longest, and of these the last,
-/// which hides the others.
+/// Returns the mount that holds `path`: the longest matching mount point, and among equals the
+/// last.
 fn mount_of(mounts: &str, path: &Path) -> Option<Mount> {
     let above = mounts.lines().filter_map(mount_in);
     let above = above.filter(|mount| path.starts_with(&mount.point));
-    // Of equals `max_by_key` takes the last.
+    // On a tie, `max_by_key` returns the last.
     above.max_by_key(|mount| mount.point.len())
 }
 
 fn mount_in(line: &str) -> Option<Mount> {
     let (left, right) = line.split_once(" - ")?;
     let mut left = left.split(' ').skip(4);
-    let (point, own) = (left.next()?, left.next()?);
+    let (point, per_mount) = (left.next()?, left.next()?);
     let mut right = right.split(' ');
     let (file_system, source) = (right.next()?, right.next()?);
     let shared = right.next().unwrap_or_default();
-    let options = own.split(',').chain(shared.split(','));
+    let options = per_mount.split(',').chain(shared.split(','));
     Some(Mount {
         point: point.replace("\\040", " "),
         file_system: file_system.to_owned(),
@@ -109,7 +109,7 @@ fn mount_in(line: &str) -> Option<Mount> {
     })
 }
 
-/// The whole disk of a device number; by the mount's source where that names none (btrfs).
+/// Returns the whole disk for a device number, falling back to the mount's source (for btrfs).
 fn disk_of(number: &str, source: &str) -> Option<String> {
     let by_number = fs::canonicalize(format!("/sys/dev/block/{number}"));
     let by_source = || {
@@ -124,7 +124,7 @@ fn disk_of(number: &str, source: &str) -> Option<String> {
     Some(node.file_name()?.to_str()?.to_owned())
 }
 
-/// What is assumed of a disk that is too full to try.
+/// The result assumed when the disk is too full to probe.
 const UNTRIED: DirectIo = DirectIo::Works {
     memory_align: 0,
     offset_align: 0,
@@ -139,7 +139,7 @@ fn try_direct_io(path: &Path) -> std::io::Result<DirectIo> {
         .open(&name);
     match opened {
         Ok(file) => drop(file),
-        // A full disk is no reason to refuse: a start needs no space, and reads go on.
+        // A full disk must not prevent startup, which needs no space and still serves reads.
         Err(error) if system::errno_of(&error) == libc::ENOSPC => return Ok(UNTRIED),
         Err(error) => return Err(error),
     }
@@ -176,7 +176,7 @@ fn try_direct_io_on(name: &Path) -> std::io::Result<DirectIo> {
     })
 }
 
-/// What statx says about direct I/O on a file (Linux 6.1).
+/// Returns the direct I/O memory and offset alignments from statx (Linux 6.1).
 fn alignment_of(name: &Path) -> Option<(u32, u32)> {
     let name = CString::new(name.as_os_str().as_bytes()).ok()?;
     // SAFETY: all zero is a valid `statx`, valid for writes; the name ends with a zero byte.
@@ -188,8 +188,8 @@ fn alignment_of(name: &Path) -> Option<(u32, u32)> {
         }
         stat
     };
-    let told = stat.stx_mask & libc::STATX_DIOALIGN != 0;
-    told.then_some((stat.stx_dio_mem_align, stat.stx_dio_offset_align))
+    let is_reported = stat.stx_mask & libc::STATX_DIOALIGN != 0;
+    is_reported.then_some((stat.stx_dio_mem_align, stat.stx_dio_offset_align))
 }
 
 #[cfg(test)]

@@ -1,43 +1,45 @@
-//! Through which addresses a container's published ports are reached.
+//! Finds the gateways through which a container's published ports are reached.
 //!
-//! Read from files below a root, so that a test can hand in a machine that it made up.
+//! Files are read under a given root, so that tests can supply a fake host.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
-/// What Docker and Podman leave in the containers that they run.
-const MARKS: [&str; 2] = [".dockerenv", "run/.containerenv"];
-/// A route leads over a gateway (`RTF_GATEWAY`).
+/// The marker files that Docker and Podman create in their containers.
+const MARKER_FILES: [&str; 2] = [".dockerenv", "run/.containerenv"];
+/// The route flag `RTF_GATEWAY`.
 const OVER_GATEWAY: u32 = 2;
 
-/// The default gateways of the container that this process runs in; none outside of one. Clients
-/// that use a published port on the container's host come from these addresses.
+/// Returns the container's default gateways, or none outside a container. Clients on the host that
+/// use a published port appear to come from these addresses.
 pub fn container_gateways(root: &Path) -> Vec<IpAddr> {
-    if !MARKS.iter().any(|mark| root.join(mark).exists()) {
+    if !MARKER_FILES.iter().any(|mark| root.join(mark).exists()) {
         return Vec::new();
     }
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap_or_default();
     let (four, six) = (read("proc/net/route"), read("proc/net/ipv6_route"));
-    let four = four.lines().filter_map(over_ipv4).map(IpAddr::from);
-    let six = six.lines().filter_map(over_ipv6).map(IpAddr::from);
+    let four = four.lines().filter_map(ipv4_gateway).map(IpAddr::from);
+    let six = six.lines().filter_map(ipv6_gateway).map(IpAddr::from);
     let mut gateways: Vec<IpAddr> = four.chain(six).collect();
     gateways.sort_unstable();
     gateways.dedup();
     gateways
 }
 
-/// Interface, destination, gateway, flags and more; addresses as the kernel has them in memory.
-fn over_ipv4(line: &str) -> Option<Ipv4Addr> {
+/// Parses a default gateway from a route line: interface, destination, gateway and flags, with
+/// addresses in memory order.
+fn ipv4_gateway(line: &str) -> Option<Ipv4Addr> {
     let mut fields = line.split_whitespace().skip(1);
     let mut number = || u32::from_str_radix(fields.next()?, 16).ok();
     let (destination, gateway, flags) = (number()?, number()?, number()?);
-    let leads = destination == 0 && flags & OVER_GATEWAY != 0;
-    leads.then(|| Ipv4Addr::from(gateway.to_ne_bytes()))
+    let is_gateway = destination == 0 && flags & OVER_GATEWAY != 0;
+    is_gateway.then(|| Ipv4Addr::from(gateway.to_ne_bytes()))
 }
 
-/// Destination and its prefix, source and its prefix, gateway, three counters, flags, interface.
-fn over_ipv6(line: &str) -> Option<Ipv6Addr> {
+/// Parses a default gateway from a route line: destination, prefix, source, prefix, gateway, three
+/// counters, flags and interface.
+fn ipv6_gateway(line: &str) -> Option<Ipv6Addr> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [destination, prefix, _, _, gateway, _, _, _, flags, ..] = fields[..] else {
         return None;
@@ -45,8 +47,8 @@ fn over_ipv6(line: &str) -> Option<Ipv6Addr> {
     let address = |text: &str| u128::from_str_radix(text, 16).ok();
     let is_default = address(destination)? == 0 && prefix == "00";
     let flags = u32::from_str_radix(flags, 16).ok()?;
-    let leads = is_default && flags & OVER_GATEWAY != 0;
-    leads.then(|| address(gateway).map(Ipv6Addr::from))?
+    let is_gateway = is_default && flags & OVER_GATEWAY != 0;
+    is_gateway.then(|| address(gateway).map(Ipv6Addr::from))?
 }
 
 #[cfg(test)]

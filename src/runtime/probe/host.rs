@@ -1,35 +1,34 @@
-//! What the kernel was told: its release, how it drives processors and memory, its clock.
+//! Probes kernel settings: release, CPU governors, memory and clock source.
 //!
-//! Read from files below a root, so that a test can hand in a machine that it made up.
+//! Files are read under a given root, so that tests can supply a fake host.
 
 use std::fs;
 use std::path::Path;
 
-/// The machine as its kernel shows it. What can not be read is None or empty: a container may hide
-/// it, and a virtual machine may not have it.
+/// The host's kernel settings. Unreadable ones, as in containers and VMs, are `None` or empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostFinding {
-    /// As `uname -r` prints it.
+    /// The kernel release, as printed by `uname -r`.
     pub release: String,
-    /// The frequency governors in use, each once; empty where frequencies are not ours to set.
+    /// The distinct CPU frequency governors in use, or empty without frequency control.
     pub governors: Vec<String>,
     pub clock_source: Option<String>,
     pub clock_sources: Vec<String>,
-    /// When transparent huge pages are given: `always`, `madvise` or `never`.
+    /// The transparent huge page mode: `always`, `madvise` or `never`.
     pub huge_pages: Option<String>,
     /// Files and devices that memory is swapped to.
     pub swaps: Vec<String>,
 }
 
 impl HostFinding {
-    /// Major and minor of the release.
+    /// Returns the kernel's major and minor version.
     pub fn version(&self) -> Option<(u32, u32)> {
         let mut numbers = self.release.split(['.', '-']);
         Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
     }
 }
 
-/// Reads `proc` and `sys` below `root`, which is `/` but in tests.
+/// Reads `proc` and `sys` under `root`, which is `/` except in tests.
 pub fn host(root: &Path) -> HostFinding {
     let read = |name: &str| {
         let text = fs::read_to_string(root.join(name)).ok()?;
@@ -70,7 +69,7 @@ fn first_word(line: &str) -> Option<String> {
     line.split_whitespace().next().map(str::to_owned)
 }
 
-/// The word in brackets, by which the kernel marks the choice in force; a word alone is one too.
+/// Returns the active option of a sysfs list: the one in brackets, or the only one.
 pub(super) fn chosen(text: &str) -> Option<String> {
     let marked = text
         .split_whitespace()

@@ -1,19 +1,19 @@
-//! How much memory this process may have, and how much of it is left.
+//! Probes this process's memory limit and available memory.
 //!
-//! Read from files below a root, so that a test can hand in a machine that it made up.
+//! Files are read under a given root, so that tests can supply a fake host.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Memory in bytes.
+/// The host's memory size and the cgroup limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
     pub total: u64,
-    /// The least limit of the cgroups that hold this process, `memory.high` included.
+    /// The lowest limit among this process's cgroups, including `memory.high`.
     pub cgroup_limit: Option<u64>,
 }
 
-/// Bytes that can still be taken, without those of files, which the kernel gives up by itself.
+/// Available and total bytes of memory. Reclaimable page cache counts as available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headroom {
     pub left: u64,
@@ -21,7 +21,7 @@ pub struct Headroom {
 }
 
 impl Headroom {
-    /// True if less than one part in `share` is left.
+    /// Returns true if less than 1/`share` of the total is available.
     pub fn is_below(self, share: u64) -> bool {
         self.left < self.total / share
     }
@@ -31,7 +31,7 @@ impl Headroom {
     }
 }
 
-/// The machine's memory, and what the cgroups grant of it.
+/// Returns the host's memory size and the cgroup limit.
 pub fn memory() -> Memory {
     memory_below(Path::new("/"))
 }
@@ -39,7 +39,7 @@ pub fn memory() -> Memory {
 fn memory_below(root: &Path) -> Memory {
     let total = of_machine(root).map_or(0, |machine| machine.total);
     let groups = cgroups(root).into_iter();
-    let limits = groups.filter_map(|group| Files::of(&group).limit());
+    let limits = groups.filter_map(|group| CgroupFiles::of(&group).limit());
     // Version 1 writes "no limit" as a number beyond any memory.
     let cgroup_limit = limits.filter(|limit| *limit < total.max(1)).min();
     Memory {
@@ -48,11 +48,11 @@ fn memory_below(root: &Path) -> Memory {
     }
 }
 
-/// What is left of the machine, or of the cgroup of this process that is closest to its end. Reads
-/// `proc` and `sys` below `root`, which is `/` but in tests; None if there is nothing to read.
+/// Returns the headroom of the host or of this process's cgroups, whichever is closest to its
+/// limit, or `None` if unreadable. `root` is `/` except in tests.
 pub fn headroom(root: &Path) -> Option<Headroom> {
     let groups = cgroups(root).into_iter();
-    let groups = groups.filter_map(|group| Files::of(&group).headroom());
+    let groups = groups.filter_map(|group| CgroupFiles::of(&group).headroom());
     let all = groups.chain(of_machine(root));
     all.min_by(|one, other| one.share().total_cmp(&other.share()))
 }
@@ -66,18 +66,18 @@ fn of_machine(root: &Path) -> Option<Headroom> {
     })
 }
 
-/// The texts of a cgroup's files, each empty if it is not there.
+/// The contents of a cgroup's memory files, empty if missing.
 #[derive(Debug, Default)]
-struct Files {
+struct CgroupFiles {
     /// `memory.max` and `memory.high`, or in version 1 `memory.limit_in_bytes`: bytes or `max`.
     limits: Vec<String>,
     /// `memory.current`, or `memory.usage_in_bytes`.
     used: String,
-    /// `memory.stat`.
-    facts: String,
+    /// The contents of `memory.stat`.
+    stat: String,
 }
 
-impl Files {
+impl CgroupFiles {
     fn of(group: &Path) -> Self {
         let read = |name: &str| fs::read_to_string(group.join(name)).unwrap_or_default();
         let either = |two: &str, one: &str| match read(two) {
@@ -90,12 +90,11 @@ impl Files {
                 read("memory.high"),
             ],
             used: either("memory.current", "memory.usage_in_bytes"),
-            facts: read("memory.stat"),
+            stat: read("memory.stat"),
         }
     }
 
-    /// Bytes that the cgroup may take; None: no limit. Beyond `memory.high` the kernel slows down
-    /// every process of the cgroup.
+    /// Returns the cgroup's lowest limit, if any. Above `memory.high` the kernel throttles it.
     fn limit(&self) -> Option<u64> {
         let limits = self.limits.iter();
         let limits = limits.filter_map(|text| text.trim().parse().ok());
@@ -105,10 +104,10 @@ impl Files {
     fn headroom(&self) -> Option<Headroom> {
         let total = self.limit()?;
         let used: u64 = self.used.trim().parse().ok()?;
-        // Version 1 counts the groups below in `used`, and in `total_` facts only.
+        // In cgroup v1, `used` includes child groups, but among the stats only `total_*` do.
         let of_files = ["inactive_file", "active_file"].map(|name| {
-            let with_those_below = number_after(&self.facts, &format!("total_{name}"));
-            with_those_below.or_else(|| number_after(&self.facts, name))
+            let with_those_below = number_after(&self.stat, &format!("total_{name}"));
+            with_those_below.or_else(|| number_after(&self.stat, name))
         });
         let held = used.saturating_sub(of_files.into_iter().flatten().sum());
         Some(Headroom {
@@ -118,7 +117,7 @@ impl Files {
     }
 }
 
-/// The first number of the line that begins with `name`.
+/// Returns the first number on the line that starts with `name`.
 fn number_after(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         let (first, rest) = line.split_once(char::is_whitespace)?;
@@ -127,11 +126,11 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
     })
 }
 
-/// The directories of the cgroups that hold this process, innermost first, of both versions.
+/// Returns the directories of this process's v1 and v2 cgroups, innermost first.
 pub(super) fn cgroups(root: &Path) -> Vec<PathBuf> {
-    let own = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let membership = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let mut all = Vec::new();
-    for line in own.lines() {
+    for line in membership.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
             continue;
@@ -152,7 +151,7 @@ pub(super) fn cgroups(root: &Path) -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
-    /// A machine of 1000 KiB made of files, each a name and its text.
+    /// A fake root directory of a host with 1000 KiB of memory.
     struct Machine(PathBuf);
 
     impl Machine {
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_that_of_the_cgroup_closest_to_its_end() {
+    fn headroom_is_that_of_the_cgroup_closest_to_its_limit() {
         let alone = Machine::with("alone", &[("proc/self/cgroup", "0::/outer/inner\n")]);
         let stat = "anon 60000\ninactive_file 20000\nactive_file 5000\n";
         let within = Machine::with(
@@ -230,14 +229,16 @@ mod tests {
     #[test]
     fn the_lower_of_the_two_limits_of_a_cgroup_counts() {
         let check = |max: &str, high: &str, expected| {
-            let files = Files {
+            let files = CgroupFiles {
                 limits: vec![max.to_owned(), high.to_owned()],
                 used: "400\n".to_owned(),
-                facts: "inactive_file 100\n".to_owned(),
+                stat: "inactive_file 100\n".to_owned(),
             };
             assert_eq!(files.limit(), expected, "{max} {high}");
             let left = expected.map(|total| (total - 300, total));
-            let found = files.headroom().map(|room| (room.left, room.total));
+            let found = files
+                .headroom()
+                .map(|headroom| (headroom.left, headroom.total));
             assert_eq!(found, left);
         };
 
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_tells_of_its_memory() {
+    fn the_real_host_reports_its_memory() {
         let left = headroom(Path::new("/")).expect("files of the kernel");
 
         assert!(left.left > 0 && left.left <= left.total, "{left:?}");

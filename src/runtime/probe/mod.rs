@@ -1,6 +1,5 @@
-//! What this machine can do, asked of it: for `serve` before it starts, for `doctor` and `demo`,
-//! and for the load generator's limits. Every finding is a plain struct. A refusal says why, and
-//! what to do.
+//! Probes of the host's capabilities, for `serve`, `doctor`, `demo` and the load generator. Results
+//! are plain structs; errors give a cause and a remedy.
 
 mod device;
 mod directory;

@@ -1,27 +1,26 @@
-//! Ports for processes that are still to be started.
+//! Finds free ports for processes that are about to start.
 
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Below it are the ports of well-known services.
+/// The lowest port to try, above those of well-known services.
 const FIRST: u16 = 10_000;
 
-/// How far apart two processes that start one after the other begin to look.
+/// The distance between the search starts of consecutive process ids.
 const STRIDE: usize = 64;
 
-/// Addresses on the loopback interface where nobody listens, with `count` ports that follow each
-/// other. The system gives outgoing connections other ports, above these. So none is taken by
-/// chance before the process that is to listen there has started.
+/// Returns `count` free loopback addresses with consecutive ports. They are below the ephemeral
+/// range, so no outgoing connection takes one before its listener starts.
 pub fn free_ports(count: usize) -> io::Result<Vec<SocketAddr>> {
-    /// What this process has looked at, so that it names none twice.
+    /// Number of ports tried so far, so that none is returned twice.
     static SEEN: AtomicUsize = AtomicUsize::new(0);
-    let ports = FIRST..first_handed_out().unwrap_or(FIRST);
+    let ports = FIRST..first_ephemeral_port().unwrap_or(FIRST);
     let rows = ports.len().saturating_sub(count);
     for _ in 0..rows {
         let seen = SEEN.fetch_add(count, Ordering::Relaxed);
-        // The same place for any `count`, or two rows could overlap.
+        // The start must not depend on `count`, or two ranges could overlap.
         let skipped = (std::process::id() as usize * STRIDE + seen) % ports.len();
         let row = ports.clone().skip(skipped).take(count);
         if row.len() == count
@@ -30,19 +29,19 @@ pub fn free_ports(count: usize) -> io::Result<Vec<SocketAddr>> {
             return Ok(found);
         }
     }
-    // The system hands out nearly all of them.
+    // Nearly all ports are ephemeral, so let the kernel choose.
     addresses(std::iter::repeat_n(0, count))
 }
 
-/// All are held until the last is known, so that none is there twice.
+/// Binds all `ports` at once, so that they are distinct, and returns their addresses.
 fn addresses(ports: impl Iterator<Item = u16>) -> io::Result<Vec<SocketAddr>> {
     let held = ports.map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
     let held = held.collect::<io::Result<Vec<_>>>()?;
     held.iter().map(TcpListener::local_addr).collect()
 }
 
-/// The lowest port that the system gives to whoever asks for none in particular.
-fn first_handed_out() -> Option<u16> {
+/// Returns the start of the ephemeral port range.
+fn first_ephemeral_port() -> Option<u16> {
     let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok()?;
     range.split_whitespace().next()?.parse().ok()
 }
@@ -68,7 +67,7 @@ mod tests {
 
     #[test]
     fn no_outgoing_connection_can_take_them() {
-        let handed_out = first_handed_out().expect("Linux says so");
+        let handed_out = first_ephemeral_port().expect("Linux says so");
 
         let found = free_ports(1).expect("one is free");
 

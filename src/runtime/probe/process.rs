@@ -1,4 +1,4 @@
-//! What the kernel grants this process: io_uring, limits, processors.
+//! Probes this process's access to io_uring, its resource limits and its CPUs.
 
 use std::fmt;
 use std::fs;
@@ -9,7 +9,7 @@ use io_uring::{IoUring, Probe, opcode};
 use super::memory::cgroups;
 use crate::runtime::system::{self, Errno};
 
-/// Why io_uring can not be used.
+/// The reason why io_uring is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub errno: Errno,
@@ -18,12 +18,12 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// The error as the system words it.
+    /// Returns the OS error.
     pub fn error(&self) -> std::io::Error {
         std::io::Error::from_raw_os_error(self.errno)
     }
 
-    /// Which setting or layer refuses.
+    /// Describes the setting or layer that blocks io_uring.
     pub fn why(&self) -> String {
         match (self.errno, self.sysctl) {
             (libc::EPERM, Some(value @ 1..)) => {
@@ -39,7 +39,7 @@ impl Refused {
         }
     }
 
-    /// Commands, each of which lifts the refusal.
+    /// Returns alternative commands that would enable io_uring.
     pub fn fixes(&self) -> Vec<&'static str> {
         match (self.errno, self.sysctl) {
             (libc::EPERM, Some(1..)) => vec!["sudo sysctl -w kernel.io_uring_disabled=0"],
@@ -67,7 +67,7 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Makes a small ring and asks for the operations that the driver uses.
+/// Checks that a ring can be created and supports the driver's operations.
 pub fn ring() -> Result<(), Refused> {
     let refused = |errno| {
         let sysctl = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok();
@@ -78,8 +78,8 @@ pub fn ring() -> Result<(), Refused> {
     };
     let ring = IoUring::new(8).map_err(|error| refused(system::errno_of(&error)))?;
     let mut probe = Probe::new();
-    let asked = ring.submitter().register_probe(&mut probe);
-    asked.map_err(|error| refused(system::errno_of(&error)))?;
+    let registered = ring.submitter().register_probe(&mut probe);
+    registered.map_err(|error| refused(system::errno_of(&error)))?;
     let needed = [
         opcode::PollAdd::CODE,
         opcode::Timeout::CODE,
@@ -91,7 +91,7 @@ pub fn ring() -> Result<(), Refused> {
     all.then_some(()).ok_or(refused(libc::EOPNOTSUPP))
 }
 
-/// A resource limit; None: unlimited.
+/// A resource limit, where `None` is unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     pub soft: Option<u64>,
@@ -142,17 +142,17 @@ pub fn raise_limits() {
     }
 }
 
-/// The processors of this process.
+/// The CPUs available to this process.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Processors {
     /// The affinity mask.
     pub allowed: Vec<usize>,
-    /// Processors' worth of time that the cgroup grants; None: no quota.
+    /// The cgroup's CPU quota in cores, if any.
     pub quota: Option<f64>,
 }
 
 impl Processors {
-    /// The default of `--cores`: the mask, at most the quota rounded up.
+    /// Returns the default of `--cores`: the allowed CPUs, limited to the quota rounded up.
     pub fn cores(&self) -> Vec<usize> {
         let quota = self.quota.map_or(usize::MAX, |quota| quota.ceil() as usize);
         let count = self.allowed.len().min(quota.max(1));
@@ -181,7 +181,7 @@ fn allowed_processors() -> Vec<usize> {
     let set = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &mut set) != 0 {
-            // More processors than the set can name: take what the standard library counts.
+            // There are more CPUs than the set can hold, so use the standard library's count.
             let count = std::thread::available_parallelism().map_or(1, usize::from);
             return (0..count).collect();
         }
@@ -194,7 +194,7 @@ fn allowed_processors() -> Vec<usize> {
     (0..libc::CPU_SETSIZE as usize).filter(has).collect()
 }
 
-/// `QUOTA PERIOD`, as `cpu.max` has it; None: no quota.
+/// Parses `QUOTA PERIOD` from `cpu.max` into cores. Returns `None` if there is no quota.
 fn quota_of(text: &str) -> Option<f64> {
     let mut fields = text.split_whitespace();
     let quota: f64 = fields.next()?.parse().ok()?;
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_answers_every_question() {
+    fn all_probes_succeed_on_the_real_host() {
         ring().expect("the tests need io_uring");
         assert!(!processors().allowed.is_empty());
         assert_ne!(limits().open_files.soft, Some(0));

@@ -1,4 +1,4 @@
-//! How the kernel drives a block device, and how a journal's files lie on it.
+//! Probes a block device's queue settings and the allocation of journal files.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -7,21 +7,21 @@ use std::path::Path;
 use super::host::chosen;
 use crate::base::ByteCount;
 
-/// What /sys/block says of a disk. What can not be read is None.
+/// A disk's settings from /sys/block. Unreadable ones are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueFinding {
-    /// The I/O scheduler in force.
+    /// The active I/O scheduler.
     pub scheduler: Option<String>,
-    /// A disk with heads to move, or one that does not say.
+    /// Whether the disk is rotational, which is also the kernel's default.
     pub rotational: Option<bool>,
-    /// `write back`: what was written is volatile until it is flushed; `write through`: it is not.
+    /// The cache mode: `write back` (volatile until flushed) or `write through`.
     pub write_cache: Option<String>,
-    /// The device can be told what is no longer used.
+    /// Whether the device supports discard (TRIM).
     pub discards: bool,
 }
 
 impl QueueFinding {
-    /// Whether what was written is lost with the power until it is flushed, if the disk says.
+    /// Returns whether a power cut loses unflushed writes, if known.
     pub fn is_volatile(&self) -> Option<bool> {
         match self.write_cache.as_deref()? {
             "write back" => Some(true),
@@ -31,7 +31,7 @@ impl QueueFinding {
     }
 }
 
-/// Reads what `/sys/block/DEVICE` below `root` says; `root` is `/` but in tests.
+/// Reads `/sys/block/DEVICE` under `root`, which is `/` except in tests.
 pub fn queue(root: &Path, device: &str) -> QueueFinding {
     let folder = root.join("sys/block").join(device).join("queue");
     let read = |name: &str| {
@@ -46,19 +46,19 @@ pub fn queue(root: &Path, device: &str) -> QueueFinding {
     }
 }
 
-/// Files of a directory that were prepared for writing, and how many of them have holes.
+/// Counts of a directory's journal files, and of the sparse ones among them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PreparedFinding {
     pub files: usize,
-    /// Files with fewer blocks than their length needs: a copy that left zeroes out. Each write
-    /// into a hole makes the file system allocate, and write its own journal, within our flush.
+    /// Number of sparse files, as left by some copy tools. A write into a hole adds an allocation
+    /// and a file system journal commit to the flush.
     pub with_holes: usize,
-    /// Their lengths, summed.
+    /// The total length of all journal files.
     pub bytes: ByteCount,
 }
 
 impl PreparedFinding {
-    /// Both together.
+    /// Adds two results.
     pub fn plus(self, other: Self) -> Self {
         Self {
             files: self.files + other.files,
@@ -68,7 +68,7 @@ impl PreparedFinding {
     }
 }
 
-/// Looks at the journal files of `directory`; nothing if it is not there.
+/// Scans the journal files of `directory`. A missing directory counts as empty.
 pub fn prepared(directory: &Path) -> PreparedFinding {
     let mut found = PreparedFinding::default();
     let Ok(entries) = fs::read_dir(directory) else {

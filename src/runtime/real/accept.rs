@@ -1,7 +1,7 @@
-//! The listeners of one core, and which of its shards gets which connection.
+//! Accepts connections on one core and distributes them among its shards.
 //!
-//! The shards do not decide everything about connections: while descriptors or memory are short,
-//! this driver by itself turns clients away or lets them wait. The simulated one never does.
+//! When descriptors or memory run out, this driver drops or delays connections without involving
+//! the shards. The simulator never does.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -12,106 +12,108 @@ use super::bind::Binder;
 use super::descriptors::Descriptors;
 use super::error::RunError;
 use super::inbox::Inboxes;
-use super::listen::{self, Gate};
+use super::listen::{self, ListenSocket};
 use super::net::Net;
 use super::ring::{Ring, Tag};
 use super::socket;
-use crate::base::{Seldom, Span, Ticks};
+use crate::base::{LogThrottle, Span, Ticks};
 use crate::runtime::event::{Event, ListenerId};
 use crate::runtime::system;
 
-/// Connections taken from one listener per turn.
+/// Maximum connections accepted per listener and turn.
 const ACCEPTED_MAX: usize = 64;
 
-/// How long no connection is taken after descriptors or memory have run out, and how often the log
-/// says so.
+/// How long accepting pauses after descriptors or memory run out.
 const ACCEPT_PAUSE: Span = Span::millis(100);
-const TELL_WAIT: Span = Span::seconds(10);
+const LOG_INTERVAL: Span = Span::seconds(10);
 
 pub(super) struct Acceptor {
-    gates: Vec<Gate>,
+    sockets: Vec<ListenSocket>,
     /// Binds listeners for all cores.
     pub(super) binder: Binder,
-    /// Connections of a shared port are dealt round robin.
-    dealt: usize,
-    /// Gates whose queue may hold a connection.
+    /// Round-robin counter for distributing a shared port's connections.
+    next_shard: usize,
+    /// Indexes of the sockets that may have a pending connection.
     ready: Vec<usize>,
-    /// Descriptors have run out; no connection is taken until then.
+    /// The end of the pause after descriptors ran out.
     paused_until: Option<Ticks>,
-    /// When the log last said that descriptors had run out.
-    told: Seldom,
-    /// A connection's descriptor is below this number; the rest is for files.
+    /// Rate limit for the warning that descriptors ran out.
+    log_throttle: LogThrottle,
+    /// The first descriptor number that is reserved for files.
     descriptors: i64,
 }
 
 impl Acceptor {
-    pub(super) fn new(gates: Vec<Gate>, binder: Binder) -> Self {
+    pub(super) fn new(sockets: Vec<ListenSocket>, binder: Binder) -> Self {
         Self {
-            gates,
-            dealt: 0,
+            sockets,
+            next_shard: 0,
             ready: Vec::new(),
             paused_until: None,
-            told: Seldom::default(),
-            descriptors: Descriptors::of_process(binder.places.shards).first_reserved,
+            log_throttle: LogThrottle::default(),
+            descriptors: Descriptors::of_process(binder.layout.shards).first_reserved,
             binder,
         }
     }
 
     pub(super) fn listen(&mut self, ring: &mut Ring, local: usize) -> Result<(), RunError> {
-        let begun = listen::begin(&mut self.gates, local, &self.binder.start);
-        let begun = begun.map_err(|error| RunError::System {
+        let opened = listen::start_listening(&mut self.sockets, local, &self.binder.shared);
+        let opened = opened.map_err(|error| RunError::System {
             call: "listen",
             errno: system::errno_of(&error),
         })?;
-        for number in begun {
+        for number in opened {
             self.wait(ring, number);
         }
         Ok(())
     }
 
-    /// Opens a listener that was bound while the process ran, for one shard. If the system refuses
-    /// it now, though it had granted the address, the core goes on without it.
+    /// Opens a dynamically bound listener for one shard. A failure is only logged.
     pub(super) fn open(&mut self, ring: &mut Ring, local: usize, listener: ListenerId) {
         let shard = (local, self.binder.shards[local]);
-        let mut start = self.binder.start.lock().expect("no holder panics");
-        let taken = start.take_late(listener, self.binder.core, shard);
+        let mut start = self.binder.shared.lock().expect("no holder panics");
+        let taken = start.take_dynamic(listener, self.binder.core, shard);
         drop(start);
-        let begun = taken.and_then(|gates| {
-            self.gates.extend(gates);
-            listen::open_for(&mut self.gates, local, Some(listener), |_, _| Ok(()))
+        let opened = taken.and_then(|sockets| {
+            self.sockets.extend(sockets);
+            listen::open_for(&mut self.sockets, local, Some(listener), |_, _| Ok(()))
         });
-        let begun = begun.unwrap_or_else(|error| {
+        let opened = opened.unwrap_or_else(|error| {
             tracing::error!("a listener that was bound does not listen: {error}");
             Vec::new()
         });
-        for number in begun {
+        for number in opened {
             self.wait(ring, number);
         }
     }
 
-    /// One shard takes no more connections of a listener.
+    /// Stops one shard from accepting on a listener.
     pub(super) fn shut(&mut self, local: usize, listener: ListenerId) {
-        let mut start = self.binder.start.lock().expect("no holder panics");
+        let mut start = self.binder.shared.lock().expect("no holder panics");
         start.forget(listener);
         drop(start);
-        let gates = self.gates.iter_mut();
-        for gate in gates.filter(|gate| gate.listener == listener) {
-            gate.leave(local);
+        let sockets = self.sockets.iter_mut();
+        for listening in sockets.filter(|listening| listening.listener == listener) {
+            listening.leave(local);
         }
     }
 
     pub(super) fn stop(&mut self, local: usize) {
-        for gate in &mut self.gates {
-            gate.leave(local);
+        for listening in &mut self.sockets {
+            listening.leave(local);
         }
-        if self.gates.iter().all(|gate| gate.socket.is_none()) {
+        if self
+            .sockets
+            .iter()
+            .all(|listening| listening.socket.is_none())
+        {
             self.ready.clear();
             self.paused_until = None;
         }
     }
 
     fn wait(&self, ring: &mut Ring, number: usize) {
-        if let Some(socket) = &self.gates[number].socket {
+        if let Some(socket) = &self.sockets[number].socket {
             let tag = Tag::Acceptable(number as u64);
             ring.poll(socket.as_raw_fd(), libc::POLLIN, tag);
         }
@@ -125,7 +127,7 @@ impl Acceptor {
         self.paused_until
     }
 
-    /// True if a connection may be waiting to be taken.
+    /// Returns true if a connection may be waiting and accepting is not paused.
     pub(super) fn is_ready(&self) -> bool {
         !self.ready.is_empty() && self.paused_until.is_none()
     }
@@ -155,20 +157,20 @@ impl Acceptor {
         inboxes: &mut Inboxes<M>,
     ) {
         for _ in 0..ACCEPTED_MAX {
-            let gate = &self.gates[number];
-            // Shut while it was ready.
-            let Some(socket) = &gate.socket else {
+            let listening = &self.sockets[number];
+            // The listener was closed after it became ready.
+            let Some(socket) = &listening.socket else {
                 return;
             };
             match socket.accept() {
                 Ok((socket, _)) if i64::from(socket.as_raw_fd()) >= self.descriptors => {
-                    // Dropped, and so closed: a client in the queue would wait in vain.
+                    // Drop the connection, so that the client does not wait in vain.
                     self.pause(now, "too few descriptors are left (`ulimit -n`)");
                 }
                 Ok((socket, _)) => {
-                    let taker = gate.takers[self.dealt % gate.takers.len()];
-                    self.dealt += 1;
-                    deal(socket, taker, net, inboxes);
+                    let shard = listening.acceptors[self.next_shard % listening.acceptors.len()];
+                    self.next_shard += 1;
+                    assign(socket, shard, net, inboxes);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.wait(ring, number);
@@ -179,9 +181,10 @@ impl Acceptor {
                         self.pause(now, &error.to_string());
                         break;
                     }
-                    // It does not listen: the core that was to begin has failed.
+                    // The socket is not listening, because the core that should have opened it
+                    // failed.
                     libc::EINVAL => return,
-                    // The peer went away while it waited (accept(2): treat like EAGAIN, try on).
+                    // The peer disconnected while queued; accept(2) says to retry.
                     _ => {}
                 },
             }
@@ -189,25 +192,25 @@ impl Acceptor {
         self.ready.push(number);
     }
 
-    /// Takes no connections for a while.
+    /// Pauses accepting for `ACCEPT_PAUSE`.
     fn pause(&mut self, now: Ticks, why: &str) {
-        if self.told.may(now, TELL_WAIT) {
+        if self.log_throttle.allow(now, LOG_INTERVAL) {
             tracing::warn!("no more connections can be accepted for now: {why}");
         }
         self.paused_until = Some(now + ACCEPT_PAUSE);
     }
 }
 
-fn deal<M>(socket: Socket, taker: usize, net: &mut Net, inboxes: &mut Inboxes<M>) {
+fn assign<M>(socket: Socket, shard: usize, net: &mut Net, inboxes: &mut Inboxes<M>) {
     // A peer that is gone already has no address.
     let Some((peer, local)) = socket::prepare(&socket) else {
         return;
     };
-    let connection = net.adopt(socket, taker);
+    let connection = net.adopt(socket, shard);
     let event = Event::Accepted {
         connection,
         peer,
         local,
     };
-    inboxes.put(taker, event);
+    inboxes.put(shard, event);
 }

@@ -1,88 +1,96 @@
-//! Listeners that are bound while the process runs: on a thread of their own, because the name of a
-//! host may take long to resolve.
+//! Binds listeners at run time, on a separate thread because name resolution may be slow.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex};
 
 use super::error::BindError;
-use super::listen::{Listeners, Start};
-use super::mesh::{Door, Envelope};
+use super::listen::{Listeners, SharedListeners};
+use super::mesh::{Envelope, Mailbox};
 use crate::base::ShardId;
 use crate::runtime::event::{Bind, BindRefusal, Bound, ListenerId};
 
-/// The cores and shards that sockets are bound for.
+/// The numbers of cores and shards to bind sockets for.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Places {
+pub(super) struct PortLayout {
     pub(super) cores: usize,
     pub(super) shards: usize,
-    /// Each shard has a port of its own; otherwise the cores share one.
+    /// Whether each shard has its own port. Otherwise the cores share one.
     pub(super) is_by_shard: bool,
 }
 
-/// What one core needs for binding.
+/// A core's context for binding listeners.
 pub(super) struct Binder {
     /// The core's number.
     pub(super) core: usize,
-    /// Its shards.
+    /// The core's shards.
     pub(super) shards: Vec<ShardId>,
-    pub(super) places: Places,
-    /// Shared by the cores.
-    pub(super) start: Arc<Mutex<Start>>,
+    pub(super) layout: PortLayout,
+    /// The listener state shared by all cores.
+    pub(super) shared: Arc<Mutex<SharedListeners>>,
 }
 
 impl Binder {
-    /// Binds all of them, or none, and tells the shard `local` of this core.
-    pub(super) fn bind<M: Send + 'static>(&self, local: usize, wishes: Vec<Bind>, door: &Door<M>) {
-        let (places, start, answer) = (self.places, self.start.clone(), door.clone());
-        let first = wishes.first().map_or(ListenerId(0), |wish| wish.listener);
+    /// Binds all `requests` or none, and sends the result to this core's shard `local`.
+    pub(super) fn bind<M: Send + 'static>(
+        &self,
+        local: usize,
+        requests: Vec<Bind>,
+        mailbox: &Mailbox<M>,
+    ) {
+        let (layout, shared, reply_to) = (self.layout, self.shared.clone(), mailbox.clone());
+        let first = requests
+            .first()
+            .map_or(ListenerId(0), |request| request.listener);
         let thread = std::thread::Builder::new().name("bind".to_owned());
         let spawned = thread.spawn(move || {
-            let outcome = bind_all(&wishes, places, &start);
-            answer.put(Envelope::Bound { local, outcome });
+            let outcome = bind_all(&requests, layout, &shared);
+            reply_to.put(Envelope::Bound { local, outcome });
         });
         if let Err(error) = spawned {
-            let words = format!("no thread could be made that would bind it: {error}");
+            let message = format!("cannot start a thread to bind the listener: {error}");
             let outcome = Err(BindRefusal {
                 listener: first,
-                words,
+                words: message,
             });
-            door.put(Envelope::Bound { local, outcome });
+            mailbox.put(Envelope::Bound { local, outcome });
         }
     }
 }
 
-fn bind_all(wishes: &[Bind], places: Places, start: &Mutex<Start>) -> Bound {
+fn bind_all(requests: &[Bind], layout: PortLayout, shared: &Mutex<SharedListeners>) -> Bound {
     let mut bound = Vec::new();
-    for wish in wishes {
-        let refused = |words: String| BindRefusal {
-            listener: wish.listener,
-            words,
+    for request in requests {
+        let refused = |message: String| BindRefusal {
+            listener: request.listener,
+            words: message,
         };
-        let addresses = resolve(&wish.host, wish.port);
+        let addresses = resolve(&request.host, request.port);
         let addresses = addresses
-            .map_err(|error| refused(format!("the host {} is not known: {error}", wish.host)))?;
-        let own = match places.is_by_shard {
-            true => Listeners::bind_each(&addresses, places.shards),
-            false => Listeners::bind(&addresses, places.cores),
+            .map_err(|error| refused(format!("the host {} is not known: {error}", request.host)))?;
+        let listeners = match layout.is_by_shard {
+            true => Listeners::bind_each(&addresses, layout.shards),
+            false => Listeners::bind(&addresses, layout.cores),
         };
-        let own = own.map_err(|error| refused(words_of(&error, places)))?;
-        warn_of_absent(&wish.host, &addresses, own.addresses());
-        bound.push((wish.listener, own));
+        let listeners = listeners.map_err(|error| refused(error_message(&error, layout)))?;
+        warn_of_absent(&request.host, &addresses, listeners.addresses());
+        bound.push((request.listener, listeners));
     }
-    let addresses = bound.iter().map(|(_, own)| own.addresses().to_vec());
+    let addresses = bound
+        .iter()
+        .map(|(_, listeners)| listeners.addresses().to_vec());
     let addresses = addresses.collect();
-    let mut start = start.lock().expect("no holder panics");
-    for (listener, own) in bound {
-        start.keep(listener, own);
+    let mut shared = shared.lock().expect("no holder panics");
+    for (listener, listeners) in bound {
+        shared.keep(listener, listeners);
     }
     Ok(addresses)
 }
 
-/// Every address that a host stands for, IPv4 first.
+/// Resolves a host to all of its addresses, IPv4 first.
 ///
 /// # Errors
-/// What the resolver says; `NotFound` if it knows none.
+/// The resolver's error, or `NotFound` if there is no address.
 pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
@@ -104,8 +112,8 @@ pub fn warn_of_absent(host: &str, addresses: &[SocketAddr], bound: &[SocketAddr]
     }
 }
 
-/// Loopback addresses aside: a machine without IPv6 may still have a name for `::1`, and no client
-/// can connect there.
+/// Returns the addresses that were not bound, except loopback ones: a host without IPv6 may still
+/// resolve a name to `::1`, where no client can connect anyway.
 fn absent(addresses: &[SocketAddr], bound: &[SocketAddr]) -> Vec<IpAddr> {
     let bound: Vec<IpAddr> = bound.iter().map(SocketAddr::ip).collect();
     let wanted = addresses.iter().map(SocketAddr::ip);
@@ -113,9 +121,9 @@ fn absent(addresses: &[SocketAddr], bound: &[SocketAddr]) -> Vec<IpAddr> {
     absent.collect()
 }
 
-fn words_of(BindError { address, error }: &BindError, places: Places) -> String {
-    let row = match places.is_by_shard {
-        true => format!(" ({} ports in a row, one per shard)", places.shards),
+fn error_message(BindError { address, error }: &BindError, layout: PortLayout) -> String {
+    let row = match layout.is_by_shard {
+        true => format!(" ({} ports in a row, one per shard)", layout.shards),
         false => String::new(),
     };
     let advice = match error.kind() {
@@ -123,7 +131,7 @@ fn words_of(BindError { address, error }: &BindError, places: Places) -> String 
         io::ErrorKind::PermissionDenied => "ports below 1024 need a privilege; choose another",
         _ => "choose an address of this machine",
     };
-    format!("can not listen on {address}{row}: {error}; {advice}")
+    format!("cannot listen on {address}{row}: {error}; {advice}")
 }
 
 #[cfg(test)]
@@ -131,12 +139,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_that_was_left_out_is_told_unless_nobody_could_ask_there() {
+    fn unbound_addresses_are_reported_except_loopback() {
         let of = |ip: &str| SocketAddr::new(ip.parse().expect("an address"), 9092);
         let [bound, missing, loopback] = ["10.0.0.1", "10.0.0.2", "::1"].map(of);
 
-        let told = absent(&[bound, missing, loopback], &[bound]);
+        let reported = absent(&[bound, missing, loopback], &[bound]);
 
-        assert_eq!(told, [missing.ip()]);
+        assert_eq!(reported, [missing.ip()]);
     }
 }

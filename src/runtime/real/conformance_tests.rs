@@ -14,18 +14,18 @@ use super::{
 };
 use crate::base::{ShardId, Span};
 use crate::runtime::block::BlockPool;
-use crate::runtime::conformance::{LOST, Network, Peer, Rig, Shape, run_all};
+use crate::runtime::conformance::{LOST, Network, Peer, Rig, Topology, run_all};
 use crate::runtime::disk::Directory;
 use crate::runtime::faults;
 use crate::runtime::machine::{Boot, Machine};
 
-/// With this variable set, the tests of a process use the driver without io_uring.
+/// The environment variable that makes tests use the driver without io_uring.
 pub(super) const WITHOUT_URING: &str = "THALWEG_TEST_WITHOUT_URING";
 
-/// A process that has not ended by then never will.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time after which a test is considered hung.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Fresh directories below the target directory, on a real file system, removed at the end.
+/// A temporary directory on a real file system, removed on drop.
 pub(super) struct Scratch(pub(super) PathBuf);
 
 impl Scratch {
@@ -65,7 +65,7 @@ struct RealRig {
 
 struct RealNetwork {
     address: SocketAddr,
-    own: Option<TcpListener>,
+    listener: Option<TcpListener>,
     stopper: Stopper,
 }
 
@@ -75,10 +75,10 @@ impl Network for RealNetwork {
         loop {
             match TcpStream::connect(self.address) {
                 Ok(stream) => {
-                    stream.set_read_timeout(Some(PATIENCE)).expect("set");
+                    stream.set_read_timeout(Some(TIMEOUT)).expect("set");
                     return Box::new(RealPeer { stream });
                 }
-                Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(began.elapsed() < TIMEOUT, "{error}"),
             }
             std::thread::yield_now();
         }
@@ -87,7 +87,7 @@ impl Network for RealNetwork {
     fn connect_at(&mut self, port: u16) -> Option<Box<dyn Peer>> {
         let address = SocketAddr::new(self.address.ip(), port);
         let stream = TcpStream::connect(address).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
         Some(Box::new(RealPeer { stream }))
     }
 
@@ -97,21 +97,21 @@ impl Network for RealNetwork {
     }
 
     fn listen(&mut self) -> u16 {
-        let own = TcpListener::bind((self.address.ip(), 0)).expect("a free port");
-        let address = own.local_addr().expect("it is bound");
-        self.own = Some(own);
+        let listener = TcpListener::bind((self.address.ip(), 0)).expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        self.listener = Some(listener);
         address.port()
     }
 
     fn accept(&mut self) -> Box<dyn Peer> {
-        let own = self.own.as_ref().expect("it listens");
-        let (stream, _) = own.accept().expect("it connects");
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
+        let listener = self.listener.as_ref().expect("it listens");
+        let (stream, _) = listener.accept().expect("it connects");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
         Box::new(RealPeer { stream })
     }
 
     fn shut(&mut self) {
-        self.own = None;
+        self.listener = None;
     }
 
     fn stop(&mut self) {
@@ -125,8 +125,8 @@ struct RealPeer {
 
 impl Peer for RealPeer {
     fn send(&mut self, bytes: &[u8]) {
-        // The echo sends back while we send, so its bytes must be read meanwhile. The sockets'
-        // buffers hold what the suite sends.
+        // This does not deadlock with the echo, because the socket buffers hold all that the suite
+        // sends.
         self.stream.write_all(bytes).expect("the process receives");
     }
 
@@ -157,12 +157,12 @@ impl Peer for RealPeer {
 }
 
 impl Rig for RealRig {
-    fn run_and_look<M, F>(
+    fn run_and_inspect<M, F>(
         &mut self,
-        shape: Shape,
+        topology: Topology,
         make: F,
         client: fn(&mut dyn Network),
-        look: impl FnOnce(&mut dyn Directory),
+        inspect: impl FnOnce(&mut dyn Directory),
     ) -> u8
     where
         M: Machine + 'static,
@@ -170,22 +170,22 @@ impl Rig for RealRig {
     {
         let scratch = Scratch::new();
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let listeners = Listeners::bind(&[any], shape.cores).expect("a free port");
+        let listeners = Listeners::bind(&[any], topology.cores).expect("a free port");
         let stopper = Stopper::new().expect("an eventfd");
         let mut network = RealNetwork {
             address: listeners.addresses()[0],
-            own: None,
+            listener: None,
             stopper: stopper.clone(),
         };
         let config = Config {
-            cores: (0..shape.cores).collect(),
+            cores: (0..topology.cores).collect(),
             pin: false,
-            shards: scratch.homes(shape.shards),
+            shards: scratch.homes(topology.shards),
             listeners,
             buffered: self.buffered,
             idle_poll: Span::micros(if self.buffered { 50 } else { 0 }),
             stopper,
-            stats: Arc::new(Stats::new((0..shape.shards).map(ShardId))),
+            stats: Arc::new(Stats::new((0..topology.shards).map(ShardId))),
         };
         let make = Mutex::new(make);
         let factory = move |boot: Boot<'_>| {
@@ -199,13 +199,13 @@ impl Rig for RealRig {
         });
         client(&mut network);
         let code = code
-            .recv_timeout(PATIENCE)
+            .recv_timeout(TIMEOUT)
             .expect("the process ends in time")
             .expect("it runs");
-        // What a volatile disk held in memory is gone with the process.
+        // A volatile disk's unflushed writes are lost at this point.
         let home = &scratch.homes(1)[0].directory;
         let found = FileDirectory::open(home, BlockPool::default(), self.buffered);
-        look(&mut found.expect("it is there"));
+        inspect(&mut found.expect("it is there"));
         code
     }
 
@@ -213,8 +213,8 @@ impl Rig for RealRig {
         self.seen.insert(seen);
     }
 
-    /// What the kernel grants a socket for sending and one for receiving, and more.
-    fn flood(&self) -> usize {
+    /// Returns more than the kernel's send and receive buffers hold together.
+    fn flood_bytes(&self) -> usize {
         48 << 20
     }
 }
@@ -229,7 +229,7 @@ fn check_conforms(buffered: bool, zero_copy: ZeroCopyMode) {
 
     run_all(&mut rig);
 
-    // A plain disk has no power cut here; a volatile one that loses nothing is not volatile.
+    // Exactly the volatile disk must lose unflushed data.
     let is_volatile = faults::current().expect("known faults").volatile_disk;
     assert_eq!(rig.seen.contains(LOST), is_volatile);
 }
@@ -249,34 +249,37 @@ fn the_real_driver_conforms_with_zero_copy_sends_forced() {
     check_conforms(true, ZeroCopyMode::On);
 }
 
-/// This program of tests with other arguments.
+/// Returns a command that runs this test binary with `arguments`.
 fn tests(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("known"));
     command.args(arguments);
     command
 }
 
-/// What tests call a path of this crate.
+/// Strips the crate name from a path, giving the test harness's name for it.
 fn name(path: &str) -> &str {
     path.split_once("::").expect("the crate comes first").1
 }
 
-/// The suite in a process that plays these faults; true if it passed.
+/// Runs the suite in a child process with `faults`. Returns true if it passed.
 fn conforms_with(faults: &str) -> bool {
     let suite = name(concat!(module_path!(), "::the_real_driver_conforms"));
-    // What it writes late is in a directory that this process removes.
+    // The child may write files late, so this process removes its directory.
     let scratch = Scratch::new();
     let mut command = tests(&["--exact", suite]);
     command.env("TMPDIR", &scratch.0);
     let output = command.env("THALWEG_FAULTS", faults).output();
     let output = output.expect("it runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("running 1 test"), "{suite} is gone: {said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        stdout.contains("running 1 test"),
+        "{suite} is gone: {stdout}"
+    );
     output.status.success()
 }
 
 #[test]
-fn the_real_driver_conforms_on_a_disk_that_forgets() {
+fn the_real_driver_conforms_on_a_volatile_disk() {
     assert!(conforms_with("volatile-disk"));
     assert!(conforms_with("volatile-disk,flush-delay-ms=2"));
 }
@@ -284,31 +287,31 @@ fn the_real_driver_conforms_on_a_disk_that_forgets() {
 #[test]
 fn the_suite_catches_a_driver_that_does_not_flush_in_time() {
     assert!(!conforms_with("volatile-disk,plant=no-flush"));
-    // Delayed, so that a flush that follows the answer can not be done by the time of the look.
+    // The delay keeps the late flush from finishing before the directory is inspected.
     let late = "volatile-disk,plant=ack-before-flush,flush-delay-ms=500";
     assert!(!conforms_with(late));
-    // On a disk that remembers, the write itself comes late, and a read behind the answer shows it.
+    // On a normal disk the write itself is late, which a read after its completion detects.
     assert!(!conforms_with("plant=ack-before-flush,flush-delay-ms=500"));
 }
 
-/// This suite, on plain disks and with faults, and what is tried of real sockets.
+/// Reruns all tests of the real driver with the epoll implementation.
 #[test]
 fn all_of_this_holds_without_io_uring() {
-    let room = name(module_path!()).trim_end_matches("conformance_tests");
-    let own = name(concat!(
+    let module = name(module_path!()).trim_end_matches("conformance_tests");
+    let this_test = name(concat!(
         module_path!(),
         "::all_of_this_holds_without_io_uring"
     ));
     let scratch = Scratch::new();
-    let mut command = tests(&[room, "--skip", own]);
+    let mut command = tests(&[module, "--skip", this_test]);
     command.env("TMPDIR", &scratch.0);
 
     let output = command.env(WITHOUT_URING, "yes").output();
 
     let output = output.expect("it runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}");
     for one in ["the_real_driver_conforms", "a_slow_reader_gets_every_byte"] {
-        assert!(said.contains(one), "{one} is gone: {said}");
+        assert!(stdout.contains(one), "{one} is gone: {stdout}");
     }
 }

@@ -1,17 +1,17 @@
-//! One core: its ring, its shards, and all else that its loop, `pump`, drives.
+//! The state of one core's event loop: its ring, shards, sockets and disks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use super::accept::Acceptor;
+use super::background::BackgroundThreads;
 use super::dial::Dialler;
 use super::disks::Disks;
-use super::errands::Runners;
+use super::idle_poll::IdlePoll;
 use super::inbox::Inboxes;
-use super::mesh::{Door, Doorbell, Envelope};
+use super::mesh::{Doorbell, Envelope, Mailbox};
 use super::net::Net;
-use super::patience::Patience;
 use super::ring::{Completion, Ring};
 use super::stats::Stats;
 use super::timer::Timer;
@@ -19,45 +19,45 @@ use crate::base::{ShardId, Ticks};
 use crate::runtime::event::Actions;
 use crate::runtime::machine::Machine;
 
-/// Where a shard runs.
+/// A shard's core, and its index among that core's shards.
 #[derive(Clone, Copy)]
-pub(super) struct Seat {
+pub(super) struct ShardLocation {
     pub(super) core: usize,
     pub(super) local: usize,
 }
 
-/// A shard on its core.
-pub(super) struct Tenant<M: Machine> {
+/// A shard's state machine with its scheduling state.
+pub(super) struct HostedShard<M: Machine> {
     pub(super) id: ShardId,
     pub(super) machine: M,
     pub(super) wake_at: Option<Ticks>,
     pub(super) stopped: Option<u8>,
-    /// It has had a turn since its readings were taken, and a reader wants them.
-    pub(super) has_news: bool,
+    /// Whether the shard has run since its metrics were published, and they have a reader.
+    pub(super) metrics_stale: bool,
 }
 
-impl<M: Machine> Tenant<M> {
+impl<M: Machine> HostedShard<M> {
     pub(super) fn new(id: ShardId, machine: M) -> Self {
         Self {
             id,
             machine,
             wake_at: None,
             stopped: None,
-            has_news: false,
+            metrics_stale: false,
         }
     }
 }
 
-/// The doors of all cores, and which shard is behind which.
+/// The mailboxes of all cores, and the location of each shard.
 pub(super) struct Mesh<M> {
-    pub(super) doors: Vec<Door<M>>,
-    pub(super) seats: Vec<(ShardId, Seat)>,
+    pub(super) mailboxes: Vec<Mailbox<M>>,
+    pub(super) locations: Vec<(ShardId, ShardLocation)>,
 }
 
 impl<M> Mesh<M> {
-    pub(super) fn seat_of(&self, shard: ShardId) -> Option<Seat> {
-        let found = self.seats.iter().find(|(id, _)| *id == shard);
-        found.map(|(_, seat)| *seat)
+    pub(super) fn location_of(&self, shard: ShardId) -> Option<ShardLocation> {
+        let found = self.locations.iter().find(|(id, _)| *id == shard);
+        found.map(|(_, location)| *location)
     }
 }
 
@@ -65,25 +65,25 @@ pub(super) struct Core<M: Machine> {
     pub(super) number: usize,
     pub(super) ring: Ring,
     pub(super) bell: Arc<Doorbell>,
-    pub(super) tenants: Vec<Tenant<M>>,
+    pub(super) shards: Vec<HostedShard<M>>,
     pub(super) inboxes: Inboxes<M::Message>,
-    /// What the shard in its turn has decided. Empty between turns.
+    /// The actions of the running shard. Empty between turns.
     pub(super) actions: Actions<M::Message>,
     pub(super) net: Net,
     pub(super) acceptor: Acceptor,
     pub(super) dialler: Dialler,
     pub(super) disks: Disks,
-    pub(super) errands: Runners<M::Message>,
+    pub(super) background: BackgroundThreads<M::Message>,
     pub(super) timer: Timer,
     pub(super) mesh: Arc<Mesh<M::Message>>,
     pub(super) envelopes: Receiver<Envelope<M::Message>>,
     pub(super) stats: Arc<Stats>,
-    pub(super) patience: Patience,
+    pub(super) idle_poll: IdlePoll,
     pub(super) completions: VecDeque<Completion>,
-    /// When the core's turn began. None: it has waited since the last one.
+    /// The start of the current turn, or `None` if the core has been idle since the last one.
     pub(super) turn_began: Option<Ticks>,
-    /// This turn is for small requests; what was left aside has the next one.
-    pub(super) hurries: bool,
-    /// This turn moves large amounts of bytes; work in slices has the next one.
-    pub(super) moves_much: bool,
+    /// Whether this turn serves only small requests. Deferred work gets the next turn.
+    pub(super) is_small_turn: bool,
+    /// Whether this turn does bulk socket I/O. Timer-driven work then gets the next turn.
+    pub(super) is_bulk_turn: bool,
 }

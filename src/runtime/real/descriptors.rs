@@ -1,30 +1,29 @@
-//! How the descriptors that a process may have are shared out.
+//! Divides the process's file descriptor limit between connections and journal files.
 
 use crate::runtime::probe;
 
-/// Open files of one shard, at most. Reading an older segment opens it.
+/// Maximum open files per shard. Reading an older segment opens it.
 const FILES_MAX: u64 = 256;
 
-/// A shard always has at least this many: its superblock, the segment that it writes, the next one,
-/// and others to read from.
+/// Minimum open files per shard: the superblock, the active and next segments, and some for reads.
 const FILES_MIN: u64 = 6;
 
-/// Descriptors of one process besides those of clients and of the shards' open files: rings,
-/// listeners, bells, the console, files that are being prepared, connections that were dialled.
+/// Descriptors reserved for rings, listeners, eventfds, the console, files being prepared and
+/// outbound connections.
 const OTHERS: u64 = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Descriptors {
-    /// Descriptors from this number on are for the journals: a shard ends when it can not open a
-    /// segment, so clients must not be able to use up all descriptors. The kernel gives the lowest
-    /// that is free, so a high number says that the lower ones are in use.
+    /// The first descriptor number that clients may not use, since failing to open a segment is
+    /// fatal. The kernel assigns the lowest free number, so a high one implies that all lower ones
+    /// are in use.
     pub(super) first_reserved: i64,
-    /// Files that a shard may have open.
+    /// Maximum open files per shard.
     pub(super) files: usize,
 }
 
 impl Descriptors {
-    /// The shares of this process, by its present limit.
+    /// Computes the division from the process's current limit.
     pub(super) fn of_process(shards: usize) -> Self {
         Self::share(probe::limits().open_files.soft, shards)
     }
@@ -61,7 +60,7 @@ mod tests {
     #[test]
     fn connections_leave_descriptors_to_the_journals_and_these_take_no_more() {
         check(Some(20_000), (20_000 - 128 - 512, 256));
-        // With few, half is for connections.
+        // With a low limit, connections get half.
         check(Some(1_024), (512, 192));
         check(Some(256), (128, 32));
         check(Some(64), (32, 8));

@@ -1,5 +1,4 @@
-//! Connections to other processes: each is made on a thread of its own, because a name may take
-//! long to resolve, and a peer long to answer.
+//! Outbound connections. Each attempt has its own thread, since resolving and connecting block.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -11,37 +10,36 @@ use socket2::Socket;
 
 use super::core::Core;
 use super::lookups::{Lookups, Resolved};
-use super::mesh::{Door, Envelope};
+use super::mesh::{Envelope, Mailbox};
 use super::socket;
 use crate::runtime::event::{Dial, DialRefusal, DialTicket, Event};
 use crate::runtime::machine::Machine;
 use crate::runtime::system::errno_of;
 
-/// A peer that has not answered by then is as good as away. The first SYN that is lost is repeated
-/// after one second: who dials again does the same.
+/// The connect timeout. TCP retransmits a lost SYN after a second, so redialling is equivalent.
 const DIAL_WAIT: Duration = Duration::from_secs(1);
 
-/// Threads of one core that dial or look up a name.
+/// Maximum threads per core for connecting and name resolution.
 const THREADS_MAX: usize = 256;
 
-/// The look-ups of one core. Each of its threads has a clone, which also counts them.
+/// Opens a core's outbound connections. The reference count doubles as the thread count.
 #[derive(Default)]
 pub(super) struct Dialler(Arc<Lookups>);
 
 impl<M: Machine> Core<M> {
     pub(super) fn dial(&self, local: usize, dial: Dial) {
-        let door = self.mesh.doors[self.number].clone();
-        self.dialler.dial(local, dial, door);
+        let mailbox = self.mesh.mailboxes[self.number].clone();
+        self.dialler.dial(local, dial, mailbox);
     }
 
-    /// Takes the connection in, or closes it, if the machine has stopped meanwhile.
+    /// Delivers a dial's result, or closes the socket if the shard has stopped.
     pub(super) fn dialled(
         &mut self,
         local: usize,
         ticket: DialTicket,
         outcome: Result<Socket, DialRefusal>,
     ) {
-        if self.tenants[local].stopped.is_none() {
+        if self.shards[local].stopped.is_none() {
             let outcome = outcome.map(|socket| self.net.adopt(socket, local));
             self.inboxes.put(local, Event::Dialled { ticket, outcome });
         }
@@ -49,13 +47,13 @@ impl<M: Machine> Core<M> {
 }
 
 impl Dialler {
-    /// Tells the shard `local` of this core. A core that has ended takes no envelope: the socket is
-    /// dropped with it.
-    fn dial<M: Send + 'static>(&self, local: usize, dial: Dial, door: Door<M>) {
+    /// Connects in the background and sends the result to shard `local`. If the core has exited,
+    /// the socket is dropped.
+    fn dial<M: Send + 'static>(&self, local: usize, dial: Dial, mailbox: Mailbox<M>) {
         let ticket = dial.ticket;
-        let answer = door.clone();
-        let tell = move |door: Door<M>, outcome| {
-            door.put(Envelope::Dialled {
+        let reply_to = mailbox.clone();
+        let reply = move |mailbox: Mailbox<M>, outcome| {
+            mailbox.put(Envelope::Dialled {
                 local,
                 ticket,
                 outcome,
@@ -63,29 +61,29 @@ impl Dialler {
         };
         let held = self.0.clone();
         if Arc::strong_count(&held) > THREADS_MAX {
-            return tell(
-                door,
-                Err(unknown("too many dials are under way".to_owned())),
+            return reply(
+                mailbox,
+                Err(unknown("too many dials are in progress".to_owned())),
             );
         }
         let spawned = Builder::new().name("dial".to_owned()).spawn(move || {
-            tell(answer, connect(&dial, &held));
+            reply(reply_to, connect(&dial, &held));
         });
         if let Err(error) = spawned {
-            let words = format!("no thread could be made that would dial: {error}");
-            tell(door, Err(unknown(words)));
+            let message = format!("cannot start a thread to connect: {error}");
+            reply(mailbox, Err(unknown(message)));
         }
     }
 }
 
-fn unknown(words: String) -> DialRefusal {
+fn unknown(message: String) -> DialRefusal {
     DialRefusal {
         nobody_listens: false,
-        words,
+        words: message,
     }
 }
 
-/// Tries the addresses of the host in turn; each has its share of the time that is left.
+/// Tries the host's addresses in order, dividing the remaining time among them.
 fn connect(dial: &Dial, lookups: &Arc<Lookups>) -> Result<Socket, DialRefusal> {
     let Dial { host, port, .. } = dial;
     let until = Instant::now() + DIAL_WAIT;
@@ -95,7 +93,7 @@ fn connect(dial: &Dial, lookups: &Arc<Lookups>) -> Result<Socket, DialRefusal> {
     } = lookups
         .resolve(host, *port)
         .map_err(|error| unknown(format!("the host {host} is not known: {error}")))?;
-    let (mut words, mut refused, mut silent) = (String::new(), false, false);
+    let (mut message, mut refused, mut silent) = (String::new(), false, false);
     for (tried, address) in addresses.iter().enumerate() {
         let left = until.saturating_duration_since(Instant::now());
         let share = left / (addresses.len() - tried) as u32;
@@ -104,13 +102,13 @@ fn connect(dial: &Dial, lookups: &Arc<Lookups>) -> Result<Socket, DialRefusal> {
             Err(error) => {
                 match errno_of(&error) {
                     libc::ECONNREFUSED => refused = true,
-                    // This machine has no way there, often for want of IPv6: the peer's other
-                    // addresses say whether it lives.
+                    // No local route, often for lack of IPv6. Only the other addresses show whether
+                    // the peer is up.
                     libc::EAFNOSUPPORT | libc::EADDRNOTAVAIL | libc::ENETUNREACH => {}
                     _ => silent = true,
                 }
-                let stop = if tried > 0 { "; " } else { "" };
-                words += &format!("{stop}can not connect to {address}: {error}");
+                let separator = if tried > 0 { "; " } else { "" };
+                message += &format!("{separator}cannot connect to {address}: {error}");
             }
         }
     }
@@ -118,18 +116,18 @@ fn connect(dial: &Dial, lookups: &Arc<Lookups>) -> Result<Socket, DialRefusal> {
     let nobody_listens = refused && !silent && !is_stale;
     Err(DialRefusal {
         nobody_listens,
-        words,
+        words: message,
     })
 }
 
 fn connect_to(address: SocketAddr, wait: Duration) -> io::Result<Socket> {
-    unless_own(TcpStream::connect_timeout(&address, wait)?.into())
+    reject_self_connect(TcpStream::connect_timeout(&address, wait)?.into())
 }
 
-fn unless_own(socket: Socket) -> io::Result<Socket> {
+fn reject_self_connect(socket: Socket) -> io::Result<Socket> {
     match socket::prepare(&socket) {
-        // Where nobody listens on a port of this machine from which the system also dials, it may
-        // choose that very port for our end: the socket is then connected to itself.
+        // When dialling a closed local port in the ephemeral range, the kernel may pick that port
+        // as the source and connect the socket to itself.
         Some((peer, local)) if peer == local => {
             Err(io::Error::from_raw_os_error(libc::ECONNREFUSED))
         }
@@ -154,7 +152,7 @@ mod tests {
         (listener, address)
     }
 
-    /// Bound to a free port.
+    /// Returns a socket bound to a free port.
     fn socket() -> Socket {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("it is made");
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -171,40 +169,40 @@ mod tests {
     }
 
     #[test]
-    fn a_dial_that_hangs_is_given_up_and_holds_up_no_other() {
-        // A queue that is full answers nobody.
+    fn a_hanging_dial_times_out_without_blocking_others() {
+        // A full accept queue ignores new connections.
         let full = socket();
         full.listen(0).expect("it listens");
         let silent = full.local_addr().expect("bound").as_socket().expect("IPv4");
         let _queued = TcpStream::connect(silent).expect("the queue has one place");
         let (_listener, address) = listen();
-        let (door, envelopes) = Door::<()>::new().expect("an eventfd");
+        let (mailbox, envelopes) = Mailbox::<()>::new().expect("an eventfd");
         let dialler = Dialler::default();
 
-        dialler.dial(0, dial(1, "127.0.0.1", silent.port()), door.clone());
-        dialler.dial(0, dial(2, "127.0.0.1", address.port()), door);
+        dialler.dial(0, dial(1, "127.0.0.1", silent.port()), mailbox.clone());
+        dialler.dial(0, dial(2, "127.0.0.1", address.port()), mailbox);
 
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         while let Ok(Envelope::Dialled {
             ticket, outcome, ..
         }) = envelopes.recv()
         {
             let nobody_listens = outcome.err().map(|refusal| refusal.nobody_listens);
-            answers.push((ticket.0, nobody_listens));
-            if answers.len() == 2 {
+            results.push((ticket.0, nobody_listens));
+            if results.len() == 2 {
                 break;
             }
         }
-        assert_eq!(answers, [(2, None), (1, Some(false))]);
+        assert_eq!(results, [(2, None), (1, Some(false))]);
     }
 
     #[test]
     fn a_socket_that_is_connected_to_itself_counts_as_refused() {
         let socket = socket();
-        let own = socket.local_addr().expect("it is bound");
-        socket.connect(&own).expect("it finds itself");
+        let address = socket.local_addr().expect("it is bound");
+        socket.connect(&address).expect("it finds itself");
 
-        let error = unless_own(socket).expect_err("nobody listens");
+        let error = reject_self_connect(socket).expect_err("nobody listens");
 
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
@@ -212,10 +210,10 @@ mod tests {
     #[test]
     fn a_dial_that_outlives_its_core_closes_its_socket() {
         let (listener, address) = listen();
-        let (door, envelopes) = Door::<()>::new().expect("an eventfd");
+        let (mailbox, envelopes) = Mailbox::<()>::new().expect("an eventfd");
         drop(envelopes);
 
-        Dialler::default().dial(0, dial(1, "127.0.0.1", address.port()), door);
+        Dialler::default().dial(0, dial(1, "127.0.0.1", address.port()), mailbox);
 
         let (mut stream, _) = listener.accept().expect("it connects");
         assert_eq!(stream.read(&mut [0]).expect("an end in order"), 0);
@@ -242,8 +240,8 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_nobody_has_says_nothing_of_the_peer() {
-        // Not sent to any server: the system's resolver takes no such name.
+    fn an_unknown_host_does_not_count_as_a_refused_connection() {
+        // The resolver rejects this name without contacting a server.
         let refusal = connect(&dial(1, "no\0name", 1), &Arc::default()).expect_err("no such name");
 
         assert!(!refusal.nobody_listens, "{refusal:?}");

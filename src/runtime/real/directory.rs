@@ -1,4 +1,4 @@
-//! A shard's directory for code that may wait: machines that boot, and `inspect`.
+//! Blocking access to a shard's directory, for startup and `inspect`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,45 +6,45 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::descriptors::Descriptors;
-use super::files::{Files, Home, failed};
+use super::files::{Files, ShardDirectory, failed};
 use crate::base::{ByteCount, Position};
 use crate::runtime::block::{Block, BlockPool};
 use crate::runtime::disk::{Directory, DiskError, DiskSpace, FileId, Found};
 use crate::runtime::system;
 
-/// `Directory` over plain calls.
+/// A `Directory` implemented with blocking system calls.
 pub struct FileDirectory {
     files: Files,
     pool: BlockPool,
-    /// A file was made whose name is not durable yet.
-    unnamed: bool,
+    /// Whether a file was created since the directory was last synced.
+    needs_dir_sync: bool,
 }
 
 impl FileDirectory {
-    /// The directory must be there. `buffered`: without O_DIRECT, for file systems that refuse it.
+    /// Opens an existing directory. `buffered` disables O_DIRECT, for file systems without it.
     pub fn open(path: &Path, pool: BlockPool, buffered: bool) -> Result<Self, DiskError> {
-        let home = Home::open(path, buffered, Descriptors::of_process(1).files)
+        let directory = ShardDirectory::open(path, buffered, Descriptors::of_process(1).files)
             .map_err(|errno| failed("open directory", FileId(0), errno))?;
-        Ok(Self::over(Arc::new(home), pool))
+        Ok(Self::over(Arc::new(directory), pool))
     }
 
-    pub(super) fn over(home: Arc<Home>, pool: BlockPool) -> Self {
+    pub(super) fn over(directory: Arc<ShardDirectory>, pool: BlockPool) -> Self {
         Self {
-            files: Files::new(home),
+            files: Files::new(directory),
             pool,
-            unnamed: false,
+            needs_dir_sync: false,
         }
     }
 
-    /// Plays the faults of a flush; false: the bug is that there is none.
+    /// Applies the injected faults to a flush. Returns false if a planted bug skips the flush.
     #[cfg(any(test, feature = "faults"))]
     fn flush_faulty(&self, file: FileId) -> Result<bool, DiskError> {
         if crate::runtime::faults::planted("no-flush") {
             return Ok(false);
         }
-        let home = self.files.home();
-        if let Some(volatile) = &home.volatile {
-            super::volatile::settle(home, file, &volatile.pending(file))?;
+        let directory = self.files.directory();
+        if let Some(volatile) = &directory.volatile {
+            super::volatile::persist(directory, file, &volatile.pending(file))?;
         }
         Ok(true)
     }
@@ -59,7 +59,7 @@ fn failed_at(call: &'static str, file: FileId, at: Position, errno: i32) -> Disk
 
 impl Directory for FileDirectory {
     fn list(&mut self) -> Result<Vec<Found>, DiskError> {
-        self.files.home().list()
+        self.files.directory().list()
     }
 
     fn read(&mut self, file: FileId, at: Position, length: ByteCount) -> Result<Block, DiskError> {
@@ -67,8 +67,8 @@ impl Directory for FileDirectory {
         let mut block = self.pool.take(length);
         let memory = &mut block.spare()[..length.as_usize()];
         #[cfg(any(test, feature = "faults"))]
-        if self.files.home().volatile.is_some() {
-            let count = super::volatile::read(self.files.home(), file, at, memory)?;
+        if self.files.directory().volatile.is_some() {
+            let count = super::volatile::read(self.files.directory(), file, at, memory)?;
             block.advance(count);
             return Ok(block);
         }
@@ -79,12 +79,12 @@ impl Directory for FileDirectory {
     }
 
     fn write(&mut self, file: FileId, at: Position, data: &Bytes) -> Result<(), DiskError> {
-        if !self.files.is_open(file) && !self.files.home().path_of(file).exists() {
-            self.unnamed = true;
+        if !self.files.is_open(file) && !self.files.directory().path_of(file).exists() {
+            self.needs_dir_sync = true;
         }
         let open = self.files.get(file, true)?;
         #[cfg(any(test, feature = "faults"))]
-        if let Some(volatile) = &self.files.home().volatile {
+        if let Some(volatile) = &self.files.directory().volatile {
             volatile.put(file, at, data.clone());
             return Ok(());
         }
@@ -99,28 +99,31 @@ impl Directory for FileDirectory {
         }
         open.sync_data()
             .map_err(|error| failed("fdatasync", file, system::errno_of(&error)))?;
-        if self.unnamed {
-            self.files.home().sync_names(file)?;
-            self.unnamed = false;
+        if self.needs_dir_sync {
+            self.files.directory().sync_directory(file)?;
+            self.needs_dir_sync = false;
         }
         Ok(())
     }
 
     fn prepare(&mut self, file: FileId, length: ByteCount) -> Result<(), DiskError> {
-        self.files.home().prepare(file, length).map(|_written| ())
+        self.files
+            .directory()
+            .prepare(file, length)
+            .map(|_written| ())
     }
 
     fn remove(&mut self, file: FileId) -> Result<(), DiskError> {
         self.files.forget(file);
         #[cfg(any(test, feature = "faults"))]
-        if let Some(volatile) = &self.files.home().volatile {
+        if let Some(volatile) = &self.files.directory().volatile {
             volatile.forget(file);
         }
-        // Nobody is served yet, who would wait for all of its space at once.
-        self.files.home().remove(file).map(|_nameless| ())
+        // No client is served yet, so freeing all space at once delays nobody.
+        self.files.directory().remove(file).map(|_unlinked| ())
     }
 
     fn space(&mut self) -> Result<DiskSpace, DiskError> {
-        self.files.home().space()
+        self.files.directory().space()
     }
 }

@@ -1,5 +1,5 @@
-//! The disk operations of one core's shards: writes, flushes and reads through the ring, the rest
-//! through a helper thread, because making, removing and measuring files waits in the kernel.
+//! The disk operations of one core. Writes, flushes and reads use the ring; creating and removing
+//! files and querying space block, so they use a helper thread.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -9,27 +9,27 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 
-use super::files::{Files, Home, failed};
+use super::files::{Files, ShardDirectory, failed};
 use super::helper::Job;
-use super::patience::Wait;
-use super::ring::{Completion, Ring, Tag, Transfer, TransferKind, Until};
+use super::idle_poll::Wait;
+use super::ring::{Completion, Deadline, Ring, Tag, Transfer, TransferKind};
 use crate::base::{ByteCount, Position, Span};
 use crate::runtime::block::{Block, BlockPool};
 use crate::runtime::disk::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 use crate::runtime::system;
 
-/// An operation that the kernel holds, or will. What it points to lives here until it ends.
-struct UnderWay {
+/// An operation in flight, which owns its file and buffer until it completes.
+struct InFlight {
     local: usize,
     ticket: Ticket,
     file: FileId,
     at: Position,
     open: Arc<File>,
     kind: Kind,
-    /// How often the kernel had no thread for it.
-    refused: u32,
-    /// Until when it waits to be tried again, if it does. The ring reads it.
-    pause: Option<Box<Until>>,
+    /// Number of retries because the kernel had no worker thread.
+    retries: u32,
+    /// The deadline of the retry backoff, if any. The ring holds a pointer to it.
+    pause: Option<Box<Deadline>>,
 }
 
 enum Kind {
@@ -38,35 +38,33 @@ enum Kind {
     Read { block: Block, length: ByteCount },
 }
 
-/// A worker of the kernel begins operations that are larger than this, not the core itself.
-/// Beginning one pins its pages, builds its requests one by one and makes memory for a read; and a
-/// durable write that the device ends before all of it was handed over is flushed on the spot. On
-/// the 2-core reference machine this held up a core for up to 300 ms while readers were behind the
-/// tail.
-const BEGUN_BY_CORE_MAX: usize = 64 << 10;
+/// Maximum size of an operation that the core issues inline; larger ones go to a kernel worker.
+/// Issuing pins pages, builds block requests and faults in read buffers, and a durable write may
+/// even flush synchronously. With lagging consumers this stalled a core of the reference machine
+/// for up to 300 ms.
+const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// With more than 4 operations under way, small ones are left to a worker, too. The device's queue
-/// may be full, and the thread that begins one more waits for a place in it: cores waited for up to
-/// 170 ms while readers came for small batches of 100 partitions (2 x AMD EPYC, 2026-12-22).
-const BEGUN_BY_CORE_BESIDE: usize = 4;
+/// The queue depth above which small operations go to a worker too, since issuing blocks on a full
+/// device queue. Cores stalled for up to 170 ms on small reads of 100 partitions (2 x AMD EPYC).
+const INLINE_DEPTH_MAX: usize = 4;
 
-/// An operation for which the kernel has no thread is tried again every 5 ms, up to 1,000 times. If
-/// there is none for five seconds, there will be none: a limit on processes is too low.
-const REFUSED_WAIT: Span = Span::millis(5);
-const REFUSALS_MAX: u32 = 1_000;
+/// The backoff when the kernel has no worker thread. After `RETRIES_MAX` retries, five seconds, the
+/// process limit must be too low.
+const RETRY_BACKOFF: Span = Span::millis(5);
+const RETRIES_MAX: u32 = 1_000;
 
-impl UnderWay {
-    /// True if a worker of the kernel is to begin it.
+impl InFlight {
+    /// Returns true if the operation is too large to issue inline.
     fn is_for_worker(&self) -> bool {
         match &self.kind {
-            Kind::Write { data, .. } => data.len() > BEGUN_BY_CORE_MAX,
+            Kind::Write { data, .. } => data.len() > INLINE_BYTES_MAX,
             Kind::Flush => false,
-            Kind::Read { length, .. } => length.as_usize() > BEGUN_BY_CORE_MAX,
+            Kind::Read { length, .. } => length.as_usize() > INLINE_BYTES_MAX,
         }
     }
 
-    fn transfer(&mut self, is_crowded: bool) -> Transfer {
-        let is_slow = is_crowded || self.is_for_worker();
+    fn transfer(&mut self, is_queue_deep: bool) -> Transfer {
+        let is_slow = is_queue_deep || self.is_for_worker();
         let (kind, memory, length) = match &mut self.kind {
             Kind::Write { data, durable } => {
                 let kind = TransferKind::Write { durable: *durable };
@@ -115,33 +113,37 @@ impl UnderWay {
 pub(super) struct Disks {
     shards: Vec<Files>,
     pool: BlockPool,
-    under_way: Vec<Option<UnderWay>>,
+    in_flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
     helper: Sender<Job>,
-    /// Ended without the kernel: refused at once.
-    ended: VecDeque<(usize, DiskDone)>,
+    /// Results of operations that completed or failed without the ring.
+    immediate: VecDeque<(usize, DiskDone)>,
     #[cfg(any(test, feature = "faults"))]
     shim: Option<super::shim::Shim>,
 }
 
 impl Disks {
-    pub(super) fn new(homes: Vec<Arc<Home>>, pool: BlockPool, helper: Sender<Job>) -> Self {
+    pub(super) fn new(
+        directories: Vec<Arc<ShardDirectory>>,
+        pool: BlockPool,
+        helper: Sender<Job>,
+    ) -> Self {
         Self {
-            shards: homes.into_iter().map(Files::new).collect(),
+            shards: directories.into_iter().map(Files::new).collect(),
             pool,
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             free: Vec::new(),
             helper,
-            ended: VecDeque::new(),
+            immediate: VecDeque::new(),
             #[cfg(any(test, feature = "faults"))]
             shim: None,
         }
     }
 
-    pub(super) fn begin(&mut self, ring: &mut Ring, local: usize, op: DiskOp) {
+    pub(super) fn start(&mut self, ring: &mut Ring, local: usize, op: DiskOp) {
         op.assert_aligned();
         #[cfg(any(test, feature = "faults"))]
-        let Some(op) = self.judge(local, op) else {
+        let Some(op) = self.inject_faults(local, op) else {
             return;
         };
         let (ticket, file, at, kind) = match op {
@@ -176,22 +178,23 @@ impl Disks {
             }
         };
         match self.shards[local].get(file, false) {
-            Ok(open) => self.hand_over(
+            Ok(open) => self.submit(
                 ring,
-                UnderWay {
+                InFlight {
                     local,
                     ticket,
                     file,
                     at,
                     open,
                     kind,
-                    refused: 0,
+                    retries: 0,
                     pause: None,
                 },
             ),
             Err(error) => {
                 let result = Err(DiskError { at, ..error });
-                self.ended.push_back((local, DiskDone { ticket, result }));
+                self.immediate
+                    .push_back((local, DiskDone { ticket, result }));
             }
         }
     }
@@ -204,7 +207,8 @@ impl Disks {
             system::write_at(&open, data, at.0).map_err(|errno| failed("write", file, errno))
         });
         let result = written.map(|()| DiskOutput::Written(ByteCount(data.len() as u64)));
-        self.ended.push_back((local, DiskDone { ticket, result }));
+        self.immediate
+            .push_back((local, DiskDone { ticket, result }));
     }
 
     #[cfg(any(test, feature = "faults"))]
@@ -215,57 +219,61 @@ impl Disks {
         }
     }
 
-    /// Plays the faults; None: the device is not asked.
+    /// Applies the injected faults. Returns `None` if the shim took over the operation.
     #[cfg(any(test, feature = "faults"))]
-    fn judge(&mut self, local: usize, op: DiskOp) -> Option<DiskOp> {
+    fn inject_faults(&mut self, local: usize, op: DiskOp) -> Option<DiskOp> {
         use super::shim::Verdict;
         let Some(shim) = &self.shim else {
             return Some(op);
         };
-        match shim.judge(local, self.shards[local].home(), &self.pool, op) {
+        match shim.intercept(local, self.shards[local].directory(), &self.pool, op) {
             Verdict::Pass(op) => Some(op),
-            Verdict::Answer(done) => {
-                self.ended.push_back((local, done));
+            Verdict::Complete(done) => {
+                self.immediate.push_back((local, done));
                 None
             }
             Verdict::Later => None,
         }
     }
 
-    fn hand_over(&mut self, ring: &mut Ring, operation: UnderWay) {
-        let is_crowded = self.under_way.len() - self.free.len() > BEGUN_BY_CORE_BESIDE;
-        let (slot, operation) = self.keep(operation);
-        let transfer = operation.transfer(is_crowded);
+    fn submit(&mut self, ring: &mut Ring, operation: InFlight) {
+        let is_queue_deep = self.in_flight.len() - self.free.len() > INLINE_DEPTH_MAX;
+        let (slot, operation) = self.insert(operation);
+        let transfer = operation.transfer(is_queue_deep);
         // SAFETY: file and memory are owned by the slot, and do not move when the slot does; it is
         // emptied only by the completion.
         unsafe { ring.transfer(transfer, Tag::Disk(slot as u64)) };
     }
 
-    /// Hands over a timeout in place of the operation, whose turn comes when that has ended.
-    fn hand_over_later(&mut self, ring: &mut Ring, operation: UnderWay) {
-        let (slot, operation) = self.keep(operation);
-        let until = Until::new(system::ticks() + REFUSED_WAIT);
+    /// Submits a timeout, after which the operation is retried.
+    fn retry_later(&mut self, ring: &mut Ring, operation: InFlight) {
+        let (slot, operation) = self.insert(operation);
+        let until = Deadline::new(system::ticks() + RETRY_BACKOFF);
         let until = operation.pause.insert(until);
         // SAFETY: the slot owns the box until the timeout has ended.
         unsafe { ring.timeout(until, Tag::Disk(slot as u64)) };
     }
 
-    /// Gives it a slot until the next completion.
-    fn keep(&mut self, operation: UnderWay) -> (usize, &mut UnderWay) {
+    /// Stores the operation in a slot until its next completion.
+    fn insert(&mut self, operation: InFlight) -> (usize, &mut InFlight) {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.under_way.push(None);
-            self.under_way.len() - 1
+            self.in_flight.push(None);
+            self.in_flight.len() - 1
         });
-        (slot, self.under_way[slot].insert(operation))
+        (slot, self.in_flight[slot].insert(operation))
     }
 
     fn delegate(&mut self, local: usize, op: DiskOp) {
-        let home = self.shards[local].home().clone();
+        let directory = self.shards[local].directory().clone();
         // The helper outlives the core's loop.
-        let _ = self.helper.send(Job { local, home, op });
+        let _ = self.helper.send(Job {
+            local,
+            directory,
+            op,
+        });
     }
 
-    /// The operation in `slot` ended, or its pause; None if it must be tried again.
+    /// Handles the completion of the operation or backoff in `slot`. Returns `None` on a retry.
     pub(super) fn completed(
         &mut self,
         ring: &mut Ring,
@@ -273,55 +281,55 @@ impl Disks {
         completion: Completion,
     ) -> Option<(usize, DiskDone)> {
         let slot = slot as usize;
-        let mut operation = self.under_way.get_mut(slot)?.take()?;
+        let mut operation = self.in_flight.get_mut(slot)?.take()?;
         self.free.push(slot);
         let has_paused = operation.pause.take().is_some();
-        // If nothing was begun, the medium has not failed.
+        // These errors mean that the operation never started, so it is safe to retry.
         match -completion.result {
-            _ if has_paused => self.hand_over(ring, operation),
-            libc::EINTR | libc::EAGAIN => self.hand_over(ring, operation),
-            // The kernel may have no thread for it, for now.
-            libc::ECANCELED if operation.refused < REFUSALS_MAX => {
-                operation.refused += 1;
-                self.hand_over_later(ring, operation);
+            _ if has_paused => self.submit(ring, operation),
+            libc::EINTR | libc::EAGAIN => self.submit(ring, operation),
+            // The kernel may temporarily be out of worker threads.
+            libc::ECANCELED if operation.retries < RETRIES_MAX => {
+                operation.retries += 1;
+                self.retry_later(ring, operation);
             }
             _ => return Some((operation.local, operation.done(completion.result))),
         }
         None
     }
 
-    /// A file was removed. An operation that was handed over meanwhile may have opened it once
-    /// more: that descriptor must go, or later ones would use a file without a name.
-    pub(super) fn are_without(&mut self, local: usize, gone: Option<FileId>) {
-        if let Some(file) = gone {
+    /// Closes a removed file. A concurrent operation may have reopened it, and later ones must not
+    /// use the unlinked file.
+    pub(super) fn on_removed(&mut self, local: usize, removed: Option<FileId>) {
+        if let Some(file) = removed {
             self.shards[local].forget(file);
         }
     }
 
-    /// The next operation that ended without the kernel.
-    pub(super) fn next_ended(&mut self) -> Option<(usize, DiskDone)> {
-        self.ended.pop_front()
+    /// Returns the next result of an operation that bypassed the ring.
+    pub(super) fn next_immediate(&mut self) -> Option<(usize, DiskDone)> {
+        self.immediate.pop_front()
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        !self.ended.is_empty()
+    pub(super) fn has_immediate(&self) -> bool {
+        !self.immediate.is_empty()
     }
 
-    /// What a core with nothing to do waits for.
+    /// Returns the kind of event that an idle core is waiting for.
     pub(super) fn waits_for(&self) -> Wait {
-        let mut under_way = self.under_way.iter().flatten().peekable();
-        if under_way.peek().is_none() {
+        let mut in_flight = self.in_flight.iter().flatten().peekable();
+        if in_flight.peek().is_none() {
             return Wait::Others;
         }
-        match under_way.any(UnderWay::is_for_worker) {
+        match in_flight.any(InFlight::is_for_worker) {
             true => Wait::Workers,
             false => Wait::Device,
         }
     }
 
-    /// True while the kernel may touch our memory.
-    pub(super) fn is_under_way(&self) -> bool {
-        self.free.len() < self.under_way.len()
+    /// Returns true while the kernel may access an operation's buffer.
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.free.len() < self.in_flight.len()
     }
 }
 

@@ -4,7 +4,7 @@ use super::super::conformance_tests::Scratch;
 use super::super::ring::kernel::KernelRing;
 use super::*;
 
-/// The next completion, and the slot that it is for.
+/// Waits for the next completion and returns it with its slot.
 fn next(ring: &mut Ring) -> (u64, Completion) {
     let mut ended = VecDeque::new();
     while ended.is_empty() {
@@ -14,20 +14,20 @@ fn next(ring: &mut Ring) -> (u64, Completion) {
     let completion = ended.pop_front().expect("one ended");
     match completion.tag {
         Tag::Disk(slot) => (slot, completion),
-        other => panic!("nobody asked for {other:?}"),
+        other => panic!("unexpected {other:?}"),
     }
 }
 
 #[test]
-fn an_operation_that_the_kernel_has_no_thread_for_is_tried_again_after_a_pause() {
+fn an_operation_is_retried_after_a_backoff_if_the_kernel_has_no_worker() {
     let scratch = Scratch::new();
-    let home = Home::open(&scratch.0, true, 8).expect("a directory");
+    let home = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
     let (ticket, file) = (Ticket(7), FileId(1));
     home.open_file(file, true).expect("a file");
     let mut ring = Ring::Kernel(KernelRing::new().expect("a ring"));
     let (helper, _jobs) = channel();
     let mut disks = Disks::new(vec![Arc::new(home)], BlockPool::default(), helper);
-    disks.begin(&mut ring, 0, DiskOp::Flush { ticket, file });
+    disks.start(&mut ring, 0, DiskOp::Flush { ticket, file });
     let (slot, ended) = next(&mut ring);
     let result = -libc::ECANCELED;
 
@@ -41,9 +41,9 @@ fn an_operation_that_the_kernel_has_no_thread_for_is_tried_again_after_a_pause()
 
     assert!(refused.is_none());
     assert!(again.is_none());
-    assert!(paused >= REFUSED_WAIT, "{paused:?}");
+    assert!(paused >= RETRY_BACKOFF, "{paused:?}");
     let (_, done) = done.expect("it has ended");
     assert_eq!(done.ticket, ticket);
     assert!(matches!(done.result, Ok(DiskOutput::Flushed)));
-    assert!(!disks.is_under_way());
+    assert!(!disks.has_in_flight());
 }

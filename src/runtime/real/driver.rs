@@ -1,4 +1,4 @@
-//! What carries the loop of a core: io_uring where the system grants it, else epoll and threads.
+//! Selects the event loop's I/O backend: io_uring if available, or else epoll and threads.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,22 +14,22 @@ use super::ring::kernel::KernelRing;
 use super::ring::threads::ThreadRing;
 use crate::runtime::probe;
 
-/// glommio carries one task that waits in our ring. Its least I/O memory (64 KiB, registered
-/// with three rings) and shallow rings stay far below a locked-memory limit of 8 MiB.
+/// glommio's minimum I/O memory, since it only runs one task that waits in our ring. Registered
+/// with three shallow rings, it stays far below a locked-memory limit of 8 MiB.
 const EXECUTOR_MEMORY_BYTES: usize = 64 << 10;
 const EXECUTOR_RING_DEPTH: usize = 16;
 
-/// How a process waits for its sockets and files.
+/// The I/O backend for sockets and files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Driver {
-    /// io_uring: fast, and refused by many containers.
+    /// io_uring: fast, but blocked in many containers.
     Uring,
     /// epoll, and threads that write and read files: slower, and allowed everywhere.
     Threads,
 }
 
 impl Driver {
-    /// As `--describe` and the log name it.
+    /// Returns the name shown by `--describe` and in the log.
     pub fn name(self) -> &'static str {
         match self {
             Self::Uring => "io_uring",
@@ -37,7 +37,7 @@ impl Driver {
         }
     }
 
-    /// The fastest that the system grants.
+    /// Returns the fastest available driver.
     pub fn best() -> Self {
         #[cfg(test)]
         if std::env::var_os(super::conformance_tests::WITHOUT_URING).is_some() {
@@ -50,29 +50,29 @@ impl Driver {
     }
 }
 
-/// What is made of a ring before its core's thread begins.
-pub(super) enum Plan {
+/// The parts of a ring that are created before its core's thread starts.
+pub(super) enum RingBuilder {
     Uring,
     Threads(Box<ThreadRing>),
 }
 
-impl Plan {
+impl RingBuilder {
     pub(super) fn new(driver: Driver, core: usize, bell: Arc<Doorbell>) -> Result<Self, RunError> {
         match driver {
             Driver::Uring => Ok(Self::Uring),
             Driver::Threads => {
-                let made = ThreadRing::new(core, bell);
-                made.map(|ring| Self::Threads(Box::new(ring)))
+                let created = ThreadRing::new(core, bell);
+                created.map(|ring| Self::Threads(Box::new(ring)))
             }
         }
     }
 
-    /// Called on the core's thread.
+    /// Creates the ring. Must be called on the core's thread.
     pub(super) fn ring(self) -> Result<Ring, RunError> {
         match self {
             Self::Uring => {
-                let made = KernelRing::new().map_err(RunError::refused("io_uring_setup"));
-                made.map(Ring::Kernel)
+                let created = KernelRing::new().map_err(RunError::refused("io_uring_setup"));
+                created.map(Ring::Kernel)
             }
             Self::Threads(ring) => Ok(Ring::Threads(*ring)),
         }
@@ -80,16 +80,16 @@ impl Plan {
 
     pub(super) fn executor(&self) -> Result<Executor, RunError> {
         match self {
-            Self::Uring => glommios().map(|own| Executor::Glommio(Box::new(own))),
+            Self::Uring => glommio_executor().map(|executor| Executor::Glommio(Box::new(executor))),
             Self::Threads(_) => Ok(Executor::None),
         }
     }
 }
 
-/// Runs the one task of a core.
+/// The executor of a core's single task.
 pub(super) enum Executor {
     Glommio(Box<LocalExecutor>),
-    /// The task only ever waits in its ring.
+    /// No executor: the task is polled in a loop, and blocks only in its ring.
     None,
 }
 
@@ -110,7 +110,7 @@ impl Executor {
     }
 }
 
-fn glommios() -> Result<LocalExecutor, RunError> {
+fn glommio_executor() -> Result<LocalExecutor, RunError> {
     LocalExecutorBuilder::new(Placement::Unbound)
         .io_memory(EXECUTOR_MEMORY_BYTES)
         .ring_depth(EXECUTOR_RING_DEPTH)

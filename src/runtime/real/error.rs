@@ -1,4 +1,4 @@
-//! What keeps a process from running, and what to do about it.
+//! Fatal errors of the real driver, with advice for the operator.
 
 use std::fmt;
 use std::io;
@@ -8,33 +8,33 @@ use std::path::PathBuf;
 use crate::base::ShardId;
 use crate::runtime::system::{Errno, errno_of};
 
-/// Why `run` could not begin, or had to end.
+/// The reason why `run` failed to start or had to stop.
 #[derive(Debug)]
 pub enum RunError {
     /// No shards, no cores, or a shard named twice.
     Config(&'static str),
-    /// THALWEG_FAULTS can not be read.
+    /// THALWEG_FAULTS is invalid.
     #[cfg(any(test, feature = "faults"))]
     Faults(String),
-    /// A processor that the process may not use.
+    /// A thread could not be pinned to this CPU.
     Pin { cpu: usize, errno: Errno },
-    /// The system refused a call that the whole process depends on.
+    /// An essential system call failed.
     System { call: &'static str, errno: Errno },
-    /// glommio would not start.
+    /// glommio failed to start.
     Executor(String),
-    /// A shard's directory can not be used.
+    /// A shard's directory cannot be used.
     Directory { path: PathBuf, errno: Errno },
-    /// A machine did not come up; the message is its own.
+    /// A shard failed to start.
     Boot { shard: ShardId, message: String },
 }
 
 impl RunError {
-    /// The system has refused this call.
+    /// Returns a function that converts an errno of `call` to an error.
     pub(super) fn refused(call: &'static str) -> impl FnOnce(Errno) -> Self {
         move |errno| Self::System { call, errno }
     }
 
-    /// The system has refused a thread.
+    /// Converts a failure to spawn a thread.
     pub(super) fn no_thread(error: io::Error) -> Self {
         let (call, errno) = ("clone", errno_of(&error));
         Self::System { call, errno }
@@ -49,7 +49,7 @@ pub struct BindError {
 }
 
 impl BindError {
-    /// Another process has the port.
+    /// Returns true if the address is already in use.
     pub fn is_taken(&self) -> bool {
         self.error.kind() == io::ErrorKind::AddrInUse
     }
@@ -67,7 +67,7 @@ impl fmt::Display for RunError {
             Self::Faults(what) => write!(f, "{what}"),
             Self::Pin { cpu, errno } => write!(
                 f,
-                "processor {cpu} can not be used ({}); name others, or fewer, with --cores",
+                "processor {cpu} cannot be used ({}); name others, or fewer, with --cores",
                 text(*errno)
             ),
             Self::System { call, errno } => {

@@ -1,4 +1,4 @@
-//! A shard's directory on a real file system: names, open files, and the calls that may wait.
+//! A shard's directory on a real file system: file names, open files and blocking operations.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -9,30 +9,28 @@ use crate::base::{ByteCount, IdMap, Position};
 use crate::runtime::disk::{DiskError, DiskSpace, FileId, Found};
 use crate::runtime::system::{self, Errno};
 
-/// Zeroes are written in pieces of this size where the device can not write them itself.
+/// The write size for zeroing a file where the device cannot do that itself.
 const ZEROES: usize = 1 << 20;
 
-/// A file gives back its space in steps of 8 MiB, each of them durable. The file system frees space
-/// within a commit, and where it is mounted with `discard`, the device is busy with it: flushed
-/// writes of 16 KiB waited for 85 and 142 ms beside the removal of 128 MiB at once, and for 16 and
-/// 18 ms beside such steps (ext4 on a virtual disk, 3 removals in each of two runs, 2026-12-23).
-const GIVEN_BACK: u64 = 8 << 20;
+/// The step in which a removed file is durably truncated. With the `discard` mount option, freeing
+/// space delays flushes: 16 KiB writes waited 85 and 142 ms while 128 MiB were freed at once, and
+/// 16 and 18 ms with these steps (ext4 on a virtual disk, two runs of 3 removals).
+const TRUNCATE_STEP_BYTES: u64 = 8 << 20;
 
-/// A directory and its name; may be used from two threads at once.
-pub(super) struct Home {
+/// An open shard directory, shared by the core and its helper thread.
+pub(super) struct ShardDirectory {
     path: PathBuf,
     directory: File,
-    /// Without O_DIRECT, for file systems that refuse it.
+    /// Whether to avoid O_DIRECT, for file systems without it.
     buffered: bool,
-    /// The most files that are open at a time, beside those in use. The one that was opened first
-    /// is closed first.
+    /// The capacity of the open file cache, which evicts in FIFO order. Files in use stay open.
     files_max: usize,
-    /// Writes that no flush has covered, if the disk is to forget them.
+    /// Unflushed writes, if the `volatile-disk` fault is active.
     #[cfg(any(test, feature = "faults"))]
     pub(super) volatile: Option<super::volatile::Volatile>,
 }
 
-impl Home {
+impl ShardDirectory {
     pub(super) fn open(path: &Path, buffered: bool, files_max: usize) -> Result<Self, Errno> {
         let directory = OpenOptions::new()
             .read(true)
@@ -90,49 +88,49 @@ impl Home {
     }
 
     /// Makes the names in the directory durable.
-    pub(super) fn sync_names(&self, file: FileId) -> Result<(), DiskError> {
+    pub(super) fn sync_directory(&self, file: FileId) -> Result<(), DiskError> {
         self.directory
             .sync_all()
             .map_err(|error| failed("fsync directory", file, system::errno_of(&error)))
     }
 
-    /// See `DiskOp::Prepare`; true if all is written.
+    /// Executes `DiskOp::Prepare`. Returns true if the zeros were written, not just allocated.
     pub(super) fn prepare(&self, file: FileId, length: ByteCount) -> Result<bool, DiskError> {
         #[cfg(any(test, feature = "faults"))]
-        self.settle(file)?;
+        self.flush_pending(file)?;
         let opened = self.open_file(file, true)?;
         let fail = |call| move |error: std::io::Error| failed(call, file, system::errno_of(&error));
         let held = opened.metadata().map_err(fail("fstat"))?.len();
-        // The front of a file is written over where it lies; a whole one is made anew.
+        // Overwrite a prefix in place; otherwise truncate and reallocate the file.
         // The write buffer gets its pages now, so that no core waits for their allocation.
         let written = if held > length.0 || file == FileId::WRITE_BUFFER {
             write_zeroes_by_hand(&opened, length.0).map(|()| true)
         } else {
             let mut left = held;
             while left > 0 {
-                left = shorten(&opened, left).map_err(fail("ftruncate"))?;
+                left = truncate_step(&opened, left).map_err(fail("ftruncate"))?;
             }
             extend(&opened, length.0)
         };
         let written = written.map_err(|(call, errno)| failed(call, file, errno))?;
         opened.sync_all().map_err(fail("fsync"))?;
-        self.sync_names(file)?;
+        self.sync_directory(file)?;
         Ok(written)
     }
 
-    /// Flushes pending writes first: none may be laid over the zeroes later.
+    /// Flushes the volatile disk's pending writes, so that none overwrites the zeros later.
     #[cfg(any(test, feature = "faults"))]
-    fn settle(&self, file: FileId) -> Result<(), DiskError> {
+    fn flush_pending(&self, file: FileId) -> Result<(), DiskError> {
         let pending = self.volatile.as_ref().map(|all| all.pending(file));
         match pending.filter(|pending| !pending.is_empty()) {
-            Some(pending) => super::volatile::settle(self, file, &pending),
+            Some(pending) => super::volatile::persist(self, file, &pending),
             None => Ok(()),
         }
     }
 
-    /// See `DiskOp::Remove`. The name is gone at once; the space is given back by the caller. A
-    /// file that is not there is removed already.
-    pub(super) fn remove(&self, file: FileId) -> Result<Option<Nameless>, DiskError> {
+    /// Durably unlinks a file, and returns it so that the caller can free its space gradually.
+    /// Returns `None` if it does not exist.
+    pub(super) fn remove(&self, file: FileId) -> Result<Option<UnlinkedFile>, DiskError> {
         let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
         let path = self.path_of(file);
         let opened = match OpenOptions::new().write(true).open(&path) {
@@ -144,9 +142,9 @@ impl Home {
             Err(error) if !is_missing(&error) => {
                 return Err(failed("unlink", file, system::errno_of(&error)));
             }
-            Ok(()) | Err(_) => self.sync_names(file)?,
+            Ok(()) | Err(_) => self.sync_directory(file)?,
         }
-        Ok(opened.map(Nameless::new))
+        Ok(opened.map(UnlinkedFile::new))
     }
 
     pub(super) fn space(&self) -> Result<DiskSpace, DiskError> {
@@ -154,29 +152,29 @@ impl Home {
     }
 }
 
-/// A file that has lost its name, and keeps its space as long as this is there.
-pub(super) struct Nameless {
+/// An unlinked file, which keeps its disk space until it is truncated or dropped.
+pub(super) struct UnlinkedFile {
     file: File,
     left: u64,
 }
 
-impl Nameless {
+impl UnlinkedFile {
     fn new(file: File) -> Self {
         let left = file.metadata().map_or(0, |found| found.len());
         Self { file, left }
     }
 
-    /// Gives back some of the space; false if that was the last. What can't be given back in steps
-    /// comes free at once, with the end of this.
-    pub(super) fn give_back(&mut self) -> bool {
-        self.left = shorten(&self.file, self.left).unwrap_or(0);
+    /// Frees one step of space, and returns true if more remains. After an error, dropping the file
+    /// frees the rest.
+    pub(super) fn release_step(&mut self) -> bool {
+        self.left = truncate_step(&self.file, self.left).unwrap_or(0);
         self.left > 0
     }
 }
 
-/// Cuts one step off a file of this length, durably, and returns the new length.
-fn shorten(file: &File, length: u64) -> std::io::Result<u64> {
-    let left = length.saturating_sub(GIVEN_BACK);
+/// Durably truncates a file of `length` bytes by one step, and returns the new length.
+fn truncate_step(file: &File, length: u64) -> std::io::Result<u64> {
+    let left = length.saturating_sub(TRUNCATE_STEP_BYTES);
     file.set_len(left)?;
     file.sync_all()?;
     Ok(left)
@@ -198,8 +196,7 @@ fn file_of_name(name: &str) -> Option<FileId> {
     plain.then(|| digits.parse().ok().map(FileId)).flatten()
 }
 
-/// Makes an empty file `length` bytes long, all of them zero: true if they are written, false if
-/// they are merely allocated.
+/// Extends an empty file with zeros. Returns true if they were written, not just allocated.
 fn extend(file: &File, length: u64) -> Result<bool, (&'static str, Errno)> {
     if system::write_zeroes(file, length).is_ok() {
         return Ok(true);
@@ -226,34 +223,34 @@ fn write_zeroes_by_hand(file: &File, length: u64) -> Result<(), (&'static str, E
     Ok(())
 }
 
-/// The files of one shard that are open on its core.
+/// A shard's cache of open files.
 pub(super) struct Files {
-    home: Arc<Home>,
+    directory: Arc<ShardDirectory>,
     open: IdMap<FileId, (u64, Arc<File>)>,
-    /// Counts openings; the age of a file is the count when it was opened.
+    /// Number of files opened so far, which orders them for eviction.
     opened: u64,
 }
 
 impl Files {
-    pub(super) fn new(home: Arc<Home>) -> Self {
+    pub(super) fn new(directory: Arc<ShardDirectory>) -> Self {
         Self {
-            home,
+            directory,
             open: IdMap::default(),
             opened: 0,
         }
     }
 
-    pub(super) fn home(&self) -> &Arc<Home> {
-        &self.home
+    pub(super) fn directory(&self) -> &Arc<ShardDirectory> {
+        &self.directory
     }
 
-    /// The file, opened if it is not. It stays usable while the `Arc` lives.
+    /// Returns the file, opening it if needed. The `Arc` keeps it open after eviction.
     pub(super) fn get(&mut self, file: FileId, create: bool) -> Result<Arc<File>, DiskError> {
         if let Some((_, open)) = self.open.get(&file) {
             return Ok(open.clone());
         }
-        let open = Arc::new(self.home.open_file(file, create)?);
-        if self.open.len() >= self.home.files_max {
+        let open = Arc::new(self.directory.open_file(file, create)?);
+        if self.open.len() >= self.directory.files_max {
             let oldest = self.open.iter().min_by_key(|(_, (age, _))| *age);
             let oldest = *oldest.expect("it is full").0;
             self.open.remove(&oldest);
@@ -278,24 +275,27 @@ mod tests {
     use crate::runtime::real::conformance_tests::Scratch;
 
     #[test]
-    fn a_removed_file_gives_back_its_space_in_steps() {
+    fn a_removed_file_frees_its_space_in_steps() {
         let scratch = Scratch::new();
-        let home = Home::open(&scratch.0, true, 8).expect("a directory");
+        let directory = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
         let file = FileId(1);
-        let opened = home.open_file(file, true).expect("a file");
-        opened.set_len(2 * GIVEN_BACK + 1).expect("space");
+        let opened = directory.open_file(file, true).expect("a file");
+        opened.set_len(2 * TRUNCATE_STEP_BYTES + 1).expect("space");
 
-        let mut nameless = home.remove(file).expect("removed").expect("it was there");
-        let steps = (0..).take_while(|_| nameless.give_back()).count();
+        let mut unlinked = directory
+            .remove(file)
+            .expect("removed")
+            .expect("it was there");
+        let steps = (0..).take_while(|_| unlinked.release_step()).count();
 
         assert_eq!(steps, 2, "and the last one");
         assert_eq!(opened.metadata().expect("still open").len(), 0);
-        assert!(!home.path_of(file).exists());
-        assert!(home.remove(file).expect("no error").is_none());
+        assert!(!directory.path_of(file).exists());
+        assert!(directory.remove(file).expect("no error").is_none());
     }
 
     #[test]
-    fn only_a_journals_own_names_are_files_of_it() {
+    fn only_well_formed_names_are_journal_files() {
         assert_eq!(file_of_name("00000012.journal"), Some(FileId(12)));
         assert_eq!(file_of_name("123456789.journal"), Some(FileId(123_456_789)));
         assert_eq!(file_of_name("12.journal"), None);

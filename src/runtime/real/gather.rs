@@ -1,9 +1,9 @@
-//! What has happened since the last turn, as events in the shards' inboxes.
+//! Collects the events since the last turn into the shards' inboxes.
 //!
-//! Their order is decided here, not by the shards. The simulated driver has another one: only speed
-//! may depend on it.
+//! The simulator orders events differently, so only performance may depend on the order chosen
+//! here.
 
-use super::core::{Core, Tenant};
+use super::core::{Core, HostedShard};
 use super::mesh::Envelope;
 use super::ring::{Completion, Tag};
 use crate::base::ShardId;
@@ -11,59 +11,59 @@ use crate::runtime::event::Event;
 use crate::runtime::machine::Machine;
 use crate::runtime::system;
 
-/// Envelopes taken between two turns.
+/// Maximum cross-thread messages received per turn.
 const ENVELOPES_MAX: usize = 256;
 
 impl<M: Machine> Core<M> {
-    /// Takes the rings of the doorbell, by which other threads wake this core.
-    pub(super) fn hear_doorbell(&mut self) {
+    /// Arms the poll on the eventfd by which other threads wake this core.
+    pub(super) fn arm_doorbell(&mut self) {
         self.ring
             .poll(self.bell.descriptor(), libc::POLLIN, Tag::Doorbell);
     }
 
-    /// Collects what has happened since the last turn, as far as there is room for it.
+    /// Collects new events, up to the inboxes' capacity.
     pub(super) fn gather(&mut self) {
         let now = system::ticks();
         self.note_turn(now);
         self.turn_began = Some(now);
         self.take_envelopes();
-        if self.inboxes.has_room() {
+        if self.inboxes.has_capacity() {
             self.ring.reap(&mut self.completions);
             while let Some(completion) = self.completions.pop_front() {
                 self.complete(completion);
             }
         }
-        while let Some((local, done)) = self.disks.next_ended() {
+        while let Some((local, done)) = self.disks.next_immediate() {
             self.inboxes.put(local, Event::Disk(done));
         }
         if self.acceptor.is_ready() || self.acceptor.wake_at().is_some_and(|at| at <= now) {
             let (ring, net) = (&mut self.ring, &mut self.net);
             self.acceptor.accept(now, ring, net, &mut self.inboxes);
         }
-        // Small requests get a turn of their own before large amounts of bytes are moved and before
-        // work in slices goes on; but every other turn is for all.
-        let is_due = |tenant: &Tenant<M>| tenant.wake_at.is_some_and(|at| at <= now);
-        let others_wait = self.net.has_much() || self.tenants.iter().any(is_due);
-        let any_little = self.net.receive_little(&mut self.ring, &mut self.inboxes);
-        self.hurries = any_little && others_wait && !self.hurries;
-        if self.hurries {
+        // Small requests get their own turn before bulk I/O and timer-driven work, but at most
+        // every other turn.
+        let is_due = |shard: &HostedShard<M>| shard.wake_at.is_some_and(|at| at <= now);
+        let others_wait = self.net.has_bulk() || self.shards.iter().any(is_due);
+        let any_small = self.net.receive_small(&mut self.ring, &mut self.inboxes);
+        self.is_small_turn = any_small && others_wait && !self.is_small_turn;
+        if self.is_small_turn {
             return;
         }
-        // Large bytes and work in slices take turns, so that a small request waits for one of them:
-        // with all disturbers of `benches/stalls.rs`, p99.9 2.6 instead of 3.1 ms (medians of six
-        // runs each, in turn, 2-core virtual machine at 2.0 GHz).
-        let both = self.net.has_much() && self.tenants.iter().any(is_due);
-        self.moves_much = !both || !self.moves_much;
-        if self.moves_much {
+        // Bulk I/O and timer-driven work alternate, so a small request waits for only one of them.
+        // This cut the p99.9 of `benches/stalls.rs` from 3.1 to 2.6 ms (medians of six runs, 2-core
+        // VM at 2.0 GHz).
+        let both = self.net.has_bulk() && self.shards.iter().any(is_due);
+        self.is_bulk_turn = !both || !self.is_bulk_turn;
+        if self.is_bulk_turn {
             self.net.send_ready(&mut self.ring, &mut self.inboxes);
             self.net.receive_ready(&mut self.ring, &mut self.inboxes);
             if both {
                 return;
             }
         }
-        for (local, tenant) in self.tenants.iter_mut().enumerate() {
-            if is_due(tenant) {
-                tenant.wake_at = None;
+        for (local, shard) in self.shards.iter_mut().enumerate() {
+            if is_due(shard) {
+                shard.wake_at = None;
                 self.inboxes.put(local, Event::Wake);
             }
         }
@@ -81,7 +81,7 @@ impl<M: Machine> Core<M> {
             Tag::Timer(number) => self.timer.fired(number),
             Tag::Doorbell => {
                 self.bell.take_count();
-                self.hear_doorbell();
+                self.arm_doorbell();
             }
             Tag::Disk(slot) => {
                 let done = self.disks.completed(&mut self.ring, slot, completion);
@@ -92,11 +92,11 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// Takes what other threads sent; true if there was anything.
+    /// Receives messages from other threads. Returns true if there were any.
     pub(super) fn take_envelopes(&mut self) -> bool {
         let mut any = false;
         for _ in 0..ENVELOPES_MAX {
-            if !self.inboxes.has_room() {
+            if !self.inboxes.has_capacity() {
                 break;
             }
             let Ok(envelope) = self.envelopes.try_recv() else {
@@ -105,8 +105,12 @@ impl<M: Machine> Core<M> {
             any = true;
             match envelope {
                 Envelope::Message { from, to, message } => self.deliver(from, to, message),
-                Envelope::Disk { local, gone, done } => {
-                    self.disks.are_without(local, gone);
+                Envelope::Disk {
+                    local,
+                    removed,
+                    done,
+                } => {
+                    self.disks.on_removed(local, removed);
                     self.inboxes.put(local, Event::Disk(done));
                 }
                 Envelope::Bound { local, outcome } => {
@@ -118,7 +122,7 @@ impl<M: Machine> Core<M> {
                     outcome,
                 } => self.dialled(local, ticket, outcome),
                 Envelope::Stop => {
-                    for local in 0..self.tenants.len() {
+                    for local in 0..self.shards.len() {
                         self.inboxes.put(local, Event::Stop);
                     }
                 }
@@ -128,8 +132,9 @@ impl<M: Machine> Core<M> {
     }
 
     pub(super) fn deliver(&mut self, from: ShardId, to: ShardId, message: M::Message) {
-        if let Some(seat) = self.mesh.seat_of(to) {
-            self.inboxes.put(seat.local, Event::Mesh { from, message });
+        if let Some(location) = self.mesh.location_of(to) {
+            self.inboxes
+                .put(location.local, Event::Mesh { from, message });
         }
     }
 }

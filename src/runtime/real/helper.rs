@@ -1,4 +1,4 @@
-//! The thread beside a core that makes, removes and measures files, as that waits in the kernel.
+//! A core's helper thread for blocking file operations: prepare, remove and space queries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,43 +7,43 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::error::RunError;
-use super::files::{Home, Nameless, failed};
-use super::mesh::{Door, Envelope};
+use super::files::{ShardDirectory, UnlinkedFile, failed};
+use super::mesh::{Envelope, Mailbox};
 use crate::runtime::disk::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
 
-/// Between two steps in which a removed file gives back its space, so that flushes get their turn.
+/// The pause between the truncation steps of a removed file, which lets flushes proceed.
 const STEP_WAIT: Duration = Duration::from_millis(5);
 
 pub(super) struct Job {
     pub local: usize,
-    pub home: Arc<Home>,
+    pub directory: Arc<ShardDirectory>,
     pub op: DiskOp,
 }
 
-/// A file without a name, which still has space.
+/// A removal in progress: the file is unlinked, but not yet fully truncated.
 struct Removal {
     local: usize,
     ticket: Ticket,
     file: FileId,
-    nameless: Nameless,
+    unlinked: UnlinkedFile,
 }
 
-/// Starts the helper of one core. It ends when the sender is gone. Called on a thread that is not
-/// pinned, so that the helper is not either.
+/// Starts a core's helper, which exits when the sender is dropped. The caller must not be pinned,
+/// since the thread inherits its affinity.
 pub(super) fn start_helper<M: std::marker::Send + 'static>(
     core: usize,
-    door: Door<M>,
+    mailbox: Mailbox<M>,
 ) -> Result<(Sender<Job>, JoinHandle<()>), RunError> {
     let (sender, jobs) = channel();
     let thread = std::thread::Builder::new()
         .name(format!("disk-helper-{core}"))
-        .spawn(move || help(&jobs, &door))
+        .spawn(move || run(&jobs, &mailbox))
         .map_err(RunError::no_thread)?;
     Ok((sender, thread))
 }
 
-/// What comes in between goes before the removals: a segment may wait for its file.
-fn help<M>(jobs: &Receiver<Job>, door: &Door<M>) {
+/// Runs the helper. New jobs take priority over removals, since a segment may wait for its file.
+fn run<M>(jobs: &Receiver<Job>, mailbox: &Mailbox<M>) {
     let mut removals = VecDeque::new();
     loop {
         let job = match removals.is_empty() {
@@ -51,10 +51,10 @@ fn help<M>(jobs: &Receiver<Job>, door: &Door<M>) {
             false => jobs.recv_timeout(STEP_WAIT),
         };
         match job {
-            Ok(job) => removals.extend(begin(job, door)),
+            Ok(job) => removals.extend(start_job(job, mailbox)),
             Err(RecvTimeoutError::Timeout) => {
                 if let Some(removal) = removals.pop_front() {
-                    removals.extend(go_on(removal, door));
+                    removals.extend(continue_removal(removal, mailbox));
                 }
             }
             Err(RecvTimeoutError::Disconnected) => return,
@@ -62,34 +62,41 @@ fn help<M>(jobs: &Receiver<Job>, door: &Door<M>) {
     }
 }
 
-/// Does the job, but for the part of a removal that takes long.
-fn begin<M>(Job { local, home, op }: Job, door: &Door<M>) -> Option<Removal> {
+/// Executes a job. For a removal, returns the remaining truncation work.
+fn start_job<M>(
+    Job {
+        local,
+        directory,
+        op,
+    }: Job,
+    mailbox: &Mailbox<M>,
+) -> Option<Removal> {
     let (ticket, result) = match op {
         DiskOp::Prepare {
             ticket,
             file,
             length,
         } => {
-            let prepared = home.prepare(file, length);
+            let prepared = directory.prepare(file, length);
             let output = |written| DiskOutput::Prepared { written };
             (ticket, prepared.map(output))
         }
-        DiskOp::Remove { ticket, file } => match home.remove(file) {
-            Ok(Some(nameless)) => {
+        DiskOp::Remove { ticket, file } => match directory.remove(file) {
+            Ok(Some(unlinked)) => {
                 return Some(Removal {
                     local,
                     ticket,
                     file,
-                    nameless,
+                    unlinked,
                 });
             }
             removed => {
                 let result = removed.map(|_| DiskOutput::Removed);
-                tell(door, local, Some(file), DiskDone { ticket, result });
+                complete(mailbox, local, Some(file), DiskDone { ticket, result });
                 return None;
             }
         },
-        DiskOp::Space { ticket } => (ticket, home.space().map(DiskOutput::Space)),
+        DiskOp::Space { ticket } => (ticket, directory.space().map(DiskOutput::Space)),
         DiskOp::Write { ticket, file, .. }
         | DiskOp::Flush { ticket, file }
         | DiskOp::Read { ticket, file, .. } => (
@@ -97,23 +104,27 @@ fn begin<M>(Job { local, home, op }: Job, door: &Door<M>) -> Option<Removal> {
             Err(failed("not for the helper", file, libc::EINVAL)),
         ),
     };
-    tell(door, local, None, DiskDone { ticket, result });
+    complete(mailbox, local, None, DiskDone { ticket, result });
     None
 }
 
-/// Gives back some of the file's space; None if that was the last.
-fn go_on<M>(mut removal: Removal, door: &Door<M>) -> Option<Removal> {
-    if removal.nameless.give_back() {
+/// Frees one step of the file's space. Returns `None` once the removal is complete.
+fn continue_removal<M>(mut removal: Removal, mailbox: &Mailbox<M>) -> Option<Removal> {
+    if removal.unlinked.release_step() {
         return Some(removal);
     }
     let done = DiskDone {
         ticket: removal.ticket,
         result: Ok(DiskOutput::Removed),
     };
-    tell(door, removal.local, Some(removal.file), done);
+    complete(mailbox, removal.local, Some(removal.file), done);
     None
 }
 
-fn tell<M>(door: &Door<M>, local: usize, gone: Option<FileId>, done: DiskDone) {
-    door.put(Envelope::Disk { local, gone, done });
+fn complete<M>(mailbox: &Mailbox<M>, local: usize, removed: Option<FileId>, done: DiskDone) {
+    mailbox.put(Envelope::Disk {
+        local,
+        removed,
+        done,
+    });
 }

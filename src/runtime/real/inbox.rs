@@ -1,13 +1,13 @@
-//! The events that wait for the shards of a core.
+//! The queues of pending events for a core's shards.
 
 use std::collections::VecDeque;
 
 use crate::runtime::event::Event;
 
-/// The driver gathers no further events while this many wait on a core.
+/// The number of pending events per core at which the driver stops collecting more.
 const WAITING_MAX: usize = 4096;
 
-/// One queue of events per shard of a core. Single-threaded; bounded by `has_room`.
+/// One event queue per shard of a core. Callers limit its size with `has_capacity`.
 pub(super) struct Inboxes<M> {
     queues: Vec<VecDeque<Event<M>>>,
     waiting: usize,
@@ -45,7 +45,7 @@ impl<M> Inboxes<M> {
         self.waiting == 0
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.waiting < WAITING_MAX
     }
 }

@@ -1,4 +1,4 @@
-//! The addresses of the process: proven free, then shared by its cores or dealt to its shards.
+//! Listening sockets: either one port shared by all cores, or one port per shard.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,77 +11,76 @@ use super::error::BindError;
 use crate::base::ShardId;
 use crate::runtime::event::ListenerId;
 
-/// How many connections the kernel keeps for us between two looks at a listener.
+/// The length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
-/// How often the system is asked for another free port, if the last was not free at every address
-/// or for every shard.
+/// Maximum attempts to find an ephemeral port that is free on all addresses and for all shards.
 const TRIES_MAX: usize = 64;
 
 /// Sockets bound to every address. They refuse connections until a shard listens.
 pub struct Listeners {
     addresses: Vec<SocketAddr>,
-    /// The sockets of each core, or of each shard, that were not taken yet.
+    /// The sockets of each core or shard that it has not taken yet.
     sockets: Vec<Vec<(ListenerId, Socket)>>,
-    /// Each shard has a port of its own; otherwise the cores share one.
+    /// Whether each shard has its own port. Otherwise the cores share one.
     is_by_shard: bool,
-    start: Start,
+    shared: SharedListeners,
 }
 
-/// What the cores of a process share when they begin to listen.
+/// The listener state shared by all cores.
 #[derive(Default)]
-pub(super) struct Start {
-    /// No other process listens at the ports that cores share.
-    is_proven: bool,
-    /// The sockets of all shards that have a port each. A client that hears of one shard's port
-    /// from another must find it open, so all listen as soon as the first may.
-    of_shards: Vec<(ListenerId, Socket)>,
-    /// Bound while the process runs.
-    late: BTreeMap<ListenerId, Listeners>,
+pub(super) struct SharedListeners {
+    /// Whether the shared ports were checked for other listening processes.
+    is_checked: bool,
+    /// The sockets of all per-shard ports. They start listening together, because a client can
+    /// learn of any shard's port from the first shard that is ready.
+    shard_sockets: Vec<(ListenerId, Socket)>,
+    /// Listeners bound at run time.
+    dynamic: BTreeMap<ListenerId, Listeners>,
 }
 
-/// One socket of a core.
-pub(super) struct Gate {
+/// One listening socket of a core.
+pub(super) struct ListenSocket {
     pub(super) listener: ListenerId,
-    /// None once it is shut.
+    /// The socket, or `None` after it was closed.
     pub(super) socket: Option<Socket>,
-    /// The shard of the core that it is for; None: its connections are dealt to all.
+    /// The local shard that owns the port, or `None` if all shards share it.
     pub(super) owner: Option<usize>,
-    /// Shards of the core that take its connections. It is open once there is one.
-    pub(super) takers: Vec<usize>,
+    /// The local shards that currently accept from this socket.
+    pub(super) acceptors: Vec<usize>,
     is_open: bool,
 }
 
-impl Gate {
-    /// True if this shard may take its connections.
+impl ListenSocket {
+    /// Returns true if `shard` may accept from this socket.
     pub(super) fn is_for(&self, shard: usize) -> bool {
         self.owner.is_none_or(|owner| owner == shard)
     }
 
-    /// This shard takes no more; the last one shuts it.
+    /// Removes `shard` from the acceptors, and closes the socket if it was the last.
     pub(super) fn leave(&mut self, shard: usize) {
-        self.takers.retain(|taker| *taker != shard);
-        let is_over = self.takers.is_empty() && self.is_for(shard);
+        self.acceptors.retain(|acceptor| *acceptor != shard);
+        let is_over = self.acceptors.is_empty() && self.is_for(shard);
         if let Some(socket) = self.socket.take_if(|_| is_over) {
-            // Ends the poll that the ring holds; the queue is refused from here on.
+            // This ends the ring's pending poll and rejects queued connections.
             let _ = socket.shutdown(std::net::Shutdown::Both);
         }
     }
 }
 
 impl Listeners {
-    /// Binds every address once per core; the kernel deals connections. Port 0 is replaced by one
-    /// that is free at all addresses.
+    /// Binds every address once per core; the kernel distributes connections. Port 0 is replaced by
+    /// one that is free at all addresses.
     ///
     /// SO_REUSEPORT would let two brokers share a port silently. So each address is first bound
-    /// without it, which a process that listens there refuses; see also `begin`.
+    /// without it, which fails if another process listens; see also `start_listening`.
     pub fn bind(addresses: &[SocketAddr], cores: usize) -> Result<Self, BindError> {
         with_port(addresses, |addresses, _| {
             let mut sockets: Vec<Vec<Socket>> = (0..cores).map(|_| Vec::new()).collect();
             for address in addresses {
-                prove_free(*address)?;
+                check_free(*address)?;
                 for of_core in &mut sockets {
-                    of_core.push(bind_as(*address, Kind::Shared)?);
+                    of_core.push(bind_as(*address, PortSharing::ReusePort)?);
                 }
             }
             Ok(sockets)
@@ -90,26 +89,30 @@ impl Listeners {
             addresses,
             sockets: numbered(sockets, ListenerId(0)),
             is_by_shard: false,
-            start: Start::default(),
+            shared: SharedListeners::default(),
         })
     }
 
-    /// Binds every address once per shard, each at a port of its own: the given one + the shard's
-    /// number. Port 0 is replaced by the first of `shards` free ones in a row.
+    /// Binds every address once per shard, at the given port plus the shard's number. Port 0 is
+    /// replaced by the first of `shards` consecutive free ports.
     ///
     /// # Errors
-    /// `BindError` names the address and the port that could not be had.
+    /// `BindError` names the address and port that could not be bound.
     pub fn bind_each(addresses: &[SocketAddr], shards: usize) -> Result<Self, BindError> {
         let bound = with_port(addresses, |addresses, is_chosen| {
-            // Ports that the system chose need not be the same after a restart, so they can be held
-            // against all others from here on.
-            let kind = if is_chosen { Kind::Held } else { Kind::Alone };
+            // Ephemeral ports need not be reusable after a restart, so they can be bound
+            // exclusively.
+            let kind = if is_chosen {
+                PortSharing::Exclusive
+            } else {
+                PortSharing::ReuseAddress
+            };
             let of_shard = |number| {
-                let own = addresses.iter().map(|first| {
+                let sockets = addresses.iter().map(|first| {
                     let address = SocketAddr::new(first.ip(), port_of(*first, number)?);
                     bind_as(address, kind)
                 });
-                own.collect::<Result<Vec<_>, _>>()
+                sockets.collect::<Result<Vec<_>, _>>()
             };
             (0..shards).map(of_shard).collect()
         });
@@ -117,7 +120,7 @@ impl Listeners {
         let first = ListenerId(0);
         let all = sockets.iter().flatten().map(Socket::try_clone);
         let all = all.map(|clone| clone.map(|socket| (first, socket)));
-        let of_shards = all.collect::<io::Result<_>>().map_err(|error| BindError {
+        let shard_sockets = all.collect::<io::Result<_>>().map_err(|error| BindError {
             address: addresses[0],
             error,
         })?;
@@ -125,35 +128,38 @@ impl Listeners {
             addresses,
             sockets: numbered(sockets, first),
             is_by_shard: true,
-            start: Start {
-                of_shards,
-                ..Start::default()
+            shared: SharedListeners {
+                shard_sockets,
+                ..SharedListeners::default()
             },
         })
     }
 
-    /// All of several, which were bound for the same cores or shards: listeners 0, 1 and so on.
+    /// Merges listeners that were bound for the same cores or shards, numbering them from 0.
     pub fn join(several: Vec<Self>) -> Self {
         let named = (0..).map(ListenerId).zip(several);
-        let mut joined = named.map(|(id, own)| own.called(id));
+        let mut joined = named.map(|(id, part)| part.with_id(id));
         let mut first = joined.next().expect("at least one");
         for other in joined {
             assert_eq!(first.is_by_shard, other.is_by_shard, "of one kind");
             first.addresses.extend(other.addresses);
-            for (own, more) in first.sockets.iter_mut().zip(other.sockets) {
-                own.extend(more);
+            for (part, more) in first.sockets.iter_mut().zip(other.sockets) {
+                part.extend(more);
             }
-            first.start.of_shards.extend(other.start.of_shards);
+            first
+                .shared
+                .shard_sockets
+                .extend(other.shared.shard_sockets);
         }
         first
     }
 
-    /// The bound addresses, with real ports; of ports that are dealt to shards the first.
+    /// Returns the bound addresses with their actual ports; with per-shard ports, the first.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// How many ports there are at each address, from that in `addresses` on.
+    /// Returns the number of consecutive ports at each address.
     pub fn ports(&self) -> usize {
         if self.is_by_shard {
             self.sockets.len()
@@ -162,16 +168,16 @@ impl Listeners {
         }
     }
 
-    /// The same, under another number.
-    fn called(mut self, id: ListenerId) -> Self {
-        let own = self.sockets.iter_mut().flatten();
-        for (number, _) in own.chain(&mut self.start.of_shards) {
+    /// Assigns the listener id to all sockets.
+    fn with_id(mut self, id: ListenerId) -> Self {
+        let sockets = self.sockets.iter_mut().flatten();
+        for (number, _) in sockets.chain(&mut self.shared.shard_sockets) {
             *number = id;
         }
         self
     }
 
-    /// True if it was made for these.
+    /// Returns true if the sockets suit this number of shards.
     pub(super) fn fits(&self, shards: usize) -> bool {
         !self.is_by_shard || self.sockets.len() == shards
     }
@@ -180,131 +186,129 @@ impl Listeners {
         self.is_by_shard
     }
 
-    /// For all cores together.
-    pub(super) fn start(&mut self) -> Start {
-        std::mem::take(&mut self.start)
+    /// Takes the state that all cores share.
+    pub(super) fn take_shared(&mut self) -> SharedListeners {
+        std::mem::take(&mut self.shared)
     }
 
-    /// The sockets of a core that are for these of its shards, each with its number there. Those
-    /// that the cores share are taken by the shard that comes first.
-    pub(super) fn take(&mut self, core: usize, shards: &[(usize, ShardId)]) -> Vec<Gate> {
+    /// Takes a core's sockets for the given (local index, shard) pairs. A shared port's sockets go
+    /// to the core's first caller.
+    pub(super) fn take(&mut self, core: usize, shards: &[(usize, ShardId)]) -> Vec<ListenSocket> {
         let owned: Vec<(usize, Option<usize>)> = match self.is_by_shard {
             false => vec![(core, None)],
             true => {
                 let shards = shards.iter();
-                let places = shards.map(|(local, id)| (usize::from(id.0), Some(*local)));
-                places.collect()
+                let indexes = shards.map(|(local, id)| (usize::from(id.0), Some(*local)));
+                indexes.collect()
             }
         };
-        let mut gates = Vec::new();
-        for (place, owner) in owned {
-            let sockets = std::mem::take(&mut self.sockets[place]);
-            gates.extend(sockets.into_iter().map(|(listener, socket)| Gate {
+        let mut entries = Vec::new();
+        for (index, owner) in owned {
+            let sockets = std::mem::take(&mut self.sockets[index]);
+            entries.extend(sockets.into_iter().map(|(listener, socket)| ListenSocket {
                 listener,
                 socket: Some(socket),
                 owner,
-                takers: Vec::new(),
+                acceptors: Vec::new(),
                 is_open: false,
             }));
         }
-        gates
+        entries
     }
 }
 
-impl Start {
-    /// Keeps what was bound while the process runs, until its cores take it.
+impl SharedListeners {
+    /// Stores a dynamically bound listener until the cores take its sockets.
     pub(super) fn keep(&mut self, id: ListenerId, bound: Listeners) {
-        self.late.insert(id, bound.called(id));
+        self.dynamic.insert(id, bound.with_id(id));
     }
 
-    /// What a shard of a core is to take of one that is kept; all ports of a row listen from here
-    /// on.
-    pub(super) fn take_late(
+    /// Takes a shard's sockets of a dynamic listener, and starts listening on all per-shard ports.
+    pub(super) fn take_dynamic(
         &mut self,
         id: ListenerId,
         core: usize,
         shard: (usize, ShardId),
-    ) -> io::Result<Vec<Gate>> {
-        let Some(late) = self.late.get_mut(&id) else {
+    ) -> io::Result<Vec<ListenSocket>> {
+        let Some(dynamic) = self.dynamic.get_mut(&id) else {
             return Ok(Vec::new());
         };
-        for (_, socket) in late.start.of_shards.drain(..) {
+        for (_, socket) in dynamic.shared.shard_sockets.drain(..) {
             socket.listen(BACKLOG)?;
         }
-        Ok(late.take(core, &[shard]))
+        Ok(dynamic.take(core, &[shard]))
     }
 
-    /// Closes the sockets of it that no core has taken.
+    /// Closes the listener's sockets that no core has taken.
     pub(super) fn forget(&mut self, id: ListenerId) {
-        self.late.remove(&id);
-        self.of_shards.retain(|(own, _)| *own != id);
+        self.dynamic.remove(&id);
+        self.shard_sockets.retain(|(listener, _)| *listener != id);
     }
 }
 
 fn numbered(sockets: Vec<Vec<Socket>>, id: ListenerId) -> Vec<Vec<(ListenerId, Socket)>> {
     let sockets = sockets.into_iter();
-    let named = sockets.map(|own| own.into_iter().map(|socket| (id, socket)).collect());
+    let named = sockets.map(|group| group.into_iter().map(|socket| (id, socket)).collect());
     named.collect()
 }
 
-/// Begins to listen at those of a core's gates that are for one of its shards; returns which. The
-/// first core of the process proves once more that no other process listens: another broker may
-/// have begun since `Listeners::bind`.
-pub(super) fn begin(
-    gates: &mut [Gate],
+/// Starts accepting for `shard`, and returns the indexes of the newly opened sockets. The first
+/// core checks the ports again, since another broker may have started after `Listeners::bind`.
+pub(super) fn start_listening(
+    entries: &mut [ListenSocket],
     shard: usize,
-    start: &Mutex<Start>,
+    shared: &Mutex<SharedListeners>,
 ) -> io::Result<Vec<usize>> {
-    let mut start = start.lock().expect("no holder panics");
-    for (_, socket) in start.of_shards.drain(..) {
-        // It shares its port with none, so the kernel refuses a second listener.
+    let mut shared = shared.lock().expect("no holder panics");
+    for (_, socket) in shared.shard_sockets.drain(..) {
+        // Without SO_REUSEPORT, the kernel itself rejects a second listener.
         socket.listen(BACKLOG)?;
     }
-    let begun = open_for(gates, shard, None, |gate, socket| {
-        if gate.owner.is_none()
-            && !start.is_proven
+    let opened = open_for(entries, shard, None, |entry, socket| {
+        if entry.owner.is_none()
+            && !shared.is_checked
             && let Some(address) = socket.local_addr()?.as_socket()
         {
-            prove_free(address).map_err(|error| error.error)?;
+            check_free(address).map_err(|error| error.error)?;
         }
         Ok(())
     })?;
-    start.is_proven = true;
-    Ok(begun)
+    shared.is_checked = true;
+    Ok(opened)
 }
 
-/// Takes connections for a shard at the gates that are for it, of one listener or of all; returns
-/// those that listen from here on. `check` is asked before one does.
+/// Adds `shard` as an acceptor of one listener or all, and returns the indexes of the newly opened
+/// sockets. `check` runs before each is opened.
 pub(super) fn open_for(
-    gates: &mut [Gate],
+    entries: &mut [ListenSocket],
     shard: usize,
     only: Option<ListenerId>,
-    check: impl Fn(&Gate, &Socket) -> io::Result<()>,
+    check: impl Fn(&ListenSocket, &Socket) -> io::Result<()>,
 ) -> io::Result<Vec<usize>> {
-    let mut begun = Vec::new();
-    for (number, gate) in gates.iter_mut().enumerate() {
-        let is_meant = gate.is_for(shard) && only.is_none_or(|only| only == gate.listener);
-        let Some(socket) = gate.socket.as_ref().filter(|_| is_meant) else {
+    let mut opened = Vec::new();
+    for (number, entry) in entries.iter_mut().enumerate() {
+        let is_meant = entry.is_for(shard) && only.is_none_or(|only| only == entry.listener);
+        let Some(socket) = entry.socket.as_ref().filter(|_| is_meant) else {
             continue;
         };
-        if !gate.is_open {
-            check(gate, socket)?;
-            // One of a row of ports listens already.
-            if gate.owner.is_none() {
+        if !entry.is_open {
+            check(entry, socket)?;
+            // Per-shard ports are already listening.
+            if entry.owner.is_none() {
                 socket.listen(BACKLOG)?;
             }
-            gate.is_open = true;
-            begun.push(number);
+            entry.is_open = true;
+            opened.push(number);
         }
-        if !gate.takers.contains(&shard) {
-            gate.takers.push(shard);
+        if !entry.acceptors.contains(&shard) {
+            entry.acceptors.push(shard);
         }
     }
-    Ok(begun)
+    Ok(opened)
 }
 
-/// Binds by `bind`, which is told whether the port is of the system's choice: port 0 is replaced
-/// by a free one, and by another if that turns out not to be free for all.
+/// Calls `bind` with port 0 replaced by a free port, retrying on conflicts. Its second argument is
+/// true if the port was chosen here.
 fn with_port(
     addresses: &[SocketAddr],
     bind: impl Fn(&[SocketAddr], bool) -> Result<Vec<Vec<Socket>>, BindError>,
@@ -317,7 +321,7 @@ fn with_port(
         for address in ported.iter_mut().filter(|address| address.port() == 0) {
             let port = match chosen {
                 Some(port) => port,
-                None => prove_free(*address)?.port(),
+                None => check_free(*address)?.port(),
             };
             address.set_port(port);
             chosen = Some(port);
@@ -330,11 +334,11 @@ fn with_port(
     }
 }
 
-/// A machine without IPv6 may still have a name for `::1`. So addresses that this machine does not
-/// have are left out, unless it has none of them: then all are kept, and the error names the first.
+/// Returns the addresses that this host has, since a host without IPv6 may still resolve a name to
+/// `::1`. If it has none, returns all, so that binding reports the first.
 pub fn those_there(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let is_there = |address: &&SocketAddr| {
-        let tried = bind_as(SocketAddr::new(address.ip(), 0), Kind::Held);
+        let tried = bind_as(SocketAddr::new(address.ip(), 0), PortSharing::Exclusive);
         let errno = tried.err().and_then(|it| it.error.raw_os_error());
         !matches!(errno, Some(libc::EADDRNOTAVAIL | libc::EAFNOSUPPORT))
     };
@@ -345,7 +349,7 @@ pub fn those_there(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     }
 }
 
-/// A shard's port. Beyond port 65535 there is none: that counts as taken.
+/// Returns a shard's port. A port above 65535 is reported as in use.
 fn port_of(first: SocketAddr, shard: usize) -> Result<u16, BindError> {
     let port = usize::from(first.port()) + shard;
     u16::try_from(port).map_err(|_| BindError {
@@ -354,33 +358,33 @@ fn port_of(first: SocketAddr, shard: usize) -> Result<u16, BindError> {
     })
 }
 
-fn prove_free(address: SocketAddr) -> Result<SocketAddr, BindError> {
-    let socket = bind_as(address, Kind::Alone)?;
-    let bound = socket.local_addr().ok().and_then(|own| own.as_socket());
+fn check_free(address: SocketAddr) -> Result<SocketAddr, BindError> {
+    let socket = bind_as(address, PortSharing::ReuseAddress)?;
+    let bound = socket.local_addr().ok().and_then(|local| local.as_socket());
     Ok(bound.unwrap_or(address))
 }
 
-/// What other sockets may share the port.
+/// Which other sockets may bind the same port.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// None that listens. One in TIME_WAIT after a restart does not matter.
-    Alone,
-    /// None at all.
-    Held,
-    /// Those of our other cores.
-    Shared,
+enum PortSharing {
+    /// Sockets that do not listen, such as those in TIME_WAIT after a restart.
+    ReuseAddress,
+    /// No other socket.
+    Exclusive,
+    /// The listening sockets of the other cores.
+    ReusePort,
 }
 
-fn bind_as(address: SocketAddr, kind: Kind) -> Result<Socket, BindError> {
+fn bind_as(address: SocketAddr, kind: PortSharing) -> Result<Socket, BindError> {
     let bind = || {
         let domain = Domain::for_address(address);
         let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_reuse_address(kind != Kind::Held)?;
+        socket.set_reuse_address(kind != PortSharing::Exclusive)?;
         if address.is_ipv6() {
-            // `[::]` is every address of both families, as for Kafka; a concrete one has one.
+            // `[::]` is dual-stack, as in Kafka; a specific address is IPv6 only.
             socket.set_only_v6(!address.ip().is_unspecified())?;
         }
-        socket.set_reuse_port(kind == Kind::Shared)?;
+        socket.set_reuse_port(kind == PortSharing::ReusePort)?;
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;
         Ok(socket)

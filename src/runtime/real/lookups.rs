@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::bind::resolve;
 
-/// How long after the start of a look-up dials wait for it, before they use the previous result.
+/// How long dials wait for a lookup before they use the previous result.
 const LOOKUP_WAIT: Duration = Duration::from_millis(500);
 
 type Resolver = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
@@ -22,7 +22,7 @@ type Resolver = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 pub(super) struct Lookups {
     resolver: Box<Resolver>,
     wait: Duration,
-    /// Only peers are dialled, so their number bounds this map.
+    /// The state per host. Only peers are dialled, which limits its size.
     hosts: Mutex<HashMap<String, Host>>,
     finished: Condvar,
 }
@@ -31,17 +31,17 @@ pub(super) struct Lookups {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Resolved {
     pub(super) addresses: Vec<SocketAddr>,
-    /// They come from an earlier look-up, and the host may have moved since.
+    /// Whether the addresses are from an earlier lookup, and may be outdated.
     pub(super) is_stale: bool,
 }
 
 #[derive(Default)]
 struct Host {
-    /// When the running look-up started. None: there is none.
+    /// The start time of the running lookup, if any.
     started: Option<Instant>,
     /// The number of finished look-ups.
     finished: u64,
-    /// The result of the last one.
+    /// The result of the last finished lookup.
     result: Option<Result<Vec<SocketAddr>, String>>,
 }
 
@@ -61,10 +61,10 @@ impl Lookups {
         }
     }
 
-    /// Resolves a name or an address, and blocks for `LOOKUP_WAIT` at most.
+    /// Resolves a name or an address, blocking for at most `LOOKUP_WAIT`.
     ///
     /// # Errors
-    /// What the resolver said last, or that it has not answered yet.
+    /// The resolver's last error, or that no lookup has finished yet.
     pub(super) fn resolve(self: &Arc<Self>, name: &str, port: u16) -> Result<Resolved, String> {
         if let Ok(ip) = name.parse::<IpAddr>() {
             return Ok(Resolved {

@@ -1,5 +1,4 @@
-//! What reaches a core from other threads: shards' messages, the disk helper's answers, what was
-//! bound or dialled, the stop.
+//! Cross-thread messages to a core: shard messages, disk, bind and dial results, and shutdown.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -13,43 +12,43 @@ use crate::runtime::disk::{DiskDone, FileId};
 use crate::runtime::event::{Bound, DialRefusal, DialTicket};
 use crate::runtime::system::{self, Errno};
 
-/// One thing from another thread.
+/// A message to a core from another thread.
 pub(super) enum Envelope<M> {
     Message {
         from: ShardId,
         to: ShardId,
         message: M,
     },
-    /// An operation that another thread did for the core's shard with this number.
+    /// The result of a disk operation that a helper thread ran for shard `local`.
     Disk {
         local: usize,
-        /// The file that it removed.
-        gone: Option<FileId>,
+        /// The file that the operation removed, if any.
+        removed: Option<FileId>,
         done: DiskDone,
     },
-    /// What became of the listeners that the core's shard with this number wanted.
+    /// The result of a bind request of shard `local`.
     Bound { local: usize, outcome: Bound },
-    /// What became of a dial of the core's shard with this number.
+    /// The result of a dial of shard `local`.
     Dialled {
         local: usize,
         ticket: DialTicket,
         outcome: Result<Socket, DialRefusal>,
     },
-    /// Every shard is asked to end.
+    /// A shutdown request for all shards.
     Stop,
 }
 
-/// Wakes one core, whose ring polls the eventfd.
+/// An eventfd that wakes a sleeping core.
 pub(super) struct Doorbell {
     eventfd: OwnedFd,
-    /// True while the core sleeps or is about to. The thread that sets it to false rings.
+    /// True while the core sleeps or is about to. The thread that clears it signals the eventfd.
     asleep: AtomicBool,
 }
 
 impl Doorbell {
     pub(super) fn new() -> Result<Self, Errno> {
         Ok(Self {
-            eventfd: system::new_bell()?,
+            eventfd: system::new_nonblocking_eventfd()?,
             asleep: AtomicBool::new(false),
         })
     }
@@ -58,40 +57,40 @@ impl Doorbell {
         self.eventfd.as_raw_fd()
     }
 
-    /// Takes the count of rings.
+    /// Resets the eventfd's count.
     pub(super) fn take_count(&self) {
-        system::await_count(self.descriptor());
+        system::read_eventfd(self.descriptor());
     }
 
-    /// Wakes the core if it sleeps. What it is woken for must be in its channel already.
+    /// Wakes the core if it sleeps. The message must already be in its channel.
     pub(super) fn ring(&self) {
-        // Pairs with the fence in `lie_down`: either we see `asleep`, or the core, which looks at
-        // its channel after it has set it, sees what we sent.
+        // Pairs with the fence in `mark_asleep`: either we see `asleep`, or the core sees our
+        // message when it rechecks its channel.
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::Relaxed) {
-            system::count_up(self.descriptor());
+            system::signal_eventfd(self.descriptor());
         }
     }
 
-    /// The core is about to sleep and looks at its channel once more after this.
-    pub(super) fn lie_down(&self) {
+    /// Announces that the core is about to sleep. It must check its channel again afterwards.
+    pub(super) fn mark_asleep(&self) {
         self.asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
     }
 
-    pub(super) fn get_up(&self) {
+    pub(super) fn mark_awake(&self) {
         self.asleep.store(false, Ordering::Relaxed);
     }
 }
 
-/// The way into one core. In order per sender. Unbounded in itself: shards bound what they have
-/// under way at each other, and the helper answers only what was asked.
-pub(super) struct Door<M> {
+/// The sending end of a core's channel, FIFO per sender. It is unbounded: shards limit their
+/// messages in flight, and helpers only send responses.
+pub(super) struct Mailbox<M> {
     sender: Sender<Envelope<M>>,
     bell: Arc<Doorbell>,
 }
 
-impl<M> Clone for Door<M> {
+impl<M> Clone for Mailbox<M> {
     fn clone(&self) -> Self {
         Self {
             sender: self.sender.clone(),
@@ -100,14 +99,14 @@ impl<M> Clone for Door<M> {
     }
 }
 
-impl<M> Door<M> {
+impl<M> Mailbox<M> {
     pub(super) fn new() -> Result<(Self, Receiver<Envelope<M>>), Errno> {
         let (sender, receiver) = channel();
         let bell = Arc::new(Doorbell::new()?);
         Ok((Self { sender, bell }, receiver))
     }
 
-    /// A core that has ended takes nothing, which is no error.
+    /// Sends a message and wakes the core. If the core has exited, the message is dropped.
     pub(super) fn put(&self, envelope: Envelope<M>) {
         if self.sender.send(envelope).is_ok() {
             self.bell.ring();

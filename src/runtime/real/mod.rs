@@ -1,14 +1,15 @@
-//! The real drivers: machines on pinned threads, over a ring of one of two kinds.
+//! The real drivers: state machines on pinned threads, over io_uring or epoll.
 //!
-//! Each core runs one task, the loop of `pump`: gather what happened, let each shard take its turn,
-//! perform what it decided, submit once, and sleep if nothing is left to do. `gather`, `perform`
-//! and `rest` are the loop's three hands; `core` holds what all four work on. Sockets, files, the
-//! timer and the doorbell are waited for in `ring`: io_uring, or epoll and a few threads. `driver`
-//! chooses. `disks` hands the ring what a shard wants of its files, and `helper` what takes long.
+//! Each core runs the loop in `event_loop`: collect events (`gather`), give each shard its turn,
+//! execute its actions (`perform`), submit once, and sleep if there is no work (`idle`). `core`
+//! holds the loop's state. Sockets, files, the timer and the doorbell are awaited in `ring`, whose
+//! implementation `driver` chooses. `disks` submits file I/O to the ring, and slow operations to
+//! `helper`.
 //!
-//! Begin at `run`, then `pump`.
+//! Start reading at `run`, then `event_loop`.
 
 mod accept;
+mod background;
 mod bind;
 mod core;
 mod descriptors;
@@ -16,21 +17,20 @@ mod dial;
 mod directory;
 mod disks;
 mod driver;
-mod errands;
 mod error;
+mod event_loop;
 mod files;
 mod gather;
 mod helper;
+mod idle;
+mod idle_poll;
 mod inbox;
 mod listen;
 mod lookups;
 mod mesh;
 mod net;
-mod patience;
 mod perform;
-mod pump;
 mod ready;
-mod rest;
 mod ring;
 mod run;
 mod send_stats;

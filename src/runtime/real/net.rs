@@ -1,6 +1,6 @@
-//! The connections of one core: each a small state machine over a socket that never waits.
+//! The connections of one core, each a small state machine over a non-blocking socket.
 //!
-//! The ring reports readiness, and `recv` and `sendmsg` are calls of their own. `src/README.md`
+//! The ring reports readiness; `recv` and `sendmsg` are separate system calls. `src/README.md`
 //! ("How sockets are served") has the measurements of the alternatives.
 
 use std::net::Shutdown;
@@ -28,34 +28,33 @@ struct Connection {
     number: u64,
     local: usize,
     socket: Socket,
-    wish: Option<Wish>,
-    /// The last receive filled all the room it had: there may be more, so the socket is asked
-    /// first.
+    pending: Option<PendingReceive>,
+    /// Whether more data is likely, as after a full read, so that `recv` is tried before polling.
     more_expected: bool,
     waits_to_read: bool,
     waits_to_write: bool,
     outgoing: Outgoing,
     /// Whether zero-copy sends avoid the copy. Learnt again after a migration.
     route: Route,
-    /// In `Net::unsent`.
+    /// Whether the connection is queued in `Net::unsent`.
     listed: bool,
-    /// The peer is to be told, once `outgoing` has left, that nothing follows.
+    /// Whether to half-close once `outgoing` is drained.
     finishing: bool,
-    /// To be closed once `outgoing` has left.
+    /// Whether to close once `outgoing` is drained.
     closing: bool,
-    /// To be handed over once the ring has let go of it.
-    leaving: bool,
-    /// The machine has been told; what is left waits for the ring to let go of the socket.
+    /// Whether to detach once the ring's poll has ended.
+    detaching: bool,
+    /// Whether `Event::Closed` was emitted. The slot stays until the ring's polls have ended.
     closed: bool,
 }
 
-struct Wish {
+struct PendingReceive {
     into: Option<Block>,
     want: ByteCount,
 }
 
-impl Wish {
-    /// The bytes that it has room for.
+impl PendingReceive {
+    /// Returns the number of bytes that can be received.
     fn bytes(&mut self) -> usize {
         match &mut self.into {
             Some(block) => block.spare().len(),
@@ -64,16 +63,16 @@ impl Wish {
     }
 }
 
-/// Connections by number; a number names a slot and is never used twice.
+/// A core's connections. A connection number encodes its slot and is never reused.
 pub(super) struct Net {
     core: u64,
     pool: BlockPool,
     slots: Vec<Option<Connection>>,
     free: Vec<usize>,
     numbers: u64,
-    /// Connections that may be received from at once.
+    /// Connections that are ready to receive.
     readable: Ready,
-    /// Connections that may be sent to at once.
+    /// Connections that are ready to send.
     unsent: Ready,
     sender: Sender,
 }
@@ -96,7 +95,7 @@ impl Net {
         ConnectionId(self.core << 56 | number)
     }
 
-    /// Takes a connected socket in.
+    /// Registers a connected socket for shard `local`.
     pub(super) fn adopt(&mut self, socket: Socket, local: usize) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -108,7 +107,7 @@ impl Net {
             number,
             local,
             socket,
-            wish: None,
+            pending: None,
             more_expected: false,
             waits_to_read: false,
             waits_to_write: false,
@@ -117,7 +116,7 @@ impl Net {
             listed: false,
             finishing: false,
             closing: false,
-            leaving: false,
+            detaching: false,
             closed: false,
         });
         self.id_of(number)
@@ -127,23 +126,22 @@ impl Net {
         find_in(&mut self.slots, number)
     }
 
-    /// The connection that a machine names; None if it is gone, which the machine may not have
-    /// read yet.
-    fn named(&mut self, local: usize, id: ConnectionId) -> Option<&mut Connection> {
+    /// Returns a shard's connection, or `None` if it is closed, which the shard may not know yet.
+    fn find_open(&mut self, local: usize, id: ConnectionId) -> Option<&mut Connection> {
         let found = self.find(id.0 & ((1 << 56) - 1))?;
         (found.local == local && !found.closed).then_some(found)
     }
 
     pub(super) fn receive(&mut self, ring: &mut Ring, local: usize, receive: Receive) {
-        let Some(connection) = self.named(local, receive.connection) else {
+        let Some(connection) = self.find_open(local, receive.connection) else {
             return;
         };
-        assert!(connection.wish.is_none(), "one receive at a time");
-        let wish = connection.wish.insert(Wish {
+        assert!(connection.pending.is_none(), "one receive at a time");
+        let pending = connection.pending.insert(PendingReceive {
             into: receive.into,
             want: receive.want,
         });
-        let (number, bytes) = (connection.number, wish.bytes());
+        let (number, bytes) = (connection.number, pending.bytes());
         if connection.more_expected {
             self.readable.put(number, bytes);
         } else {
@@ -152,7 +150,7 @@ impl Net {
     }
 
     pub(super) fn send(&mut self, local: usize, send: Send) {
-        let Some(connection) = self.named(local, send.connection) else {
+        let Some(connection) = self.find_open(local, send.connection) else {
             return;
         };
         connection.outgoing.push(send.pieces);
@@ -169,41 +167,42 @@ impl Net {
         local: usize,
         (id, at_once): (ConnectionId, bool),
     ) {
-        let Some(connection) = self.named(local, id) else {
+        let Some(connection) = self.find_open(local, id) else {
             return;
         };
         if at_once || connection.outgoing.is_empty() {
             let number = connection.number;
-            self.end(inboxes, number, CloseReason::Asked);
+            self.end(inboxes, number, CloseReason::Requested);
         } else {
             connection.closing = true;
         }
     }
 
-    /// See `Actions::reset`.
+    /// Resets a connection; see `Actions::reset`.
     pub(super) fn reset<M>(&mut self, inboxes: &mut Inboxes<M>, local: usize, id: ConnectionId) {
-        if let Some(connection) = self.named(local, id) {
-            // A socket that the peer has reset refuses.
+        if let Some(connection) = self.find_open(local, id) {
+            // This fails if the peer has already reset the connection.
             let _ = connection.socket.set_linger(Some(Duration::ZERO));
             self.close(inboxes, local, (id, true));
         }
     }
 
-    /// See `Actions::finish`.
+    /// Half-closes a connection after its queued sends; see `Actions::finish`.
     pub(super) fn finish(&mut self, local: usize, id: ConnectionId) {
-        let Some(connection) = self.named(local, id) else {
+        let Some(connection) = self.find_open(local, id) else {
             return;
         };
         connection.finishing = true;
         if connection.outgoing.is_empty() {
-            say_finished(&connection.socket);
+            half_close(&connection.socket);
         } else {
-            // The last bytes wait for the end, and share its packet. Refused by a dead socket only.
+            // Cork, so that the last bytes share a packet with the FIN. Fails only on a dead
+            // socket.
             let _ = connection.socket.set_tcp_cork(true);
         }
     }
 
-    /// Takes a connection out that owes nothing, to be adopted elsewhere.
+    /// Detaches a connection for migration. It must have no pending sends.
     pub(super) fn detach<M>(
         &mut self,
         ring: &mut Ring,
@@ -211,22 +210,22 @@ impl Net {
         local: usize,
         id: ConnectionId,
     ) {
-        let Some(connection) = self.named(local, id) else {
+        let Some(connection) = self.find_open(local, id) else {
             return;
         };
-        assert!(connection.outgoing.is_empty(), "{id:?} still owes bytes");
+        assert!(connection.outgoing.is_empty(), "{id:?} has unsent bytes");
         assert!(!connection.waits_to_write, "{id:?} waits to send nothing");
-        connection.leaving = true;
+        connection.detaching = true;
         let number = connection.number;
         if connection.waits_to_read {
-            // The ring's poll holds the socket; its end is awaited.
+            // The ring's poll references the socket, so wait for its cancellation.
             ring.cancel_poll(connection.socket.as_raw_fd(), Tag::Readable(number));
         } else {
-            self.hand_over(ring, inboxes, number);
+            self.finish_detach(ring, inboxes, number);
         }
     }
 
-    fn hand_over<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>, number: u64) {
+    fn finish_detach<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>, number: u64) {
         let id = self.id_of(number);
         let slot = (number & ((1 << SLOT_BITS) - 1)) as usize;
         let Some(connection) = self.slots[slot].take() else {
@@ -237,12 +236,12 @@ impl Net {
         let event = Event::Detached {
             connection: id,
             socket: DetachedSocket(SocketHandle::Socket(connection.socket)),
-            block: connection.wish.and_then(|wish| wish.into),
+            block: connection.pending.and_then(|pending| pending.into),
         };
         inboxes.put(connection.local, event);
     }
 
-    /// Takes a connection in that another core, or another shard of this one, has detached.
+    /// Attaches a connection that another shard has detached.
     pub(super) fn attach<M>(
         &mut self,
         inboxes: &mut Inboxes<M>,
@@ -256,7 +255,7 @@ impl Net {
         inboxes.put(local, Event::Attached { connection });
     }
 
-    /// The ring says that there may be something to receive.
+    /// Handles the completion of a read poll.
     pub(super) fn on_readable<M>(
         &mut self,
         ring: &mut Ring,
@@ -268,26 +267,26 @@ impl Net {
         };
         connection.waits_to_read = false;
         if connection.closed {
-            self.let_go(number);
-        } else if connection.leaving {
-            self.hand_over(ring, inboxes, number);
+            self.release(number);
+        } else if connection.detaching {
+            self.finish_detach(ring, inboxes, number);
         } else {
             connection.more_expected = true;
-            if let Some(wish) = &mut connection.wish {
-                let bytes = wish.bytes();
+            if let Some(pending) = &mut connection.pending {
+                let bytes = pending.bytes();
                 self.readable.put(number, bytes);
             }
         }
     }
 
-    /// The ring says that the socket may take bytes again.
+    /// Handles the completion of a write poll.
     pub(super) fn on_writable(&mut self, number: u64) {
         let Some(connection) = self.find(number) else {
             return;
         };
         connection.waits_to_write = false;
         if connection.closed {
-            self.let_go(number);
+            self.release(number);
         } else if !connection.listed {
             connection.listed = true;
             let bytes = connection.outgoing.bytes();
@@ -295,7 +294,7 @@ impl Net {
         }
     }
 
-    /// The kernel has released the memory of a zero-copy send. Its connection may be gone.
+    /// Handles the kernel's release of a zero-copy send's memory. The connection may be closed.
     pub(super) fn on_released(&mut self, id: u64, was_copied: bool) {
         let number = self.sender.zero_copy.release(id, was_copied);
         if let Some(connection) = number.and_then(|number| self.find(number)) {
@@ -303,15 +302,15 @@ impl Net {
         }
     }
 
-    /// Receives from connections that are ready, from each once at most.
+    /// Receives at most once from each ready connection.
     pub(super) fn receive_ready<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
         let round = self.readable.round();
         self.receive_in(round, ring, inboxes);
     }
 
-    /// The same for connections that want little; true if there were any.
-    pub(super) fn receive_little<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) -> bool {
-        let round = self.readable.little_round();
+    /// Receives only from connections that expect few bytes. Returns true if there were any.
+    pub(super) fn receive_small<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) -> bool {
+        let round = self.readable.small_round();
         self.receive_in(round, ring, inboxes)
     }
 
@@ -322,7 +321,7 @@ impl Net {
         inboxes: &mut Inboxes<M>,
     ) -> bool {
         let mut any = false;
-        while inboxes.has_room()
+        while inboxes.has_capacity()
             && let Some(number) = self.readable.next(&mut round)
         {
             self.receive_from(ring, inboxes, number);
@@ -331,9 +330,9 @@ impl Net {
         any
     }
 
-    /// True if a connection has a large amount of bytes to move.
-    pub(super) fn has_much(&self) -> bool {
-        self.readable.has_much() || self.unsent.has_much()
+    /// Returns true if a connection is ready for a large receive or send.
+    pub(super) fn has_bulk(&self) -> bool {
+        self.readable.has_bulk() || self.unsent.has_bulk()
     }
 
     fn receive_from<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>, number: u64) {
@@ -342,19 +341,19 @@ impl Net {
         let Some(connection) = self.find(number).filter(|found| !found.closed) else {
             return;
         };
-        let Some(wish) = connection.wish.take() else {
+        let Some(pending) = connection.pending.take() else {
             return;
         };
-        let borrowed = wish.into.is_none();
-        let mut block = wish.into.unwrap_or_else(|| pool.take(wish.want));
-        let most = match block.is_ready() {
+        let borrowed = pending.into.is_none();
+        let mut block = pending.into.unwrap_or_else(|| pool.take(pending.want));
+        let max = match block.is_ready() {
             true => RECEIVE_BYTES_MAX,
             false => FRESH_RECEIVE_BYTES_MAX,
         };
-        let room = block.spare().len().min(most.as_usize());
-        match receive_into(&connection.socket, &mut block, room) {
+        let capacity = block.spare().len().min(max.as_usize());
+        match receive_into(&connection.socket, &mut block, capacity) {
             Progress::Moved(count) => {
-                connection.more_expected = count == room;
+                connection.more_expected = count == capacity;
                 let event = Event::Received {
                     connection: id,
                     block,
@@ -364,9 +363,9 @@ impl Net {
             }
             Progress::Blocked => {
                 connection.more_expected = false;
-                connection.wish = Some(Wish {
+                connection.pending = Some(PendingReceive {
                     into: (!borrowed).then_some(block),
-                    want: wish.want,
+                    want: pending.want,
                 });
                 wait_to_read(ring, connection);
             }
@@ -374,15 +373,15 @@ impl Net {
         }
     }
 
-    /// Sends to connections that are ready, to each once at most, up to a bound.
+    /// Sends at most once to each ready connection, up to the round's limit.
     pub(super) fn send_ready<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
         let round = self.unsent.round();
         self.send_in(round, ring, inboxes);
     }
 
-    /// The same for connections with little to send.
-    pub(super) fn send_little<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
-        let round = self.unsent.little_round();
+    /// Sends only to connections with few queued bytes.
+    pub(super) fn send_small<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>) {
+        let round = self.unsent.small_round();
         self.send_in(round, ring, inboxes);
     }
 
@@ -423,15 +422,15 @@ impl Net {
             }
             Progress::Moved(_) => {
                 if connection.closing {
-                    self.end(inboxes, number, CloseReason::Asked);
+                    self.end(inboxes, number, CloseReason::Requested);
                 } else if connection.finishing {
-                    say_finished(&connection.socket);
+                    half_close(&connection.socket);
                 }
             }
         }
     }
 
-    /// True if something can be received or sent without waiting.
+    /// Returns true if something can be received or sent without waiting.
     pub(super) fn is_ready(&self) -> bool {
         !self.readable.is_empty() || !self.unsent.is_empty()
     }
@@ -442,21 +441,21 @@ impl Net {
             return;
         };
         connection.closed = true;
-        connection.wish = None;
+        connection.pending = None;
         connection.outgoing = Outgoing::default();
         let event = Event::Closed {
             connection: id,
             reason,
         };
         inboxes.put(connection.local, event);
-        // Ends polls that the ring still holds, which keep the socket open; a socket that the
-        // peer has reset refuses, and its polls have ended by themselves.
+        // End the ring's pending polls, which keep the socket open. After a peer reset this fails,
+        // but the polls have ended anyway.
         let _ = connection.socket.shutdown(Shutdown::Both);
-        self.let_go(number);
+        self.release(number);
     }
 
     /// Drops the socket if the ring no longer holds it.
-    fn let_go(&mut self, number: u64) {
+    fn release(&mut self, number: u64) {
         let Some(connection) = self.find(number) else {
             return;
         };
@@ -475,8 +474,8 @@ fn find_in(slots: &mut [Option<Connection>], number: u64) -> Option<&mut Connect
     (found.number == number).then_some(found)
 }
 
-/// A socket that the peer has reset refuses, and a receive will say so.
-fn say_finished(socket: &Socket) {
+/// Sends a FIN. If the peer has reset the connection, the next receive reports it.
+fn half_close(socket: &Socket) {
     let _ = socket.shutdown(Shutdown::Write);
 }
 

@@ -1,4 +1,4 @@
-//! What only real sockets show: full buffers, resets, many peers, ports that are taken.
+//! Tests that need real sockets: full buffers, resets, many peers and port conflicts.
 
 use std::convert::Infallible;
 use std::io::{ErrorKind, Read, Write};
@@ -17,13 +17,13 @@ use crate::base::{ByteCount, Now, ShardId, Span};
 use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Receive, Send};
 use crate::runtime::machine::{Boot, Machine};
 
-/// What does not happen within this time never will.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time after which a test is considered hung.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Any free port of the loopback.
 const ANY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A machine that is one function of its events, told which shard it is.
+/// A state machine implemented by a closure that also gets its shard id.
 struct Script<F>(ShardId, F);
 
 impl<F: FnMut(ShardId, Event<()>, &mut Actions<()>)> Machine for Script<F> {
@@ -36,7 +36,7 @@ impl<F: FnMut(ShardId, Event<()>, &mut Actions<()>)> Machine for Script<F> {
     fn end_turn(&mut self, _: Now, _: &mut Actions<()>) {}
 }
 
-/// A process on one core, and its end.
+/// A driver running on a background thread, and the means to stop it.
 struct Process {
     address: SocketAddr,
     stopper: Stopper,
@@ -97,11 +97,11 @@ impl Process {
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = within("connected", || TcpStream::connect(address).ok());
-    stream.set_read_timeout(Some(PATIENCE)).expect("set");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("set");
     stream
 }
 
-/// The shard that answers at an address.
+/// Returns the shard that serves `address`.
 fn shard_at(address: SocketAddr) -> usize {
     let mut stream = connect(address);
     let mut name = [0];
@@ -110,8 +110,8 @@ fn shard_at(address: SocketAddr) -> usize {
     usize::from(name[0])
 }
 
-/// The address of a shard that has a port of its own.
-fn own(first: SocketAddr, shard: usize) -> SocketAddr {
+/// Returns a shard's address when each shard has its own port.
+fn shard_address(first: SocketAddr, shard: usize) -> SocketAddr {
     SocketAddr::new(first.ip(), first.port() + shard as u16)
 }
 
@@ -121,12 +121,12 @@ fn within<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = attempt() {
             return found;
         }
-        assert!(began.elapsed() < PATIENCE, "not {what} in time");
+        assert!(began.elapsed() < TIMEOUT, "not {what} in time");
         std::thread::yield_now();
     }
 }
 
-fn wish(connection: ConnectionId) -> Receive {
+fn receive_request(connection: ConnectionId) -> Receive {
     Receive {
         connection,
         into: None,
@@ -134,11 +134,11 @@ fn wish(connection: ConnectionId) -> Receive {
     }
 }
 
-/// Answers every receive with one byte that names the shard.
+/// Responds to every receive with the shard id as one byte.
 fn name_shard(shard: ShardId, event: Event<()>, actions: &mut Actions<()>) {
     match event {
         Event::Started => actions.listen = true,
-        Event::Accepted { connection, .. } => actions.receive.push(wish(connection)),
+        Event::Accepted { connection, .. } => actions.receive.push(receive_request(connection)),
         Event::Received {
             connection,
             count: 0,
@@ -147,7 +147,7 @@ fn name_shard(shard: ShardId, event: Event<()>, actions: &mut Actions<()>) {
         Event::Received { connection, .. } => {
             let pieces = vec![Bytes::from(vec![shard.0 as u8])];
             actions.send.push(Send { connection, pieces });
-            actions.receive.push(wish(connection));
+            actions.receive.push(receive_request(connection));
         }
         Event::Stop => actions.stopped = Some(0),
         Event::Sent { .. }
@@ -172,7 +172,7 @@ fn a_slow_reader_gets_every_byte_in_order() {
         Event::Started => actions.listen = true,
         Event::Accepted { connection, .. } => {
             for number in 0..SENDS {
-                // An empty piece, a whole and a part: a send is what lies between its ends.
+                // A send completes once, however many pieces it has, including empty ones.
                 let bytes = Bytes::from(vec![number as u8; PIECE]);
                 let pieces = vec![Bytes::new(), bytes.slice(..7), bytes.slice(7..)];
                 actions.send.push(Send { connection, pieces });
@@ -195,7 +195,7 @@ fn a_slow_reader_gets_every_byte_in_order() {
 }
 
 #[test]
-fn a_reset_is_told_and_harms_no_other_connection() {
+fn a_reset_is_reported_and_affects_no_other_connection() {
     static RESETS: AtomicUsize = AtomicUsize::new(0);
     let process = Process::start(1, |shard, event, actions: &mut Actions<()>| {
         if let Event::Closed { reason, .. } = &event {
@@ -204,10 +204,10 @@ fn a_reset_is_told_and_harms_no_other_connection() {
         }
         name_shard(shard, event, actions);
     });
-    let mut honest = process.connect();
+    let mut healthy = process.connect();
     for _ in 0..20 {
         let mut stream = process.connect();
-        // A client that resets before it is let in is never heard of.
+        // Exchange a byte first: a reset before the accept is never reported.
         stream.write_all(b"x").expect("send");
         stream.read_exact(&mut [0]).expect("served");
         let socket = socket2::Socket::from(stream);
@@ -215,18 +215,18 @@ fn a_reset_is_told_and_harms_no_other_connection() {
         socket.set_linger(Some(Duration::ZERO)).expect("set");
     }
 
-    within("all told", || {
+    within("all reported", || {
         (RESETS.load(Ordering::Relaxed) == 20).then_some(())
     });
 
-    honest.write_all(b"x").expect("send");
-    honest.read_exact(&mut [0]).expect("served");
+    healthy.write_all(b"x").expect("send");
+    healthy.read_exact(&mut [0]).expect("served");
     assert_eq!(process.stop(), 0);
 }
 
-/// A client that waits for nothing would only find an end with its next request, and lose that.
+/// An idle client would otherwise notice the close only by losing its next request.
 #[test]
-fn a_peer_that_is_quiet_is_told_of_a_reset() {
+fn an_idle_peer_notices_a_reset() {
     let process = Process::start(1, |shard, event, actions: &mut Actions<()>| match event {
         Event::Received { connection, .. } => actions.reset.push(connection),
         event => name_shard(shard, event, actions),
@@ -234,16 +234,16 @@ fn a_peer_that_is_quiet_is_told_of_a_reset() {
     let mut stream = process.connect();
     stream.write_all(b"x").expect("send");
 
-    let told = within("told", || stream.take_error().expect("it can be asked"));
+    let error = within("reset", || stream.take_error().expect("it can be asked"));
 
     let kinds = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
-    assert!(kinds.contains(&told.kind()), "{told}");
+    assert!(kinds.contains(&error.kind()), "{error}");
     assert_eq!(process.stop(), 0);
 }
 
-/// A client that found the last reply without the end would send another request in between.
+/// A client that saw the last response without the FIN would send another request.
 #[test]
-fn the_last_bytes_and_the_end_arrive_together() {
+fn the_last_bytes_and_the_fin_arrive_together() {
     let process = Process::start(1, |shard, event, actions: &mut Actions<()>| {
         if let Event::Received { connection, .. } = event {
             actions.finish.push(connection);
@@ -262,23 +262,23 @@ fn the_last_bytes_and_the_end_arrive_together() {
 }
 
 #[test]
-fn hundreds_of_connections_are_dealt_evenly_to_the_shards_of_a_core() {
+fn connections_are_distributed_evenly_among_the_shards_of_a_core() {
     let process = Process::start(3, name_shard);
     let mut streams: Vec<TcpStream> = (0..300).map(|_| process.connect()).collect();
 
-    let mut dealt = [0; 3];
+    let mut counts = [0; 3];
     for stream in &mut streams {
         stream.write_all(b"x").expect("send");
     }
     for stream in &mut streams {
         let mut byte = [0];
         stream.read_exact(&mut byte).expect("served");
-        dealt[usize::from(byte[0])] += 1;
+        counts[usize::from(byte[0])] += 1;
     }
 
-    assert_eq!(dealt.iter().sum::<i32>(), 300);
+    assert_eq!(counts.iter().sum::<i32>(), 300);
     // Shards begin to listen one after the other; the first may get a few more.
-    assert!(dealt.iter().all(|count| *count >= 90), "{dealt:?}");
+    assert!(counts.iter().all(|count| *count >= 90), "{counts:?}");
     assert_eq!(process.stop(), 0);
 }
 
@@ -293,16 +293,16 @@ fn a_long_turn_of_one_shard_is_a_stall_of_every_shard_of_its_core() {
     });
     let stalled = |shard| {
         let stats = process.stats.of(ShardId(shard));
-        stats.is_some_and(|own| Duration::from_nanos(own.longest().0) >= LONG)
+        stats.is_some_and(|stats| Duration::from_nanos(stats.longest().0) >= LONG)
     };
 
-    within("told", || (0..3).all(stalled).then_some(()));
+    within("recorded", || (0..3).all(stalled).then_some(()));
 
     assert_eq!(process.stop(), 0);
 }
 
 #[test]
-fn who_stops_to_listen_serves_old_peers_and_lets_no_new_ones_in() {
+fn stopping_to_listen_keeps_old_connections_and_refuses_new_ones() {
     let process = Process::start(1, |shard, event, actions: &mut Actions<()>| {
         if let Event::Received { count: 1.., .. } = &event {
             actions.stop_listening = true;
@@ -339,7 +339,7 @@ fn a_port_that_somebody_listens_on_is_refused_with_advice() {
 
 #[test]
 fn a_name_may_stand_for_an_address_that_this_machine_does_not_have() {
-    // As `::1` is where IPv6 is switched off. This one is for documentation (RFC 5737).
+    // Like `::1` without IPv6. This address is reserved for documentation (RFC 5737).
     let missing = SocketAddr::from(([192, 0, 2, 1], 0));
 
     for bind in [Listeners::bind, Listeners::bind_each] {
@@ -360,11 +360,11 @@ fn two_that_bound_before_either_listened_do_not_share_the_port() {
         let given = Listeners::bind(&[ANY], 1).expect("a free port").addresses()[0];
         let mut ours = bind(&[given], 1).expect("nobody listens yet");
         let mut theirs = bind(&[given], 1).expect("nobody listens yet");
-        let (first, second) = (ours.start(), theirs.start());
+        let (first, second) = (ours.take_shared(), theirs.take_shared());
         let starts = [first, second].map(Mutex::new);
         let shards = [(0, ShardId(0))];
         let (mut first, mut second) = (ours.take(0, &shards), theirs.take(0, &shards));
-        let begin = super::listen::begin;
+        let begin = super::listen::start_listening;
         begin(&mut first, 0, &starts[0]).expect("the first may listen");
 
         let refused = begin(&mut second, 0, &starts[1]);
@@ -375,7 +375,7 @@ fn two_that_bound_before_either_listened_do_not_share_the_port() {
 }
 
 #[test]
-fn shards_with_a_port_each_get_who_comes_there_at_any_address_and_on_any_core() {
+fn a_per_shard_port_reaches_its_shard_at_any_address_and_on_any_core() {
     let addresses = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
     let listeners = Listeners::bind_each(&addresses, 5).expect("five free ports in a row");
     let firsts = listeners.addresses().to_vec();
@@ -384,7 +384,7 @@ fn shards_with_a_port_each_get_who_comes_there_at_any_address_and_on_any_core() 
 
     for first in firsts {
         for shard in [0, 1, 2, 3, 4, 3, 3] {
-            assert_eq!(shard_at(own(first, shard)), shard);
+            assert_eq!(shard_at(shard_address(first, shard)), shard);
         }
     }
 
@@ -405,19 +405,19 @@ fn a_shard_that_stops_to_listen_shuts_its_own_port_only() {
             name_shard(shard, event, actions);
         },
     );
-    assert_eq!(shard_at(own(process.address, 1)), 1);
+    assert_eq!(shard_at(shard_address(process.address, 1)), 1);
 
-    let address = own(process.address, 1);
+    let address = shard_address(process.address, 1);
     let refused = within("refused", || TcpStream::connect(address).err());
 
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     assert_eq!(shard_at(process.address), 0);
-    assert_eq!(shard_at(own(process.address, 2)), 2);
+    assert_eq!(shard_at(shard_address(process.address, 2)), 2);
     assert_eq!(process.stop(), 0);
 }
 
 #[test]
-fn a_port_that_one_shard_can_not_have_is_named() {
+fn a_bind_error_names_the_conflicting_shard_port() {
     let taken = within("a port with one before it", || {
         let listener = TcpListener::bind(ANY).expect("a free port");
         let address = listener.local_addr().expect("bound");

@@ -1,4 +1,4 @@
-//! Does what a shard has decided in its turn, and decides nothing itself.
+//! Executes the actions of a shard's turn. It makes no decisions of its own.
 
 use super::core::Core;
 use super::error::RunError;
@@ -9,7 +9,7 @@ use crate::runtime::machine::Machine;
 use crate::runtime::system;
 
 impl<M: Machine> Core<M> {
-    /// Does what `self.actions` asks for, and leaves it empty.
+    /// Executes and clears `self.actions`.
     pub(super) fn perform(&mut self, local: usize) -> Result<(), RunError> {
         let mut actions = std::mem::take(&mut self.actions);
         let opened = actions.open.drain(..);
@@ -22,13 +22,13 @@ impl<M: Machine> Core<M> {
             self.dial(local, dial);
         }
         for op in actions.disk.drain(..) {
-            self.disks.begin(&mut self.ring, local, op);
+            self.disks.start(&mut self.ring, local, op);
         }
         for (to, message) in actions.mesh.drain(..) {
             self.post(local, to, message);
         }
-        let shard = self.tenants[local].id;
-        self.errands.take(shard, &mut actions);
+        let shard = self.shards[local].id;
+        self.background.submit(shard, &mut actions);
         for send in actions.send.drain(..) {
             self.net.send(local, send);
         }
@@ -50,11 +50,11 @@ impl<M: Machine> Core<M> {
             self.acceptor.stop(local);
         }
         self.stats
-            .turned(shard, actions.serves, actions.stop_listening);
-        self.answer(local, actions.ask_clock);
+            .update_phase(shard, actions.serves, actions.stop_listening);
+        self.query_clock(local, actions.ask_clock);
         self.note_end(local, actions.stopped);
-        let tenant = &mut self.tenants[local];
-        tenant.wake_at = actions.wake_at.or(tenant.wake_at);
+        let hosted = &mut self.shards[local];
+        hosted.wake_at = actions.wake_at.or(hosted.wake_at);
         self.actions = actions.emptied();
         Ok(())
     }
@@ -76,35 +76,36 @@ impl<M: Machine> Core<M> {
 
     fn bind(&mut self, local: usize, wanted: Vec<Bind>) {
         if !wanted.is_empty() {
-            let door = &self.mesh.doors[self.number];
-            self.acceptor.binder.bind(local, wanted, door);
+            let mailbox = &self.mesh.mailboxes[self.number];
+            self.acceptor.binder.bind(local, wanted, mailbox);
         }
     }
 
-    /// Whether the wall clock can be trusted, if the shard wants to know.
-    fn answer(&mut self, local: usize, is_asked: bool) {
-        if is_asked {
+    /// Reports whether the wall clock is synchronised, if the shard requested that.
+    fn query_clock(&mut self, local: usize, is_requested: bool) {
+        if is_requested {
             let is_synchronised = system::is_clock_synchronised();
             self.inboxes.put(local, Event::Clock { is_synchronised });
         }
     }
 
-    /// A shard that fails ends the others: without it they would serve an incomplete broker.
+    /// Records a shard's exit code. A failure stops all shards, since the broker would be
+    /// incomplete.
     fn note_end(&mut self, local: usize, stopped: Option<u8>) {
         if stopped.is_some_and(|code| code != 0) {
-            let doors = self.mesh.doors.iter();
-            doors.for_each(|door| door.put(Envelope::Stop));
+            let mailboxes = self.mesh.mailboxes.iter();
+            mailboxes.for_each(|mailbox| mailbox.put(Envelope::Stop));
         }
-        let tenant = &mut self.tenants[local];
-        tenant.stopped = stopped.or(tenant.stopped);
+        let hosted = &mut self.shards[local];
+        hosted.stopped = stopped.or(hosted.stopped);
     }
 
     fn post(&mut self, local: usize, to: ShardId, message: M::Message) {
-        let from = self.tenants[local].id;
-        match self.mesh.seat_of(to) {
-            Some(seat) if seat.core == self.number => self.deliver(from, to, message),
-            Some(seat) => {
-                self.mesh.doors[seat.core].put(Envelope::Message { from, to, message });
+        let from = self.shards[local].id;
+        match self.mesh.location_of(to) {
+            Some(location) if location.core == self.number => self.deliver(from, to, message),
+            Some(location) => {
+                self.mesh.mailboxes[location.core].put(Envelope::Message { from, to, message });
             }
             None => tracing::error!(%from, %to, "a message to a shard that is not here"),
         }

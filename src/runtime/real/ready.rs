@@ -1,87 +1,82 @@
-//! Connections that can be served without waiting: those with little to move go first.
+//! Queues of connections that are ready for I/O, with small transfers first.
 //!
-//! A small request beside connections with 100 MiB each used to wait while up to half a MiB was
-//! moved for each of them, before it was read and again before its answer left. Served first, and
-//! in turns of its own (`gather`), it took 1.7 and 2.2 ms at p99 instead of 2.9 and 2.5 ms
-//! (`benches/stalls.rs`, all disturbers together, old and new build in turn, 2-core virtual machine
-//! at 2.0 GHz).
+//! Otherwise a small request waits for up to half a MiB per bulk connection, both before it is read
+//! and before its response is sent. With priority and separate turns (`gather`), its p99 fell from
+//! 2.5-2.9 to 1.7-2.2 ms (`benches/stalls.rs`, all loads, 2-core VM at 2.0 GHz).
 
 use std::collections::VecDeque;
 
 use crate::base::{Span, Ticks};
 use crate::runtime::system;
 
-/// Connections with at most this much to move are served first: what the first receive of a
-/// connection asks for.
-const LITTLE_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a small transfer, which equals the size of a connection's first receive.
+const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// Once those with much to move have taken 150 us of a round, the rest of them wait for the next
-/// one.
-const MUCH_SPAN_MAX: Span = Span::micros(150);
+/// The time budget for bulk transfers per round. The rest wait for the next round.
+const BULK_SPAN_MAX: Span = Span::micros(150);
 
-/// Two queues of connections, by their numbers. Each connection is in one of them at most, and
-/// once.
+/// The numbers of the ready connections, by transfer size. Each is queued at most once.
 #[derive(Default)]
 pub(super) struct Ready {
-    little: VecDeque<u64>,
-    much: VecDeque<u64>,
+    small: VecDeque<u64>,
+    bulk: VecDeque<u64>,
 }
 
-/// One pass over those that were ready when it began.
+/// One pass over the connections that were ready at its start.
 pub(super) struct Round {
-    little: usize,
-    much: usize,
-    /// Set once a connection with much to move was served: each round serves at least one.
+    small: usize,
+    bulk: usize,
+    /// The deadline for bulk transfers. The first one sets it, so each round serves at least one.
     until: Option<Ticks>,
 }
 
 impl Ready {
     pub(super) fn put(&mut self, number: u64, bytes: usize) {
-        let queue = match bytes <= LITTLE_BYTES_MAX {
-            true => &mut self.little,
-            false => &mut self.much,
+        let queue = match bytes <= SMALL_BYTES_MAX {
+            true => &mut self.small,
+            false => &mut self.bulk,
         };
         queue.push_back(number);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.little.is_empty() && self.much.is_empty()
+        self.small.is_empty() && self.bulk.is_empty()
     }
 
-    pub(super) fn has_much(&self) -> bool {
-        !self.much.is_empty()
+    pub(super) fn has_bulk(&self) -> bool {
+        !self.bulk.is_empty()
     }
 
-    /// A round over all of them.
+    /// Starts a round over all ready connections.
     pub(super) fn round(&self) -> Round {
         Round {
-            much: self.much.len(),
-            ..self.little_round()
+            bulk: self.bulk.len(),
+            ..self.small_round()
         }
     }
 
-    /// A round over those with little to move.
-    pub(super) fn little_round(&self) -> Round {
+    /// Starts a round over the small transfers only.
+    pub(super) fn small_round(&self) -> Round {
         Round {
-            little: self.little.len(),
-            much: 0,
+            small: self.small.len(),
+            bulk: 0,
             until: None,
         }
     }
 
-    /// The next one of this round.
+    /// Returns the round's next connection.
     pub(super) fn next(&mut self, round: &mut Round) -> Option<u64> {
-        if round.little > 0 {
-            round.little -= 1;
-            return self.little.pop_front();
+        if round.small > 0 {
+            round.small -= 1;
+            return self.small.pop_front();
         }
-        if round.much == 0 {
+        if round.bulk == 0 {
             return None;
         }
-        round.much -= 1;
+        round.bulk -= 1;
         let now = system::ticks();
-        let until = *round.until.get_or_insert(now + MUCH_SPAN_MAX);
-        (now < until).then(|| self.much.pop_front()).flatten()
+        let until = *round.until.get_or_insert(now + BULK_SPAN_MAX);
+        (now < until).then(|| self.bulk.pop_front()).flatten()
     }
 }
 
@@ -90,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_with_little_to_move_go_first_and_nobody_twice_in_a_round() {
+    fn small_transfers_go_first_and_no_connection_is_served_twice_in_a_round() {
         let mut ready = Ready::default();
         ready.put(1, 1 << 20);
         ready.put(2, 100);

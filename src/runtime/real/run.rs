@@ -1,4 +1,4 @@
-//! From a configuration to running shards, and to the code that they end with.
+//! Starts the cores and shards from a configuration, and waits for their exit code.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -9,22 +9,22 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::accept::Acceptor;
-use super::bind::{Binder, Places};
-use super::core::{Core, Mesh, Seat, Tenant};
+use super::background::BackgroundThreads;
+use super::bind::{Binder, PortLayout};
+use super::core::{Core, HostedShard, Mesh, ShardLocation};
 use super::descriptors::Descriptors;
 use super::dial::Dialler;
 use super::directory::FileDirectory;
 use super::disks::Disks;
 use super::driver::{self, Driver};
-use super::errands::Runners;
 use super::error::RunError;
-use super::files::Home;
+use super::files::ShardDirectory;
 use super::helper::{Job, start_helper};
+use super::idle_poll::IdlePoll;
 use super::inbox::Inboxes;
-use super::listen::{Gate, Listeners};
-use super::mesh::{Door, Envelope};
+use super::listen::{ListenSocket, Listeners};
+use super::mesh::{Envelope, Mailbox};
 use super::net::Net;
-use super::patience::Patience;
 use super::sender;
 use super::stats::Stats;
 use super::stop::Stopper;
@@ -33,48 +33,47 @@ use super::zero_copy::{ZeroCopy, ZeroCopyMode, budget_bytes};
 use crate::base::{ShardId, Span};
 use crate::runtime::block::BlockPool;
 use crate::runtime::event::Actions;
-use crate::runtime::fresh::Keeper;
 use crate::runtime::machine::{Boot, Machine};
+use crate::runtime::prefault::Prefaulter;
 use crate::runtime::probe;
 use crate::runtime::system::{self, Errno};
 
 /// How often a long boot logs its progress.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a boot may go on after a stop was asked for. One that is nearly done ends in good
-/// order. Any other is abandoned, which loses nothing: no client has been served yet, and recovery
-/// survives a crash at any place. With up to 1 s until the wish is seen, this stays well within the
-/// ten seconds after which container runtimes kill.
+/// How long startup may continue after a stop request. It is then abandoned, which is safe: no
+/// client has been served, and recovery is crash-safe. With up to 1 s to notice the request, this
+/// is well within the ten-second grace period of container runtimes.
 const BOOT_AFTER_STOP_MAX: Duration = Duration::from_secs(3);
 
-/// What to run, and where.
+/// The configuration of the real driver.
 pub struct Config {
-    /// The processors of the cores, in order. Shard s runs on core s mod cores.
+    /// The CPU of each core. Shard s runs on core s mod cores.
     pub cores: Vec<usize>,
-    /// Tie each core's thread to its processor.
+    /// Whether to pin each core's thread to its CPU.
     pub pin: bool,
     pub shards: Vec<ShardHome>,
-    /// Made for the number of cores, or of shards, of this process.
+    /// The listening sockets, bound for this number of cores or shards.
     pub listeners: Listeners,
-    /// Files without O_DIRECT, for file systems that refuse it.
+    /// Whether to avoid O_DIRECT, for file systems without it.
     pub buffered: bool,
-    /// How long a core with nothing to do stays awake at most, where that has paid.
+    /// The longest that an idle core busy-polls before it sleeps.
     pub idle_poll: Span,
     pub stopper: Stopper,
     pub stats: Arc<Stats>,
 }
 
-/// A shard and its directory, which must be there.
+/// A shard and its existing data directory.
 #[derive(Clone, Debug)]
 pub struct ShardHome {
     pub shard: ShardId,
     pub directory: PathBuf,
 }
 
-/// As `run_on`, with the fastest driver that the system grants.
+/// Calls `run_on` with the fastest available driver.
 ///
 /// # Errors
-/// Those of `run_on`.
+/// See `run_on`.
 pub fn run<M, E, F>(config: Config, factory: F) -> Result<u8, RunError>
 where
     M: Machine + 'static,
@@ -84,15 +83,15 @@ where
     run_on(Driver::best(), config, factory)
 }
 
-/// Runs the machines that `factory` makes, each built on its own core's thread, until all have
-/// stopped. Returns the largest exit code among theirs.
+/// Builds each state machine with `factory` on its core's thread, and runs them until all have
+/// stopped. Returns the largest exit code.
 ///
-/// A stop that is asked while machines still boot gives them a few seconds more, then returns 0
-/// and leaves their threads to the end of the process; none of them sees an event.
+/// A stop request during startup waits a few seconds, then returns 0 and abandons the threads
+/// without delivering any event.
 ///
 /// # Errors
-/// `RunError`, before any machine has seen an event: a processor, ring, thread or directory that
-/// the system refuses, or a machine that does not come up. Later only if the ring itself fails.
+/// Before the first event: a CPU, ring, thread or directory is unavailable, or `factory` fails.
+/// Later only if the ring itself fails.
 pub fn run_on<M, E, F>(driver: Driver, config: Config, factory: F) -> Result<u8, RunError>
 where
     M: Machine + 'static,
@@ -102,7 +101,7 @@ where
     run_with(driver, ZeroCopyMode::Auto, config, factory)
 }
 
-/// As `run_on`, with a choice of when sends are zero-copy.
+/// Runs like `run_on`, with an explicit zero-copy mode.
 pub(crate) fn run_with<M, E, F>(
     driver: Driver,
     zero_copy: ZeroCopyMode,
@@ -117,7 +116,7 @@ where
     #[cfg(any(test, feature = "faults"))]
     crate::runtime::faults::current().map_err(RunError::Faults)?;
     let (stopper, stats) = (config.stopper.clone(), config.stats.clone());
-    let (plans, doors) = plan::<M>(driver, zero_copy, config)?;
+    let (plans, mailboxes) = plan::<M>(driver, zero_copy, config)?;
     let factory = Arc::new(factory);
     let (ready, reports) = channel();
     let mut threads = Vec::new();
@@ -129,40 +128,40 @@ where
         threads.push(start_core(plan, factory, ready, opened)?);
     }
     drop(ready);
-    if let Booted::Left = await_boot(&reports, threads.len(), &stats, &stopper)? {
+    if let Booted::Abandoned = await_boot(&reports, threads.len(), &stats, &stopper)? {
         return Ok(0);
     }
     for gate in gates {
-        // A core that is gone shows when it is joined.
+        // A dead core is detected when its thread is joined.
         let _ = gate.send(());
     }
-    await_end(&stopper, &doors, threads.len());
+    await_end(&stopper, &mailboxes, threads.len());
     join(threads)
 }
 
-/// All that one core's thread needs to begin.
-struct Plan<M> {
+/// The resources that a core's thread starts with.
+struct CorePlan<M> {
     number: usize,
     cpu: Option<usize>,
-    ring: driver::Plan,
+    ring: driver::RingBuilder,
     zero_copy: ZeroCopyMode,
-    shards: Vec<(ShardId, Arc<Home>)>,
-    gates: Vec<Gate>,
+    shards: Vec<(ShardId, Arc<ShardDirectory>)>,
+    sockets: Vec<ListenSocket>,
     binder: Binder,
-    door: Door<M>,
+    mailbox: Mailbox<M>,
     envelopes: Receiver<Envelope<M>>,
     helper: (Sender<Job>, JoinHandle<()>),
-    errands: Runners<M>,
+    background: BackgroundThreads<M>,
     mesh: Arc<Mesh<M>>,
     stats: Arc<Stats>,
     idle_poll: Span,
     stopper: Stopper,
-    keeper: Keeper,
+    prefaulter: Prefaulter,
 }
 
 type Plans<M> = (
-    Vec<Plan<<M as Machine>::Message>>,
-    Vec<Door<<M as Machine>::Message>>,
+    Vec<CorePlan<<M as Machine>::Message>>,
+    Vec<Mailbox<<M as Machine>::Message>>,
 );
 
 fn plan<M: Machine>(
@@ -173,51 +172,51 @@ fn plan<M: Machine>(
     check_shape(&config)?;
     // A core without a shard would have nothing to do.
     let cores = config.cores.len().min(config.shards.len());
-    let (shards, seats) = seated(&config, cores)?;
-    let pairs: Result<Vec<_>, Errno> = (0..cores).map(|_| Door::new()).collect();
+    let (shards, locations) = assign_shards(&config, cores)?;
+    let pairs: Result<Vec<_>, Errno> = (0..cores).map(|_| Mailbox::new()).collect();
     let pairs = pairs.map_err(RunError::refused("eventfd"))?;
-    let (doors, receivers): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+    let (mailboxes, receivers): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
     let mesh = Arc::new(Mesh {
-        doors: doors.clone(),
-        seats,
+        mailboxes: mailboxes.clone(),
+        locations,
     });
-    let places = Places {
+    let layout = PortLayout {
         cores,
         shards: config.shards.len(),
         is_by_shard: config.listeners.is_by_shard(),
     };
-    let start = Arc::new(Mutex::new(config.listeners.start()));
-    let keeper = Keeper::start().map_err(RunError::refused("clone"))?;
+    let start = Arc::new(Mutex::new(config.listeners.take_shared()));
+    let prefaulter = Prefaulter::start().map_err(RunError::refused("clone"))?;
     let mut plans = Vec::new();
     for (number, (shards, envelopes)) in shards.into_iter().zip(receivers).enumerate() {
         let ids: Vec<ShardId> = shards.iter().map(|(id, _)| *id).collect();
         let numbered: Vec<_> = ids.iter().copied().enumerate().collect();
-        let gates = config.listeners.take(number, &numbered);
-        plans.push(Plan {
+        let sockets = config.listeners.take(number, &numbered);
+        plans.push(CorePlan {
             number,
             cpu: config.pin.then_some(config.cores[number]),
-            ring: driver::Plan::new(driver, number, doors[number].bell().clone())?,
+            ring: driver::RingBuilder::new(driver, number, mailboxes[number].bell().clone())?,
             zero_copy,
             shards,
-            gates,
+            sockets,
             binder: Binder {
                 core: number,
                 shards: ids,
-                places,
-                start: start.clone(),
+                layout,
+                shared: start.clone(),
             },
-            door: doors[number].clone(),
+            mailbox: mailboxes[number].clone(),
             envelopes,
-            helper: start_helper(number, doors[number].clone())?,
-            errands: Runners::start(number, doors[number].clone())?,
+            helper: start_helper(number, mailboxes[number].clone())?,
+            background: BackgroundThreads::start(number, mailboxes[number].clone())?,
             mesh: mesh.clone(),
             stats: config.stats.clone(),
             idle_poll: config.idle_poll,
             stopper: config.stopper.clone(),
-            keeper: keeper.clone(),
+            prefaulter: prefaulter.clone(),
         });
     }
-    Ok((plans, doors))
+    Ok((plans, mailboxes))
 }
 
 fn check_shape(config: &Config) -> Result<(), RunError> {
@@ -232,31 +231,35 @@ fn check_shape(config: &Config) -> Result<(), RunError> {
     Ok(())
 }
 
-/// The shards of each core, and where each is found.
-type Seated = (Vec<Vec<(ShardId, Arc<Home>)>>, Vec<(ShardId, Seat)>);
+/// The shards of each core, and the location of each shard.
+type Assignment = (
+    Vec<Vec<(ShardId, Arc<ShardDirectory>)>>,
+    Vec<(ShardId, ShardLocation)>,
+);
 
-fn seated(config: &Config, cores: usize) -> Result<Seated, RunError> {
-    let mut shards: Vec<Vec<(ShardId, Arc<Home>)>> = vec![Vec::new(); cores];
-    let mut seats = Vec::new();
+fn assign_shards(config: &Config, cores: usize) -> Result<Assignment, RunError> {
+    let mut shards: Vec<Vec<(ShardId, Arc<ShardDirectory>)>> = vec![Vec::new(); cores];
+    let mut locations = Vec::new();
     let files = Descriptors::of_process(config.shards.len()).files;
     for (index, home) in config.shards.iter().enumerate() {
         let core = index % cores;
-        let opened = Home::open(&home.directory, config.buffered, files).map_err(|errno| {
-            let path = home.directory.clone();
-            RunError::Directory { path, errno }
-        })?;
+        let opened =
+            ShardDirectory::open(&home.directory, config.buffered, files).map_err(|errno| {
+                let path = home.directory.clone();
+                RunError::Directory { path, errno }
+            })?;
         let local = shards[core].len();
-        seats.push((home.shard, Seat { core, local }));
+        locations.push((home.shard, ShardLocation { core, local }));
         shards[core].push((home.shard, Arc::new(opened)));
     }
-    Ok((shards, seats))
+    Ok((shards, locations))
 }
 
 type CoreThread = JoinHandle<Result<u8, RunError>>;
 type Report = Result<(), RunError>;
 
 fn start_core<M, E, F>(
-    plan: Plan<M::Message>,
+    plan: CorePlan<M::Message>,
     factory: Arc<F>,
     ready: Sender<Report>,
     opened: Receiver<()>,
@@ -273,8 +276,8 @@ where
             match executor_for(&plan) {
                 Ok(executor) => {
                     let stopper = plan.stopper.clone();
-                    let ended = executor.run(live(plan, factory, ready, opened));
-                    // As in `Core::note_end`, where a shard fails.
+                    let ended = executor.run(run_core(plan, factory, ready, opened));
+                    // A failed core stops the others, as in `Core::note_end`.
                     if ended.is_err() {
                         stopper.stop();
                     }
@@ -290,8 +293,8 @@ where
         .map_err(RunError::no_thread)
 }
 
-/// Tells the waiting thread that a core has ended. A panic outside a machine's own guards means
-/// that a promise was broken: nothing may go on from there.
+/// A guard that reports a core's exit, and aborts the process on a panic, which means a broken
+/// invariant.
 struct Guard(Stopper);
 
 impl Drop for Guard {
@@ -303,17 +306,17 @@ impl Drop for Guard {
     }
 }
 
-/// glommio's own pinning reads the machine's topology and panics on some; so we pin ourselves.
-fn executor_for<M>(plan: &Plan<M>) -> Result<driver::Executor, RunError> {
-    system::be_prompt();
+/// Pins the thread and creates its executor. glommio's pinning panics on some CPU topologies.
+fn executor_for<M>(plan: &CorePlan<M>) -> Result<driver::Executor, RunError> {
+    system::shorten_time_slice();
     if let Some(cpu) = plan.cpu {
         system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno })?;
     }
     plan.ring.executor()
 }
 
-async fn live<M, E, F>(
-    plan: Plan<M::Message>,
+async fn run_core<M, E, F>(
+    plan: CorePlan<M::Message>,
     factory: Arc<F>,
     ready: Sender<Report>,
     opened: Receiver<()>,
@@ -323,7 +326,7 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let core = match settle(plan, &*factory) {
+    let core = match boot_core(plan, &*factory) {
         Ok(core) => core,
         Err(error) => {
             let _ = ready.send(Err(error));
@@ -332,25 +335,25 @@ where
     };
     let _ = ready.send(Ok(()));
     drop(ready);
-    // Nothing is driven before every machine has come up.
+    // No core delivers events until all shards have started.
     match opened.recv() {
         Ok(()) => core.run().await,
         Err(_) => Ok(0),
     }
 }
 
-/// Boots the core's machines and makes what they run on.
-fn settle<M, E, F>(plan: Plan<M::Message>, factory: &F) -> Result<Core<M>, RunError>
+/// Starts the core's shards and builds its event loop state.
+fn boot_core<M, E, F>(plan: CorePlan<M::Message>, factory: &F) -> Result<Core<M>, RunError>
 where
     M: Machine,
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let pool = BlockPool::with_keeper(plan.keeper.clone());
-    let all: Vec<ShardId> = plan.mesh.seats.iter().map(|(id, _)| *id).collect();
+    let pool = BlockPool::with_keeper(plan.prefaulter.clone());
+    let all: Vec<ShardId> = plan.mesh.locations.iter().map(|(id, _)| *id).collect();
     let net = net_for(&plan, pool.clone());
     let ring = plan.ring.ring()?;
-    let mut tenants = Vec::new();
+    let mut shards = Vec::new();
     let mut homes = Vec::new();
     for (id, home) in plan.shards {
         let mut directory = FileDirectory::over(home.clone(), pool.clone());
@@ -361,60 +364,63 @@ where
             pool: pool.clone(),
             now: system::now(),
             seed: system::fresh_seed(),
-            progress: &|done, all| plan.stats.boots(id, done, all),
+            progress: &|done, all| plan.stats.set_boot_progress(id, done, all),
         };
         let machine = factory(boot).map_err(|error| RunError::Boot {
             shard: id,
             message: error.to_string(),
         })?;
         // An empty journal reports no progress at all.
-        plan.stats.boots(id, 1, 1);
+        plan.stats.set_boot_progress(id, 1, 1);
         homes.push(home);
-        tenants.push(Tenant::new(id, machine));
+        shards.push(HostedShard::new(id, machine));
     }
     let disks = Disks::new(homes, pool, plan.helper.0);
     #[cfg(any(test, feature = "faults"))]
-    let disks = disks.with_faults(super::shim::Shim::new(plan.door.clone()));
+    let disks = disks.with_faults(super::shim::Shim::new(plan.mailbox.clone()));
     Ok(Core {
         number: plan.number,
         ring,
-        bell: plan.door.bell().clone(),
-        inboxes: Inboxes::new(tenants.len()),
+        bell: plan.mailbox.bell().clone(),
+        inboxes: Inboxes::new(shards.len()),
         actions: Actions::default(),
-        tenants,
+        shards,
         net,
-        acceptor: Acceptor::new(plan.gates, plan.binder),
+        acceptor: Acceptor::new(plan.sockets, plan.binder),
         dialler: Dialler::default(),
         disks,
-        errands: plan.errands,
+        background: plan.background,
         timer: Timer::new(),
         mesh: plan.mesh,
         envelopes: plan.envelopes,
         stats: plan.stats,
-        patience: Patience::new(plan.idle_poll),
+        idle_poll: IdlePoll::new(plan.idle_poll),
         completions: VecDeque::new(),
         turn_began: None,
-        hurries: false,
-        moves_much: false,
+        is_small_turn: false,
+        is_bulk_turn: false,
     })
 }
 
-fn net_for<M>(plan: &Plan<M>, pool: BlockPool) -> Net {
-    let budget = budget_bytes(probe::limits().locked_memory.soft, plan.mesh.doors.len());
+fn net_for<M>(plan: &CorePlan<M>, pool: BlockPool) -> Net {
+    let budget = budget_bytes(
+        probe::limits().locked_memory.soft,
+        plan.mesh.mailboxes.len(),
+    );
     let stats = plan.shards.iter().map(|(id, _)| plan.stats.sends_of(*id));
     let sender = sender::Sender::new(ZeroCopy::new(plan.zero_copy, budget), stats.collect());
     Net::new(plan.number, pool, sender)
 }
 
-/// How the wait for the machines ended.
+/// The outcome of waiting for startup.
 enum Booted {
-    Whole,
-    /// A stop was asked, and some were still at it when their time was up.
-    Left,
+    Complete,
+    /// A stop was requested, and startup did not finish within the grace period.
+    Abandoned,
 }
 
-/// Waits until every core has come up, and says how far they are while that takes long. Not for
-/// much longer than `BOOT_AFTER_STOP_MAX` once a stop is asked.
+/// Waits until all cores have started, logging progress. Gives up about `BOOT_AFTER_STOP_MAX` after
+/// a stop request.
 fn await_boot(
     reports: &Receiver<Report>,
     cores: usize,
@@ -422,54 +428,57 @@ fn await_boot(
     stopper: &Stopper,
 ) -> Result<Booted, RunError> {
     let began = Instant::now();
-    let mut asked_at: Option<Instant> = None;
+    let mut stop_seen_at: Option<Instant> = None;
     let mut left = cores;
     while left > 0 {
-        if asked_at.is_none() && stopper.is_asked() {
-            asked_at = Some(Instant::now());
+        if stop_seen_at.is_none() && stopper.is_requested() {
+            stop_seen_at = Some(Instant::now());
         }
-        if asked_at.is_some_and(|at| at.elapsed() >= BOOT_AFTER_STOP_MAX) {
-            tracing::info!("stopped while it read its journals: {}", boot_shares(stats));
-            return Ok(Booted::Left);
+        if stop_seen_at.is_some_and(|at| at.elapsed() >= BOOT_AFTER_STOP_MAX) {
+            tracing::info!(
+                "stopped while it read its journals: {}",
+                boot_progress(stats)
+            );
+            return Ok(Booted::Abandoned);
         }
-        match reports.recv_timeout(TELL_EVERY) {
+        match reports.recv_timeout(PROGRESS_INTERVAL) {
             Ok(report) => {
                 report?;
                 left -= 1;
             }
             Err(RecvTimeoutError::Timeout) => {
-                tracing::info!("reading the journals: {}", boot_shares(stats));
+                tracing::info!("reading the journals: {}", boot_progress(stats));
             }
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(RunError::Config("a core ended while it booted"));
             }
         }
     }
-    if began.elapsed() > TELL_EVERY {
+    if began.elapsed() > PROGRESS_INTERVAL {
         tracing::info!(
             "read the journals in {:.1} s",
             began.elapsed().as_secs_f64()
         );
     }
-    Ok(Booted::Whole)
+    Ok(Booted::Complete)
 }
 
-fn boot_shares(stats: &Stats) -> String {
+fn boot_progress(stats: &Stats) -> String {
     let shares = stats
         .all()
         .map(|(shard, stats)| format!("shard {shard} {} %", stats.booted_percent()));
     shares.collect::<Vec<_>>().join(", ")
 }
 
-/// Waits until every core has ended, and passes a wish to stop on to each.
-fn await_end<M>(stopper: &Stopper, doors: &[Door<M>], cores: usize) {
-    let mut told = false;
+/// Waits until all cores have exited, forwarding a stop request to each.
+fn await_end<M>(stopper: &Stopper, mailboxes: &[Mailbox<M>], cores: usize) {
+    let mut is_forwarded = false;
     loop {
         let woken = stopper.wait();
-        if woken.asked && !told {
-            told = true;
-            for door in doors {
-                door.put(Envelope::Stop);
+        if woken.requested && !is_forwarded {
+            is_forwarded = true;
+            for mailbox in mailboxes {
+                mailbox.put(Envelope::Stop);
             }
         }
         if woken.ended >= cores {

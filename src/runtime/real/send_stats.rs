@@ -21,7 +21,7 @@ static HELD: Metric = Metric::gauge(
     "Bytes of zero-copy sends that the kernel has not released yet.",
 );
 
-/// The values of the metrics above. A zero-copy send is counted when it is released.
+/// A shard's counters of sent bytes. A zero-copy send is counted when it is released.
 #[derive(Debug, Default)]
 pub(super) struct SendStats {
     pub(super) zero_copy: ByteCounter,
@@ -30,7 +30,7 @@ pub(super) struct SendStats {
     pub(super) held: ByteCounter,
 }
 
-/// Written by one core, so without read-modify-write, and read by any thread.
+/// A counter with a single writer, which needs no atomic read-modify-write.
 #[derive(Debug, Default)]
 pub(super) struct ByteCounter(AtomicU64);
 

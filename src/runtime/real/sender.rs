@@ -1,5 +1,5 @@
-//! Gives the queued bytes of a connection to the kernel: by a zero-copy send where `zero_copy`
-//! decides so, else by a system call that copies them. Neither waits.
+//! Sends a connection's queued bytes without blocking, with or without a copy as `zero_copy`
+//! decides.
 
 use std::os::fd::RawFd;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use super::socket::{Outgoing, Progress};
 use super::zero_copy::{HeldSend, Route, ZeroCopy};
 use crate::runtime::system::{self, Errno};
 
-/// One call sends at most 256 KiB.
+/// Maximum bytes per send call.
 const SEND_BYTES_MAX: usize = 256 << 10;
 
-/// What a send needs of its connection.
+/// The parts of a connection that a send needs.
 pub(super) struct Target<'a> {
     pub(super) number: u64,
     pub(super) local: usize,
@@ -25,7 +25,7 @@ pub(super) struct Target<'a> {
 /// The sending side of one core.
 pub(super) struct Sender {
     pub(super) zero_copy: ZeroCopy,
-    /// Of each shard of the core.
+    /// The send counters of each local shard.
     stats: Vec<Arc<SendStats>>,
     /// The pieces of the current send. Kept between sends for its allocation only.
     iovecs: Vec<libc::iovec>,
@@ -53,7 +53,7 @@ impl Sender {
         };
         match result {
             Ok(count) => {
-                target.outgoing.left(count);
+                target.outgoing.advance(count);
                 match count < bytes {
                     true => Progress::Blocked,
                     false => Progress::Moved(count),

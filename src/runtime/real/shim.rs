@@ -1,12 +1,12 @@
-//! Between machine and ring, only with the feature `faults`: keeps writes volatile, delays flushes,
-//! and plays the planted bugs.
+//! The fault injection layer above the ring (feature `faults`): volatile writes, delayed flushes
+//! and planted bugs.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::files::Home;
-use super::mesh::{Door, Envelope};
+use super::files::ShardDirectory;
+use super::mesh::{Envelope, Mailbox};
 use super::volatile::{self, Pending};
 use crate::base::ByteCount;
 use crate::runtime::block::BlockPool;
@@ -15,11 +15,11 @@ use crate::runtime::faults::{self, Faults};
 
 /// How the shim handles an operation.
 pub(super) enum Verdict {
-    /// Hands it on to the device.
+    /// Pass the operation to the device.
     Pass(DiskOp),
-    /// Answers it at once.
-    Answer(DiskDone),
-    /// Answers it later, like the helper's work.
+    /// Complete the operation immediately.
+    Complete(DiskDone),
+    /// The shim's worker thread completes the operation later.
     Later,
 }
 
@@ -28,22 +28,22 @@ pub(super) struct Shim {
     worker: Sender<Work>,
 }
 
-/// A flush, and when it is due.
+/// A delayed flush.
 struct Work {
     due: Instant,
     local: usize,
-    home: Arc<Home>,
+    directory: Arc<ShardDirectory>,
     file: FileId,
     writes: Vec<Pending>,
-    /// None: it was answered already.
-    answer: Option<(Ticket, DiskOutput)>,
+    /// The completion to report afterwards, or `None` if it was reported early.
+    completion: Option<(Ticket, DiskOutput)>,
 }
 
 impl Shim {
-    pub(super) fn new<M: std::marker::Send + 'static>(door: Door<M>) -> Self {
+    pub(super) fn new<M: std::marker::Send + 'static>(mailbox: Mailbox<M>) -> Self {
         let (worker, work) = channel();
-        std::thread::spawn(move || do_work(work, door));
-        // `run` has refused a variable that can not be read.
+        std::thread::spawn(move || do_work(work, mailbox));
+        // `run` has already rejected an invalid THALWEG_FAULTS.
         let faults = faults::current().cloned().unwrap_or_default();
         Self { faults, worker }
     }
@@ -52,10 +52,10 @@ impl Shim {
         self.faults == Faults::default()
     }
 
-    pub(super) fn judge(
+    pub(super) fn intercept(
         &self,
         local: usize,
-        home: &Arc<Home>,
+        directory: &Arc<ShardDirectory>,
         pool: &BlockPool,
         op: DiskOp,
     ) -> Verdict {
@@ -69,13 +69,13 @@ impl Shim {
                 durable,
                 at,
                 data,
-            } => self.judge_write((local, home), (ticket, file), (at, data, durable)),
+            } => self.intercept_write((local, directory), (ticket, file), (at, data, durable)),
             DiskOp::Flush { ticket, file } => {
-                let writes = home.volatile.as_ref().map(|all| all.pending(file));
+                let writes = directory.volatile.as_ref().map(|all| all.pending(file));
                 let writes = writes.unwrap_or_default();
                 self.flush(
                     local,
-                    home,
+                    directory,
                     file,
                     writes,
                     done(ticket, Ok(DiskOutput::Flushed)),
@@ -86,19 +86,19 @@ impl Shim {
                 file,
                 at,
                 length,
-            } if home.volatile.is_some() => {
+            } if directory.volatile.is_some() => {
                 let mut block = pool.take(length);
                 let memory = &mut block.spare()[..length.as_usize()];
-                let result = volatile::read(home, file, at, memory);
+                let result = volatile::read(directory, file, at, memory);
                 let result = result.map(|count| {
                     block.advance(count);
                     DiskOutput::Read(block)
                 });
                 let result = result.map_err(|error| DiskError { at, ..error });
-                Verdict::Answer(done(ticket, result))
+                Verdict::Complete(done(ticket, result))
             }
             DiskOp::Remove { file, .. } => {
-                if let Some(volatile) = &home.volatile {
+                if let Some(volatile) = &directory.volatile {
                     volatile.forget(file);
                 }
                 Verdict::Pass(op)
@@ -109,46 +109,46 @@ impl Shim {
         }
     }
 
-    fn judge_write(
+    fn intercept_write(
         &self,
-        (local, home): (usize, &Arc<Home>),
+        (local, directory): (usize, &Arc<ShardDirectory>),
         (ticket, file): (Ticket, FileId),
         (at, data, durable): (crate::base::Position, bytes::Bytes, bool),
     ) -> Verdict {
-        let Some(volatile) = &home.volatile else {
-            // Without a volatile disk, a durable write that is to come late, after a delay or after
-            // its answer, is the worker's. One that is never to be flushed is a plain one.
-            let honest = !self.faults.has_plant("no-flush");
+        let Some(volatile) = &directory.volatile else {
+            // Without a volatile disk, the worker performs durable writes that are delayed or
+            // acknowledged early. With `no-flush` they become plain writes.
+            let does_flush = !self.faults.has_plant("no-flush");
             let early = self.faults.has_plant("ack-before-flush");
             let is_slow =
                 !self.faults.flush_delay.is_zero() || self.faults.flushes_per_second.is_some();
-            if durable && honest && (early || is_slow) {
+            if durable && does_flush && (early || is_slow) {
                 let writes = volatile::Volatile::default().put(file, at, data.clone());
                 let written = DiskOutput::Written(ByteCount(data.len() as u64));
-                return self.flush(local, home, file, writes, done(ticket, Ok(written)));
+                return self.flush(local, directory, file, writes, done(ticket, Ok(written)));
             }
             return Verdict::Pass(DiskOp::Write {
                 ticket,
                 file,
                 at,
                 data,
-                durable: durable && honest,
+                durable: durable && does_flush,
             });
         };
-        if let Err(error) = home.open_file(file, false) {
-            return Verdict::Answer(done(ticket, Err(DiskError { at, ..error })));
+        if let Err(error) = directory.open_file(file, false) {
+            return Verdict::Complete(done(ticket, Err(DiskError { at, ..error })));
         }
         let written = DiskOutput::Written(ByteCount(data.len() as u64));
         let done = done(ticket, Ok(written));
         if file == FileId::WRITE_BUFFER {
-            // It is never flushed, and only the next process reads it.
-            return Verdict::Answer(done);
+            // The write buffer is never flushed, and only the next process reads it.
+            return Verdict::Complete(done);
         }
         let write = volatile.put(file, at, data);
         if durable {
-            self.flush(local, home, file, write, done)
+            self.flush(local, directory, file, write, done)
         } else {
-            Verdict::Answer(done)
+            Verdict::Complete(done)
         }
     }
 
@@ -173,16 +173,16 @@ impl Shim {
     fn flush(
         &self,
         local: usize,
-        home: &Arc<Home>,
+        directory: &Arc<ShardDirectory>,
         file: FileId,
         writes: Vec<Pending>,
         done: DiskDone,
     ) -> Verdict {
         if self.faults.has_plant("no-flush") {
-            return Verdict::Answer(done);
+            return Verdict::Complete(done);
         }
         let early = self.faults.has_plant("ack-before-flush");
-        let (verdict, answer) = match (early, done) {
+        let (verdict, completion) = match (early, done) {
             (
                 false,
                 DiskDone {
@@ -190,15 +190,15 @@ impl Shim {
                     result: Ok(output),
                 },
             ) => (Verdict::Later, Some((ticket, output))),
-            (_, done) => (Verdict::Answer(done), None),
+            (_, done) => (Verdict::Complete(done), None),
         };
         let work = Work {
             due: self.admit_flush() + self.faults.flush_delay,
             local,
-            home: home.clone(),
+            directory: directory.clone(),
             file,
             writes,
-            answer,
+            completion,
         };
         // The worker lives until the shim is gone.
         let _ = self.worker.send(work);
@@ -210,14 +210,14 @@ fn done(ticket: Ticket, result: Result<DiskOutput, DiskError>) -> DiskDone {
     DiskDone { ticket, result }
 }
 
-fn do_work<M>(works: Receiver<Work>, door: Door<M>) {
+fn do_work<M>(works: Receiver<Work>, mailbox: Mailbox<M>) {
     for work in works {
         std::thread::sleep(work.due.saturating_duration_since(Instant::now()));
-        let settled = volatile::settle(&work.home, work.file, &work.writes);
-        if let Some((ticket, output)) = work.answer {
-            door.put(Envelope::Disk {
+        let settled = volatile::persist(&work.directory, work.file, &work.writes);
+        if let Some((ticket, output)) = work.completion {
+            mailbox.put(Envelope::Disk {
                 local: work.local,
-                gone: None,
+                removed: None,
                 done: done(ticket, settled.map(|()| output)),
             });
         }

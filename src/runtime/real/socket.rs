@@ -1,4 +1,4 @@
-//! Moving bytes between a socket and our memory, without waiting.
+//! Non-blocking socket I/O and the per-connection send queue.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -11,15 +11,15 @@ use crate::base::limits::LOCAL_CONGESTION_CONTROL;
 use crate::runtime::block::Block;
 use crate::runtime::system;
 
-/// One call sends at most 256 pieces (the kernel's IOV_MAX is 1024).
+/// Maximum iovecs per send call. The kernel's IOV_MAX is 1024.
 const SEND_PIECES_MAX: usize = 256;
 
-/// How a call went.
+/// The outcome of a non-blocking send or receive.
 pub(super) enum Progress {
     Moved(usize),
-    /// The socket has nothing, or takes nothing, for now.
+    /// The call would block.
     Blocked,
-    /// The connection is gone.
+    /// The connection failed.
     Broken,
 }
 
@@ -27,7 +27,7 @@ pub(super) enum Progress {
 #[derive(Default)]
 pub(super) struct Outgoing {
     pieces: VecDeque<Bytes>,
-    /// Of each unfinished send the bytes that have not left.
+    /// The remaining bytes of each pending send.
     sends: VecDeque<usize>,
     bytes: usize,
     finished: usize,
@@ -46,12 +46,12 @@ impl Outgoing {
         self.sends.is_empty()
     }
 
-    /// What has not left.
+    /// Returns the number of unsent bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The sends that have left since the last call.
+    /// Returns the number of sends completed since the last call.
     pub(super) fn take_finished(&mut self) -> usize {
         std::mem::take(&mut self.finished)
     }
@@ -66,7 +66,7 @@ impl Outgoing {
             }
             let part = &piece[..piece.len().min(bytes_max - bytes)];
             bytes += part.len();
-            iovecs.push(system::piece(part));
+            iovecs.push(system::iovec(part));
         }
         bytes
     }
@@ -77,7 +77,7 @@ impl Outgoing {
     }
 
     /// Removes the bytes that the socket has accepted.
-    pub(super) fn left(&mut self, mut count: usize) {
+    pub(super) fn advance(&mut self, mut count: usize) {
         system::consume(&mut self.pieces, count);
         self.bytes -= count;
         while let Some(rest) = self.sends.front_mut() {
@@ -92,14 +92,13 @@ impl Outgoing {
     }
 }
 
-/// Sets what every connection has, whoever made it. Returns the peer's address and ours; None: the
-/// peer is gone already.
+/// Sets the socket options of a new connection. Returns the peer and local addresses, or `None` if
+/// the peer has already disconnected.
 pub(super) fn prepare(socket: &Socket) -> Option<(SocketAddr, SocketAddr)> {
-    let (peer, local) = system::ends_of(socket)?;
-    // What is sent is sent whole; waiting for more only delays it. Refused by a dead socket only.
+    let (peer, local) = system::addresses_of(socket)?;
+    // Messages are sent whole, so Nagle's algorithm only delays them. Fails only on a dead socket.
     let _ = socket.set_tcp_nodelay(true);
-    // The system notices a peer that has vanished, after two hours unless
-    // `net.ipv4.tcp_keepalive_time` says otherwise. Kafka asks for the same.
+    // Detect dead peers after `net.ipv4.tcp_keepalive_time`, two hours by default, as Kafka does.
     let _ = socket.set_keepalive(true);
     if peer.ip() == local.ip() {
         let _ = socket.set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
@@ -107,13 +106,13 @@ pub(super) fn prepare(socket: &Socket) -> Option<(SocketAddr, SocketAddr)> {
     Some((peer, local))
 }
 
-/// Receives into the block's spare room, at most `room` bytes. Zero bytes: the peer has finished.
-pub(super) fn receive_into(socket: &Socket, block: &mut Block, room: usize) -> Progress {
+/// Receives at most `limit` bytes into `block`. Zero bytes means EOF.
+pub(super) fn receive_into(socket: &Socket, block: &mut Block, limit: usize) -> Progress {
     assert!(
-        room > 0,
+        limit > 0,
         "a receive into a full block would look like the end"
     );
-    match system::receive(socket.as_raw_fd(), &mut block.spare()[..room]) {
+    match system::receive(socket.as_raw_fd(), &mut block.spare()[..limit]) {
         Ok(count) => {
             block.advance(count);
             Progress::Moved(count)
@@ -134,11 +133,11 @@ mod tests {
         outgoing.push(Vec::new());
         outgoing.push(vec![Bytes::from_static(b"f")]);
 
-        outgoing.left(4);
+        outgoing.advance(4);
         assert_eq!(outgoing.take_finished(), 0);
-        outgoing.left(1);
+        outgoing.advance(1);
         assert_eq!(outgoing.take_finished(), 2);
-        outgoing.left(1);
+        outgoing.advance(1);
         assert_eq!(outgoing.take_finished(), 1);
         assert!(outgoing.is_empty());
         assert_eq!(outgoing.bytes(), 0);

@@ -1,4 +1,4 @@
-//! Numbers about a shard, from its driver and its machine: how long turns take, and readings.
+//! Per-shard statistics: turn durations, lifecycle phase, and the metrics that the shard publishes.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::send_stats::SendStats;
 use crate::base::limits::READINGS_WAIT;
-use crate::base::reading::SPREAD_BOUNDS;
-use crate::base::{Metric, Reading, ShardId, Span, Spread, Ticks};
+use crate::base::reading::BUCKET_BOUNDS;
+use crate::base::{Metric, Reading, ShardId, Span, SpanHistogram, Ticks};
 
 static TURNS: Metric = Metric::histogram(
     "thalweg_turn_seconds",
@@ -23,10 +23,10 @@ static EVENTS: Metric = Metric::counter(
     "Events that the shard's turns have handled.",
 );
 
-/// How far a shard is.
+/// A shard's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ShardPhase {
-    /// The percentage of its boot that is done.
+    /// Starting, with the percentage of recovery that is done.
     Boots(u64),
     Serves,
     Stops,
@@ -39,14 +39,14 @@ const STOPS: u8 = 2;
 /// Counters of one shard, written by its core and read by any thread.
 #[derive(Debug, Default)]
 pub struct TurnStats {
-    turns: [AtomicU64; SPREAD_BOUNDS.len() + 1],
+    turns: [AtomicU64; BUCKET_BOUNDS.len() + 1],
     events: AtomicU64,
     busy_ns: AtomicU64,
     longest_ns: AtomicU64,
     sends: Arc<SendStats>,
     booted_percent: AtomicU64,
     phase: AtomicU8,
-    /// When the readings below were taken; zero: never.
+    /// When `readings` was last published, or zero.
     read_at: AtomicU64,
     readings: Mutex<Vec<Reading>>,
 }
@@ -57,19 +57,19 @@ impl TurnStats {
     }
 
     pub(super) fn note_turn(&self, took: Span) {
-        add(&self.turns[Spread::class_of(took)], 1);
+        add(&self.turns[SpanHistogram::class_of(took)], 1);
         add(&self.busy_ns, took.0);
         if took > self.longest() {
             self.longest_ns.store(took.0, Ordering::Relaxed);
         }
     }
 
-    /// The longest turn so far.
+    /// Returns the longest turn so far.
     pub(super) fn longest(&self) -> Span {
         Span(self.longest_ns.load(Ordering::Relaxed))
     }
 
-    /// How much of the boot is done.
+    /// Returns the startup progress in percent.
     pub fn booted_percent(&self) -> u64 {
         self.booted_percent.load(Ordering::Relaxed)
     }
@@ -90,7 +90,7 @@ impl TurnStats {
         self.phase.store(STOPS, Ordering::Relaxed);
     }
 
-    /// When new readings may be taken.
+    /// Returns the earliest time to publish metrics again.
     pub(super) fn due_at(&self) -> Ticks {
         match self.read_at.load(Ordering::Relaxed) {
             0 => Ticks(0),
@@ -98,45 +98,45 @@ impl TurnStats {
         }
     }
 
-    /// The machine's readings of now.
+    /// Stores the shard's current metrics for other threads to read.
     pub(super) fn publish(&self, now: Ticks, readings: Vec<Reading>) {
         self.read_at.store(now.0.max(1), Ordering::Relaxed);
-        // A reader that panicked has broken nothing: it only copies.
+        // Ignore poisoning, since readers only clone.
         let mut slot = self.readings.lock().unwrap_or_else(|e| e.into_inner());
         *slot = readings;
     }
 
-    /// The counters of turns, and what the machine told last: at most `READINGS_WAIT` ago.
+    /// Returns the driver's counters and the shard's metrics, which lag by at most `READINGS_WAIT`.
     pub fn readings(&self) -> Vec<Reading> {
-        let own = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let turns = Spread {
-            counts: self.turns.each_ref().map(own),
-            sum_ns: own(&self.busy_ns),
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let turns = SpanHistogram {
+            counts: self.turns.each_ref().map(load),
+            sum_ns: load(&self.busy_ns),
         };
         let mut all = vec![
             Reading::spread(&TURNS, turns),
             Reading::seconds(&LONGEST, self.longest()),
-            Reading::whole(&EVENTS, own(&self.events)),
+            Reading::whole(&EVENTS, load(&self.events)),
         ];
         all.extend(self.sends.readings());
-        let told = self.readings.lock().unwrap_or_else(|e| e.into_inner());
-        all.extend(told.iter().cloned());
+        let published = self.readings.lock().unwrap_or_else(|e| e.into_inner());
+        all.extend(published.iter().cloned());
         all
     }
 }
 
-/// One thread writes: no read-modify-write is needed, and none is wanted on the hot path.
+/// Adds to a single-writer counter, avoiding an atomic read-modify-write on the hot path.
 fn add(counter: &AtomicU64, more: u64) {
     counter.store(counter.load(Ordering::Relaxed) + more, Ordering::Relaxed);
 }
 
-/// The counters of every shard of a process, made before it runs.
+/// The statistics of all shards of a process.
 #[derive(Debug, Default)]
 pub struct Stats {
     shards: Vec<(ShardId, TurnStats)>,
-    /// A reader wants the readings of machines.
+    /// Whether shards should publish their metrics.
     is_read: AtomicBool,
-    /// How many shards have begun to serve.
+    /// Number of shards that have started serving.
     serving: Mutex<usize>,
     one_more_serves: Condvar,
 }
@@ -150,7 +150,7 @@ impl Stats {
         }
     }
 
-    /// From now on machines are asked for readings.
+    /// Enables the publishing of shard metrics.
     pub fn will_be_read(&self) {
         self.is_read.store(true, Ordering::Relaxed);
     }
@@ -159,20 +159,20 @@ impl Stats {
         self.is_read.load(Ordering::Relaxed)
     }
 
-    /// Every shard with its counters.
+    /// Returns all shards with their counters.
     pub fn all(&self) -> impl Iterator<Item = (ShardId, &TurnStats)> {
         self.shards.iter().map(|(id, stats)| (*id, stats))
     }
 
-    pub(super) fn boots(&self, shard: ShardId, done: u32, all: u32) {
+    pub(super) fn set_boot_progress(&self, shard: ShardId, done: u32, all: u32) {
         let percent = u64::from(done) * 100 / u64::from(all.max(1));
         if let Some(stats) = self.of(shard) {
             stats.booted_percent.store(percent, Ordering::Relaxed);
         }
     }
 
-    /// The shard has said that it serves clients from now on, or stops.
-    pub(super) fn turned(&self, shard: ShardId, serves: bool, stops: bool) {
+    /// Records that a shard started serving or is stopping.
+    pub(super) fn update_phase(&self, shard: ShardId, serves: bool, stops: bool) {
         if serves {
             self.serves(shard);
         }
@@ -190,12 +190,12 @@ impl Stats {
         self.one_more_serves.notify_all();
     }
 
-    /// Waits until every shard serves clients, but not longer than this. True if they do.
-    pub fn await_serving(&self, patience: Duration) -> bool {
+    /// Waits until all shards serve clients. Returns false on timeout.
+    pub fn await_serving(&self, timeout: Duration) -> bool {
         let serving = self.serving.lock().expect("no holder panics");
-        let some_do_not = |serving: &mut usize| *serving < self.shards.len();
+        let is_pending = |serving: &mut usize| *serving < self.shards.len();
         let condition = &self.one_more_serves;
-        let waited = condition.wait_timeout_while(serving, patience, some_do_not);
+        let waited = condition.wait_timeout_while(serving, timeout, is_pending);
         !waited.expect("no holder panics").1.timed_out()
     }
 

@@ -1,4 +1,4 @@
-//! The way to end a running process in good order: by signal or by call.
+//! Graceful shutdown, requested by a signal or a call.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use super::error::RunError;
 use crate::runtime::system;
 
-/// Asks a running process to stop; any clone may, from any thread.
+/// A cloneable handle to request shutdown from any thread.
 #[derive(Clone)]
 pub struct Stopper {
     shared: Arc<Shared>,
@@ -15,22 +15,22 @@ pub struct Stopper {
 
 struct Shared {
     eventfd: OwnedFd,
-    asked: AtomicBool,
-    /// Cores whose loop has ended.
+    requested: AtomicBool,
+    /// Number of cores that have exited.
     ended: AtomicUsize,
 }
 
-/// What the thread that waits was woken for.
+/// The shutdown state after a wake-up.
 pub(super) struct Woken {
-    pub(super) asked: bool,
+    pub(super) requested: bool,
     pub(super) ended: usize,
 }
 
-/// The eventfd that the signal handler counts up; -1: none.
+/// The eventfd that the signal handler writes to, or -1.
 static SIGNAL_TO: AtomicI32 = AtomicI32::new(-1);
-/// The last signal that asked to stop; 0: none has.
+/// The last stop signal received, or 0.
 static SIGNALLED: AtomicI32 = AtomicI32::new(0);
-static PATIENT: AtomicBool = AtomicBool::new(false);
+static IGNORES_SECOND_SIGINT: AtomicBool = AtomicBool::new(false);
 
 impl Stopper {
     pub fn new() -> Result<Self, RunError> {
@@ -38,22 +38,22 @@ impl Stopper {
         Ok(Self {
             shared: Arc::new(Shared {
                 eventfd,
-                asked: AtomicBool::new(false),
+                requested: AtomicBool::new(false),
                 ended: AtomicUsize::new(0),
             }),
         })
     }
 
-    /// From now on SIGTERM and SIGINT ask to stop; a second one ends the process at once, which
-    /// loses nothing that was acknowledged. With `patient` a second SIGINT changes nothing: a
-    /// terminal may send several. The eventfd lives as long as the process.
-    pub fn on_signals(&self, patient: bool) {
-        PATIENT.store(patient, Ordering::SeqCst);
+    /// Makes SIGTERM and SIGINT request shutdown. A second signal exits immediately, which loses no
+    /// acknowledged data; `ignore_second_sigint` is for terminals that send several. The eventfd is
+    /// leaked for the handler.
+    pub fn on_signals(&self, ignore_second_sigint: bool) {
+        IGNORES_SECOND_SIGINT.store(ignore_second_sigint, Ordering::SeqCst);
         std::mem::forget(self.clone());
         SIGNAL_TO.store(self.shared.eventfd.as_raw_fd(), Ordering::SeqCst);
         for signal in [libc::SIGTERM, libc::SIGINT] {
-            // SAFETY: the handler only touches atomics and calls write and _exit, which signals
-            // may interrupt anything for.
+            // SAFETY: the handler only uses atomics, `write` and `_exit`, which are
+            // async-signal-safe.
             unsafe {
                 let mut action: libc::sigaction = std::mem::zeroed();
                 action.sa_sigaction = on_signal as *const () as libc::sighandler_t;
@@ -64,35 +64,35 @@ impl Stopper {
     }
 
     pub fn stop(&self) {
-        self.shared.asked.store(true, Ordering::SeqCst);
-        system::count_up(self.shared.eventfd.as_raw_fd());
+        self.shared.requested.store(true, Ordering::SeqCst);
+        system::signal_eventfd(self.shared.eventfd.as_raw_fd());
     }
 
     pub(super) fn core_ended(&self) {
         self.shared.ended.fetch_add(1, Ordering::SeqCst);
-        system::count_up(self.shared.eventfd.as_raw_fd());
+        system::signal_eventfd(self.shared.eventfd.as_raw_fd());
     }
 
-    /// True once a call or a signal has asked to stop; does not wait.
-    pub fn is_asked(&self) -> bool {
+    /// Returns true if a call or a signal has requested shutdown.
+    pub fn is_requested(&self) -> bool {
         let ours = SIGNAL_TO.load(Ordering::SeqCst) == self.shared.eventfd.as_raw_fd();
         let signalled = ours && SIGNALLED.load(Ordering::SeqCst) != 0;
-        signalled || self.shared.asked.load(Ordering::SeqCst)
+        signalled || self.shared.requested.load(Ordering::SeqCst)
     }
 
-    /// Waits for that, in a process without cores.
-    pub fn await_asked(&self) {
-        while !self.is_asked() {
-            system::await_count(self.shared.eventfd.as_raw_fd());
+    /// Blocks until shutdown is requested. For processes that run no cores.
+    pub fn await_request(&self) {
+        while !self.is_requested() {
+            system::read_eventfd(self.shared.eventfd.as_raw_fd());
         }
     }
 
-    /// Ends this process by the signal that asked to stop, as if it had no handler: a shell's loop
-    /// goes on after an exit code. Returns if there was no signal.
+    /// Re-raises the stop signal, if any, with its default action. After a plain exit, a calling
+    /// shell loop would continue.
     pub fn end_by_signal(&self) {
         let signal = SIGNALLED.load(Ordering::SeqCst);
         if signal != 0 {
-            // SAFETY: no handler is installed; the signal does again what it does by default.
+            // SAFETY: this only restores the default action and raises the signal.
             unsafe {
                 libc::signal(signal, libc::SIG_DFL);
                 libc::raise(signal);
@@ -101,19 +101,19 @@ impl Stopper {
     }
 
     pub(super) fn wait(&self) -> Woken {
-        system::await_count(self.shared.eventfd.as_raw_fd());
+        system::read_eventfd(self.shared.eventfd.as_raw_fd());
         Woken {
-            asked: self.is_asked(),
+            requested: self.is_requested(),
             ended: self.shared.ended.load(Ordering::SeqCst),
         }
     }
 }
 
 extern "C" fn on_signal(signal: libc::c_int) {
-    let ignored = signal == libc::SIGINT && PATIENT.load(Ordering::SeqCst);
+    let ignored = signal == libc::SIGINT && IGNORES_SECOND_SIGINT.load(Ordering::SeqCst);
     if SIGNALLED.swap(signal, Ordering::SeqCst) != 0 && !ignored {
         // SAFETY: `_exit` may be called from a handler.
         unsafe { libc::_exit(128 + signal) };
     }
-    system::count_up(SIGNAL_TO.load(Ordering::SeqCst));
+    system::signal_eventfd(SIGNAL_TO.load(Ordering::SeqCst));
 }

@@ -1,10 +1,10 @@
-//! One core's next point in time, kept by the ring.
+//! A core's timer, built on ring timeouts.
 
-use super::ring::{Ring, Tag, Until};
+use super::ring::{Deadline, Ring, Tag};
 use crate::base::Ticks;
 
-/// Timeouts that the ring holds. A later wish leaves an earlier timeout in place, which then fires
-/// for nothing. So a shard that puts off its wish in every turn costs no system call.
+/// The timeouts armed in the ring. A later deadline leaves an earlier timeout to fire spuriously,
+/// so postponing the deadline in every turn costs no system call.
 pub(super) struct Timer {
     armed: Vec<Armed>,
     numbers: u64,
@@ -13,8 +13,8 @@ pub(super) struct Timer {
 struct Armed {
     number: u64,
     at: Ticks,
-    /// What the kernel reads when the entry is submitted.
-    _until: Box<Until>,
+    /// The timespec that the kernel reads at submission.
+    _until: Box<Deadline>,
 }
 
 impl Timer {
@@ -32,7 +32,7 @@ impl Timer {
             return;
         }
         self.numbers += 1;
-        let until = Until::new(next);
+        let until = Deadline::new(next);
         // SAFETY: the box lives until the timeout has fired.
         unsafe { ring.timeout(&until, Tag::Timer(self.numbers)) };
         self.armed.push(Armed {

@@ -1,17 +1,16 @@
-//! A disk that forgets: written bytes that no flush has covered, kept in process memory. Only with
-//! the feature `faults`.
+//! The `volatile-disk` fault: unflushed writes stay in process memory, so a kill loses them.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
 
 use bytes::Bytes;
 
-use super::files::{Home, failed};
+use super::files::{ShardDirectory, failed};
 use crate::base::{ByteCount, Position};
 use crate::runtime::disk::{DiskError, FileId};
 use crate::runtime::system;
 
-/// One write that the file has not seen.
+/// A write that has not reached the file.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     number: u64,
@@ -32,7 +31,7 @@ struct State {
 }
 
 impl Volatile {
-    /// Keeps a write; the answer is what `settle` needs to make it, and it alone, durable.
+    /// Buffers a write, and returns it for a `persist` of just this write.
     pub(super) fn put(&self, file: FileId, at: Position, data: Bytes) -> Vec<Pending> {
         let mut state = self.state.lock().expect("no holder panics");
         state.numbers += 1;
@@ -46,13 +45,13 @@ impl Volatile {
         vec![write]
     }
 
-    /// What a flush handed over now covers.
+    /// Returns the writes that a flush of `file` would cover now.
     pub(super) fn pending(&self, file: FileId) -> Vec<Pending> {
         let state = self.state.lock().expect("no holder panics");
         state.files.get(&file).cloned().unwrap_or_default()
     }
 
-    fn settled(&self, file: FileId, writes: &[Pending]) {
+    fn remove_persisted(&self, file: FileId, writes: &[Pending]) {
         let mut state = self.state.lock().expect("no holder panics");
         if let Some(kept) = state.files.get_mut(&file) {
             kept.retain(|kept| writes.iter().all(|write| write.number != kept.number));
@@ -64,7 +63,7 @@ impl Volatile {
         state.files.remove(&file);
     }
 
-    /// Where the pending writes of `file` end; the file is as long as that at least.
+    /// Returns the end of the pending writes of `file`, which is its minimum length.
     pub(super) fn end_of(&self, file: FileId) -> ByteCount {
         let pending = self.pending(file);
         let ends = pending.iter().map(|w| w.at + w.data.len() as u64);
@@ -72,9 +71,9 @@ impl Volatile {
     }
 }
 
-/// Lays the pending writes over `memory`, of which the file gave the first `count` bytes;
-/// returns how many are there now.
-fn lay_over(pending: &[Pending], memory: &mut [u8], at: u64, count: usize) -> usize {
+/// Applies the pending writes to `memory`, whose first `count` bytes came from the file. Returns
+/// the new length.
+fn overlay(pending: &[Pending], memory: &mut [u8], at: u64, count: usize) -> usize {
     let end = at + memory.len() as u64;
     let mut filled = count;
     for write in pending {
@@ -94,32 +93,36 @@ fn lay_over(pending: &[Pending], memory: &mut [u8], at: u64, count: usize) -> us
     filled
 }
 
-/// Reads what the process should see.
+/// Reads the file with its pending writes applied.
 pub(super) fn read(
-    home: &Home,
+    directory: &ShardDirectory,
     file: FileId,
     at: Position,
     memory: &mut [u8],
 ) -> Result<usize, DiskError> {
-    let open = home.open_file(file, false)?;
+    let open = directory.open_file(file, false)?;
     let fail = |errno| failed("read", file, errno);
-    // Taken first: what settles meanwhile is in the file, or here, or both.
-    let pending = home.volatile.as_ref().map(|all| all.pending(file));
+    // Snapshot first, so that a concurrently persisted write is seen in at least one place.
+    let pending = directory.volatile.as_ref().map(|all| all.pending(file));
     let count = system::read_at(&open, memory, at.0).map_err(fail)?;
-    Ok(lay_over(&pending.unwrap_or_default(), memory, at.0, count))
+    Ok(overlay(&pending.unwrap_or_default(), memory, at.0, count))
 }
 
 /// Writes `writes` to the file and flushes it.
-pub(super) fn settle(home: &Home, file: FileId, writes: &[Pending]) -> Result<(), DiskError> {
-    let open = home.open_file(file, false)?;
+pub(super) fn persist(
+    directory: &ShardDirectory,
+    file: FileId,
+    writes: &[Pending],
+) -> Result<(), DiskError> {
+    let open = directory.open_file(file, false)?;
     for write in writes {
         let fail = |errno| failed("write", file, errno);
         system::write_at(&open, &write.data, write.at).map_err(fail)?;
     }
     let synced = open.sync_data();
     synced.map_err(|error| failed("fdatasync", file, system::errno_of(&error)))?;
-    if let Some(volatile) = &home.volatile {
-        volatile.settled(file, writes);
+    if let Some(volatile) = &directory.volatile {
+        volatile.remove_persisted(file, writes);
     }
     Ok(())
 }
@@ -137,7 +140,7 @@ mod tests {
         volatile.put(file, Position(8), Bytes::from_static(b"cc"));
         let mut memory = *b"........";
 
-        let count = lay_over(&volatile.pending(file), &mut memory, 1, 4);
+        let count = overlay(&volatile.pending(file), &mut memory, 1, 4);
 
         assert_eq!(count, 8);
         assert_eq!(&memory, b".aabb\0\0c");

@@ -14,21 +14,21 @@ use super::send_stats::SendStats;
 use crate::base::limits::{ZERO_COPY_BYTES_MIN, ZERO_COPY_HELD_BYTES_MAX};
 use crate::runtime::system::Errno;
 
-/// The kernel pins each piece by itself, and a packet has at most 17 fragments. A send whose mean
-/// piece is smaller than a page is copied.
+/// Minimum mean piece size for zero-copy: the kernel pins each piece separately, and a packet has
+/// at most 17 fragments.
 const MEAN_PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// The broker key `zero.copy.send`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ZeroCopyMode {
-    /// On each connection until the kernel reports that it copied anyway.
+    /// Use zero-copy on a connection until the kernel reports that it copied anyway.
     Auto,
-    /// Whatever the kernel reports.
+    /// Use zero-copy regardless of the kernel's reports.
     On,
     Off,
 }
 
-/// What the kernel has reported about the route of a connection.
+/// Whether a connection's route supports zero-copy, according to the kernel's reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Unknown,
@@ -42,11 +42,11 @@ pub(super) enum Route {
 /// A zero-copy send whose notification has not arrived.
 pub(super) struct HeldSend {
     pub(super) connection: u64,
-    /// Keeps the blocks from being reused.
+    /// References that keep the blocks from being reused.
     pub(super) pieces: Vec<Bytes>,
-    /// What the kernel was given, and charges to `RLIMIT_MEMLOCK`.
+    /// The bytes passed to the kernel, which count against `RLIMIT_MEMLOCK`.
     pub(super) offered_bytes: usize,
-    /// What the socket accepted.
+    /// The bytes that the socket accepted.
     pub(super) sent_bytes: usize,
     pub(super) stats: Arc<SendStats>,
 }
@@ -60,7 +60,8 @@ pub(super) struct ZeroCopy {
     last_id: u64,
 }
 
-/// Returns the bytes that each core may hold under this `RLIMIT_MEMLOCK` (None: unlimited).
+/// Returns the bytes that each core may hold under this `RLIMIT_MEMLOCK`, where `None` is
+/// unlimited.
 ///
 /// The limit is shared by all processes of a user, and new rings count against it. Sends get a
 /// quarter, so that slow readers cannot keep the next broker from creating its rings.
@@ -94,16 +95,16 @@ impl ZeroCopy {
         }
     }
 
-    /// Returns how many of `bytes`, which lie in `pieces` pieces, to send without a copy. None: all
-    /// of them are copied.
+    /// Returns how many of `bytes`, in `pieces` buffers, to send zero-copy, or `None` to copy them
+    /// all.
     pub(super) fn plan(&self, route: Route, bytes: usize, pieces: usize) -> Option<usize> {
-        let least = ZERO_COPY_BYTES_MIN.as_usize();
-        if bytes < least || bytes < pieces * MEAN_PIECE_BYTES_MIN {
+        let min = ZERO_COPY_BYTES_MIN.as_usize();
+        if bytes < min || bytes < pieces * MEAN_PIECE_BYTES_MIN {
             return None;
         }
         let planned = match (self.mode, route) {
             (ZeroCopyMode::On, _) | (ZeroCopyMode::Auto, Route::ZeroCopy) => bytes,
-            (ZeroCopyMode::Auto, Route::Unknown) => least,
+            (ZeroCopyMode::Auto, Route::Unknown) => min,
             (ZeroCopyMode::Auto, Route::Probing | Route::Copying) | (ZeroCopyMode::Off, _) => {
                 return None;
             }
@@ -111,7 +112,7 @@ impl ZeroCopy {
         (planned <= self.free_bytes).then_some(planned)
     }
 
-    /// Returns the number by which the ring names the next send.
+    /// Returns a new id for a send's ring tag.
     pub(super) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -162,16 +163,16 @@ impl Drop for ZeroCopy {
 mod tests {
     use super::*;
 
-    const LEAST: usize = 16 << 10;
+    const MIN: usize = 16 << 10;
     const LARGE: usize = 100_000;
 
     #[test]
     fn small_sends_and_sends_of_small_pieces_are_copied() {
         let sends = ZeroCopy::new(ZeroCopyMode::On, LARGE);
 
-        assert_eq!(sends.plan(Route::ZeroCopy, LEAST, 4), Some(LEAST));
-        assert_eq!(sends.plan(Route::ZeroCopy, LEAST, 5), None);
-        assert_eq!(sends.plan(Route::ZeroCopy, LEAST - 1, 1), None);
+        assert_eq!(sends.plan(Route::ZeroCopy, MIN, 4), Some(MIN));
+        assert_eq!(sends.plan(Route::ZeroCopy, MIN, 5), None);
+        assert_eq!(sends.plan(Route::ZeroCopy, MIN - 1, 1), None);
     }
 
     #[test]
@@ -179,7 +180,7 @@ mod tests {
         let sends = ZeroCopy::new(ZeroCopyMode::Auto, LARGE);
         let mut route = Route::Unknown;
 
-        assert_eq!(sends.plan(route, LARGE, 1), Some(LEAST));
+        assert_eq!(sends.plan(route, LARGE, 1), Some(MIN));
         route.on_send();
         assert_eq!(sends.plan(route, LARGE, 1), None);
         for (was_copied, planned) in [(false, Some(LARGE)), (true, None), (false, None)] {
@@ -205,7 +206,7 @@ mod tests {
                 stats: stats.clone(),
             };
             sends.hold(1, send);
-            assert_eq!(sends.plan(Route::ZeroCopy, LEAST, 1), None);
+            assert_eq!(sends.plan(Route::ZeroCopy, MIN, 1), None);
             assert_eq!(sends.release(1, was_copied), about);
             assert_eq!(sends.plan(Route::ZeroCopy, LARGE, 1), Some(LARGE));
         }

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use socket2::{Domain, SockRef, Socket, Type};
 
-use super::driver::{Driver, Plan};
+use super::driver::{Driver, RingBuilder};
 use super::inbox::Inboxes;
-use super::mesh::Door;
+use super::mesh::Mailbox;
 use super::net::Net;
 use super::ring::{Ring, Tag};
 use super::send_stats::SendStats;
@@ -24,9 +24,9 @@ use super::zero_copy::{ZeroCopy, ZeroCopyMode};
 use crate::runtime::block::BlockPool;
 use crate::runtime::event::{CloseReason, ConnectionId, Event, Send};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const BUDGET: usize = 512 << 10;
-/// More than a peer's receive buffer takes, and less than our send buffer.
+/// A send size above the peer's receive buffer and below our send buffer.
 const PIECE: usize = 200_003;
 
 /// Memory that is overwritten when it is freed, as a block is when the pool reuses it.
@@ -53,18 +53,18 @@ struct TestCore {
     net: Net,
     inboxes: Inboxes<()>,
     stats: Arc<SendStats>,
-    /// Has one more reference for each piece that is not freed.
+    /// A token whose reference count tracks the pieces not yet freed.
     alive: Arc<()>,
 }
 
 impl TestCore {
     fn new(mode: ZeroCopyMode) -> Self {
-        let (door, _) = Door::<()>::new().expect("an eventfd");
-        let plan = Plan::new(Driver::best(), 0, door.bell().clone());
+        let (mailbox, _) = Mailbox::<()>::new().expect("an eventfd");
+        let plan = RingBuilder::new(Driver::best(), 0, mailbox.bell().clone());
         let stats = Arc::<SendStats>::default();
         let sender = Sender::new(ZeroCopy::new(mode, BUDGET), vec![stats.clone()]);
         Self {
-            ring: plan.and_then(Plan::ring).expect("a ring"),
+            ring: plan.and_then(RingBuilder::ring).expect("a ring"),
             net: Net::new(0, BlockPool::default(), sender),
             inboxes: Inboxes::new(1),
             stats,
@@ -110,7 +110,7 @@ impl TestCore {
     fn run_until(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) {
         let began = Instant::now();
         while !is_done(self) {
-            assert!(began.elapsed() < PATIENCE, "{:?}", self.stats);
+            assert!(began.elapsed() < TIMEOUT, "{:?}", self.stats);
             self.net.send_ready(&mut self.ring, &mut self.inboxes);
             assert!(self.stats.held.get() <= BUDGET as u64);
             let mut completions = VecDeque::new();

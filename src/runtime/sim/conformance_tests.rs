@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::{DiskFaults, NetworkFaults, Notice, Plant, SocketId, World};
 use crate::base::{ByteCount, ShardId, Span, Ticks};
 use crate::runtime::block::BlockPool;
-use crate::runtime::conformance::{LOST, Network, Peer, REORDERED, Rig, Shape, run_all};
+use crate::runtime::conformance::{LOST, Network, Peer, REORDERED, Rig, Topology, run_all};
 use crate::runtime::disk::Directory;
 use crate::runtime::event::DialRefusal;
 use crate::runtime::machine::{Boot, Machine};
@@ -30,17 +30,17 @@ impl SimRig {
     }
 }
 
-/// The world, whether its process has ended, and which connections have.
+/// The simulated process, its exit code, and its closed connections.
 struct State<M: Machine> {
     world: World<M>,
     code: Option<u8>,
     closed: BTreeSet<SocketId>,
-    /// The rig listens, too, and these have connected there.
+    /// Whether the rig accepts the process's outbound connections.
     listens: bool,
     accepted: VecDeque<SocketId>,
 }
 
-/// Shared by the network and its peers.
+/// The test state, shared by the network and its peers.
 struct Shared<M: Machine>(Rc<RefCell<State<M>>>);
 
 struct SimPeer<M: Machine> {
@@ -49,13 +49,13 @@ struct SimPeer<M: Machine> {
     received: Vec<u8>,
 }
 
-/// Where the rig listens.
+/// The port on which the rig listens.
 const PORT: u16 = 20_000;
 
 const LONG: Ticks = Ticks(3_600_000_000_000);
 
 impl<M: Machine> State<M> {
-    /// Lets the next thing happen.
+    /// Advances the simulation to the next notice.
     fn step(&mut self) {
         match self.world.next(LONG) {
             Some(Notice::Stopped(code)) => self.code = Some(code),
@@ -164,18 +164,18 @@ impl<M: Machine> Peer for SimPeer<M> {
 }
 
 impl Rig for SimRig {
-    fn run_and_look<M, F>(
+    fn run_and_inspect<M, F>(
         &mut self,
-        shape: Shape,
+        topology: Topology,
         make: F,
         client: fn(&mut dyn Network),
-        look: impl FnOnce(&mut dyn Directory),
+        inspect: impl FnOnce(&mut dyn Directory),
     ) -> u8
     where
         M: Machine + 'static,
         F: Fn(Boot<'_>) -> M + Clone + Send + 'static,
     {
-        let mut world = World::new(self.seed, shape.shards, DiskFaults::NONE);
+        let mut world = World::new(self.seed, topology.shards, DiskFaults::NONE);
         world.set_plant(self.plant);
         world.network = NetworkFaults {
             slow: 20,
@@ -184,7 +184,7 @@ impl Rig for SimRig {
             ..NetworkFaults::NONE
         };
         world
-            .boot(shape.cores, None, |boot| Ok::<M, Infallible>(make(boot)))
+            .boot(topology.cores, None, |boot| Ok::<M, Infallible>(make(boot)))
             .expect("it boots");
         let mut network = Shared(Rc::new(RefCell::new(State {
             world,
@@ -200,7 +200,7 @@ impl Rig for SimRig {
         }
         let disk = state.world.disk(ShardId(0));
         disk.cut_power();
-        look(&mut disk.directory(BlockPool::default(), None));
+        inspect(&mut disk.directory(BlockPool::default(), None));
         state.code.expect("it stopped")
     }
 
@@ -208,8 +208,8 @@ impl Rig for SimRig {
         self.seen.insert(seen);
     }
 
-    /// More than any window above.
-    fn flood(&self) -> usize {
+    /// Returns more than the largest simulated TCP window.
+    fn flood_bytes(&self) -> usize {
         512 << 10
     }
 }
@@ -223,7 +223,7 @@ fn the_simulated_driver_conforms() {
         run_all(&mut rig);
         seen.append(&mut rig.seen);
     }
-    // The driver must do all that it may do, or no machine is tested against it.
+    // The simulator must exercise every permitted behaviour, or nothing is tested against it.
     assert_eq!(seen, BTreeSet::from([LOST, REORDERED]));
 }
 

@@ -1,4 +1,4 @@
-//! Connections that a machine makes: the caller is told, and says what is at the other end.
+//! Simulated outbound connections, which the test accepts or refuses.
 
 use super::faults::Plant;
 use super::network::Link;
@@ -7,109 +7,109 @@ use crate::base::{Span, Ticks};
 use crate::runtime::event::{ConnectionId, Dial, DialRefusal, DialTicket, Event};
 use crate::runtime::machine::Machine;
 
-/// Who waits for an answer: a machine, by its seat, and what it called the dial.
-pub(super) type Caller = (usize, DialTicket);
+/// A pending dial: the shard's slot and its ticket.
+pub(super) type PendingDial = (usize, DialTicket);
 
-/// A name may take long to resolve.
+/// Maximum simulated delay of name resolution.
 const DIAL_WAIT_MAX: Span = Span::millis(2);
 
 impl<M: Machine> World<M> {
-    pub(super) fn dial(&mut self, seat: usize, wishes: Vec<Dial>) {
-        for dial in wishes {
-            let time = self.now + Span(self.calls.below(DIAL_WAIT_MAX.0));
-            self.schedule(time, Due::Dial(seat, dial));
+    pub(super) fn dial(&mut self, slot: usize, dials: Vec<Dial>) {
+        for dial in dials {
+            let time = self.now + Span(self.dial_rng.below(DIAL_WAIT_MAX.0));
+            self.schedule(time, Due::Dial(slot, dial));
         }
     }
 
-    /// The dial reaches the network.
-    pub(super) fn ask_caller(&mut self, seat: usize, dial: Dial) -> Option<Notice> {
-        if self.seats[seat].stopped.is_some() {
+    /// Registers a dial and reports it to the test, unless the shard has stopped.
+    pub(super) fn start_dial(&mut self, slot: usize, dial: Dial) -> Option<Notice> {
+        if self.slots[slot].stopped.is_some() {
             return None;
         }
         let socket = self.new_socket();
-        self.callers.insert(socket, (seat, dial.ticket));
+        self.pending_dials.insert(socket, (slot, dial.ticket));
         Some(Notice::Dialled {
             socket,
-            shard: self.seats[seat].shard,
+            shard: self.slots[slot].shard,
             host: dial.host,
             port: dial.port,
         })
     }
 
-    /// Somebody listens where a machine has dialled: the caller, who has the other end from now on.
-    /// False: who dialled is gone, and so is the connection.
+    /// Accepts a dial, giving the caller the other end. Returns false if the dialling shard is
+    /// gone.
     pub fn accept_dial(&mut self, socket: SocketId) -> bool {
-        let Some((seat, ticket)) = self.callers.remove(&socket) else {
+        let Some((slot, ticket)) = self.pending_dials.remove(&socket) else {
             return false;
         };
-        if self.seats[seat].stopped.is_some() {
+        if self.slots[slot].stopped.is_some() {
             return false;
         }
         self.tally.hit("connection: dialled");
-        let outcome = Ok(self.link(seat, socket));
-        self.tell_caller(seat, ticket, outcome);
+        let outcome = Ok(self.link(slot, socket));
+        self.finish_dial(slot, ticket, outcome);
         true
     }
 
-    /// The machine that dialled gets no connection.
+    /// Fails a dial with `refusal`.
     pub fn refuse_dial(&mut self, socket: SocketId, refusal: DialRefusal) {
-        if let Some((seat, ticket)) = self.callers.remove(&socket) {
+        if let Some((slot, ticket)) = self.pending_dials.remove(&socket) {
             self.tally.hit("connection: dial refused");
-            self.tell_caller(seat, ticket, Err(refusal));
+            self.finish_dial(slot, ticket, Err(refusal));
         }
     }
 
-    fn tell_caller(
+    fn finish_dial(
         &mut self,
-        seat: usize,
+        slot: usize,
         ticket: DialTicket,
         outcome: Result<ConnectionId, DialRefusal>,
     ) {
         if self.plant != Some(Plant::DialsLost) {
-            self.tell(seat, Event::Dialled { ticket, outcome });
+            self.post(slot, Event::Dialled { ticket, outcome });
         }
     }
 }
 
-/// What `Net` needs of the worlds that it joins.
+/// The interface by which `Net` connects worlds.
 impl<M: Machine> World<M> {
-    /// When the next thing happens here.
+    /// Returns the time of the next scheduled event.
     pub(super) fn due_at(&self) -> Option<Ticks> {
         self.queue.due_at()
     }
 
-    /// Other worlds have gone on meanwhile. Nothing was due here.
+    /// Advances the clock to that of the other worlds. No event may be due before `now`.
     pub(super) fn catch_up(&mut self, now: Ticks) {
         self.now = self.now.max(now);
     }
 
-    /// The other end of the connection is a machine: it may send on when this one has finished.
+    /// Marks the other end as another world, which may keep sending after this side half-closes.
     pub(super) fn pipe(&mut self, socket: SocketId) {
         if let Some(link) = self.links.get_mut(&socket) {
             link.is_piped = true;
         }
     }
 
-    /// True if what the machine sent may still arrive: its side was not reset.
-    pub(super) fn is_linked(&self, socket: SocketId) -> bool {
+    /// Returns true if the client's end is open, so that sent bytes can still arrive.
+    pub(super) fn is_client_open(&self, socket: SocketId) -> bool {
         self.links.get(&socket).is_some_and(|link| link.client_open)
     }
 
-    /// True if the machine's side exists.
-    pub(super) fn is_heard(&self, socket: SocketId) -> bool {
+    /// Returns true if the state machine's end is open.
+    pub(super) fn is_machine_open(&self, socket: SocketId) -> bool {
         self.links
             .get(&socket)
             .is_some_and(|link| link.machine_open)
     }
 
-    /// How many bytes have arrived that the machine has not received.
+    /// Returns the number of bytes that have arrived but were not yet received.
     pub(super) fn unread(&self, socket: SocketId) -> usize {
         self.links.get(&socket).map_or(0, Link::unread)
     }
 
-    /// The other end is gone.
+    /// Drops the client's end, resetting the state machine's if it is open.
     pub(super) fn hang_up(&mut self, socket: SocketId) {
-        match self.is_heard(socket) {
+        match self.is_machine_open(socket) {
             true => self.reset(socket),
             false => drop(self.links.remove(&socket)),
         }

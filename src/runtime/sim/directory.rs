@@ -1,4 +1,4 @@
-//! The simulated disk for code that may wait, and that may die while it waits.
+//! The blocking interface of the simulated disk, which can inject a crash at any operation.
 
 use bytes::Bytes;
 
@@ -7,8 +7,7 @@ use crate::base::{ByteCount, Position};
 use crate::runtime::block::{Block, BlockPool};
 use crate::runtime::disk::{Directory, DiskError, DiskSpace, FileId, Found};
 
-/// While a machine boots, one read in 20 of those that would fail does: several in a row would make
-/// the device look broken for good.
+/// The factor by which read faults are rarer at startup, where several in a row look permanent.
 const BOOT_READS_PER_FAULT: u64 = 20;
 
 pub struct SimDirectory<'a> {
@@ -28,18 +27,18 @@ impl<'a> SimDirectory<'a> {
         }
     }
 
-    /// True if the process has died in one of the operations.
+    /// Returns true if the injected crash has happened.
     pub fn has_crashed(&self) -> bool {
         self.ops_left.is_some_and(|left| self.ops > left)
     }
 
-    /// The operations so far.
+    /// Returns the number of operations so far.
     pub fn ops(&self) -> u64 {
         self.ops
     }
 
-    /// Counts an operation; false if the process dies in it, or had died before.
-    fn lives(&mut self) -> bool {
+    /// Counts an operation. Returns false if the process crashes in it or has crashed before.
+    fn survives(&mut self) -> bool {
         self.ops += 1;
         !self.has_crashed()
     }
@@ -55,7 +54,7 @@ fn crashed(file: FileId, at: Position) -> DiskError {
 
 impl Directory for SimDirectory<'_> {
     fn list(&mut self) -> Result<Vec<Found>, DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             return Err(crashed(FileId(0), Position(0)));
         }
         let found = self.disk.files.iter().map(|(number, file)| Found {
@@ -66,7 +65,7 @@ impl Directory for SimDirectory<'_> {
     }
 
     fn read(&mut self, file: FileId, at: Position, length: ByteCount) -> Result<Block, DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             return Err(crashed(file, at));
         }
         let faults = self.disk.faults;
@@ -85,14 +84,14 @@ impl Directory for SimDirectory<'_> {
     }
 
     fn write(&mut self, file: FileId, at: Position, data: &Bytes) -> Result<(), DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             if self.dies_now() {
                 self.disk.put_some(file, at, data);
             }
             return Err(crashed(file, at));
         }
         let faults = self.disk.faults;
-        if faults.at_boot && self.disk.luck.one_in(faults.write_error) {
+        if faults.at_boot && self.disk.fault_rng.one_in(faults.write_error) {
             self.disk.tally.hit("disk: write error");
             self.disk.put_some(file, at, data);
             return Err(refused("write", file, at, EIO));
@@ -102,7 +101,7 @@ impl Directory for SimDirectory<'_> {
     }
 
     fn flush(&mut self, file: FileId) -> Result<(), DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             return Err(crashed(file, Position(0)));
         }
         let faults = self.disk.faults;
@@ -115,7 +114,7 @@ impl Directory for SimDirectory<'_> {
     }
 
     fn prepare(&mut self, file: FileId, length: ByteCount) -> Result<(), DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             return Err(crashed(file, Position(0)));
         }
         let faults = self.disk.faults;
@@ -128,14 +127,14 @@ impl Directory for SimDirectory<'_> {
     }
 
     fn remove(&mut self, file: FileId) -> Result<(), DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             return Err(crashed(file, Position(0)));
         }
         self.disk.remove(file).map(|_| ())
     }
 
     fn space(&mut self) -> Result<DiskSpace, DiskError> {
-        if !self.lives() {
+        if !self.survives() {
             return Err(crashed(FileId(0), Position(0)));
         }
         Ok(self.disk.space())

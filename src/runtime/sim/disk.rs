@@ -1,17 +1,16 @@
-//! A shard's directory on a simulated medium.
+//! A shard's directory on a simulated disk.
 //!
-//! An operation is handed over with `submit`, which says when it will end, and ended by `finish`;
-//! between the two anything may happen, a crash included. The caller ends operations in any order
-//! it likes.
+//! `submit` starts an operation and returns its completion time; `finish` completes it. The caller
+//! may complete operations in any order, or crash in between.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::corruption::Corruption;
 use super::directory::SimDirectory;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::file::{Pending, SECTOR_BYTES, SimFile};
-use super::harm::Harm;
 use super::write_buffer::CachedFile;
 use crate::base::limits::ALIGN_BYTES;
 use crate::base::random::Random;
@@ -19,11 +18,10 @@ use crate::base::{ByteCount, Position, Span, Ticks};
 use crate::runtime::block::{Block, BlockPool};
 use crate::runtime::disk::{DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
 
-/// A durable write fails 50 times more rarely than a flush: journals write durably, so there are
-/// many more of these.
+/// The factor by which durable writes fail more rarely than flushes, as they are far more common.
 const DURABLE_PER_FLUSH: u64 = 50;
 
-/// A write to the page cache does not wait for the device.
+/// Maximum latency of a write to the page cache.
 const CACHED_WRITE_MAX: Span = Span::micros(20);
 
 pub(super) const EIO: i32 = 5;
@@ -35,28 +33,28 @@ pub(super) const ENOSPC: i32 = 28;
 pub struct SimDisk {
     pub(super) files: BTreeMap<FileId, SimFile>,
     write_buffer: Option<CachedFile>,
-    under_way: BTreeMap<Ticket, UnderWay>,
+    in_flight: BTreeMap<Ticket, InFlight>,
     pub(super) faults: DiskFaults,
     plant: Option<Plant>,
-    /// How long things take.
-    pace: Random,
-    /// Which operations go wrong.
-    pub(super) luck: Random,
-    /// What a crash leaves.
-    ruin: Random,
+    /// The random stream for latencies.
+    latency_rng: Random,
+    /// The random stream for injected faults.
+    pub(super) fault_rng: Random,
+    /// The random stream that decides what survives a crash.
+    crash_rng: Random,
     pub tally: Tally,
-    /// The order of the next write to end.
+    /// The sequence number of the next completed write.
     next_order: u64,
-    /// Stored bytes that were changed behind the broker's back, oldest first.
-    harms: Vec<Harm>,
+    /// The injected corruptions, oldest first.
+    corruptions: Vec<Corruption>,
     /// Durable writes since `take_durable_writes`. None until that is first called.
     durable_writes: Option<Vec<Bytes>>,
 }
 
 #[derive(Clone, Debug)]
-struct UnderWay {
+struct InFlight {
     op: DiskOp,
-    /// For a flush: it covers the writes that ended before this one.
+    /// For a flush, the sequence number of the first write that it does not cover.
     covers: u64,
 }
 
@@ -66,24 +64,24 @@ impl SimDisk {
         Self {
             files: BTreeMap::new(),
             write_buffer: None,
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             faults,
             plant: None,
-            pace: seeds.fork(1),
-            luck: seeds.fork(2),
-            ruin: seeds.fork(3),
+            latency_rng: seeds.fork(1),
+            fault_rng: seeds.fork(2),
+            crash_rng: seeds.fork(3),
             tally: Tally::default(),
             next_order: 0,
-            harms: Vec::new(),
+            corruptions: Vec::new(),
             durable_writes: None,
         }
     }
 
-    /// The same disk with another fate: `seed` decides what a crash leaves of it.
-    pub fn copy_with_fate(&self, seed: u64) -> Self {
-        let ruin = Random::with_seed(seed);
+    /// Clones the disk, with `seed` deciding what survives a crash.
+    pub fn copy_with_crash_seed(&self, seed: u64) -> Self {
+        let crash_rng = Random::with_seed(seed);
         Self {
-            ruin,
+            crash_rng,
             ..self.clone()
         }
     }
@@ -96,18 +94,17 @@ impl SimDisk {
         self.plant = plant;
     }
 
-    /// True once stored bytes have been changed behind the broker's back.
-    pub fn is_harmed(&self) -> bool {
-        !self.harms.is_empty()
+    /// Returns true if any corruption was injected.
+    pub fn is_corrupted(&self) -> bool {
+        !self.corruptions.is_empty()
     }
 
-    /// All harm that has been done, oldest first, so that a judge can tell what it explains.
-    pub fn harms(&self) -> &[Harm] {
-        &self.harms
+    /// Returns the injected corruptions, oldest first, so that a checker can excuse their effects.
+    pub fn corruptions(&self) -> &[Corruption] {
+        &self.corruptions
     }
 
-    /// What every file holds as the process sees it, read without faults: bad sectors as they
-    /// would be.
+    /// Returns each file's contents as the process sees them, ignoring read faults and bad sectors.
     pub fn images(&self) -> impl Iterator<Item = Vec<u8>> {
         self.files.values().map(SimFile::image)
     }
@@ -118,35 +115,33 @@ impl SimDisk {
         self.write_buffer.as_ref().map_or(&[], |file| &file.cached)
     }
 
-    /// The data of the durable writes that have completed since the last call. The first call
-    /// starts the recording.
+    /// Returns the data of the durable writes since the last call. The first call starts recording.
     pub fn take_durable_writes(&mut self) -> Vec<Bytes> {
         self.durable_writes.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// The bytes that the files take in the file system.
+    /// Returns the total length of the files.
     pub fn used(&self) -> ByteCount {
         ByteCount(self.files.values().map(SimFile::length).sum())
     }
 
-    /// The memory that the simulation holds for what the files contain.
+    /// Returns the memory that the simulator uses for the file contents.
     pub fn resident_bytes(&self) -> u64 {
         self.files.values().map(SimFile::resident_bytes).sum()
     }
 
-    /// The same files for code that may wait. With `ops_left`, the process dies in the operation
-    /// after that number: it and all that follow fail, and the caller goes on with `cut_power` or
-    /// `kill`.
+    /// Returns a blocking view of the disk. After `ops_left` operations the process crashes: all
+    /// further ones fail, and the caller follows up with `cut_power` or `kill`.
     pub fn directory(&mut self, pool: BlockPool, ops_left: Option<u64>) -> SimDirectory<'_> {
         SimDirectory::new(self, pool, ops_left)
     }
 
-    /// Hands an operation over and tells when it will end.
+    /// Starts an operation and returns its completion time.
     pub fn submit(&mut self, now: Ticks, op: DiskOp) -> Ticks {
         op.assert_aligned();
         let ticket = op.ticket();
-        let mut span = self.pace.below(self.faults.latency_max.0.max(1));
-        if self.luck.one_in(self.faults.slow) {
+        let mut span = self.latency_rng.below(self.faults.latency_max.0.max(1));
+        if self.fault_rng.one_in(self.faults.slow) {
             self.tally.hit("disk: slow");
             span *= 100;
         }
@@ -155,8 +150,8 @@ impl SimDisk {
         if is_flush && self.plant == Some(Plant::AckBeforeFlush) {
             span = 0;
         }
-        let earlier = self.under_way.insert(ticket, UnderWay { op, covers });
-        assert!(earlier.is_none(), "{ticket:?} is under way twice");
+        let earlier = self.in_flight.insert(ticket, InFlight { op, covers });
+        assert!(earlier.is_none(), "{ticket:?} is in flight twice");
         if self.is_cached_write(ticket) {
             span = span.min(CACHED_WRITE_MAX.0);
         }
@@ -165,24 +160,24 @@ impl SimDisk {
 
     /// Returns whether an operation in flight only writes to the page cache.
     pub(crate) fn is_cached_write(&self, ticket: Ticket) -> bool {
-        let op = &self.under_way[&ticket].op;
+        let op = &self.in_flight[&ticket].op;
         matches!(op, DiskOp::Write { file, .. } if *file == FileId::WRITE_BUFFER)
     }
 
-    /// Operations that have not ended.
-    pub fn under_way(&self) -> Vec<Ticket> {
-        self.under_way.keys().copied().collect()
+    /// Returns the tickets of the operations in flight.
+    pub fn in_flight(&self) -> Vec<Ticket> {
+        self.in_flight.keys().copied().collect()
     }
 
-    /// True while something is being written or flushed.
+    /// Returns true if a write or flush is in flight.
     pub fn is_writing(&self) -> bool {
-        let mut ops = self.under_way.values().map(|under_way| &under_way.op);
+        let mut ops = self.in_flight.values().map(|in_flight| &in_flight.op);
         ops.any(|op| matches!(op, DiskOp::Write { .. } | DiskOp::Flush { .. }))
     }
 
-    /// Ends an operation.
+    /// Completes an operation.
     pub fn finish(&mut self, ticket: Ticket) -> DiskDone {
-        let UnderWay { op, covers } = self.under_way.remove(&ticket).expect("it is under way");
+        let InFlight { op, covers } = self.in_flight.remove(&ticket).expect("it is in flight");
         let result = match op {
             DiskOp::Write {
                 file,
@@ -210,40 +205,40 @@ impl SimDisk {
         durable: bool,
     ) -> Result<DiskOutput, DiskError> {
         if let (FileId::WRITE_BUFFER, Some(cached)) = (file, &mut self.write_buffer) {
-            if self.luck.one_in(self.faults.write_error) {
+            if self.fault_rng.one_in(self.faults.write_error) {
                 self.tally.hit("disk: write buffer error");
                 return Err(refused("write", file, at, EIO));
             }
             self.tally.hit("disk: write buffer written");
-            cached.write(at, &data, &mut self.ruin);
+            cached.write(at, &data, &mut self.crash_rng);
             return Ok(DiskOutput::Written(ByteCount(data.len() as u64)));
         }
         if !self.files.contains_key(&file) {
             return Err(refused("write", file, at, ENOENT));
         }
-        if self.luck.one_in(self.faults.write_error) {
+        if self.fault_rng.one_in(self.faults.write_error) {
             self.tally.hit("disk: write error");
             self.put_some(file, at, &data);
             return Err(refused("write", file, at, EIO));
         }
-        // A durable write ends with a flush of its own, which is rarer than a flush asked for.
+        // A durable write includes a flush, which fails more rarely than an explicit one.
         if durable
             && self
-                .luck
+                .fault_rng
                 .one_in(self.faults.flush_error * DURABLE_PER_FLUSH)
         {
             self.tally.hit("disk: flush error");
             self.put_some(file, at, &data);
             return Err(refused("flush", file, at, EIO));
         }
-        if self.luck.one_in(self.faults.misdirect) {
+        if self.fault_rng.one_in(self.faults.misdirect) {
             self.misdirect(file, at, &data, durable);
             return Ok(DiskOutput::Written(ByteCount(data.len() as u64)));
         }
         let mut count = data.len();
-        if self.luck.one_in(self.faults.short_write) {
+        if self.fault_rng.one_in(self.faults.short_write) {
             self.tally.hit("disk: short write");
-            count = self.luck.below(count as u64 / 512) as usize * 512;
+            count = self.fault_rng.below(count as u64 / 512) as usize * 512;
         }
         self.put(file, at, data.slice(..count), durable);
         Ok(DiskOutput::Written(ByteCount(count as u64)))
@@ -267,37 +262,38 @@ impl SimDisk {
         match self.plant {
             _ if !durable => {}
             Some(Plant::NoFlush) => {}
-            // What was written before is made stable, this not yet.
-            Some(Plant::AckBeforeFlush) => file.settle(order),
-            // This write alone: it promises nothing about earlier ones.
-            _ => file.settle_one(order),
+            // Persist the earlier writes, but not this one.
+            Some(Plant::AckBeforeFlush) => file.persist(order),
+            // Persist only this write; it guarantees nothing about earlier ones.
+            _ => file.persist_one(order),
         }
     }
 
-    /// Any sectors of a write that did not succeed.
+    /// Writes a random subset of the sectors of a failed write.
     pub(super) fn put_some(&mut self, file: FileId, at: Position, data: &Bytes) {
         for (number, start) in (0..data.len()).step_by(512).enumerate() {
-            if self.ruin.one_in(2) {
+            if self.crash_rng.one_in(2) {
                 let sector = data.slice(start..(start + 512).min(data.len()));
                 self.put(file, Position(at.0 + number as u64 * 512), sector, false);
             }
         }
     }
 
-    /// The bytes go to some other page that is in use, by chance of another file.
+    /// Writes the data to a random page of a random file instead of its target.
     fn misdirect(&mut self, file: FileId, at: Position, data: &Bytes, durable: bool) {
         self.tally.hit("disk: misdirected write");
         let numbers: Vec<FileId> = self.files.keys().copied().collect();
-        let victim = numbers[self.luck.below(numbers.len() as u64) as usize];
+        let victim = numbers[self.fault_rng.below(numbers.len() as u64) as usize];
         let length = self.files[&victim].length();
         let pages = length.saturating_sub(data.len() as u64) / ALIGN_BYTES.0;
-        let place = Position(self.luck.below(pages + 1) * ALIGN_BYTES.0);
+        let target = Position(self.fault_rng.below(pages + 1) * ALIGN_BYTES.0);
         let length = data.len() as u64;
-        let mut harm = Harm::of(&self.files[&victim], victim, place.0..place.0 + length);
-        harm.strayed = Some((at, data.clone()));
-        self.harms.push(harm);
-        if (victim, place) != (file, at) {
-            self.put(victim, place, data.clone(), durable);
+        let mut corruption =
+            Corruption::of(&self.files[&victim], victim, target.0..target.0 + length);
+        corruption.strayed = Some((at, data.clone()));
+        self.corruptions.push(corruption);
+        if (victim, target) != (file, at) {
+            self.put(victim, target, data.clone(), durable);
         }
     }
 
@@ -306,16 +302,16 @@ impl SimDisk {
         let Some(known) = self.files.get_mut(&file) else {
             return Err(refused("flush", file, at, ENOENT));
         };
-        if self.luck.one_in(self.faults.flush_error) {
+        if self.fault_rng.one_in(self.faults.flush_error) {
             self.tally.hit("disk: flush error");
-            known.settle_in_part(covers, &mut self.ruin);
+            known.persist_in_part(covers, &mut self.crash_rng);
             return Err(refused("flush", file, at, EIO));
         }
         match self.plant {
             Some(Plant::NoFlush) => {}
-            // The work is done in truth only when the next flush comes.
-            Some(Plant::AckBeforeFlush) => known.settle(covers.saturating_sub(4)),
-            _ => known.settle(covers),
+            // The latest writes become durable only with a later flush.
+            Some(Plant::AckBeforeFlush) => known.persist(covers.saturating_sub(4)),
+            _ => known.persist(covers),
         }
         Ok(DiskOutput::Flushed)
     }
@@ -347,7 +343,7 @@ impl SimDisk {
         let Some(known) = self.files.get(&file) else {
             return Err(refused("read", file, at, ENOENT));
         };
-        if self.luck.one_in(self.faults.read_error) {
+        if self.fault_rng.one_in(self.faults.read_error) {
             self.tally.hit("disk: read error");
             return Err(refused("read", file, at, EIO));
         }
@@ -355,10 +351,10 @@ impl SimDisk {
             self.tally.hit("disk: bad sector read");
             return Err(refused("read", file, at, EIO));
         };
-        if !bytes.is_empty() && self.luck.one_in(self.faults.read_flip) {
+        if !bytes.is_empty() && self.fault_rng.one_in(self.faults.read_flip) {
             self.tally.hit("disk: bit flipped in a read");
-            let place = self.luck.below(bytes.len() as u64) as usize;
-            bytes[place] ^= 1 << self.luck.below(8);
+            let target = self.fault_rng.below(bytes.len() as u64) as usize;
+            bytes[target] ^= 1 << self.fault_rng.below(8);
         }
         Ok(bytes)
     }
@@ -370,7 +366,7 @@ impl SimDisk {
     ) -> Result<DiskOutput, DiskError> {
         let held = self.files.get(&file).map_or(0, SimFile::length);
         let wanted = length.0.saturating_sub(held);
-        if wanted > self.space().usable.0 || self.luck.one_in(self.faults.full) {
+        if wanted > self.space().usable.0 || self.fault_rng.one_in(self.faults.full) {
             self.tally.hit("disk: full");
             return Err(refused("prepare", file, Position(0), ENOSPC));
         }
@@ -384,7 +380,7 @@ impl SimDisk {
     }
 
     pub(super) fn remove(&mut self, file: FileId) -> Result<DiskOutput, DiskError> {
-        // A file that is not there is removed already.
+        // Removing a missing file succeeds.
         self.files.remove(&file);
         self.write_buffer.take_if(|_| file == FileId::WRITE_BUFFER);
         Ok(DiskOutput::Removed)
@@ -398,15 +394,19 @@ impl SimDisk {
         }
     }
 
-    /// The process is gone, the machine runs on: what had ended stays, and the kernel may or may
-    /// not carry out what was under way.
+    /// Simulates a process kill: completed writes stay, and operations in flight may or may not
+    /// apply.
     pub fn kill(&mut self) {
-        for (_, UnderWay { op, covers }) in std::mem::take(&mut self.under_way) {
-            let some = self.ruin.below(3);
+        for (_, InFlight { op, covers }) in std::mem::take(&mut self.in_flight) {
+            let some = self.crash_rng.below(3);
             match op {
                 DiskOp::Write { file, at, data, .. } if file == FileId::WRITE_BUFFER => {
                     if let Some(cached) = &mut self.write_buffer {
-                        cached.write(at, &data[..data.len() * some as usize / 2], &mut self.ruin);
+                        cached.write(
+                            at,
+                            &data[..data.len() * some as usize / 2],
+                            &mut self.crash_rng,
+                        );
                     }
                 }
                 DiskOp::Prepare { file, length, .. } if file == FileId::WRITE_BUFFER => {
@@ -422,13 +422,13 @@ impl SimDisk {
                 }
                 DiskOp::Flush { file, .. } if some == 0 && self.plant.is_none() => {
                     let known = self.files.get_mut(&file);
-                    known.into_iter().for_each(|file| file.settle(covers));
+                    known.into_iter().for_each(|file| file.persist(covers));
                 }
                 DiskOp::Prepare { file, length, .. } if some > 0 => {
                     let made = self.files.entry(file).or_default();
                     match some {
                         1 => made.prepare(length.0),
-                        _ => made.prepare_in_part(length.0, &mut self.ruin),
+                        _ => made.prepare_in_part(length.0, &mut self.crash_rng),
                     }
                 }
                 DiskOp::Remove { file, .. } if some > 0 => drop(self.files.remove(&file)),
@@ -437,108 +437,109 @@ impl SimDisk {
         }
     }
 
-    /// The machine is gone, and with it any part of what no flush has covered.
+    /// Simulates a power cut, which loses any subset of the unflushed data.
     pub fn cut_power(&mut self) {
         self.kill();
-        let ruin = &mut self.ruin;
+        let crash_rng = &mut self.crash_rng;
         if let Some(cached) = &mut self.write_buffer {
-            cached.cut_power(ruin);
+            cached.cut_power(crash_rng);
         }
         let mut torn = 0;
         self.files.retain(|_, file| {
-            let kept = file.cut_power(ruin);
+            let kept = file.cut_power(crash_rng);
             torn += kept.unwrap_or(0);
             kept.is_some()
         });
         self.tally.add("torn write", torn);
     }
 
-    /// Turns one bit somewhere in what is stored; returns where.
+    /// Flips a random stored bit, and returns its position.
     pub fn rot(&mut self) -> Option<(FileId, Position)> {
-        let (file, at) = self.some_place()?;
-        let bit = self.luck.below(8) as u32;
+        let (file, at) = self.random_position()?;
+        let bit = self.fault_rng.below(8) as u32;
         let known = self.files.get_mut(&file)?;
-        let harm = Harm::of(known, file, at.0..at.0 + 1);
+        let corruption = Corruption::of(known, file, at.0..at.0 + 1);
         let flipped = known.flip_bit(at.0, bit);
-        self.harms.extend(flipped.then_some(harm));
+        self.corruptions.extend(flipped.then_some(corruption));
         self.tally.add("disk: bit rot", u64::from(flipped));
         flipped.then_some((file, at))
     }
 
-    /// Turns a bit in the page that holds these bytes, `offset` bytes from its start; false if no
-    /// page does.
+    /// Flips a bit at `offset` in the page that contains `bytes`. Returns false if there is none.
     pub fn rot_page_of(&mut self, bytes: &[u8], offset: u64) -> bool {
         let mut files = self.files.iter_mut();
-        let harm = files.find_map(|(number, file)| {
+        let corruption = files.find_map(|(number, file)| {
             let at = file.find(bytes)? / ALIGN_BYTES.0 * ALIGN_BYTES.0 + offset;
-            let harm = Harm::of(file, *number, at..at + 1);
-            file.flip_bit(at, 3).then_some(harm)
+            let corruption = Corruption::of(file, *number, at..at + 1);
+            file.flip_bit(at, 3).then_some(corruption)
         });
-        let flipped = harm.is_some();
-        self.harms.extend(harm);
+        let flipped = corruption.is_some();
+        self.corruptions.extend(corruption);
         flipped
     }
 
     /// Flips a bit in the last of these bytes, in each file that stores them within one page.
     /// Returns false if no file does.
     pub fn rot_bytes(&mut self, bytes: &[u8]) -> bool {
-        let before = self.harms.len();
+        let before = self.corruptions.len();
         for (number, file) in &mut self.files {
             if let Some(at) = file.find(bytes).map(|at| at + bytes.len() as u64 - 1) {
-                self.harms.push(Harm::of(file, *number, at..at + 1));
+                self.corruptions
+                    .push(Corruption::of(file, *number, at..at + 1));
                 file.flip_bit(at, 3);
             }
         }
-        self.harms.len() > before
+        self.corruptions.len() > before
     }
 
     /// As `rot_bytes`, but spares each file with a probability of one in three. With `in_page`, the
     /// bit is that far from the start of the page that holds the bytes.
     #[cfg(test)]
     pub(crate) fn rot_some_copies(&mut self, bytes: &[u8], in_page: Option<u64>) -> bool {
-        let before = self.harms.len();
+        let before = self.corruptions.len();
         for (number, file) in &mut self.files {
-            if let Some(at) = file.find(bytes).filter(|_| !self.luck.one_in(3)) {
+            if let Some(at) = file.find(bytes).filter(|_| !self.fault_rng.one_in(3)) {
                 let at = in_page.map_or(at, |offset| at - at % ALIGN_BYTES.0 + offset);
-                self.harms.push(Harm::of(file, *number, at..at + 1));
+                self.corruptions
+                    .push(Corruption::of(file, *number, at..at + 1));
                 file.flip_bit(at, 3);
             }
         }
-        self.harms.len() > before
+        self.corruptions.len() > before
     }
 
-    /// Makes one sector that holds something unreadable; returns where.
+    /// Makes a random used sector unreadable, and returns a position in it.
     pub fn spoil(&mut self) -> Option<(FileId, Position)> {
-        let (file, at) = self.some_place()?;
+        let (file, at) = self.random_position()?;
         let known = self.files.get_mut(&file)?;
         let sector = at.0 / SECTOR_BYTES * SECTOR_BYTES;
-        self.harms
-            .push(Harm::of(known, file, sector..sector + SECTOR_BYTES));
+        self.corruptions
+            .push(Corruption::of(known, file, sector..sector + SECTOR_BYTES));
         known.spoil(at.0);
         self.tally.hit("disk: sector spoilt");
         Some((file, at))
     }
 
-    /// Puts one stored page in the place of another, as a write that went astray; returns where.
+    /// Overwrites a random page with another, like a misdirected write, and returns its position.
     pub fn misplace(&mut self) -> Option<(FileId, Position)> {
-        let (from, source) = self.some_place()?;
-        let (file, at) = self.some_place()?;
+        let (from, source) = self.random_position()?;
+        let (file, at) = self.random_position()?;
         let page = self.files[&from].page_at(source.0)?;
         let known = self.files.get_mut(&file)?;
         let start = at.0 / ALIGN_BYTES.0 * ALIGN_BYTES.0;
-        let harm = Harm::of(known, file, start..start + ALIGN_BYTES.0);
+        let corruption = Corruption::of(known, file, start..start + ALIGN_BYTES.0);
         let replaced = known.replace_page(at.0, page);
-        self.harms.extend(replaced.then_some(harm));
+        self.corruptions.extend(replaced.then_some(corruption));
         self.tally.add("disk: write astray", u64::from(replaced));
         replaced.then_some((file, Position(start)))
     }
 
-    fn some_place(&mut self) -> Option<(FileId, Position)> {
+    fn random_position(&mut self) -> Option<(FileId, Position)> {
         let numbers: Vec<FileId> = self.files.keys().copied().collect();
-        let pick = self.luck.below(numbers.len().max(1) as u64) as usize;
+        let pick = self.fault_rng.below(numbers.len().max(1) as u64) as usize;
         let file = *numbers.get(pick)?;
-        let page = self.files[&file].some_page(&mut self.luck)?;
-        let inside = self.luck.below(ALIGN_BYTES.0);
+        let page = self.files[&file].some_page(&mut self.fault_rng)?;
+        let inside = self.fault_rng.below(ALIGN_BYTES.0);
         Some((file, Position(page * ALIGN_BYTES.0 + inside)))
     }
 }

@@ -92,7 +92,7 @@ fn a_durable_write_survives_a_power_cut() {
 }
 
 #[test]
-fn a_durable_write_says_nothing_of_the_one_before() {
+fn a_durable_write_does_not_persist_earlier_writes() {
     check_survives(false, |bench| {
         bench.write(0, 7);
         let write = bench.begin(|ticket| write_of(ticket, 1, 8, true));
@@ -126,7 +126,7 @@ fn a_planted_missing_flush_loses_writes() {
 }
 
 #[test]
-fn a_kill_keeps_what_had_ended() {
+fn a_kill_keeps_completed_writes() {
     for seed in 0..64 {
         let mut bench = Bench::with_seed(seed);
         bench.write(0, 7);
@@ -170,16 +170,16 @@ fn a_short_write_says_how_short_it_was() {
 }
 
 #[test]
-fn one_seed_leaves_the_same_ruins() {
-    let ruins = |seed| {
+fn the_same_seed_gives_the_same_crash_image() {
+    let image = |seed| {
         let mut bench = Bench::with_seed(seed);
         (0..8).for_each(|page| bench.write(page, page as u8 + 1));
         bench.disk.cut_power();
         (0..8).map(|page| bench.page(page)).collect::<Vec<_>>()
     };
 
-    assert_eq!(ruins(5), ruins(5));
-    assert_ne!(ruins(5), ruins(6));
+    assert_eq!(image(5), image(5));
+    assert_ne!(image(5), image(6));
 }
 
 #[test]
@@ -196,20 +196,23 @@ fn a_boot_can_die_in_the_middle() {
     assert!(directory.has_crashed());
 }
 
-/// Does harm to a disk that holds page 0, and checks that what was there before is noted.
-fn check_noted(harm: impl Fn(&mut Bench)) -> Harm {
+/// Corrupts a disk with one written page, and checks the recorded range and previous contents.
+fn check_noted(corrupt: impl Fn(&mut Bench)) -> Corruption {
     let mut bench = Bench::with_seed(4);
     bench.write(0, 7);
     let flush = bench.begin_flush();
     bench.disk.finish(flush).result.expect("no faults");
     let before: Vec<Vec<u8>> = bench.disk.images().collect();
 
-    harm(&mut bench);
+    corrupt(&mut bench);
 
-    let [noted] = bench.disk.harms() else {
-        panic!("one harm, noted once: {}", bench.disk.harms().len());
+    let [noted] = bench.disk.corruptions() else {
+        panic!(
+            "expected one corruption: {}",
+            bench.disk.corruptions().len()
+        );
     };
-    assert!(bench.disk.is_harmed());
+    assert!(bench.disk.is_corrupted());
     assert_eq!(noted.image_before(), before[0]);
     let after: Vec<Vec<u8>> = bench.disk.images().collect();
     let changed = (0..before[0].len()).filter(|at| before[0][*at] != after[0][*at]);
@@ -220,7 +223,7 @@ fn check_noted(harm: impl Fn(&mut Bench)) -> Harm {
 }
 
 #[test]
-fn harm_is_noted_with_what_was_there_before() {
+fn a_corruption_is_recorded_with_the_previous_contents() {
     let rotten = check_noted(|bench| assert!(bench.disk.rot().is_some()));
     let spoilt = check_noted(|bench| assert!(bench.disk.spoil().is_some()));
     let strayed = check_noted(|bench| {

@@ -1,36 +1,36 @@
-//! What may go wrong, how often, and how often it did.
+//! Fault rates, planted bugs, and counters of the faults that occurred.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::base::{ByteCount, Span};
 
-/// How a disk behaves. A rate of 100 means one in 100 operations; zero means never.
+/// A disk's fault rates and limits. A rate of 100 means one in 100 operations; zero means never.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskFaults {
-    /// A write ends with fewer bytes than asked, and says so.
+    /// Rate of short writes.
     pub short_write: u64,
-    /// A write fails; any of its sectors may have been written.
+    /// Rate of failed writes, which may have written any of their sectors.
     pub write_error: u64,
-    /// A flush fails; any of what it covered may have been kept, the rest is gone for good.
+    /// Rate of failed flushes, which persist a subset of their data and lose the rest.
     pub flush_error: u64,
-    /// A read fails. The next one of the same place may succeed.
+    /// Rate of transient read errors.
     pub read_error: u64,
-    /// A read brings one wrong bit. The medium itself is as it was.
+    /// Rate of reads that return a flipped bit, while the stored data stays intact.
     pub read_flip: u64,
-    /// A write lands elsewhere in the directory and reports success.
+    /// Rate of writes that land elsewhere in the directory and report success.
     pub misdirect: u64,
-    /// An operation takes a hundred times as long.
+    /// Rate of operations that take a hundred times as long.
     pub slow: u64,
-    /// A file can not be prepared for want of space.
+    /// Rate of ENOSPC when preparing a file.
     pub full: u64,
-    /// The faults above happen to a machine that boots, too.
+    /// Whether these faults also occur during startup.
     pub at_boot: bool,
-    /// The faults of reads happen to a machine that boots, too, 20 times more rarely than later.
+    /// Whether read faults also occur during startup, 20 times more rarely.
     pub reads_at_boot: bool,
-    /// The longest that an ordinary operation takes.
+    /// Maximum latency of a normal operation.
     pub latency_max: Span,
-    /// What the file system can hold.
+    /// The size of the file system.
     pub capacity: ByteCount,
 }
 
@@ -51,32 +51,32 @@ impl DiskFaults {
         capacity: ByteCount::mib(1 << 20),
     };
 
-    /// True if a journal may fail on it for good.
+    /// Returns true if these faults can fail a journal permanently.
     pub fn is_fatal(&self) -> bool {
         self.short_write + self.write_error + self.flush_error > 0
     }
 }
 
-/// A bug put in on purpose, to prove that the suite catches it.
+/// A planted bug, which proves that the test suite detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
     /// A flush is reported as done before it has done anything.
     AckBeforeFlush,
     /// A flush, or a durable write, makes nothing durable.
     NoFlush,
-    /// A completed disk operation is not reported, now and then.
+    /// Some disk completions are never delivered.
     LostWakeUp,
-    /// Bytes that went wrong are sent on, now and then, as if a check had let them pass.
+    /// Some responses are corrupted, as if a checksum check had missed it.
     CorruptionServed,
-    /// Two replies of one connection leave in the wrong order, now and then.
+    /// Some pairs of responses on a connection are swapped.
     RepliesSwapped,
-    /// A connection falls silent, now and then: nothing that is sent on it arrives any more.
+    /// Some connections silently drop all further responses.
     RepliesLost,
-    /// A connection that moves is closed on the way, now and then.
+    /// Some connections are closed during migration.
     MovesLost,
-    /// A machine does not hear what became of its dials.
+    /// Dial results are never delivered.
     DialsLost,
-    /// The first bytes that a connection brings are those that another one has brought last.
+    /// A new connection starts with the bytes last received on another one.
     BytesOfAnother,
 }
 

@@ -1,5 +1,5 @@
-//! One file of a simulated disk: what is on stable storage, what only seems to be, and what a
-//! crash makes of the difference.
+//! A file of the simulated disk: its durable pages, its unflushed writes, and the effect of a
+//! crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use bytes::Bytes;
 
 use crate::base::random::Random;
 
-/// What a device writes whole or not at all (but see `Fate::Torn`).
+/// The unit of atomic writes, except for `CrashOutcome::Torn`.
 pub const SECTOR_BYTES: u64 = 512;
 const PAGE_BYTES: u64 = 4096;
 
-/// Shared, so that a disk can be copied for every crash that it might suffer.
+/// A copy-on-write page, so that a disk can be cloned cheaply for each possible crash.
 pub type Page = Arc<[u8; PAGE_BYTES as usize]>;
 
-/// Bytes that a write brought and no flush has covered yet.
+/// A completed write that no flush has covered yet.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// Counts the writes of a disk in the order in which they ended.
+    /// The write's sequence number, in completion order.
     pub order: u64,
     pub at: u64,
     pub data: Bytes,
@@ -26,15 +26,15 @@ pub struct Pending {
 
 #[derive(Clone, Debug, Default)]
 pub struct SimFile {
-    /// What stable storage holds. A page that is not there is zero.
+    /// The durable pages. Missing pages are zero.
     pages: BTreeMap<u64, Page>,
     /// The length as the process sees it.
     length: u64,
-    /// The length that stable storage knows; None: it does not know the file.
+    /// The durable length, or `None` if the file's creation is not durable.
     durable_length: Option<u64>,
-    /// Oldest first.
+    /// The unflushed writes, oldest first.
     pending: Vec<Pending>,
-    /// Sectors that answer no read until they are written again.
+    /// Sectors that are unreadable until they are rewritten.
     bad_sectors: BTreeSet<u64>,
 }
 
@@ -43,13 +43,13 @@ impl SimFile {
         self.length
     }
 
-    /// Memory that the simulation itself holds for this file.
+    /// Returns the memory that the simulator uses for this file.
     pub fn resident_bytes(&self) -> u64 {
         let pending: usize = self.pending.iter().map(|write| write.data.len()).sum();
         self.pages.len() as u64 * PAGE_BYTES + pending as u64
     }
 
-    /// Takes bytes that the device has, in its cache.
+    /// Adds a write to the device's volatile cache.
     pub fn put(&mut self, pending: Pending) {
         if pending.data.is_empty() {
             return;
@@ -61,20 +61,20 @@ impl SimFile {
         self.pending.push(pending);
     }
 
-    /// Makes all that ended before write number `before` stable, as a flush does.
-    pub fn settle(&mut self, before: u64) {
+    /// Persists all writes with a sequence number below `before`, as a flush does.
+    pub fn persist(&mut self, before: u64) {
         let ended = |write: &Pending| write.order < before;
         let count = self.pending.iter().take_while(|write| ended(write)).count();
-        let settled: Vec<Pending> = self.pending.drain(..count).collect();
-        for write in &settled {
+        let persisted: Vec<Pending> = self.pending.drain(..count).collect();
+        for write in &persisted {
             self.store(write.at, &write.data);
         }
-        let unsettled = self.pending.iter();
-        let reach = unsettled
+        let remaining = self.pending.iter();
+        let reach = remaining
             .map(|write| write.at + write.data.len() as u64)
             .max();
         // A length that only a pending write has reached is not stable yet.
-        let known = settled
+        let known = persisted
             .iter()
             .map(|write| write.at + write.data.len() as u64)
             .chain(self.durable_length)
@@ -84,9 +84,8 @@ impl SimFile {
         self.durable_length = Some(stable);
     }
 
-    /// Makes one write stable, as a durable one does, and what it lies over; other writes that
-    /// ended before may still be lost.
-    pub fn settle_one(&mut self, order: u64) {
+    /// Persists one write and the earlier ones that it overlaps, as a durable write does.
+    pub fn persist_one(&mut self, order: u64) {
         let Some(write) = self.pending.iter().find(|write| write.order == order) else {
             return;
         };
@@ -97,16 +96,16 @@ impl SimFile {
                 && range.start < write.at + write.data.len() as u64
         };
         let pending = std::mem::take(&mut self.pending).into_iter();
-        let (settled, rest): (Vec<_>, Vec<_>) = pending.partition(touches);
-        for write in &settled {
+        let (persisted, rest): (Vec<_>, Vec<_>) = pending.partition(touches);
+        for write in &persisted {
             self.store(write.at, &write.data);
         }
         self.pending = rest;
         self.durable_length = Some(self.durable_length.unwrap_or(0).max(range.end));
     }
 
-    /// As `settle`, but the device fails on the way: it keeps any part, and forgets the rest.
-    pub fn settle_in_part(&mut self, before: u64, random: &mut Random) {
+    /// Simulates a failed flush: persists a random part of the covered writes and drops the rest.
+    pub fn persist_in_part(&mut self, before: u64, random: &mut Random) {
         let (covered, rest) = std::mem::take(&mut self.pending)
             .into_iter()
             .partition(|write| write.order < before);
@@ -117,7 +116,7 @@ impl SimFile {
 
     /// Zeroes the first `length` bytes and makes that stable; the file grows if it must.
     pub fn prepare(&mut self, length: u64) {
-        self.settle(u64::MAX);
+        self.persist(u64::MAX);
         self.pages.retain(|page, _| page * PAGE_BYTES >= length);
         self.bad_sectors
             .retain(|sector| sector * SECTOR_BYTES >= length);
@@ -125,7 +124,7 @@ impl SimFile {
         self.durable_length = Some(self.length);
     }
 
-    /// A file that was being made when the process died: there, but of any length.
+    /// Simulates a crash during `prepare`, which leaves a new file with a random length.
     pub fn prepare_in_part(&mut self, length: u64, random: &mut Random) {
         if self.length == 0 {
             let pages = random.below(length / PAGE_BYTES + 1);
@@ -134,9 +133,9 @@ impl SimFile {
         }
     }
 
-    /// The bytes as the process sees them; None if a bad sector lies among them.
+    /// Reads a range, including unflushed writes. Returns `None` if it contains a bad sector.
     pub fn read(&self, at: u64, length: u64) -> Option<Vec<u8>> {
-        // A place behind the end holds nothing.
+        // A read beyond the end is empty.
         let end = (at + length).min(self.length).max(at);
         let sectors = at / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);
         if self.bad_sectors.range(sectors).next().is_some() {
@@ -145,7 +144,7 @@ impl SimFile {
         Some(self.peek(at, end))
     }
 
-    /// All bytes as the process sees them; those of bad sectors as they were.
+    /// Returns the whole file, including unflushed writes and ignoring bad sectors.
     pub fn image(&self) -> Vec<u8> {
         self.peek(0, self.length)
     }
@@ -161,26 +160,26 @@ impl SimFile {
         bytes
     }
 
-    /// The power fails. Returns how many writes have torn a sector; None if stable storage does not
-    /// know the file: it is gone.
+    /// Simulates a power cut. Returns the number of torn writes, or `None` if the whole file is
+    /// lost.
     pub fn cut_power(&mut self, random: &mut Random) -> Option<u64> {
-        // Half of the time a name that was never flushed is lost with all that it had.
+        // A file whose creation was never flushed is lost half of the time.
         if self.durable_length.is_none() && random.one_in(2) {
             return None;
         }
         Some(self.keep_some(random))
     }
 
-    /// Keeps any subset of the pending sectors, forgets the others.
+    /// Persists a random subset of the pending sectors. Returns the number of torn writes.
     fn keep_some(&mut self, random: &mut Random) -> u64 {
         let mut length = self.durable_length.unwrap_or(0);
         let mut torn = 0;
         for write in std::mem::take(&mut self.pending) {
-            let mut fate = Fate::draw(random, write.data.len());
-            torn += u64::from(matches!(fate, Fate::Torn(_)));
+            let mut outcome = CrashOutcome::draw(random, write.data.len());
+            torn += u64::from(matches!(outcome, CrashOutcome::Torn(_)));
             for (number, sector) in write.data.chunks(SECTOR_BYTES as usize).enumerate() {
                 let at = write.at + number as u64 * SECTOR_BYTES;
-                let kept = fate.of_sector(number, sector.len(), random);
+                let kept = outcome.of_sector(number, sector.len(), random);
                 if kept > 0 {
                     self.store(at, &sector[..kept]);
                     length = length.max(at + sector.len() as u64);
@@ -192,7 +191,7 @@ impl SimFile {
         torn
     }
 
-    /// Turns one bit of stable storage. False: there is nothing of the file's at that place.
+    /// Flips one durable bit. Returns false if no page is stored there.
     pub fn flip_bit(&mut self, at: u64, bit: u32) -> bool {
         let Some(page) = self.pages.get_mut(&(at / PAGE_BYTES)) else {
             return false;
@@ -201,12 +200,12 @@ impl SimFile {
         true
     }
 
-    /// The page of stable storage that holds `at`.
+    /// Returns the durable page that contains `at`.
     pub fn page_at(&self, at: u64) -> Option<Page> {
         self.pages.get(&(at / PAGE_BYTES)).cloned()
     }
 
-    /// Puts a page in the place of the one that holds `at`. False: there is none, or the same.
+    /// Replaces the page that contains `at`. Returns false if it is missing or identical.
     pub fn replace_page(&mut self, at: u64, page: Page) -> bool {
         match self.pages.get_mut(&(at / PAGE_BYTES)) {
             Some(known) if *known != page => {
@@ -217,7 +216,7 @@ impl SimFile {
         }
     }
 
-    /// Where stable storage holds these bytes, within one page.
+    /// Returns the position of `bytes` within a single durable page.
     pub fn find(&self, bytes: &[u8]) -> Option<u64> {
         self.pages.iter().find_map(|(number, page)| {
             let at = page.windows(bytes.len()).position(|part| part == bytes)?;
@@ -225,12 +224,12 @@ impl SimFile {
         })
     }
 
-    /// The sector that holds `at` answers no read from now on.
+    /// Makes the sector that contains `at` unreadable.
     pub fn spoil(&mut self, at: u64) {
         self.bad_sectors.insert(at / SECTOR_BYTES);
     }
 
-    /// A page of stable storage that holds something, by chance.
+    /// Returns the number of a random durable page.
     pub fn some_page(&self, random: &mut Random) -> Option<u64> {
         let count = self.pages.len() as u64;
         let pick = random.below(count.max(1));
@@ -240,11 +239,11 @@ impl SimFile {
     fn store(&mut self, at: u64, data: &[u8]) {
         let mut done = 0;
         while done < data.len() {
-            let place = at + done as u64;
-            let inside = (place % PAGE_BYTES) as usize;
+            let position = at + done as u64;
+            let inside = (position % PAGE_BYTES) as usize;
             let count = (data.len() - done).min(PAGE_BYTES as usize - inside);
             let part = &data[done..done + count];
-            let number = place / PAGE_BYTES;
+            let number = position / PAGE_BYTES;
             if count == PAGE_BYTES as usize && part.iter().all(|byte| *byte == 0) {
                 self.pages.remove(&number);
             } else {
@@ -257,24 +256,24 @@ impl SimFile {
     }
 }
 
-/// What becomes of one unflushed write when the power fails. Each kind stresses recovery in its
-/// own way, so they are drawn rather than left to independent coins, which hardly ever keep all.
-enum Fate {
+/// The part of an unflushed write that survives a power cut. Patterns are chosen explicitly, since
+/// a coin flip per sector would rarely produce them.
+enum CrashOutcome {
     Kept,
     Lost,
-    /// The first sectors are kept, this many of them.
+    /// This many leading sectors are kept.
     Prefix(usize),
-    /// All but the first sectors are kept; this many are lost.
+    /// This many leading sectors are lost.
     Suffix(usize),
-    /// Each sector by itself.
+    /// Each sector is kept or lost independently.
     Scattered,
-    /// All but this one are kept.
+    /// Only this sector is lost.
     Hole(usize),
-    /// All before this one are kept, and of this one only some bytes.
+    /// This sector is partly kept, and those before it entirely.
     Torn(usize),
 }
 
-impl Fate {
+impl CrashOutcome {
     fn draw(random: &mut Random, bytes: usize) -> Self {
         let sectors = bytes.div_ceil(SECTOR_BYTES as usize) as u64;
         let some = random.below(sectors.max(1)) as usize;
@@ -289,7 +288,7 @@ impl Fate {
         }
     }
 
-    /// How many bytes of sector `number` are kept.
+    /// Returns how many bytes of sector `number` are kept.
     fn of_sector(&mut self, number: usize, bytes: usize, random: &mut Random) -> usize {
         let kept = match *self {
             Self::Kept => true,

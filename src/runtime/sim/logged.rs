@@ -1,4 +1,4 @@
-//! What a broker logs, for tests of it.
+//! Captures log output in tests.
 
 use std::io::{Result, Write};
 use std::sync::LazyLock;
@@ -6,19 +6,18 @@ use std::sync::mpsc::{Sender, channel};
 
 use tracing::{Dispatch, Level};
 
-/// A second subscriber, which throws everything away. As long as there is only one, `tracing` asks
-/// just the thread that logs a line first whether anybody wants it, and remembers a no for all
-/// threads: a test would then miss that line.
-static ANOTHER: LazyLock<Dispatch> = LazyLock::new(|| {
+/// A second subscriber, which discards everything. With only one, `tracing` caches the first
+/// logging thread's lack of interest for all threads, and a test would miss that line.
+static SINK: LazyLock<Dispatch> = LazyLock::new(|| {
     let logs = tracing_subscriber::fmt().with_writer(std::io::sink);
     Dispatch::new(logs.finish())
 });
 
-struct Ear(Sender<Vec<u8>>);
+struct ChannelWriter(Sender<Vec<u8>>);
 
-impl Write for Ear {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        // Who listens no more misses nothing.
+        // The receiver may have been dropped.
         let _ = self.0.send(bytes.to_vec());
         Ok(bytes.len())
     }
@@ -28,25 +27,25 @@ impl Write for Ear {
     }
 }
 
-/// The lines that this thread logs while it acts.
+/// Returns the lines that this thread logs during `act`.
 ///
 /// # Panics
-/// They are no text.
+/// If the output is not UTF-8.
 pub fn logged(act: impl FnOnce()) -> Vec<String> {
     logged_at(Level::INFO, act)
 }
 
-/// As `logged`, for a broker whose log level is `level`.
+/// Returns the lines that this thread logs during `act` at log level `level`.
 ///
 /// # Panics
-/// The lines are no text.
+/// If the output is not UTF-8.
 pub fn logged_at(level: Level, act: impl FnOnce()) -> Vec<String> {
-    LazyLock::force(&ANOTHER);
-    let (ear, said) = channel();
-    let logs = tracing_subscriber::fmt().with_writer(move || Ear(ear.clone()));
+    LazyLock::force(&SINK);
+    let (sender, output) = channel();
+    let logs = tracing_subscriber::fmt().with_writer(move || ChannelWriter(sender.clone()));
     let logs = logs.with_ansi(false).with_max_level(level).finish();
     tracing::subscriber::with_default(logs, act);
-    let said: Vec<u8> = said.try_iter().flatten().collect();
-    let text = String::from_utf8(said).expect("it is text");
+    let output: Vec<u8> = output.try_iter().flatten().collect();
+    let text = String::from_utf8(output).expect("it is text");
     text.lines().map(str::to_owned).collect()
 }

@@ -1,4 +1,4 @@
-//! Migration of connections from one machine to another.
+//! Simulated connection migration between shards.
 
 use std::sync::{Arc, Weak};
 
@@ -8,16 +8,16 @@ use super::world::{SocketId, World};
 use crate::runtime::event::{CloseReason, ConnectionId, DetachedSocket, Event, SocketHandle};
 use crate::runtime::machine::Machine;
 
-/// Above these bits of a connection's id stands how often it has moved.
+/// The bits of a connection id that name its socket. The bits above count its migrations.
 const SOCKET_BITS: u32 = 40;
 
 impl<M: Machine> World<M> {
-    /// The link that a machine means, if it is that machine's (still, or already).
+    /// Returns the socket of `connection`, unless it has migrated or is closed.
     pub(super) fn socket_of(&self, connection: ConnectionId) -> Option<SocketId> {
         let socket = SocketId(connection.0 & ((1 << SOCKET_BITS) - 1));
         let link = self.links.get(&socket)?;
-        let is_its = link.connection == connection && link.detached.is_none();
-        (is_its && link.machine_open).then_some(socket)
+        let is_current = link.connection == connection && link.detached.is_none();
+        (is_current && link.machine_open).then_some(socket)
     }
 
     pub(super) fn detach(&mut self, connection: ConnectionId) {
@@ -27,10 +27,10 @@ impl<M: Machine> World<M> {
         let Some(link) = self.links.get_mut(&socket) else {
             return;
         };
-        assert!(!link.has_unsent(), "{connection:?} still owes bytes");
+        assert!(!link.has_unsent(), "{connection:?} has unsent bytes");
         let token = Arc::new(());
         link.detached = Some(Arc::downgrade(&token));
-        let (seat, block) = (usize::from(link.shard.0), link.take_wish());
+        let (slot, block) = (usize::from(link.shard.0), link.cancel_receive());
         self.detached.push(socket);
         let handle = SocketHandle::Simulated {
             socket: socket.0,
@@ -41,10 +41,10 @@ impl<M: Machine> World<M> {
             socket: DetachedSocket(handle),
             block,
         };
-        self.tell(seat, event);
+        self.post(slot, event);
     }
 
-    pub(super) fn attach(&mut self, seat: usize, DetachedSocket(handle): DetachedSocket) {
+    pub(super) fn attach(&mut self, slot: usize, DetachedSocket(handle): DetachedSocket) {
         let SocketHandle::Simulated { socket, .. } = handle else {
             unreachable!("a real socket in a simulated world");
         };
@@ -54,17 +54,17 @@ impl<M: Machine> World<M> {
             unreachable!("{socket:?} ended on its way");
         };
         link.detached = None;
-        if self.plant == Some(Plant::MovesLost) && self.mischief.one_in(3) {
+        if self.plant == Some(Plant::MovesLost) && self.bug_rng.one_in(3) {
             link.drop_machine_side();
             return self.send_down(socket, Packet::Reset);
         }
-        link.shard = self.seats[seat].shard;
+        link.shard = self.slots[slot].shard;
         link.moves += 1;
         let connection = ConnectionId(socket.0 | link.moves << SOCKET_BITS);
         link.connection = connection;
         let broken = link.broken;
         self.tally.hit("connection: moved");
-        self.tell(seat, Event::Attached { connection });
+        self.post(slot, Event::Attached { connection });
         if broken {
             self.machine_side_ends(socket, CloseReason::Reset);
         }
@@ -76,8 +76,8 @@ impl<M: Machine> World<M> {
             let Some(link) = self.links.get_mut(&socket) else {
                 continue;
             };
-            let travels = |token: &Weak<()>| token.strong_count() > 0;
-            if link.detached.as_ref().is_some_and(travels) {
+            let is_alive = |token: &Weak<()>| token.strong_count() > 0;
+            if link.detached.as_ref().is_some_and(is_alive) {
                 self.detached.push(socket);
             } else if link.machine_open {
                 link.drop_machine_side();

@@ -1,22 +1,22 @@
-//! The simulated driver: disk, network and clock out of one seed.
+//! The simulated driver: disk, network and clock, all determined by one seed.
 //!
-//! Nothing here touches the system. `SimDisk` is a shard's directory on a medium that loses what
-//! was not flushed, tears, lies and refuses as its faults say; `SimDirectory` is the same disk for
-//! code that may wait. `World` runs the machines of one process over such disks, with clients that
-//! the caller plays; `Net` joins several of them. Every purpose draws from a stream of its own, so
-//! that one more draw here does not shift another's.
+//! Nothing here touches the operating system. `SimDisk` is a shard's directory that loses unflushed
+//! data and injects the configured faults; `SimDirectory` is its blocking interface. `World` runs
+//! one process's state machines over such disks, with the caller acting as the clients; `Net`
+//! connects several worlds. Each purpose has its own random stream, so that an extra draw in one
+//! does not shift the others.
 //!
-//! Begin at `disk`, then `file` for what a crash leaves.
+//! Start reading at `disk`, then `file` for the effects of a crash.
 
 pub mod disk;
 pub mod faults;
 pub mod world;
 mod write_buffer;
 
+mod corruption;
 mod dial;
 mod directory;
 mod file;
-mod harm;
 mod listen;
 mod logged;
 mod migration;
@@ -25,10 +25,10 @@ mod network;
 mod queue;
 mod step;
 
+pub use corruption::Corruption;
 pub use directory::SimDirectory;
 pub use disk::SimDisk;
 pub use faults::{DiskFaults, Plant, Tally};
-pub use harm::Harm;
 pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;

@@ -1,12 +1,10 @@
-//! Several processes that reach each other: a `World` each, in one common time.
+//! A simulated network of several processes, each a `World`, with a common clock.
 //!
-//! What one machine dials, another accepts; between the two ends bytes travel in order, with delays
-//! that one seed decides. The caller may cut links, and plays the clients of each world as before.
-//! A process that dies resets its connections, as its kernel would; where that dies too, the caller
-//! cuts the links of the node first.
+//! Bytes travel in order, with seeded delays. The caller can partition nodes, and still acts as
+//! each world's clients. A crashed process resets its connections, as its kernel would; to simulate
+//! a host failure, cut the node's links first.
 //!
-//! What a real network does to one connection (reset, slow packets, tiny pieces) is up to the
-//! `network` of each world.
+//! Per-connection faults (resets, slow packets, tiny reads) come from each world's `network`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,10 +19,10 @@ use crate::base::{Span, Ticks};
 use crate::runtime::event::DialRefusal;
 use crate::runtime::machine::Machine;
 
-/// When a dial that nobody answers is given up, as in the real driver.
+/// The connect timeout, as in the real driver.
 const DIAL_WAIT: Span = Span::seconds(1);
 
-/// What a machine may be sent before it has received what came earlier.
+/// The flow control window: maximum bytes in flight or unread per direction.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 /// A slow link delivers bytes in packets of at most this size, so that a receiver sees progress.
@@ -33,42 +31,42 @@ const PACKET_BYTES_MAX: usize = 16 << 10;
 /// Delay and bandwidth from one machine to another.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinkSpeed {
-    /// Every packet takes this much longer.
+    /// Additional latency of every packet.
     pub delay: Span,
-    /// Each connection adds a delay of its own, up to this, so that one can overtake another.
+    /// Maximum additional fixed latency per connection, so that one can overtake another.
     pub connection_delay_max: Span,
-    /// Shared by all connections. None: unlimited.
+    /// The bandwidth shared by all connections, or `None` for unlimited.
     pub bytes_per_second: Option<u64>,
 }
 
 /// One end of a connection between two machines: the world, and the socket there.
 type End = (usize, SocketId);
 
-/// What travels from one end to the other.
+/// One direction of a connection between two nodes.
 struct Flow {
     to: End,
-    /// In order; each with the time at which it arrives, unless the link is cut then.
+    /// The packets in flight, in order, with their arrival times unless the link is cut.
     packets: VecDeque<(Ticks, Packet)>,
     bytes: usize,
-    /// The sender's machine has finished; its peer is told after the last byte.
+    /// Whether the sender has half-closed, so that a FIN follows the last byte.
     is_finished: bool,
-    /// Since when nothing has been acknowledged of what was sent.
-    unanswered_since: Option<Ticks>,
+    /// The time since which sent data has been unacknowledged.
+    unacked_since: Option<Ticks>,
     /// When the link has transmitted all that was sent so far.
     transmitted_at: Ticks,
 }
 
-/// What the network does at some time.
-enum Hop {
-    Knock(Knock),
+/// A scheduled network event.
+enum NetEvent {
+    Syn(Syn),
     Refuse(End, DialRefusal),
-    /// Of the flow from this end.
+    /// Deliver the due packets sent from this end.
     Arrive(End),
-    GiveUp(End),
+    Timeout(End),
 }
 
-/// A dial on its way to the world that it names.
-struct Knock {
+/// A connection attempt on its way to its target.
+struct Syn {
     from: End,
     to: usize,
     port: u16,
@@ -79,19 +77,19 @@ pub struct Net<M: Machine> {
     worlds: Vec<World<M>>,
     now: Ticks,
     hosts: BTreeMap<String, usize>,
-    /// By the end that sends.
+    /// The flows, by sending end.
     flows: BTreeMap<End, Flow>,
-    /// Ends whose peer has too much to read already.
-    held_up: BTreeSet<End>,
-    /// From where to where nothing gets through.
+    /// The senders that are blocked by flow control.
+    blocked: BTreeSet<End>,
+    /// The partitioned (sender, receiver) pairs.
     cuts: BTreeSet<(usize, usize)>,
-    /// By sender and receiver. Links that are not listed are as fast as `delay_max` says.
+    /// Link speeds by (sender, receiver). Other links have only the `delay_max` latency.
     speeds: BTreeMap<(usize, usize), LinkSpeed>,
-    queue: EventQueue<Hop>,
-    weather: Random,
+    queue: EventQueue<NetEvent>,
+    rng: Random,
     /// The longest that a packet takes from one world to another.
     pub delay_max: Span,
-    /// After this time without an answer the sender's side of a connection is reset.
+    /// The TCP retransmission timeout, after which a partitioned sender's end is reset.
     pub patience: Span,
 }
 
@@ -103,11 +101,11 @@ impl<M: Machine> Net<M> {
             hosts: (0..worlds.len()).map(name).collect(),
             worlds,
             flows: BTreeMap::new(),
-            held_up: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             cuts: BTreeSet::new(),
             speeds: BTreeMap::new(),
             queue: EventQueue::new(),
-            weather: Random::with_seed(seed).fork(7),
+            rng: Random::with_seed(seed).fork(7),
             delay_max: Span::micros(200),
             patience: Span::seconds(10),
         }
@@ -117,32 +115,32 @@ impl<M: Machine> Net<M> {
         self.now
     }
 
-    /// How many connections there are between machines.
+    /// Returns the number of connections between nodes.
     pub fn connections(&self) -> usize {
         self.flows.len().div_ceil(2)
     }
 
-    /// Gives a world one more name or address.
+    /// Adds a host name or address for `node`.
     pub fn name(&mut self, host: &str, node: usize) {
         self.hosts.insert(host.to_owned(), node);
     }
 
-    /// One process: to boot it, crash it, pause it, or play its clients. Time passes by `Net::next`
-    /// only, never by the world's own.
+    /// Returns a node's world, to boot, crash or pause it or to act as its clients. Advance time
+    /// only with `Net::next`, never with `World::next`.
     pub fn world(&mut self, node: usize) -> &mut World<M> {
         let world = &mut self.worlds[node];
         world.catch_up(self.now);
         world
     }
 
-    /// Nothing gets through between two nodes any more. Connections stay until a side has sent and
-    /// had no answer for `patience`; dials find nobody.
+    /// Partitions two nodes. Dials time out, and a connection is reset once its data stays
+    /// unacknowledged for the retransmission timeout.
     pub fn cut(&mut self, one: usize, other: usize) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// The same for what `from` sends to `to`. What `to` sends arrives, but its answers do not.
+    /// Blocks packets from `from` to `to`. Those in the other direction arrive unacknowledged.
     pub fn cut_one_way(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
     }
@@ -165,15 +163,15 @@ impl<M: Machine> Net<M> {
         }
     }
 
-    /// Mends every link. What was held arrives.
+    /// Heals all network partitions, and delivers the held packets.
     pub fn heal(&mut self) {
         for (from, to) in std::mem::take(&mut self.cuts) {
-            self.mend(from, to);
+            self.heal_link(from, to);
         }
     }
 
-    /// Mends the link of two nodes, both ways.
-    pub fn mend(&mut self, one: usize, other: usize) {
+    /// Heals the link between two nodes in both directions.
+    pub fn heal_link(&mut self, one: usize, other: usize) {
         self.cuts.remove(&(one, other));
         self.cuts.remove(&(other, one));
         let mut held = Vec::new();
@@ -181,23 +179,22 @@ impl<M: Machine> Net<M> {
             if ![(one, other), (other, one)].contains(&(from.0, flow.to.0)) {
                 continue;
             }
-            flow.unanswered_since = None;
+            flow.unacked_since = None;
             if !flow.packets.is_empty() {
                 held.push(*from);
             }
         }
         for from in held {
             let time = self.now + self.delay();
-            self.schedule(time, Hop::Arrive(from));
+            self.schedule(time, NetEvent::Arrive(from));
         }
     }
 
-    /// Lets time pass until something concerns the caller, in the world with this number, or until
-    /// `until`.
+    /// Advances time to the next notice, which it returns with its node, or to `until`.
     pub fn next(&mut self, until: Ticks) -> Option<(usize, Notice)> {
         loop {
-            if !self.held_up.is_empty() {
-                self.let_go_on();
+            if !self.blocked.is_empty() {
+                self.resume_blocked();
             }
             let Some((time, node)) = self.earliest().filter(|(time, _)| *time <= until) else {
                 self.now = self.now.max(until);
@@ -205,40 +202,40 @@ impl<M: Machine> Net<M> {
             };
             self.now = self.now.max(time);
             let Some(node) = node else {
-                let (_, hop) = self.queue.pop_until(time).expect("it is the earliest");
-                self.happen(hop);
+                let (_, event) = self.queue.pop_until(time).expect("it is the earliest");
+                self.handle(event);
                 continue;
             };
             let _span = debug_span!("sim", node, ms = self.now.0 / 1_000_000).entered();
             let notice = self.worlds[node].next(self.now);
-            if let Some(notice) = notice.and_then(|notice| self.sift(node, notice)) {
+            if let Some(notice) = notice.and_then(|notice| self.intercept(node, notice)) {
                 return Some((node, notice));
             }
         }
     }
 
-    /// The time of what is due first, and in which world; None: in the network.
+    /// Returns the next event's time and node. The node is `None` for a network event.
     fn earliest(&self) -> Option<(Ticks, Option<usize>)> {
-        let own = self.queue.due_at().map(|time| (time, None));
+        let network = self.queue.due_at().map(|time| (time, None));
         let worlds = self.worlds.iter().enumerate();
         let worlds = worlds.filter_map(|(node, world)| Some((world.due_at()?, Some(node))));
-        own.into_iter().chain(worlds).min()
+        network.into_iter().chain(worlds).min()
     }
 
-    fn schedule(&mut self, time: Ticks, hop: Hop) {
-        self.queue.push(time, hop);
+    fn schedule(&mut self, time: Ticks, event: NetEvent) {
+        self.queue.push(time, event);
     }
 
     fn delay(&mut self) -> Span {
-        Span(self.weather.below(self.delay_max.0.max(1)))
+        Span(self.rng.below(self.delay_max.0.max(1)))
     }
 
     fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts.contains(&(from, to))
     }
 
-    /// Keeps what concerns the connections between machines; returns the rest.
-    fn sift(&mut self, node: usize, notice: Notice) -> Option<Notice> {
+    /// Handles a notice about a connection between nodes, and returns any other.
+    fn intercept(&mut self, node: usize, notice: Notice) -> Option<Notice> {
         match notice {
             Notice::Dialled {
                 socket, host, port, ..
@@ -256,36 +253,38 @@ impl<M: Machine> Net<M> {
 
     fn dialled(&mut self, from: End, host: &str, port: u16) {
         let time = self.now + self.delay();
-        let hop = match self.hosts.get(host) {
-            Some(&to) => Hop::Knock(Knock { from, to, port }),
+        let event = match self.hosts.get(host) {
+            Some(&to) => NetEvent::Syn(Syn { from, to, port }),
             None => {
                 let refusal = DialRefusal {
                     nobody_listens: false,
                     words: format!("the host {host} is not known"),
                 };
-                Hop::Refuse(from, refusal)
+                NetEvent::Refuse(from, refusal)
             }
         };
-        self.schedule(time, hop);
+        self.schedule(time, event);
     }
 
-    fn happen(&mut self, hop: Hop) {
-        match hop {
-            Hop::Knock(knock) => self.knock(&knock),
-            Hop::Refuse((node, socket), refusal) => self.world(node).refuse_dial(socket, refusal),
-            Hop::Arrive(from) => self.arrive(from),
-            Hop::GiveUp(from) => self.give_up(from),
+    fn handle(&mut self, event: NetEvent) {
+        match event {
+            NetEvent::Syn(syn) => self.on_syn(&syn),
+            NetEvent::Refuse((node, socket), refusal) => {
+                self.world(node).refuse_dial(socket, refusal)
+            }
+            NetEvent::Arrive(from) => self.arrive(from),
+            NetEvent::Timeout(from) => self.on_timeout(from),
         }
     }
 
-    fn knock(&mut self, knock: &Knock) {
-        let Knock { from, to, port } = *knock;
+    fn on_syn(&mut self, syn: &Syn) {
+        let Syn { from, to, port } = *syn;
         if self.is_cut(from.0, to) || self.is_cut(to, from.0) {
             let refusal = DialRefusal {
                 nobody_listens: false,
-                words: format!("can not connect to node-{to}:{port}: no answer in time"),
+                words: format!("cannot connect to node-{to}:{port}: no answer in time"),
             };
-            return self.schedule(self.now + DIAL_WAIT, Hop::Refuse(from, refusal));
+            return self.schedule(self.now + DIAL_WAIT, NetEvent::Refuse(from, refusal));
         }
         let world = self.world(to);
         let late = world.connect_at(port);
@@ -296,10 +295,10 @@ impl<M: Machine> Net<M> {
         let Some(socket) = socket else {
             let refusal = DialRefusal {
                 nobody_listens: true,
-                words: format!("can not connect to node-{to}:{port}: connection refused"),
+                words: format!("cannot connect to node-{to}:{port}: connection refused"),
             };
             let time = self.now + self.delay();
-            return self.schedule(time, Hop::Refuse(from, refusal));
+            return self.schedule(time, NetEvent::Refuse(from, refusal));
         };
         if !self.world(from.0).accept_dial(from.1) {
             return self.world(to).hang_up(socket);
@@ -311,57 +310,57 @@ impl<M: Machine> Net<M> {
                 packets: VecDeque::new(),
                 bytes: 0,
                 is_finished: false,
-                unanswered_since: None,
+                unacked_since: None,
                 transmitted_at: Ticks(0),
             };
             self.flows.insert(from, flow);
         }
     }
 
-    /// Takes what a machine has sent, unless its peer does not read.
+    /// Moves a node's sent bytes onto the network, subject to flow control.
     fn take_from(&mut self, from: End) {
         let Some(flow) = self.flows.get(&from) else {
             return;
         };
-        let (to, under_way) = (flow.to, flow.bytes);
-        if under_way + self.worlds[to.0].unread(to.1) >= UNREAD_BYTES_MAX {
-            self.held_up.insert(from);
+        let (to, in_flight) = (flow.to, flow.bytes);
+        if in_flight + self.worlds[to.0].unread(to.1) >= UNREAD_BYTES_MAX {
+            self.blocked.insert(from);
             return;
         }
         let mut bytes = Bytes::from(self.world(from.0).take(from.1));
         let speed = self.speeds.get(&(from.0, to.0));
         let is_limited = speed.is_some_and(|speed| speed.bytes_per_second.is_some());
         while !bytes.is_empty() {
-            let most = if is_limited {
+            let max = if is_limited {
                 PACKET_BYTES_MAX
             } else {
                 usize::MAX
             };
-            self.carry(from, Packet::Bytes(bytes.split_to(bytes.len().min(most))));
+            self.enqueue(from, Packet::Bytes(bytes.split_to(bytes.len().min(max))));
         }
         let flow = self.flows.get_mut(&from).expect("it was there");
         if std::mem::take(&mut flow.is_finished) {
-            self.carry(from, Packet::End);
+            self.enqueue(from, Packet::End);
         }
     }
 
-    fn let_go_on(&mut self) {
-        for from in std::mem::take(&mut self.held_up) {
+    fn resume_blocked(&mut self) {
+        for from in std::mem::take(&mut self.blocked) {
             self.take_from(from);
         }
     }
 
-    /// A machine sends no more, or its side of the connection was reset.
+    /// Forwards a sender's half-close or reset.
     fn ended(&mut self, from: End) {
-        if self.worlds[from.0].is_linked(from.1) {
+        if self.worlds[from.0].is_client_open(from.1) {
             self.flows.get_mut(&from).expect("it was there").is_finished = true;
             self.take_from(from);
         } else {
-            self.carry(from, Packet::Reset);
+            self.enqueue(from, Packet::Reset);
         }
     }
 
-    /// When a packet that is sent now arrives, before the random part of its delay.
+    /// Returns the arrival time, without jitter, of a packet on a link with a configured speed.
     fn transmit(&mut self, from: End, packet: &Packet) -> Option<Ticks> {
         let (now, to) = (self.now, self.flows.get(&from)?.to.0);
         let speed = *self.speeds.get(&(from.0, to))?;
@@ -377,11 +376,11 @@ impl<M: Machine> Net<M> {
             flow.transmitted_at = flow.transmitted_at.max(now) + span;
             sent = flow.transmitted_at;
         }
-        let own = Random::with_seed(from.1.0).below(speed.connection_delay_max.0.max(1));
-        Some(sent + speed.delay + Span(own))
+        let extra = Random::with_seed(from.1.0).below(speed.connection_delay_max.0.max(1));
+        Some(sent + speed.delay + Span(extra))
     }
 
-    fn carry(&mut self, from: End, packet: Packet) {
+    fn enqueue(&mut self, from: End, packet: Packet) {
         let time = self.transmit(from, &packet).unwrap_or(self.now) + self.delay();
         let Some(flow) = self.flows.get_mut(&from) else {
             return;
@@ -392,10 +391,10 @@ impl<M: Machine> Net<M> {
             flow.bytes += bytes.len();
         }
         flow.packets.push_back((time, packet));
-        self.schedule(time, Hop::Arrive(from));
+        self.schedule(time, NetEvent::Arrive(from));
     }
 
-    /// What is due of a flow arrives; with a cut link it stays, and a later hop brings it.
+    /// Delivers a flow's due packets. On a cut link they wait until it is healed.
     fn arrive(&mut self, from: End) {
         while let Some(flow) = self.flows.get(&from) {
             let to = flow.to;
@@ -403,7 +402,7 @@ impl<M: Machine> Net<M> {
                 return;
             }
             if self.is_cut(from.0, to.0) || self.is_cut(to.0, from.0) {
-                self.doubt(from);
+                self.start_timeout(from);
             }
             if self.is_cut(from.0, to.0) {
                 return;
@@ -418,13 +417,13 @@ impl<M: Machine> Net<M> {
     }
 
     fn deliver(&mut self, from: End, to: End, packet: Packet) {
-        let hears = self.world(to.0).is_heard(to.1);
+        let is_open = self.world(to.0).is_machine_open(to.1);
         match packet {
-            Packet::Bytes(bytes) if hears => self.world(to.0).send(to.1, bytes),
-            // As the kernel does for a socket that is closed.
-            Packet::Bytes(_) => self.carry(to, Packet::Reset),
-            Packet::End if hears => self.world(to.0).send_up(to.1, Packet::End),
-            Packet::End if self.world(from.0).is_heard(from.1) => {}
+            Packet::Bytes(bytes) if is_open => self.world(to.0).send(to.1, bytes),
+            // Data for a closed socket causes a reset.
+            Packet::Bytes(_) => self.enqueue(to, Packet::Reset),
+            Packet::End if is_open => self.world(to.0).send_up(to.1, Packet::End),
+            Packet::End if self.world(from.0).is_machine_open(from.1) => {}
             Packet::End | Packet::Reset => {
                 for end in [from, to] {
                     self.hang_up(end);
@@ -434,22 +433,22 @@ impl<M: Machine> Net<M> {
         }
     }
 
-    /// What an end has sent is not acknowledged.
-    fn doubt(&mut self, from: End) {
+    /// Starts the retransmission timeout for unacknowledged data, unless it is running.
+    fn start_timeout(&mut self, from: End) {
         let flow = self.flows.get_mut(&from).expect("it was there");
-        if flow.unanswered_since.is_none() {
-            flow.unanswered_since = Some(self.now);
-            self.schedule(self.now + self.patience, Hop::GiveUp(from));
+        if flow.unacked_since.is_none() {
+            flow.unacked_since = Some(self.now);
+            self.schedule(self.now + self.patience, NetEvent::Timeout(from));
         }
     }
 
-    /// An end that had no answer for long is reset. Its peer hears of it if the link is mended.
-    fn give_up(&mut self, from: End) {
+    /// Resets an end whose timeout has expired. The peer sees the reset once the link is healed.
+    fn on_timeout(&mut self, from: End) {
         let flow = self.flows.get(&from);
-        let since = flow.and_then(|flow| flow.unanswered_since);
+        let since = flow.and_then(|flow| flow.unacked_since);
         if since.is_some_and(|since| self.now.since(since) >= self.patience) {
             self.hang_up(from);
-            self.carry(from, Packet::Reset);
+            self.enqueue(from, Packet::Reset);
         }
     }
 

@@ -1,4 +1,4 @@
-//! How a connection between two machines holds a sender up, and how it ends.
+//! Tests flow control and half-close between two simulated nodes.
 
 use std::convert::Infallible;
 
@@ -12,10 +12,10 @@ use crate::runtime::machine::{Boot, Machine};
 const PIECE: usize = 1 << 20;
 const PIECES: usize = 8;
 
-/// When the reader dials, and how long it then reads nothing.
+/// The reader's delay before it dials, and again before it reads.
 const WAIT: Span = Span::millis(100);
 
-/// The reader dials, finishes at once and reads late; the giver then sends all it has and closes.
+/// A reader that dials, half-closes and reads late, or a sender that then sends and closes.
 #[derive(Default)]
 struct Partner {
     is_reader: bool,
@@ -26,7 +26,7 @@ struct Partner {
     closed: usize,
 }
 
-fn wish(connection: ConnectionId) -> Receive {
+fn receive_request(connection: ConnectionId) -> Receive {
     Receive {
         connection,
         into: None,
@@ -37,7 +37,7 @@ fn wish(connection: ConnectionId) -> Receive {
 impl Partner {
     fn wake(&self, actions: &mut Actions<()>) {
         match self.dialled {
-            Some(connection) => actions.receive.push(wish(connection)),
+            Some(connection) => actions.receive.push(receive_request(connection)),
             None => actions.dial.push(Dial {
                 ticket: DialTicket(0),
                 host: "giver".to_owned(),
@@ -74,7 +74,7 @@ impl Machine for Partner {
                 actions.finish.push(connection);
                 actions.wake_at = Some(now.ticks + WAIT);
             }
-            Event::Accepted { connection, .. } => actions.receive.push(wish(connection)),
+            Event::Accepted { connection, .. } => actions.receive.push(receive_request(connection)),
             Event::Received {
                 connection,
                 count: 0,
@@ -84,11 +84,11 @@ impl Machine for Partner {
                 connection, count, ..
             } => {
                 self.received += count;
-                actions.receive.push(wish(connection));
+                actions.receive.push(receive_request(connection));
             }
             Event::Sent { .. } => self.sent += 1,
             Event::Closed { .. } => self.closed += 1,
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
@@ -96,7 +96,7 @@ impl Machine for Partner {
 }
 
 #[test]
-fn who_has_finished_reads_on_and_who_reads_late_holds_the_sender_up() {
+fn a_half_closed_reader_still_receives_and_applies_backpressure() {
     let worlds = (0..2).map(|node| World::new(node, 1, DiskFaults::NONE));
     let mut net = Net::new(1, worlds.collect());
     net.name("giver", 1);
@@ -112,15 +112,15 @@ fn who_has_finished_reads_on_and_who_reads_late_holds_the_sender_up() {
 
     let soon = net.now() + WAIT + Span::millis(50);
     assert!(net.next(soon).is_none());
-    let giver = net.world(1).machine(ShardId(0)).expect("it is up");
-    assert!(giver.has_seen_end, "the reader had finished");
-    assert!((1..=4).contains(&giver.sent), "{} have left", giver.sent);
+    let sender = net.world(1).machine(ShardId(0)).expect("it is up");
+    assert!(sender.has_seen_end, "the reader had finished");
+    assert!((1..=4).contains(&sender.sent), "{} have left", sender.sent);
     assert_eq!(net.connections(), 1);
 
     let later = net.now() + Span::seconds(2);
     assert!(net.next(later).is_none());
-    let giver = net.world(1).machine(ShardId(0)).expect("it is up");
-    assert_eq!((giver.sent, giver.closed), (PIECES, 1));
+    let sender = net.world(1).machine(ShardId(0)).expect("it is up");
+    assert_eq!((sender.sent, sender.closed), (PIECES, 1));
     let reader = net.world(0).machine(ShardId(0)).expect("it is up");
     assert_eq!(reader.received, PIECES * PIECE);
     assert!(reader.has_seen_end && reader.closed == 1);

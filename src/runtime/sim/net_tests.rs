@@ -12,21 +12,21 @@ use crate::runtime::machine::Machine;
 /// How often a machine sends to each peer, or dials it.
 const PACE: Span = Span::millis(5);
 
-/// How many messages may be without an answer.
+/// Maximum messages in flight per connection.
 const UNANSWERED_MAX: u64 = 20;
 
-/// A call's name and a message's number in it.
+/// A connection's unique name and a sequence number.
 type Message = [u64; 2];
 
 /// Dials every other node, sends numbered messages, and gets each of them back.
 struct Talker {
-    /// Names the calls of this life.
+    /// A seed that makes connection names unique across restarts.
     seed: u64,
     calls: BTreeMap<usize, Call>,
-    /// The number of calls so far.
+    /// The number of dials so far.
     dials: u64,
-    /// Calls of others, with the newest message of each.
-    heard: BTreeMap<ConnectionId, Option<Message>>,
+    /// The inbound connections, with the last message of each.
+    inbound: BTreeMap<ConnectionId, Option<Message>>,
     unread: BTreeMap<ConnectionId, Vec<u8>>,
 }
 
@@ -37,20 +37,20 @@ struct Call {
     name: u64,
     sent: u64,
     answered: u64,
-    /// Of all calls to this peer.
-    answers: u64,
-    /// Whether the last dial was answered, by nobody who listens.
+    /// Total echoes received over all connections to this peer.
+    echoes: u64,
+    /// If the last dial failed, whether it was refused rather than timed out.
     refused: Option<bool>,
 }
 
 impl Talker {
-    fn new(seed: u64, own: usize, nodes: usize) -> Self {
-        let others = (0..nodes).filter(|node| *node != own);
+    fn new(seed: u64, local_node: usize, nodes: usize) -> Self {
+        let others = (0..nodes).filter(|node| *node != local_node);
         Self {
             seed,
             calls: others.map(|node| (node, Call::default())).collect(),
             dials: 0,
-            heard: BTreeMap::new(),
+            inbound: BTreeMap::new(),
             unread: BTreeMap::new(),
         }
     }
@@ -90,12 +90,12 @@ impl Talker {
             for message in messages {
                 assert_eq!(message, [call.name, call.answered], "an answer");
                 call.answered += 1;
-                call.answers += 1;
+                call.echoes += 1;
             }
             return;
         }
         for message in &messages {
-            let last = self.heard.get_mut(&from).expect("it was accepted");
+            let last = self.inbound.get_mut(&from).expect("it was accepted");
             let expected = last.map_or([message[0], 0], |[name, number]| [name, number + 1]);
             assert_eq!(*message, expected, "a message");
             *last = Some(*message);
@@ -111,7 +111,7 @@ fn send(connection: ConnectionId, messages: impl IntoIterator<Item = Message>) -
     Send { connection, pieces }
 }
 
-fn wish(connection: ConnectionId) -> Receive {
+fn receive_request(connection: ConnectionId) -> Receive {
     Receive {
         connection,
         into: None,
@@ -133,8 +133,8 @@ impl Machine for Talker {
                 actions.wake_at = Some(now.ticks + PACE);
             }
             Event::Accepted { connection, .. } => {
-                self.heard.insert(connection, None);
-                actions.receive.push(wish(connection));
+                self.inbound.insert(connection, None);
+                actions.receive.push(receive_request(connection));
             }
             Event::Dialled { ticket, outcome } => {
                 let mut calls = self.calls.values_mut();
@@ -146,7 +146,7 @@ impl Machine for Talker {
                     call.connection = Some(connection);
                     call.name = self.seed ^ ticket.0;
                     (call.sent, call.answered) = (0, 0);
-                    actions.receive.push(wish(connection));
+                    actions.receive.push(receive_request(connection));
                 }
             }
             Event::Received {
@@ -161,11 +161,11 @@ impl Machine for Talker {
             } => {
                 let start = block.filled() - count;
                 self.received(connection, &block.filled_bytes()[start..], actions);
-                actions.receive.push(wish(connection));
+                actions.receive.push(receive_request(connection));
             }
             Event::Closed { connection, .. } => {
                 self.unread.remove(&connection);
-                if self.heard.remove(&connection).is_none() {
+                if self.inbound.remove(&connection).is_none() {
                     let mut calls = self.calls.values_mut();
                     let call = calls.find(|call| call.connection == Some(connection));
                     call.expect("a connection ends once").connection = None;
@@ -173,7 +173,7 @@ impl Machine for Talker {
             }
             Event::Stop => actions.stopped = Some(0),
             Event::Sent { .. } => {}
-            other => panic!("nobody asked for {other:?}"),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
@@ -211,7 +211,7 @@ impl Bench {
         }
     }
 
-    fn pass(&mut self, span: Span) {
+    fn advance(&mut self, span: Span) {
         let until = self.net.now() + span;
         let notice = self.net.next(until);
         assert!(notice.is_none(), "no client is there: {notice:?}");
@@ -222,34 +222,34 @@ impl Bench {
         &machine.expect("it is up").calls[&to]
     }
 
-    /// How many answers each node has had from each other.
-    fn answers(&mut self) -> Vec<u64> {
+    /// Returns the echo count of each pair of nodes.
+    fn echoes(&mut self) -> Vec<u64> {
         let worlds = (0..self.nodes).flat_map(|node| {
             let machine = self.net.world(node).machine(ShardId(0));
             let calls = machine.expect("it is up").calls.values();
-            calls.map(|call| call.answers).collect::<Vec<_>>()
+            calls.map(|call| call.echoes).collect::<Vec<_>>()
         });
         worlds.collect()
     }
 
-    fn befall(&mut self, chance: &mut Random) {
+    fn inject_fault(&mut self, random: &mut Random) {
         let nodes = self.nodes as u64;
-        let one = chance.below(nodes) as usize;
-        let other = (one + 1 + chance.below(nodes - 1) as usize) % self.nodes;
-        match chance.below(8) {
+        let one = random.below(nodes) as usize;
+        let other = (one + 1 + random.below(nodes - 1) as usize) % self.nodes;
+        match random.below(8) {
             0 => self.net.cut(one, other),
             1 => self.net.cut_one_way(one, other),
             2 => self.net.reset(one, other),
-            3 => self.net.world(one).crash(chance.one_in(2)),
-            4 => self.net.world(one).pause(Span::millis(chance.below(300))),
+            3 => self.net.world(one).crash(random.one_in(2)),
+            4 => self.net.world(one).pause(Span::millis(random.below(300))),
             5 => self.boot_all(),
             _ => self.net.heal(),
         }
     }
 }
 
-/// Everything that may happen to three nodes; what they have heard in the end.
-fn endure(seed: u64) -> (Ticks, Vec<u64>) {
+/// Runs three nodes under random faults. Returns the end time and the echo counts.
+fn run_with_faults(seed: u64) -> (Ticks, Vec<u64>) {
     let faults = NetworkFaults {
         slow: 50,
         reset: 2_000,
@@ -258,17 +258,17 @@ fn endure(seed: u64) -> (Ticks, Vec<u64>) {
         ..NetworkFaults::NONE
     };
     let mut bench = Bench::new(seed, 3, faults);
-    let mut chance = Random::with_seed(seed).fork(9);
+    let mut random = Random::with_seed(seed).fork(9);
     for _ in 0..60 {
-        bench.befall(&mut chance);
-        bench.pass(Span::millis(chance.below(200)));
+        bench.inject_fault(&mut random);
+        bench.advance(Span::millis(random.below(200)));
     }
     bench.net.heal();
     bench.boot_all();
-    bench.pass(Span::seconds(2));
-    let before = bench.answers();
-    bench.pass(Span::seconds(1));
-    let after = bench.answers();
+    bench.advance(Span::seconds(2));
+    let before = bench.echoes();
+    bench.advance(Span::seconds(1));
+    let after = bench.echoes();
     let pairs = before.iter().zip(&after);
     assert!(
         pairs.clone().all(|(before, after)| before < after),
@@ -278,55 +278,55 @@ fn endure(seed: u64) -> (Ticks, Vec<u64>) {
 }
 
 #[test]
-fn whatever_happens_messages_keep_their_order_and_calls_come_back() {
+fn messages_stay_ordered_and_connections_recover_under_any_faults() {
     for seed in 0..32 {
         println!("seed {seed}");
-        endure(seed);
+        run_with_faults(seed);
     }
 }
 
 #[test]
 fn one_seed_gives_one_run_of_several_worlds() {
-    assert_eq!(endure(7), endure(7));
-    assert_ne!(endure(7), endure(8));
+    assert_eq!(run_with_faults(7), run_with_faults(7));
+    assert_ne!(run_with_faults(7), run_with_faults(8));
 }
 
 #[test]
 fn a_process_that_is_down_refuses_and_one_behind_a_cut_link_is_silent() {
     let mut bench = Bench::new(1, 2, NetworkFaults::NONE);
-    bench.pass(Span::millis(50));
-    assert!(bench.call(0, 1).answers > 0);
+    bench.advance(Span::millis(50));
+    assert!(bench.call(0, 1).echoes > 0);
 
     bench.net.world(1).crash(false);
-    bench.pass(Span::millis(50));
+    bench.advance(Span::millis(50));
     assert_eq!(bench.call(0, 1).refused, Some(true));
 
     bench.net.cut(0, 1);
     bench.boot_all();
-    bench.pass(Span::seconds(3));
+    bench.advance(Span::seconds(3));
     assert_eq!(bench.call(0, 1).refused, Some(false));
 }
 
 #[test]
 fn a_paused_process_is_connected_to_and_answers_nothing() {
     let mut bench = Bench::new(2, 2, NetworkFaults::NONE);
-    bench.pass(Span::millis(50));
+    bench.advance(Span::millis(50));
 
     bench.net.world(1).pause(Span::seconds(1));
     bench.net.reset(0, 1);
-    bench.pass(Span::millis(900));
+    bench.advance(Span::millis(900));
     let call = bench.call(0, 1);
     assert!(call.connection.is_some() && call.answered == 0);
 
-    bench.pass(Span::millis(200));
+    bench.advance(Span::millis(200));
     assert!(bench.call(0, 1).answered > 0);
 }
 
 #[test]
-fn a_cut_link_holds_bytes_and_resets_who_sends_after_a_while() {
+fn a_cut_link_holds_bytes_and_eventually_resets_the_sender() {
     for one_way in [false, true] {
         let mut bench = Bench::new(3, 2, NetworkFaults::NONE);
-        bench.pass(Span::millis(50));
+        bench.advance(Span::millis(50));
         let connection = bench.call(0, 1).connection;
         let cut = |net: &mut Net<Talker>| match one_way {
             true => net.cut_one_way(1, 0),
@@ -334,17 +334,17 @@ fn a_cut_link_holds_bytes_and_resets_who_sends_after_a_while() {
         };
 
         cut(&mut bench.net);
-        bench.pass(Span::millis(10));
-        let answers = bench.call(0, 1).answers;
-        bench.pass(Span::millis(400));
-        assert_eq!(bench.call(0, 1).answers, answers, "something got through");
+        bench.advance(Span::millis(10));
+        let echoes = bench.call(0, 1).echoes;
+        bench.advance(Span::millis(400));
+        assert_eq!(bench.call(0, 1).echoes, echoes, "something got through");
         bench.net.heal();
-        bench.pass(Span::millis(10));
-        assert!(bench.call(0, 1).answers > answers, "what was held arrives");
+        bench.advance(Span::millis(10));
+        assert!(bench.call(0, 1).echoes > echoes, "what was held arrives");
         assert_eq!(bench.call(0, 1).connection, connection);
 
         cut(&mut bench.net);
-        bench.pass(Span::millis(600));
+        bench.advance(Span::millis(600));
         assert_eq!(bench.call(0, 1).connection, None, "nobody was reset");
     }
 }

@@ -1,5 +1,4 @@
-//! One connection between a simulated client and a machine, as TCP would carry it: bytes keep
-//! their order, and everything else is chance.
+//! A simulated TCP connection between a client and a shard: ordered, with random timing.
 
 use std::collections::VecDeque;
 use std::sync::Weak;
@@ -11,18 +10,18 @@ use crate::base::{ByteCount, ShardId, Span, Ticks};
 use crate::runtime::block::{Block, BlockPool};
 use crate::runtime::event::{ConnectionId, Event, Receive};
 
-/// How a network behaves.
+/// A network's latency, window and fault rates.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkFaults {
-    /// The longest that a packet takes, as a rule.
+    /// Maximum latency of a normal packet.
     pub delay_max: Span,
     /// One in this many packets takes a hundred times as long.
     pub slow: u64,
     /// One in this many packets resets its connection.
     pub reset: u64,
-    /// One in this many connections brings its bytes in tiny pieces.
+    /// One in this many connections delivers its bytes in tiny reads.
     pub tiny_pieces: u64,
-    /// The most bytes that the kernel takes from a machine before the peer has read them.
+    /// Maximum bytes that a shard can send before the peer reads them.
     pub window: ByteCount,
 }
 
@@ -36,11 +35,11 @@ impl NetworkFaults {
     };
 }
 
-/// What travels on a link, and how it ends.
+/// A simulated TCP segment: data, FIN or RST.
 #[derive(Debug)]
 pub(super) enum Packet {
     Bytes(Bytes),
-    /// The sender has finished.
+    /// A FIN: the sender has half-closed.
     End,
     Reset,
 }
@@ -49,43 +48,43 @@ pub(super) enum Packet {
 pub(super) struct Link {
     pub shard: ShardId,
     pub connection: ConnectionId,
-    /// Bytes that reached the machine's side and were not received yet.
+    /// The shard's socket receive buffer.
     arrived: VecDeque<u8>,
-    /// The client has finished sending, and that has arrived.
+    /// Whether the client's FIN has arrived.
     ended: bool,
-    /// The machine has been told so.
-    end_told: bool,
+    /// Whether EOF was reported to the shard.
+    end_reported: bool,
     receive: Option<Receive>,
-    /// What the machine has sent and the kernel has not taken, with the bytes left of each `Send`.
+    /// The pending sends outside the window, each with its remaining bytes.
     unsent: VecDeque<(VecDeque<Bytes>, usize)>,
-    /// Taken by the kernel, not read by the client.
+    /// Bytes sent but not yet read by the client.
     pub in_window: usize,
     /// A `Send` kept back by a planted bug.
     pub held: Option<Vec<Bytes>>,
-    /// A planted bug lets nothing more of what the machine sends arrive.
+    /// Whether a planted bug drops all further responses.
     pub mute: bool,
     pub close_when_sent: bool,
-    /// The client is to be told, when all is sent, that nothing follows.
+    /// Whether to half-close after the pending sends.
     pub finish_when_sent: bool,
-    /// The machine's side exists.
+    /// Whether the shard's end is open.
     pub machine_open: bool,
-    /// On its way between two machines, for as long as the token lives.
+    /// During a migration, the token that shows whether the detached socket still exists.
     pub detached: Option<Weak<()>>,
-    /// How often it has moved; each machine knows it by another id.
+    /// Number of migrations. Each gives the connection a new id.
     pub moves: u64,
-    /// It was reset on its way; the machine that takes it in is told.
+    /// Whether a reset arrived during migration, to be reported after the attach.
     pub broken: bool,
-    /// The client's side exists.
+    /// Whether the client's end is open.
     pub client_open: bool,
-    /// The client is a machine of another world, and may send on when this one has finished.
+    /// Whether the client is another world, which may keep sending after this side half-closes.
     pub is_piped: bool,
-    /// The client reads nothing for now.
+    /// Whether the client has paused reading.
     pub stalled: bool,
-    /// Arrived on the client's side and not read yet.
+    /// The client's socket receive buffer.
     pub inbox: Vec<u8>,
-    /// The largest piece that a receive brings.
+    /// Maximum bytes per receive.
     piece_max: usize,
-    /// Packets of one direction arrive in order.
+    /// The arrival time of the client's last packet, which later ones must not precede.
     pub last_up: Ticks,
     pub last_down: Ticks,
 }
@@ -97,7 +96,7 @@ impl Link {
             connection,
             arrived: VecDeque::new(),
             ended: false,
-            end_told: false,
+            end_reported: false,
             receive: None,
             unsent: VecDeque::new(),
             in_window: 0,
@@ -119,7 +118,7 @@ impl Link {
         }
     }
 
-    /// A packet reached the machine's side.
+    /// Handles a packet arriving at the shard's end.
     pub fn arrive(&mut self, packet: &Packet) {
         match packet {
             Packet::Bytes(bytes) => self.arrived.extend(&bytes[..]),
@@ -128,40 +127,40 @@ impl Link {
         }
     }
 
-    /// Bytes that have arrived and were not received.
+    /// Returns the number of bytes in the shard's receive buffer.
     pub fn unread(&self) -> usize {
         self.arrived.len()
     }
 
-    pub fn wish(&mut self, receive: Receive) {
+    pub fn start_receive(&mut self, receive: Receive) {
         assert!(
             self.receive.is_none(),
-            "{:?} wishes for bytes twice",
+            "{:?} has two pending receives",
             self.connection
         );
         self.receive = Some(receive);
     }
 
-    /// What the machine is to be told, if it wishes and there is something.
+    /// Completes the pending receive, if there is one and data or EOF is available.
     pub fn receive<M>(&mut self, pool: &BlockPool, random: &mut Random) -> Option<Event<M>> {
-        if !self.machine_open || (self.arrived.is_empty() && (!self.ended || self.end_told)) {
+        if !self.machine_open || (self.arrived.is_empty() && (!self.ended || self.end_reported)) {
             return None;
         }
-        let wish = self.receive.take()?;
-        let mut block = wish.into.unwrap_or_else(|| pool.take(wish.want));
+        let pending = self.receive.take()?;
+        let mut block = pending.into.unwrap_or_else(|| pool.take(pending.want));
         let spare = block.capacity() - block.filled();
         assert!(
             spare > 0,
             "{:?} receives into a full block",
             self.connection
         );
-        let most = self.arrived.len().min(spare).min(self.piece_max);
-        let count = match most {
+        let max = self.arrived.len().min(spare).min(self.piece_max);
+        let count = match max {
             0 => 0,
-            _ if random.one_in(3) => 1 + random.below(most as u64) as usize,
-            _ => most,
+            _ if random.one_in(3) => 1 + random.below(max as u64) as usize,
+            _ => max,
         };
-        self.end_told = count == 0;
+        self.end_reported = count == 0;
         let (front, back) = self.arrived.as_slices();
         let front = &front[..count.min(front.len())];
         block.append(front);
@@ -174,8 +173,8 @@ impl Link {
         })
     }
 
-    /// Takes the receive under way back, and the block that it lent.
-    pub fn take_wish(&mut self) -> Option<Block> {
+    /// Cancels the pending receive and returns its block.
+    pub fn cancel_receive(&mut self) -> Option<Block> {
         self.receive.take().and_then(|receive| receive.into)
     }
 
@@ -188,10 +187,10 @@ impl Link {
         !self.unsent.is_empty() || self.held.is_some()
     }
 
-    /// Moves what fits into the window. Returns what leaves, and how many sends are through.
-    pub fn leave(&mut self, window: usize) -> (Vec<Bytes>, usize) {
-        let mut leaving = Vec::new();
-        let mut through = 0;
+    /// Moves pending bytes into the window. Returns them and the number of completed sends.
+    pub fn transmit(&mut self, window: usize) -> (Vec<Bytes>, usize) {
+        let mut sent = Vec::new();
+        let mut completed = 0;
         while let Some((pieces, left)) = self.unsent.front_mut() {
             while *left > 0 && self.in_window < window {
                 let mut piece = pieces.pop_front().expect("bytes are left, so are pieces");
@@ -202,18 +201,18 @@ impl Link {
                 }
                 *left -= count;
                 self.in_window += count;
-                leaving.push(part);
+                sent.push(part);
             }
             if *left > 0 {
                 break;
             }
             self.unsent.pop_front();
-            through += 1;
+            completed += 1;
         }
-        (leaving, through)
+        (sent, completed)
     }
 
-    /// The machine's side is gone: nothing more is received or sent.
+    /// Closes the shard's end and discards its buffers.
     pub fn drop_machine_side(&mut self) {
         self.machine_open = false;
         self.receive = None;

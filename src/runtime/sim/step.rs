@@ -1,4 +1,4 @@
-//! What one happening of the world does: turns of machines, and what they cause.
+//! Executes a world's scheduled events: shard turns, their actions, and packet delivery.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -15,29 +15,29 @@ use crate::runtime::machine::Machine;
 const HELD_WAIT: Span = Span::millis(2);
 
 impl<M: Machine> World<M> {
-    pub(super) fn happen(&mut self, life: u64, due: Due<M::Message>) -> Option<Notice> {
-        let lives = life == self.life;
+    pub(super) fn dispatch(&mut self, incarnation: u64, due: Due<M::Message>) -> Option<Notice> {
+        let is_current = incarnation == self.incarnation;
         match due {
             Due::Timer(token) => return Some(Notice::Timer(token)),
             Due::Down(socket, packet) => return self.arrive_down(socket, packet),
             Due::Up(socket, packet) => self.arrive_up(socket, packet),
-            _ if !lives => {}
-            Due::Turn(seat) => return self.turn(seat),
-            Due::Disk(seat, ticket) => {
-                let done = self.seats[seat].disk.finish(ticket);
-                let is_lost = self.plant == Some(Plant::LostWakeUp) && self.mischief.one_in(200);
+            _ if !is_current => {}
+            Due::Turn(slot) => return self.turn(slot),
+            Due::Disk(slot, ticket) => {
+                let done = self.slots[slot].disk.finish(ticket);
+                let is_lost = self.plant == Some(Plant::LostWakeUp) && self.bug_rng.one_in(200);
                 if !is_lost {
-                    self.tell(seat, Event::Disk(done));
+                    self.post(slot, Event::Disk(done));
                 }
             }
-            Due::Mesh(seat, from, message) => self.tell(seat, Event::Mesh { from, message }),
-            Due::Wake(seat, version) => {
-                if self.seats[seat].wake_version == version {
-                    self.tell(seat, Event::Wake);
+            Due::Mesh(slot, from, message) => self.post(slot, Event::Mesh { from, message }),
+            Due::Wake(slot, version) => {
+                if self.slots[slot].wake_version == version {
+                    self.post(slot, Event::Wake);
                 }
             }
-            Due::Bound(seat, outcome) => self.tell(seat, Event::Bound(outcome)),
-            Due::Dial(seat, dial) => return self.ask_caller(seat, dial),
+            Due::Bound(slot, outcome) => self.post(slot, Event::Bound(outcome)),
+            Due::Dial(slot, dial) => return self.start_dial(slot, dial),
             Due::Release(socket) => {
                 let link = self.links.get_mut(&socket);
                 if let Some(held) = link.and_then(|link| link.held.take()) {
@@ -49,64 +49,64 @@ impl<M: Machine> World<M> {
     }
 
     /// Puts an event into a machine's inbox and makes sure that a turn follows.
-    pub(super) fn tell(&mut self, seat: usize, event: Event<M::Message>) {
-        if self.seats[seat].machine.is_none() || self.seats[seat].stopped.is_some() {
+    pub(super) fn post(&mut self, slot: usize, event: Event<M::Message>) {
+        if self.slots[slot].machine.is_none() || self.slots[slot].stopped.is_some() {
             return;
         }
-        self.seats[seat].inbox.push_back(event);
-        if !self.seats[seat].turn_is_due {
-            self.seats[seat].turn_is_due = true;
-            let core = seat % self.core_free_at.len();
-            let delay = Span(self.pace.below(self.turn_delay_max.0));
+        self.slots[slot].inbox.push_back(event);
+        if !self.slots[slot].turn_is_due {
+            self.slots[slot].turn_is_due = true;
+            let core = slot % self.core_free_at.len();
+            let delay = Span(self.latency_rng.below(self.turn_delay_max.0));
             let start = self.core_free_at[core].max(self.now) + delay;
-            self.schedule(start, Due::Turn(seat));
+            self.schedule(start, Due::Turn(slot));
         }
     }
 
-    fn turn(&mut self, seat: usize) -> Option<Notice> {
-        let core = seat % self.core_free_at.len();
+    fn turn(&mut self, slot: usize) -> Option<Notice> {
+        let core = slot % self.core_free_at.len();
         if self.core_free_at[core] > self.now {
             // Another shard of this core had its turn first.
-            self.schedule(self.core_free_at[core], Due::Turn(seat));
+            self.schedule(self.core_free_at[core], Due::Turn(slot));
             return None;
         }
         let now = self.clocks();
-        let place = &mut self.seats[seat];
-        place.turn_is_due = false;
-        let machine = place.machine.as_mut()?;
+        let state = &mut self.slots[slot];
+        state.turn_is_due = false;
+        let machine = state.machine.as_mut()?;
         let mut events = 0;
-        while let Some(event) = place.inbox.pop_front() {
+        while let Some(event) = state.inbox.pop_front() {
             machine.handle(now, event, &mut self.actions);
             events += 1;
         }
         machine.end_turn(now, &mut self.actions);
         self.turns += 1;
-        self.core_free_at[core] = self.now + Span(self.pace.below(5_000) * (1 + events));
-        self.perform(seat)
+        self.core_free_at[core] = self.now + Span(self.latency_rng.below(5_000) * (1 + events));
+        self.perform(slot)
     }
 
-    /// Does what `self.actions` asks for, and leaves it empty.
-    fn perform(&mut self, seat: usize) -> Option<Notice> {
+    /// Executes and clears `self.actions`.
+    fn perform(&mut self, slot: usize) -> Option<Notice> {
         let mut actions = std::mem::take(&mut self.actions);
-        self.open_and_shut(seat, &actions.open, &actions.shut);
+        self.open_and_shut(slot, &actions.open, &actions.shut);
         if !actions.bind.is_empty() {
-            self.bind(seat, &actions.bind);
+            self.bind(slot, &actions.bind);
         }
         for op in actions.disk.drain(..) {
             let ticket = op.ticket();
-            let end = self.seats[seat].disk.submit(self.now, op);
-            self.schedule(end, Due::Disk(seat, ticket));
+            let end = self.slots[slot].disk.submit(self.now, op);
+            self.schedule(end, Due::Disk(slot, ticket));
         }
         for (to, message) in actions.mesh.drain(..) {
-            self.send_mesh(seat, to, message);
+            self.send_mesh(slot, to, message);
         }
-        self.do_errands(seat, &mut actions);
-        self.dial(seat, std::mem::take(&mut actions.dial));
+        self.run_background(slot, &mut actions);
+        self.dial(slot, std::mem::take(&mut actions.dial));
         for receive in actions.receive.drain(..) {
             let socket = self.socket_of(receive.connection);
             let link = socket.and_then(|socket| self.links.get_mut(&socket));
             if let (Some(socket), Some(link)) = (socket, link) {
-                link.wish(receive);
+                link.start_receive(receive);
                 self.deliver(socket);
             }
         }
@@ -120,22 +120,22 @@ impl<M: Machine> World<M> {
             self.detach(connection);
         }
         for socket in actions.attach.drain(..) {
-            self.attach(seat, socket);
+            self.attach(slot, socket);
         }
         self.close_dropped_sockets();
         if let Some(time) = actions.wake_at {
-            self.seats[seat].wake_version += 1;
-            let version = self.seats[seat].wake_version;
+            self.slots[slot].wake_version += 1;
+            let version = self.slots[slot].wake_version;
             let time = Ticks(time.0.saturating_sub(self.clock_base)).max(self.now);
-            let late = Span(self.pace.below(100_000));
-            self.schedule(time + late, Due::Wake(seat, version));
+            let late = Span(self.latency_rng.below(100_000));
+            self.schedule(time + late, Due::Wake(slot, version));
         }
-        self.answer(seat, actions.ask_clock);
-        let place = &mut self.seats[seat];
-        place.listening = (place.listening || actions.listen) && !actions.stop_listening;
+        self.query_clock(slot, actions.ask_clock);
+        let state = &mut self.slots[slot];
+        state.listening = (state.listening || actions.listen) && !actions.stop_listening;
         let stopped = actions.stopped;
         self.actions = actions.emptied();
-        self.note_end(seat, stopped)
+        self.note_end(slot, stopped)
     }
 
     fn end_connections(&mut self, actions: &mut Actions<M::Message>) {
@@ -152,57 +152,57 @@ impl<M: Machine> World<M> {
         }
     }
 
-    fn answer(&mut self, seat: usize, is_asked: bool) {
-        if is_asked {
+    fn query_clock(&mut self, slot: usize, is_requested: bool) {
+        if is_requested {
             let is_synchronised = self.is_clock_synchronised;
-            self.tell(seat, Event::Clock { is_synchronised });
+            self.post(slot, Event::Clock { is_synchronised });
         }
     }
 
-    fn do_errands(&mut self, seat: usize, actions: &mut Actions<M::Message>) {
+    fn run_background(&mut self, slot: usize, actions: &mut Actions<M::Message>) {
         let chore_delay_max = self.chore_delay_max;
         let errands = actions.errands.drain(..).map(|it| (it, ERRAND_DELAY_MAX));
         let chores = actions.chores.drain(..).map(|it| (it, chore_delay_max));
         for (Errand(work), delay_max) in errands.chain(chores) {
-            let time = self.now + Span(self.pace.below(delay_max.0));
+            let time = self.now + Span(self.latency_rng.below(delay_max.0));
             let message = work();
-            self.schedule(time, Due::Mesh(seat, self.seats[seat].shard, message));
+            self.schedule(time, Due::Mesh(slot, self.slots[slot].shard, message));
         }
     }
 
-    /// As in the real driver, a machine that fails ends the others: without it they would serve an
-    /// incomplete broker. The process ends with the last of them.
-    fn note_end(&mut self, seat: usize, stopped: Option<u8>) -> Option<Notice> {
-        let place = &mut self.seats[seat];
-        place.stopped = place.stopped.max(stopped);
+    /// Records a shard's exit code. As in the real driver, a failure stops all shards, and the
+    /// process exits with the last one.
+    fn note_end(&mut self, slot: usize, stopped: Option<u8>) -> Option<Notice> {
+        let state = &mut self.slots[slot];
+        state.stopped = state.stopped.max(stopped);
         if stopped.is_some_and(|code| code != 0) {
-            (0..self.seats.len()).for_each(|seat| self.tell(seat, Event::Stop));
+            (0..self.slots.len()).for_each(|slot| self.post(slot, Event::Stop));
         }
-        let codes: Option<Vec<u8>> = self.seats.iter().map(|seat| seat.stopped).collect();
+        let codes: Option<Vec<u8>> = self.slots.iter().map(|slot| slot.stopped).collect();
         let code = codes.and_then(|codes| codes.into_iter().max())?;
-        self.process_is_gone();
-        self.seats.iter_mut().for_each(|seat| seat.disk.kill());
+        self.end_process();
+        self.slots.iter_mut().for_each(|slot| slot.disk.kill());
         Some(Notice::Stopped(code))
     }
 
-    fn send_mesh(&mut self, seat: usize, to: ShardId, message: M::Message) {
-        let time = self.now + Span(self.pace.below(50_000));
-        let last = self.seats[seat].last_mesh.entry(to).or_default();
-        // Of one time, the queue keeps the order of scheduling.
+    fn send_mesh(&mut self, slot: usize, to: ShardId, message: M::Message) {
+        let time = self.now + Span(self.latency_rng.below(50_000));
+        let last = self.slots[slot].last_mesh.entry(to).or_default();
+        // Events with equal times keep their scheduling order.
         *last = time.max(*last);
-        let (time, from) = (*last, self.seats[seat].shard);
+        let (time, from) = (*last, self.slots[slot].shard);
         self.schedule(time, Due::Mesh(usize::from(to.0), from, message));
     }
 
-    /// Makes a connection of a machine and the caller.
-    pub(super) fn link(&mut self, seat: usize, socket: SocketId) -> ConnectionId {
-        let tiny = self.weather.one_in(self.network.tiny_pieces);
+    /// Creates a connection between a shard and the test.
+    pub(super) fn link(&mut self, slot: usize, socket: SocketId) -> ConnectionId {
+        let tiny = self.network_rng.one_in(self.network.tiny_pieces);
         if tiny {
             self.tally.hit("network: tiny pieces");
         }
         let piece_max = if tiny { 7 } else { 1 << 20 };
         let connection = ConnectionId(socket.0);
-        let mut link = Link::new(self.seats[seat].shard, connection, piece_max);
+        let mut link = Link::new(self.slots[slot].shard, connection, piece_max);
         if self.plant == Some(Plant::BytesOfAnother) {
             link.arrive(&Packet::Bytes(self.last_received.clone()));
         }
@@ -210,29 +210,29 @@ impl<M: Machine> World<M> {
         connection
     }
 
-    pub(super) fn accept(&mut self, seat: usize, socket: SocketId, local: SocketAddr) {
-        let connection = self.link(seat, socket);
+    pub(super) fn accept(&mut self, slot: usize, socket: SocketId, local: SocketAddr) {
+        let connection = self.link(slot, socket);
         let host = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let accepted = Event::Accepted {
             connection,
             peer: SocketAddr::new(host, 40_000 + (socket.0 % 20_000) as u16),
             local,
         };
-        self.tell(seat, accepted);
+        self.post(slot, accepted);
     }
 
-    /// A client sends.
+    /// Sends bytes from a client.
     pub fn send(&mut self, socket: SocketId, bytes: Bytes) {
         self.send_up(socket, Packet::Bytes(bytes));
     }
 
-    /// A client sends no more, and goes on to read.
+    /// Half-closes a client's connection. The client can still read.
     pub fn finish_sending(&mut self, socket: SocketId) {
         self.tally.hit("network: half close");
         self.send_up(socket, Packet::End);
     }
 
-    /// A client is gone without a word.
+    /// Resets a connection from the client's side.
     pub fn reset(&mut self, socket: SocketId) {
         if let Some(link) = self.links.get_mut(&socket) {
             link.client_open = false;
@@ -240,7 +240,7 @@ impl<M: Machine> World<M> {
         }
     }
 
-    /// A client stops to read, or goes on.
+    /// Pauses or resumes a client's reading.
     pub fn stall(&mut self, socket: SocketId, stalled: bool) {
         let Some(link) = self.links.get_mut(&socket) else {
             return;
@@ -251,20 +251,20 @@ impl<M: Machine> World<M> {
         link.stalled = stalled;
     }
 
-    /// What has arrived for a client. Nothing, while it is stalled.
+    /// Returns the bytes that have arrived for a client, or none while it is stalled.
     pub fn take(&mut self, socket: SocketId) -> Vec<u8> {
         let Some(link) = self.links.get_mut(&socket).filter(|link| !link.stalled) else {
             return Vec::new();
         };
         let bytes = std::mem::take(&mut link.inbox);
         link.in_window = link.in_window.saturating_sub(bytes.len());
-        self.leave(socket);
+        self.transmit(socket);
         bytes
     }
 
     pub(super) fn send_up(&mut self, socket: SocketId, packet: Packet) {
         let time = self.now + self.delay();
-        let is_cut = self.weather.one_in(self.network.reset);
+        let is_cut = self.network_rng.one_in(self.network.reset);
         let Some(link) = self.links.get_mut(&socket) else {
             return;
         };
@@ -289,8 +289,8 @@ impl<M: Machine> World<M> {
     }
 
     fn delay(&mut self) -> Span {
-        let span = self.weather.below(self.network.delay_max.0.max(1));
-        if self.weather.one_in(self.network.slow) {
+        let span = self.network_rng.below(self.network.delay_max.0.max(1));
+        if self.network_rng.one_in(self.network.slow) {
             self.tally.hit("network: slow packet");
             return Span(span * 100);
         }
@@ -329,7 +329,7 @@ impl<M: Machine> World<M> {
                 if !link.machine_open {
                     self.links.remove(&socket);
                 } else if matches!(packet, Packet::End) {
-                    // The machine only sends no more; this client closes its end, too.
+                    // The shard half-closed; the client responds by closing its end.
                     self.send_up(socket, Packet::End);
                 }
                 Some(Notice::Closed(socket))
@@ -341,21 +341,21 @@ impl<M: Machine> World<M> {
         let Some(link) = self.links.get_mut(&socket) else {
             return;
         };
-        let seat = usize::from(link.shard.0);
-        if let Some(event) = link.receive(&self.pool, &mut self.weather) {
+        let slot = usize::from(link.shard.0);
+        if let Some(event) = link.receive(&self.pool, &mut self.network_rng) {
             if self.plant == Some(Plant::BytesOfAnother)
                 && let Event::Received { block, count, .. } = &event
             {
                 let bytes = &block.filled_bytes()[block.filled() - count..];
                 self.last_received = Bytes::copy_from_slice(bytes);
             }
-            self.tell(seat, event);
+            self.post(slot, event);
         }
     }
 
-    /// A machine sends. A planted bug keeps a send back until another overtakes it.
+    /// Queues a shard's send, which a planted bug may corrupt, reorder or drop.
     fn take_send(&mut self, socket: SocketId, mut pieces: Vec<Bytes>) {
-        let corrupts = self.plant == Some(Plant::CorruptionServed) && self.mischief.one_in(20);
+        let corrupts = self.plant == Some(Plant::CorruptionServed) && self.bug_rng.one_in(20);
         if let Some(piece) = pieces
             .last_mut()
             .filter(|piece| corrupts && piece.len() > 200)
@@ -365,8 +365,8 @@ impl<M: Machine> World<M> {
             bytes[last] ^= 1;
             *piece = bytes.into();
         }
-        let swaps = self.plant == Some(Plant::RepliesSwapped) && self.mischief.one_in(20);
-        let loses = self.plant == Some(Plant::RepliesLost) && self.mischief.one_in(50);
+        let swaps = self.plant == Some(Plant::RepliesSwapped) && self.bug_rng.one_in(20);
+        let loses = self.plant == Some(Plant::RepliesLost) && self.bug_rng.one_in(50);
         let Some(link) = self.links.get_mut(&socket).filter(|link| link.machine_open) else {
             return;
         };
@@ -386,45 +386,45 @@ impl<M: Machine> World<M> {
     fn queue_send(&mut self, socket: SocketId, pieces: Vec<Bytes>) {
         if let Some(link) = self.links.get_mut(&socket) {
             link.send(pieces);
-            self.leave(socket);
+            self.transmit(socket);
         }
     }
 
     /// Moves bytes from a machine to the network as far as the window allows.
-    fn leave(&mut self, socket: SocketId) {
+    fn transmit(&mut self, socket: SocketId) {
         let window = self.network.window.as_usize();
         let Some(link) = self.links.get_mut(&socket).filter(|link| link.machine_open) else {
             return;
         };
-        let (mut leaving, through) = link.leave(window);
-        if self.merges_pieces && leaving.len() > 1 {
-            leaving = vec![leaving.concat().into()];
+        let (mut sent, completed) = link.transmit(window);
+        if self.merges_pieces && sent.len() > 1 {
+            sent = vec![sent.concat().into()];
         }
-        let seat = usize::from(link.shard.0);
+        let slot = usize::from(link.shard.0);
         let connection = link.connection;
         let is_done = link.close_when_sent && !link.has_unsent();
         let is_finished = link.finish_when_sent && !link.has_unsent();
         link.finish_when_sent &= !is_finished;
-        let heard = !link.mute;
-        for piece in leaving.into_iter().filter(|_| heard) {
+        let is_delivered = !link.mute;
+        for piece in sent.into_iter().filter(|_| is_delivered) {
             self.send_down(socket, Packet::Bytes(piece));
         }
-        for _ in 0..through {
-            self.tell(seat, Event::Sent { connection });
+        for _ in 0..completed {
+            self.post(slot, Event::Sent { connection });
         }
         if is_finished && !is_done {
             self.send_down(socket, Packet::End);
         }
         if is_done {
             self.send_down(socket, Packet::End);
-            self.machine_side_ends(socket, CloseReason::Asked);
+            self.machine_side_ends(socket, CloseReason::Requested);
         }
     }
 
     fn finish(&mut self, socket: SocketId) {
         if let Some(link) = self.links.get_mut(&socket) {
             link.finish_when_sent = true;
-            self.leave(socket);
+            self.transmit(socket);
         }
     }
 
@@ -434,10 +434,10 @@ impl<M: Machine> World<M> {
         };
         if at_once {
             self.send_down(socket, Packet::Reset);
-            self.machine_side_ends(socket, CloseReason::Asked);
+            self.machine_side_ends(socket, CloseReason::Requested);
         } else {
             link.close_when_sent = true;
-            self.leave(socket);
+            self.transmit(socket);
         }
     }
 
@@ -445,11 +445,11 @@ impl<M: Machine> World<M> {
         let Some(link) = self.links.get_mut(&socket) else {
             return;
         };
-        let (seat, connection) = (usize::from(link.shard.0), link.connection);
+        let (slot, connection) = (usize::from(link.shard.0), link.connection);
         link.drop_machine_side();
         if !link.client_open {
             self.links.remove(&socket);
         }
-        self.tell(seat, Event::Closed { connection, reason });
+        self.post(slot, Event::Closed { connection, reason });
     }
 }

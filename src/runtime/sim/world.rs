@@ -1,15 +1,14 @@
-//! One process of machines in a world of its own: virtual time, disks that outlive the process,
-//! clients that the caller plays.
+//! A simulated process: virtual time, disks that survive it, and clients driven by the test.
 //!
-//! The caller acts (`connect`, `send`, `crash`, `boot`, ...) and calls `next`, which lets time
-//! pass until something happens that concerns the caller.
+//! The test acts (`connect`, `send`, `crash`, `boot`, ...) and calls `next`, which advances time to
+//! the next `Notice`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 
-use super::dial::Caller;
+use super::dial::PendingDial;
 use super::disk::SimDisk;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::network::{Link, NetworkFaults, Packet};
@@ -25,43 +24,43 @@ use crate::runtime::machine::{Boot, Machine};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SocketId(pub u64);
 
-/// What concerns the caller.
+/// An event that the simulation reports to the test.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Bytes arrived for a client; `World::take` gives them.
+    /// Bytes arrived for a client; `World::take` returns them.
     Readable(SocketId),
-    /// The connection is gone, from the client's side of view.
+    /// The client saw its connection close.
     Closed(SocketId),
-    /// A machine has dialled. `World::accept_dial` or `refuse_dial` answers it; from then on the
-    /// socket is as one of `connect`.
+    /// A shard dialled. Call `World::accept_dial`, after which the socket acts like a client's, or
+    /// `refuse_dial`.
     Dialled {
         socket: SocketId,
         shard: ShardId,
         host: String,
         port: u16,
     },
-    /// The time that the caller asked for with `World::at`.
+    /// A timer set with `World::at` fired.
     Timer(u64),
-    /// All shards have wound up; this is the exit code. The process is gone.
+    /// The process exited with this code, after all shards stopped.
     Stopped(u8),
 }
 
-/// Where the listener of the start is.
+/// The address of the startup listener.
 pub(super) const START: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9092);
 
-/// The longest that another thread takes for an errand.
+/// Maximum simulated duration of a background task.
 pub(super) const ERRAND_DELAY_MAX: Span = Span::millis(5);
 
-/// Why a process did not come up.
+/// The reason why a process failed to start.
 #[derive(Debug)]
 pub enum BootFailure<E> {
-    /// It died in the middle of a disk operation, as the caller wished.
+    /// The injected crash happened during a disk operation.
     Died,
-    /// The machine of a shard refused.
+    /// A shard's startup returned an error.
     Refused(ShardId, E),
 }
 
-/// What happens at some time. Those of a process die with it.
+/// A scheduled event. Events internal to a process are dropped when it exits.
 #[derive(Debug)]
 pub(super) enum Due<M> {
     Turn(usize),
@@ -72,31 +71,31 @@ pub(super) enum Due<M> {
     Dial(usize, Dial),
     Up(SocketId, Packet),
     Down(SocketId, Packet),
-    /// A `Send` kept back by a planted bug goes on its way.
+    /// Releases a `Send` that a planted bug held back.
     Release(SocketId),
     Timer(u64),
 }
 
 /// One shard: its disk, which outlives the process, and its machine, which does not.
-pub(super) struct Seat<M: Machine> {
+pub(super) struct ShardSlot<M: Machine> {
     pub shard: ShardId,
     pub disk: SimDisk,
     pub machine: Option<M>,
     pub inbox: VecDeque<Event<M::Message>>,
     pub turn_is_due: bool,
-    /// Counts how often the timer was set: only the newest setting rings.
+    /// The timer's generation. Only the latest one fires.
     pub wake_version: u64,
     pub listening: bool,
-    /// Late listeners that it has opened.
+    /// The dynamic listeners that this shard has opened.
     pub open: BTreeSet<ListenerId>,
-    /// It has shut the one of the start.
+    /// Whether this shard has shut the startup listener.
     pub start_is_shut: bool,
     pub stopped: Option<u8>,
-    /// The last message to each other shard arrives before the next does.
+    /// The arrival time of the last message to each shard, which keeps messages in order.
     pub last_mesh: BTreeMap<ShardId, Ticks>,
 }
 
-impl<M: Machine> Seat<M> {
+impl<M: Machine> ShardSlot<M> {
     fn new(shard: ShardId, disk: SimDisk) -> Self {
         Self {
             shard,
@@ -114,57 +113,58 @@ impl<M: Machine> Seat<M> {
     }
 }
 
+/// A deterministic simulation of one process, with its shards, disks and client connections.
 pub struct World<M: Machine> {
     pub(super) now: Ticks,
     wall_base: i64,
-    /// What the kernel says of the wall clock.
+    /// Whether the simulated kernel reports the wall clock as synchronised.
     pub is_clock_synchronised: bool,
     /// How far this process's monotonic clock is ahead of the world's.
     pub(super) clock_base: u64,
-    /// Each event with the life of the process that scheduled it.
+    /// The scheduled events, each with the incarnation that scheduled it.
     pub(super) queue: EventQueue<(u64, Due<M::Message>)>,
-    /// Counts the lives of the process.
-    pub(super) life: u64,
-    pub(super) seats: Vec<Seat<M>>,
-    /// What the machine in its turn has decided. Empty between turns.
+    /// A counter that increases at each start and exit of the process.
+    pub(super) incarnation: u64,
+    pub(super) slots: Vec<ShardSlot<M>>,
+    /// The actions of the running shard. Empty between turns.
     pub(super) actions: Actions<M::Message>,
     /// When each core has finished its turn.
     pub(super) core_free_at: Vec<Ticks>,
     pub(super) links: BTreeMap<SocketId, Link>,
-    /// Connections between two machines.
+    /// The sockets that are migrating between shards.
     pub(super) detached: Vec<SocketId>,
     next_socket: u64,
-    /// Dials that the caller has not answered.
-    pub(super) callers: BTreeMap<SocketId, Caller>,
-    /// Where listeners are that were bound while the process runs.
+    /// Dials that the test has not yet accepted or refused.
+    pub(super) pending_dials: BTreeMap<SocketId, PendingDial>,
+    /// The addresses of the listeners bound at run time.
     pub(super) bound: BTreeMap<ListenerId, Vec<SocketAddr>>,
-    /// Ports that another process has.
+    /// Ports that are in use by other processes.
     pub taken_ports: BTreeSet<u16>,
-    /// A second port of the start, where the shards take connections of other nodes.
+    /// A second startup port, for connections from other nodes.
     pub nodes_port: Option<u16>,
     pub network: NetworkFaults,
     /// The longest that a shard with an event waits for its core. On a busy machine that is long,
     /// and one turn then handles many events.
     pub turn_delay_max: Span,
-    /// The longest that another thread takes for a piece of compaction.
+    /// Maximum simulated duration of a low-priority task, such as a compaction step.
     pub(crate) chore_delay_max: Span,
-    /// The pieces of a send travel as one packet instead of one each, which is faster to simulate.
+    /// Whether a send travels as one packet instead of one per piece, which is faster to simulate.
     pub merges_pieces: bool,
     pub(super) plant: Option<Plant>,
-    /// For `Plant::BytesOfAnother`.
+    /// The last bytes received on any connection, for `Plant::BytesOfAnother`.
     pub(super) last_received: Bytes,
     pub(super) pool: BlockPool,
-    /// How long turns, messages and timers take.
-    pub(super) pace: Random,
-    /// What the network does.
-    pub(super) weather: Random,
-    /// When planted bugs bite.
-    pub(super) mischief: Random,
-    boots: Random,
-    /// How long dials take.
-    pub(super) calls: Random,
+    /// The random stream for the latency of turns, messages and timers.
+    pub(super) latency_rng: Random,
+    /// The random stream for network behaviour.
+    pub(super) network_rng: Random,
+    /// The random stream that triggers planted bugs.
+    pub(super) bug_rng: Random,
+    boot_rng: Random,
+    /// The random stream for dial latencies.
+    pub(super) dial_rng: Random,
     pub tally: Tally,
-    /// Turns of machines so far.
+    /// Number of shard turns so far.
     pub turns: u64,
 }
 
@@ -172,22 +172,22 @@ impl<M: Machine> World<M> {
     pub fn new(seed: u64, shards: u16, faults: DiskFaults) -> Self {
         let mut seeds = Random::with_seed(seed);
         let mut disks = seeds.fork(1);
-        let seats = (0..shards)
-            .map(|number| Seat::new(ShardId(number), SimDisk::new(disks.next_u64(), faults)));
+        let slots = (0..shards)
+            .map(|number| ShardSlot::new(ShardId(number), SimDisk::new(disks.next_u64(), faults)));
         Self {
             now: Ticks(1_000_000_000),
             wall_base: 1_760_000_000_000,
             is_clock_synchronised: false,
             clock_base: 0,
             queue: EventQueue::new(),
-            life: 0,
-            seats: seats.collect(),
+            incarnation: 0,
+            slots: slots.collect(),
             actions: Actions::default(),
             core_free_at: Vec::new(),
             links: BTreeMap::new(),
             detached: Vec::new(),
             next_socket: 0,
-            callers: BTreeMap::new(),
+            pending_dials: BTreeMap::new(),
             bound: BTreeMap::new(),
             taken_ports: BTreeSet::new(),
             nodes_port: None,
@@ -198,11 +198,11 @@ impl<M: Machine> World<M> {
             plant: None,
             last_received: Bytes::new(),
             pool: BlockPool::default(),
-            pace: seeds.fork(2),
-            weather: seeds.fork(3),
-            mischief: seeds.fork(4),
-            boots: seeds.fork(5),
-            calls: seeds.fork(6),
+            latency_rng: seeds.fork(2),
+            network_rng: seeds.fork(3),
+            bug_rng: seeds.fork(4),
+            boot_rng: seeds.fork(5),
+            dial_rng: seeds.fork(6),
             tally: Tally::default(),
             turns: 0,
         }
@@ -212,7 +212,7 @@ impl<M: Machine> World<M> {
         self.now
     }
 
-    /// The clocks as the process reads them.
+    /// Returns the clocks as the process reads them.
     pub fn clocks(&self) -> Now {
         Now {
             ticks: self.now + Span(self.clock_base),
@@ -228,46 +228,46 @@ impl<M: Machine> World<M> {
 
     pub fn set_plant(&mut self, plant: Option<Plant>) {
         self.plant = plant;
-        self.seats
+        self.slots
             .iter_mut()
-            .for_each(|seat| seat.disk.set_plant(plant));
+            .for_each(|slot| slot.disk.set_plant(plant));
     }
 
     pub fn disk(&mut self, shard: ShardId) -> &mut SimDisk {
-        &mut self.seats[usize::from(shard.0)].disk
+        &mut self.slots[usize::from(shard.0)].disk
     }
 
     pub fn disks(&mut self) -> impl Iterator<Item = &mut SimDisk> {
-        self.seats.iter_mut().map(|seat| &mut seat.disk)
+        self.slots.iter_mut().map(|slot| &mut slot.disk)
     }
 
     /// Changes the number of shards while the process is down. New shards have empty disks.
     #[cfg(test)]
     pub(crate) fn set_shards(&mut self, shards: u16) {
         assert!(!self.is_up(), "the process is up");
-        self.seats.truncate(shards.into());
-        for number in self.seats.len() as u16..shards {
-            let disk = SimDisk::new(self.boots.next_u64(), DiskFaults::NONE);
-            self.seats.push(Seat::new(ShardId(number), disk));
+        self.slots.truncate(shards.into());
+        for number in self.slots.len() as u16..shards {
+            let disk = SimDisk::new(self.boot_rng.next_u64(), DiskFaults::NONE);
+            self.slots.push(ShardSlot::new(ShardId(number), disk));
         }
     }
 
-    /// The machine of a shard, to look at; None while the process is down.
+    /// Returns a shard's state machine, or `None` while the process is down.
     pub fn machine(&self, shard: ShardId) -> Option<&M> {
-        self.seats.get(usize::from(shard.0))?.machine.as_ref()
+        self.slots.get(usize::from(shard.0))?.machine.as_ref()
     }
 
-    /// The same, for a test that changes the machine's state between two events.
+    /// Returns a shard's state machine, for a test to modify between events.
     pub fn machine_mut(&mut self, shard: ShardId) -> Option<&mut M> {
-        self.seats[usize::from(shard.0)].machine.as_mut()
+        self.slots[usize::from(shard.0)].machine.as_mut()
     }
 
     pub fn is_up(&self) -> bool {
-        self.seats.iter().all(|seat| seat.machine.is_some())
+        self.slots.iter().all(|slot| slot.machine.is_some())
     }
 
-    /// Starts the process on `cores` cores. `dies_at`: the shard and the disk operation of its
-    /// boot in which the process dies; the caller then says with `crash` what dies with it.
+    /// Starts the process on `cores` cores. `dies_at` injects a crash at a shard's n-th startup
+    /// disk operation, after which the caller must call `crash`.
     pub fn boot<E>(
         &mut self,
         cores: usize,
@@ -275,79 +275,79 @@ impl<M: Machine> World<M> {
         mut make: impl FnMut(Boot<'_>) -> Result<M, E>,
     ) -> Result<(), BootFailure<E>> {
         assert!(!self.is_up(), "the process is up already");
-        self.life += 1;
-        self.clock_base = self.boots.below(1 << 40);
+        self.incarnation += 1;
+        self.clock_base = self.boot_rng.below(1 << 40);
         self.core_free_at = vec![self.now; cores];
-        let shards: Vec<ShardId> = self.seats.iter().map(|seat| seat.shard).collect();
+        let shards: Vec<ShardId> = self.slots.iter().map(|slot| slot.shard).collect();
         let now = self.clocks();
-        for seat in &mut self.seats {
-            let ops_left = dies_at.and_then(|(shard, op)| (shard == seat.shard).then_some(op));
-            let mut directory = seat.disk.directory(self.pool.clone(), ops_left);
+        for slot in &mut self.slots {
+            let ops_left = dies_at.and_then(|(shard, op)| (shard == slot.shard).then_some(op));
+            let mut directory = slot.disk.directory(self.pool.clone(), ops_left);
             let made = make(Boot {
-                shard: seat.shard,
+                shard: slot.shard,
                 shards: &shards,
                 directory: &mut directory,
                 pool: self.pool.clone(),
                 now,
-                seed: self.boots.next_u64(),
+                seed: self.boot_rng.next_u64(),
                 progress: &|_, _| {},
             });
             let died = directory.has_crashed();
             match made {
                 _ if died => return Err(BootFailure::Died),
-                Err(error) => return Err(BootFailure::Refused(seat.shard, error)),
-                Ok(machine) => seat.machine = Some(machine),
+                Err(error) => return Err(BootFailure::Refused(slot.shard, error)),
+                Ok(machine) => slot.machine = Some(machine),
             }
         }
         self.tally.hit("process: start");
-        (0..self.seats.len()).for_each(|seat| self.tell(seat, Event::Started));
+        (0..self.slots.len()).for_each(|slot| self.post(slot, Event::Started));
         Ok(())
     }
 
-    /// The process dies at once; with `power`, the machine under it too.
+    /// Kills the process, and also cuts the host's power if `power` is set.
     pub fn crash(&mut self, power: bool) {
         self.tally.hit(if power {
             "process: power cut"
         } else {
             "process: kill"
         });
-        self.process_is_gone();
-        for seat in &mut self.seats {
+        self.end_process();
+        for slot in &mut self.slots {
             if power {
-                seat.disk.cut_power();
+                slot.disk.cut_power();
             } else {
-                seat.disk.kill();
+                slot.disk.kill();
             }
         }
     }
 
-    /// Asks the process to end.
+    /// Requests a graceful shutdown.
     pub fn stop(&mut self) {
         self.tally.hit("process: stop");
-        (0..self.seats.len()).for_each(|seat| self.tell(seat, Event::Stop));
+        (0..self.slots.len()).for_each(|slot| self.post(slot, Event::Stop));
     }
 
-    /// The process runs nothing for a while, as after SIGSTOP.
+    /// Suspends the process for `span`, like SIGSTOP.
     pub fn pause(&mut self, span: Span) {
         self.tally.hit("process: pause");
         let until = self.now + span;
         self.core_free_at.iter_mut().for_each(|free| *free = until);
     }
 
-    pub(super) fn process_is_gone(&mut self) {
-        self.life += 1;
-        for seat in &mut self.seats {
-            seat.machine = None;
-            seat.inbox.clear();
-            seat.turn_is_due = false;
-            seat.listening = false;
-            seat.open.clear();
-            seat.start_is_shut = false;
-            seat.stopped = None;
-            seat.last_mesh.clear();
+    pub(super) fn end_process(&mut self) {
+        self.incarnation += 1;
+        for slot in &mut self.slots {
+            slot.machine = None;
+            slot.inbox.clear();
+            slot.turn_is_due = false;
+            slot.listening = false;
+            slot.open.clear();
+            slot.start_is_shut = false;
+            slot.stopped = None;
+            slot.last_mesh.clear();
         }
         self.detached.clear();
-        self.callers.clear();
+        self.pending_dials.clear();
         self.bound.clear();
         let open = self.links.iter().filter(|(_, link)| link.machine_open);
         let open: Vec<SocketId> = open.map(|(socket, _)| *socket).collect();
@@ -358,17 +358,17 @@ impl<M: Machine> World<M> {
         }
     }
 
-    /// Asks for a `Notice::Timer`.
+    /// Schedules a `Notice::Timer`.
     pub fn at(&mut self, time: Ticks, token: u64) {
         self.schedule(time, Due::Timer(token));
     }
 
-    /// A client connects to the listener of the start. None: the process does not listen.
+    /// Connects a client to the startup listener. Returns `None` if the process is not listening.
     pub fn connect(&mut self) -> Option<SocketId> {
-        self.connect_where(START, |seat| !seat.start_is_shut)
+        self.connect_where(START, |slot| !slot.start_is_shut)
     }
 
-    /// A client connects to a listener that was bound while the process ran, or to `nodes_port`.
+    /// Connects a client to a dynamically bound listener, or to `nodes_port`.
     pub fn connect_at(&mut self, port: u16) -> Option<SocketId> {
         if self.nodes_port == Some(port) {
             return self.connect_where(SocketAddr::new(START.ip(), port), |_| true);
@@ -378,20 +378,20 @@ impl<M: Machine> World<M> {
             let at = all.iter().find(|at| at.port() == port)?;
             Some((id, *at))
         })?;
-        self.connect_where(at, |seat| seat.open.contains(&id))
+        self.connect_where(at, |slot| slot.open.contains(&id))
     }
 
     fn connect_where(
         &mut self,
         at: SocketAddr,
-        is_open: impl Fn(&Seat<M>) -> bool,
+        is_open: impl Fn(&ShardSlot<M>) -> bool,
     ) -> Option<SocketId> {
-        let takes = |seat: &usize| self.seats[*seat].listening && is_open(&self.seats[*seat]);
-        let listening: Vec<usize> = (0..self.seats.len()).filter(takes).collect();
-        let pick = self.weather.below(listening.len().max(1) as u64) as usize;
-        let seat = *listening.get(pick)?;
+        let takes = |slot: &usize| self.slots[*slot].listening && is_open(&self.slots[*slot]);
+        let listening: Vec<usize> = (0..self.slots.len()).filter(takes).collect();
+        let pick = self.network_rng.below(listening.len().max(1) as u64) as usize;
+        let slot = *listening.get(pick)?;
         let socket = self.new_socket();
-        self.accept(seat, socket, at);
+        self.accept(slot, socket, at);
         Some(socket)
     }
 
@@ -400,11 +400,11 @@ impl<M: Machine> World<M> {
         SocketId(self.next_socket)
     }
 
-    /// Lets time pass until something concerns the caller, or until `until`.
+    /// Advances time to the next notice, or to `until`.
     pub fn next(&mut self, until: Ticks) -> Option<Notice> {
-        while let Some((time, (life, due))) = self.queue.pop_until(until) {
+        while let Some((time, (incarnation, due))) = self.queue.pop_until(until) {
             self.now = self.now.max(time);
-            if let Some(notice) = self.happen(life, due) {
+            if let Some(notice) = self.dispatch(incarnation, due) {
                 return Some(notice);
             }
         }
@@ -413,6 +413,6 @@ impl<M: Machine> World<M> {
     }
 
     pub(super) fn schedule(&mut self, time: Ticks, due: Due<M::Message>) {
-        self.queue.push(time.max(self.now), (self.life, due));
+        self.queue.push(time.max(self.now), (self.incarnation, due));
     }
 }

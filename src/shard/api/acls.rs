@@ -1,5 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls 1-3: there is no authorizer, and everybody may do
-//! everything. Kafka without one answers the same.
+//! DescribeAcls, CreateAcls and DeleteAcls 1-3. There is no authorizer, so all operations are
+//! allowed. The responses match those of Kafka without an authorizer.
 
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;

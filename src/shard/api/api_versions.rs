@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::runtime::ConnectionId;
-use crate::shard::clients::callers::OWN_SOFTWARE;
+use crate::shard::clients::early_clients::OWN_SOFTWARE;
 use crate::shard::connection::client_library::Library;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
@@ -12,15 +12,15 @@ use crate::wire::later::{Earlier, Meant};
 use crate::wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-/// The last version that is decoded; in it a connection is refused, too.
-const DECODED: i16 = 4;
-/// Of a node.
-const BROKER_IDS: i32 = 1000;
+/// The highest version with a decoder. Error responses to later versions use it too.
+const DECODED_VERSION_MAX: i16 = 4;
+/// The number of broker ids reserved for each node.
+const BROKER_IDS_PER_NODE: i32 = 1000;
 
 impl Shard {
-    /// A request of a version that is served as the one before. A client that means another broker
-    /// is told to begin anew at its bootstrap servers (KIP-1242): addresses change hands.
-    pub(super) fn dispatch_earlier(
+    /// Dispatches a request that was down-converted to the previous version. Addresses get reused,
+    /// so a client that expects another broker must rebootstrap (KIP-1242).
+    pub(super) fn dispatch_down_converted(
         &mut self,
         id: ConnectionId,
         correlation_id: i32,
@@ -33,23 +33,25 @@ impl Shard {
             Meant::One {
                 cluster_id,
                 node_id,
-            } => (!self.is_meant(cluster_id, *node_id)).then_some(ErrorCode::RebootstrapRequired),
+            } => (!self.is_expected_broker(cluster_id, *node_id))
+                .then_some(ErrorCode::RebootstrapRequired),
         };
         let Some(error) = error else {
             return self.dispatch_converted(id, earlier.frame, Some(version));
         };
-        match refusal(correlation_id, error) {
+        match error_response(correlation_id, error) {
             Ok(reply) => self.reply_at_once(id, reply),
             Err(error) => self.clients.connections.refuse(id, &error, false),
         }
     }
 
-    /// Any broker id of this node will do: which one its shards have depends on the client.
-    fn is_meant(&self, cluster_id: &[u8], node_id: i32) -> bool {
+    /// Returns true if the client expects this cluster and node. Any broker id of the node matches,
+    /// because the ids of its shards depend on the client.
+    fn is_expected_broker(&self, cluster_id: &[u8], node_id: i32) -> bool {
         let is_here = node_id.checked_sub(self.broker_id());
-        let is_here = is_here.is_some_and(|shard| (0..BROKER_IDS).contains(&shard));
-        let known = self.metadata.known();
-        is_here && known.is_none_or(|known| known.cluster_id().as_bytes() == cluster_id)
+        let is_here = is_here.is_some_and(|shard| (0..BROKER_IDS_PER_NODE).contains(&shard));
+        let metadata = self.metadata.known();
+        is_here && metadata.is_none_or(|metadata| metadata.cluster_id().as_bytes() == cluster_id)
     }
 
     pub(super) fn api_versions(
@@ -62,7 +64,8 @@ impl Shard {
             request.client_software_name,
             request.client_software_version,
         );
-        let bad = context.to.version >= 3 && !(is_software(&name) && is_software(&version));
+        let bad = context.to.version >= 3
+            && !(is_valid_software_field(&name) && is_valid_software_field(&version));
         let mut response =
             ApiVersionsResponse::default().with_api_keys(self.requests.apis.advertised());
         if bad {
@@ -90,18 +93,19 @@ impl Shard {
     }
 }
 
-fn refusal(correlation_id: i32, error: ErrorCode) -> Result<Bytes, WireError> {
+fn error_response(correlation_id: i32, error: ErrorCode) -> Result<Bytes, WireError> {
     let to = ReplyTo {
         api: ApiKey::ApiVersions,
-        version: DECODED,
+        version: DECODED_VERSION_MAX,
         correlation_id,
     };
     let response = ApiVersionsResponse::default().with_error_code(error.code());
     reply::encode(to, &response)
 }
 
-/// KIP-511: letters, digits, dots and dashes, and no dot or dash at either end.
-fn is_software(text: &StrBytes) -> bool {
+/// Validates a client software name or version (KIP-511): letters, digits, dots and dashes, with no
+/// dot or dash at either end.
+fn is_valid_software_field(text: &StrBytes) -> bool {
     let bytes = text.as_bytes();
     let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let inner = |byte: &u8| byte.is_ascii_alphanumeric() || b".-".contains(byte);

@@ -1,4 +1,4 @@
-//! Requests in flight: those that wait for replies of shards, this one included.
+//! In-flight requests that wait for replies from shards, including this one.
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,8 @@ use crate::shard::api::groups::GroupCall;
 use crate::shard::api::groups::find_coordinator::FindCoordinatorCall;
 use crate::shard::api::metadata::MetadataCall;
 use crate::shard::api::queries::QueryCall;
+use crate::shard::api::shares::fetch::ShareCall;
 use crate::shard::api::shares::groups::ShareGroupCall;
-use crate::shard::api::shares::lend::ShareCall;
 use crate::shard::api::topics::create_partitions::CreatePartitionsCall;
 use crate::shard::api::topics::create_topics::CreateTopicsCall;
 use crate::shard::api::topics::delete_topics::DeleteTopicsCall;
@@ -43,28 +43,28 @@ pub enum Call {
     Group(Box<GroupCall>),
     Transaction(Box<TransactionCall>),
     Markers(Box<MarkersCall>),
-    /// A member of a share group fetches or acknowledges.
+    /// A ShareFetch or ShareAcknowledge request.
     Share(Box<ShareCall>),
     ShareGroup(Box<ShareGroupCall>),
-    /// Shard 0 allocates a block of producer ids.
+    /// The allocation of a block of producer ids by shard 0.
     ProducerIdBlock,
     /// The node's registration, at start.
     Registration,
     /// The election of the partitions' leaders, at start.
     Election,
-    /// An UpdateFeatures.
+    /// An UpdateFeatures request.
     Features(Box<RequestContext>),
     /// The commands of a listener update, which shard 0 proposes.
     ListenerUpdate,
-    /// A replica that is to be waited for, or not any more.
+    /// A proposed ISR expansion or shrink.
     Replicas(IsrChange),
-    /// The outcome is ignored.
+    /// A proposal whose outcome is ignored.
     Detached,
 }
 
 impl Call {
-    /// True if it cannot wait for other clients. The number of these is limited (`MESH_CALLS_MAX`).
-    /// Fetches and group members may wait for long.
+    /// Returns true if the call never waits for other clients, as fetches and group members may.
+    /// `MESH_CALLS_MAX` limits the number of brief calls.
     fn is_brief(&self) -> bool {
         match self {
             Self::Fetch(_) | Self::Share(_) => false,
@@ -92,7 +92,7 @@ impl Call {
         }
     }
 
-    /// The partitions of a fetch, and those of a query: they take memory while it is under way.
+    /// Returns how many partitions the call fetches and queries, for memory accounting.
     fn parts(&self) -> (usize, usize) {
         match self {
             Self::Fetch(call) => (call.part_count(), 0),
@@ -106,12 +106,12 @@ impl Call {
 #[derive(Debug, Default)]
 pub struct Calls {
     open: IdMap<Token, Call>,
-    /// How many of `open` are brief.
+    /// The number of brief calls in `open`.
     brief: usize,
-    /// The partitions of all fetches among `open`, and of all queries.
+    /// The total partition count of all fetches in `open`.
     fetched_parts: usize,
     queried_parts: usize,
-    /// DescribeLogDirs about all partitions that wait because `queried_parts` are too many.
+    /// DescribeLogDirs requests for all partitions, queued until `queried_parts` drops.
     pub waiting_log_dirs: VecDeque<RequestContext>,
 }
 
@@ -137,7 +137,7 @@ impl Calls {
         Some(call)
     }
 
-    /// The fetches, oldest first.
+    /// Returns the tokens of all in-flight fetches, oldest first.
     pub fn fetches(&self) -> Vec<Token> {
         let is_fetch = |call: &Call| matches!(call, Call::Fetch(_) | Call::Share(_));
         let open = self.open.iter().filter(|(_, call)| is_fetch(call));
@@ -146,30 +146,30 @@ impl Calls {
         tokens
     }
 
-    /// The partitions of all fetches.
+    /// Returns the total partition count of all in-flight fetches.
     pub fn fetched_parts(&self) -> usize {
         self.fetched_parts
     }
 
-    /// The partitions of all queries.
+    /// Returns the total partition count of all in-flight queries.
     pub fn queried_parts(&self) -> usize {
         self.queried_parts
     }
 
-    /// The number of brief calls.
+    /// Returns the number of in-flight calls that count against `MESH_CALLS_MAX`.
     pub fn brief(&self) -> usize {
         self.brief
     }
 
-    /// True: no more requests are to be read.
+    /// Returns true if so many calls are in flight that no more requests may be read.
     pub fn is_busy(&self) -> bool {
         self.brief >= MESH_CALLS_MAX
     }
 }
 
 impl Shard {
-    /// Shard 0 has decided this shard's proposal.
-    pub(in crate::shard) fn proposed(&mut self, token: Token, outcomes: Vec<Outcome>) {
+    /// Completes the call whose metadata proposal shard 0 has decided.
+    pub(in crate::shard) fn on_proposal_decided(&mut self, token: Token, outcomes: Vec<Outcome>) {
         match self.requests.calls.close(token) {
             Some(Call::Registration) => self.registered(&outcomes),
             Some(Call::Election) => self.leaders_elected(&outcomes),
@@ -179,10 +179,10 @@ impl Shard {
             Some(Call::FindCoordinator(call)) => self.coordinators_topic_created(*call, &outcomes),
             Some(Call::CreatePartitions(call)) => self.partitions_created(*call, &outcomes),
             Some(Call::AlterConfigs(call)) => self.configs_altered(*call, &outcomes),
-            Some(Call::ElectLeaders(call)) => self.leaders_preferred(*call, &outcomes),
+            Some(Call::ElectLeaders(call)) => self.on_elect_leaders_decided(*call, &outcomes),
             Some(Call::Reassign(call)) => self.replicas_added(*call, &outcomes),
             Some(Call::Features(context)) => self.features_updated(*context, &outcomes),
-            Some(Call::ProducerIdBlock) => self.block_came(&outcomes),
+            Some(Call::ProducerIdBlock) => self.on_producer_id_block(&outcomes),
             Some(Call::ListenerUpdate) => self.listener_update_decided(outcomes),
             Some(Call::Replicas(change)) => self.on_isr_change_decided(change, &outcomes),
             Some(Call::Detached) | None => {}

@@ -1,5 +1,4 @@
-//! Maps every internal error to Kafka's error code and a message for the reply. The only place that
-//! does.
+//! The only mapping from internal errors to Kafka's error codes and messages.
 
 use std::fmt::Display;
 
@@ -17,14 +16,14 @@ use crate::wire::{ErrorCode, StrBytes};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
     pub code: ErrorCode,
-    /// For replies with a field for it. Operators and developers read it.
+    /// The human-readable explanation, for responses that have a field for it.
     pub message: Option<StrBytes>,
     /// The index of the record for which a batch was rejected (KIP-467).
     pub record: Option<u32>,
 }
 
 impl ApiError {
-    /// For codes that need no explanation, and APIs without a message.
+    /// Creates an error without a message.
     pub fn code_only(code: ErrorCode) -> Self {
         Self {
             code,
@@ -33,20 +32,20 @@ impl ApiError {
         }
     }
 
-    /// The request has two entries for one resource, which `what` names.
+    /// Creates the error for a request that names the resource `what` twice.
     pub fn duplicate(what: impl Display) -> Self {
         let message = format!("the request names {what} more than once");
         Self::new(ErrorCode::InvalidRequest, message)
     }
 
-    /// No topic has this name.
+    /// Creates the error for an unknown topic name.
     pub fn no_topic(name: &str) -> Self {
         let message = format!("topic {} does not exist", Quoted(name));
         Self::new(ErrorCode::UnknownTopicOrPartition, message)
     }
 
-    /// A message that is the same for all costs nothing: a request may have an error for each of
-    /// 200,000 partitions.
+    /// Creates an error with a message. Prefer static messages, which do not allocate: a request
+    /// may have an error for each of 200,000 partitions.
     pub fn new(code: ErrorCode, message: impl Into<StrBytes>) -> Self {
         Self {
             message: Some(message.into()),
@@ -54,12 +53,12 @@ impl ApiError {
         }
     }
 
-    fn of_record(self, record: Option<u32>) -> Self {
+    fn with_record(self, record: Option<u32>) -> Self {
         Self { record, ..self }
     }
 
-    /// As a client hears it that may not know TRANSACTION_ABORTABLE (KIP-890).
-    pub fn known_to(self, knows_abortable: bool) -> Self {
+    /// Maps TRANSACTION_ABORTABLE (KIP-890) to INVALID_TXN_STATE for older clients.
+    pub fn for_client(self, knows_abortable: bool) -> Self {
         match self.code {
             ErrorCode::TransactionAbortable if !knows_abortable => Self {
                 code: ErrorCode::InvalidTxnState,
@@ -70,9 +69,10 @@ impl ApiError {
     }
 }
 
-const TIMED_OUT: &str = "too few replicas are in sync, or one is slow; it may still be done";
-const TOO_FEW: &str = "fewer replicas are in sync than min.insync.replicas; nothing was written";
-const TOO_FEW_SINCE: &str = "fewer replicas are in sync than min.insync.replicas since it was \
+const TIMED_OUT: &str = "too few replicas are in sync, or one is slow; the write may still succeed";
+const UNDER_MIN_ISR: &str =
+    "fewer replicas are in sync than min.insync.replicas; nothing was written";
+const UNDER_MIN_ISR_AFTER_APPEND: &str = "fewer replicas are in sync than min.insync.replicas since it was \
                              written; it becomes visible once there are enough";
 
 fn out_of_order(expected: i32, found: i32) -> ApiError {
@@ -91,29 +91,29 @@ impl From<LogError> for ApiError {
                 Code::MessageTooLarge,
                 format!("the batch has {bytes} bytes; max.message.bytes of the topic is {max}"),
             ),
-            LogError::TooLargeInside { max } => too_large_inside(max),
+            LogError::TooLargeInside { max } => decompressed_too_large(max),
             LogError::InvalidTimestamp {
                 record,
                 time,
                 earliest,
                 latest,
-            } => outside(time, [earliest, latest]).of_record(record),
+            } => timestamp_out_of_range(time, [earliest, latest]).with_record(record),
             LogError::ClaimsAppendTime => Self::new(
                 Code::InvalidTimestamp,
                 "timestamp type LogAppendTime is set by brokers only; produce with CreateTime",
             ),
             LogError::NoKey { record } => {
-                refused_record(record, "has no key, which a compacted topic requires")
+                invalid_record(record, "has no key, which a compacted topic requires")
             }
             LogError::InvalidRecord => {
                 Self::new(Code::InvalidRecord, "the records cannot be decompressed")
             }
             LogError::NotConverted => Self::new(
                 Code::UnknownServerError,
-                "the records could not be compressed as compression.type of the topic asks",
+                "the records could not be compressed as compression.type of the topic requires",
             ),
             LogError::MalformedRecord { record } => {
-                refused_record(record, "is missing, beyond the batch's count, or malformed")
+                invalid_record(record, "is missing, beyond the batch's count, or malformed")
             }
             LogError::OutOfOrderSequence { expected, found }
             | LogError::DuplicateSequence { expected, found } => out_of_order(expected, found),
@@ -122,7 +122,7 @@ impl From<LogError> for ApiError {
             | LogError::NotOfTransaction
             | LogError::InvalidMapping
             | LogError::NotVerified
-            | LogError::CoordinatorFenced { .. } => not_of_a_transaction(&error),
+            | LogError::CoordinatorFenced { .. } => transaction_error(&error),
             LogError::OffsetOutOfRange { start, end } => Self::new(
                 Code::OffsetOutOfRange,
                 format!("offsets from {} to {} can be fetched", start.0, end.0),
@@ -131,30 +131,31 @@ impl From<LogError> for ApiError {
             | LogError::FencedLeaderEpoch { .. }
             | LogError::UnknownLeaderEpoch { .. }
             | LogError::EarlierBatchMissing
-            | LogError::NotLeader => led_elsewhere(&error),
+            | LogError::NotLeader => leadership_error(&error),
             LogError::TimedOut
             | LogError::NotEnoughReplicas
-            | LogError::NotEnoughReplicasAfterAppend => without_replicas(&error),
+            | LogError::NotEnoughReplicasAfterAppend => replication_error(&error),
             LogError::MetadataLost { .. } => Self::code_only(Code::KafkaStorageError),
             LogError::Journal(error) => error.into(),
         }
     }
 }
 
-/// Too few replicas have what was written, or could have it.
-fn without_replicas(error: &LogError) -> ApiError {
+/// Maps the errors of a write that too few replicas have acknowledged or could acknowledge.
+fn replication_error(error: &LogError) -> ApiError {
     let (code, message) = match error {
-        LogError::NotEnoughReplicas => (ErrorCode::NotEnoughReplicas, TOO_FEW),
-        LogError::NotEnoughReplicasAfterAppend => {
-            (ErrorCode::NotEnoughReplicasAfterAppend, TOO_FEW_SINCE)
-        }
+        LogError::NotEnoughReplicas => (ErrorCode::NotEnoughReplicas, UNDER_MIN_ISR),
+        LogError::NotEnoughReplicasAfterAppend => (
+            ErrorCode::NotEnoughReplicasAfterAppend,
+            UNDER_MIN_ISR_AFTER_APPEND,
+        ),
         _ => (ErrorCode::RequestTimedOut, TIMED_OUT),
     };
     ApiError::new(code, message)
 }
 
-/// The producer, or what it does, has been replaced or has ended.
-fn not_of_a_transaction(error: &LogError) -> ApiError {
+/// Maps fencing and transaction verification errors.
+fn transaction_error(error: &LogError) -> ApiError {
     let (code, message) = match error {
         LogError::InvalidProducerEpoch { current, found } => {
             let message =
@@ -176,18 +177,18 @@ fn not_of_a_transaction(error: &LogError) -> ApiError {
         ),
         LogError::NotOfTransaction => (
             ErrorCode::TransactionAbortable,
-            "the batch does not belong to the transaction that its producer has under way",
+            "the batch does not belong to its producer's ongoing transaction",
         ),
         _ => (
             ErrorCode::InvalidTxnState,
-            "the producer has a transaction under way, to which the batch does not belong",
+            "the producer has an ongoing transaction, to which the batch does not belong",
         ),
     };
     ApiError::new(code, message)
 }
 
-/// The partition has another leader than the client, or this node, thinks.
-fn led_elsewhere(error: &LogError) -> ApiError {
+/// Maps the errors that follow a leader change.
+fn leadership_error(error: &LogError) -> ApiError {
     let (code, message) = match error {
         LogError::EarlierBatchMissing => (
             ErrorCode::NotLeaderOrFollower,
@@ -195,7 +196,7 @@ fn led_elsewhere(error: &LogError) -> ApiError {
         ),
         LogError::EndNotKnown => (
             ErrorCode::OffsetNotAvailable,
-            "the partition has a new leader, which is about to know its end",
+            "the partition has a new leader, whose high watermark has not caught up yet",
         ),
         LogError::FencedLeaderEpoch { .. } => (
             ErrorCode::FencedLeaderEpoch,
@@ -213,22 +214,22 @@ fn led_elsewhere(error: &LogError) -> ApiError {
     ApiError::new(code, message)
 }
 
-fn refused_record(record: u32, why: &str) -> ApiError {
+fn invalid_record(record: u32, why: &str) -> ApiError {
     let message = format!("record {record} {why}");
-    ApiError::new(ErrorCode::InvalidRecord, message).of_record(Some(record))
+    ApiError::new(ErrorCode::InvalidRecord, message).with_record(Some(record))
 }
 
-/// What the topic asks of its records can not be told.
-fn too_large_inside(max: u64) -> ApiError {
+/// Returns the error for a batch that is too large to validate or recompress once decompressed.
+fn decompressed_too_large(max: u64) -> ApiError {
     let message = format!(
         "decompressed, the batch has more than {max} bytes of records, and this topic's \
-         configuration has each looked at or stored in another codec"
+         configuration requires validating or recompressing them"
     );
     ApiError::new(ErrorCode::MessageTooLarge, message)
 }
 
-/// A record's time is not between these, both included.
-fn outside(time: i64, [earliest, latest]: [i64; 2]) -> ApiError {
+/// Returns the error for a record timestamp outside the given inclusive range.
+fn timestamp_out_of_range(time: i64, [earliest, latest]: [i64; 2]) -> ApiError {
     let message = format!(
         "timestamp {time} is outside {earliest} to {latest}, the range that \
          message.timestamp.before.max.ms and message.timestamp.after.max.ms allow now"
@@ -260,8 +261,8 @@ impl From<JournalError> for ApiError {
                 Code::CorruptMessage,
                 "the data on disk is damaged: its checksum is wrong",
             ),
-            // Consumers for which this is final stop here: Java's throws, librdkafka tells the
-            // application. KAFKA_STORAGE_ERROR would make both try again in silence, for ever.
+            // This code is fatal: the Java consumer throws, and librdkafka notifies the
+            // application. With KAFKA_STORAGE_ERROR both would silently retry forever.
             JournalError::Lost { first, end, .. } => Self::new(
                 Code::CorruptMessage,
                 format!("offsets {} to {} are damaged on disk", first.0, end.0 - 1),
@@ -275,7 +276,7 @@ impl From<JournalError> for ApiError {
     }
 }
 
-fn collides(name: &str, with: &str) -> ApiError {
+fn name_collision(name: &str, with: &str) -> ApiError {
     let message = format!(
         "topic name '{name}' collides with topic '{with}': '.' and '_' count as the same character"
     );
@@ -293,7 +294,7 @@ impl From<&Refusal> for ApiError {
             Refusal::InvalidTopicName { why } => {
                 Self::new(Code::InvalidTopicException, why.to_string())
             }
-            Refusal::TopicNameCollides { name, with } => collides(name, with),
+            Refusal::TopicNameCollides { name, with } => name_collision(name, with),
             Refusal::UnknownTopic => {
                 Self::new(Code::UnknownTopicOrPartition, "the topic does not exist")
             }
@@ -327,7 +328,7 @@ impl From<&Refusal> for ApiError {
             ),
             Refusal::NotAReplica { node } => Self::new(
                 Code::IneligibleReplica,
-                format!("node {} can not hold this replica now", node.0),
+                format!("node {} cannot hold this replica now", node.0),
             ),
             Refusal::Outdated => Self::new(
                 Code::InvalidUpdateVersion,
@@ -362,9 +363,9 @@ impl From<GroupError> for ApiError {
             GroupError::MetadataTooLarge => Code::OffsetMetadataTooLarge,
             GroupError::CommitTooLarge => Code::InvalidCommitOffsetSize,
             GroupError::RecordTooLarge => Code::UnknownServerError,
-            GroupError::HolderIsDone => Code::InvalidTxnState,
-            GroupError::HolderIsOld => Code::InvalidProducerEpoch,
-            GroupError::HolderIsAnother => Code::InvalidProducerIdMapping,
+            GroupError::InvalidTxnState => Code::InvalidTxnState,
+            GroupError::InvalidProducerEpoch => Code::InvalidProducerEpoch,
+            GroupError::InvalidProducerIdMapping => Code::InvalidProducerIdMapping,
             GroupError::InvalidRequest(_) => Code::InvalidRequest,
             GroupError::InvalidTopology(_) => Code::StreamsInvalidTopology,
             GroupError::FencedMemberEpoch => Code::FencedMemberEpoch,
@@ -416,7 +417,7 @@ impl From<&AdminError> for ApiError {
     }
 }
 
-/// The codes that Kafka 4.1.1 answers, with one exception.
+/// Maps batch validation errors to the codes of Kafka 4.1.1, with one exception.
 impl From<BatchError> for ApiError {
     fn from(error: BatchError) -> Self {
         use ErrorCode as Code;
@@ -433,7 +434,7 @@ impl From<BatchError> for ApiError {
             | BatchError::UnknownMagic { .. }
             | BatchError::Crc { .. }
             | BatchError::Decompression => Code::CorruptMessage,
-            // Kafka fails with UNKNOWN_SERVER_ERROR here; this one says what is wrong.
+            // Kafka returns the less specific UNKNOWN_SERVER_ERROR here.
             BatchError::UnknownCodec { .. } => Code::UnsupportedCompressionType,
             BatchError::TooLarge { .. } => Code::MessageTooLarge,
         };

@@ -1,21 +1,21 @@
-//! The cluster's features (KIP-584): how clients learn which of two protocols the brokers speak.
+//! Cluster features (KIP-584), from which clients learn which protocols the brokers support.
 //!
-//! A feature is announced when the protocols of all its levels work. Its level holds for the whole
-//! cluster, and is kept in the metadata where broker configurations are, under a node that there
-//! is none of: so every version of ours can keep it.
+//! A feature is advertised once all its levels are implemented. Its level is cluster-wide, and is
+//! stored as the broker configuration of a reserved node id, so that every Thalweg version can
+//! persist it.
 
 use crate::base::NodeId;
-use crate::cluster::{BrokerScope, Metadata, RENEWING_LEVEL};
+use crate::cluster::{BrokerScope, EPOCH_BUMP_VERSION, Metadata};
 use crate::shard::machine::Shard;
 use crate::wire::StrBytes;
 use crate::wire::messages::ApiVersionsResponse;
 use crate::wire::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 
-/// Where the levels are kept.
+/// The reserved configuration scope that stores the feature levels.
 pub(super) const FEATURES: BrokerScope = BrokerScope::Node(NodeId(u16::MAX));
 
-/// From this version on of ApiVersions a feature may begin at level 0: older Java clients end the
-/// connection when they hear of such (KIP-1022).
+/// The first ApiVersions version in which a feature's minimum level may be 0. Older Java clients
+/// disconnect when they see one (KIP-1022).
 const LEVEL_0_SINCE: i16 = 4;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) struct Feature {
     pub name: &'static str,
     pub min: i16,
     pub max: i16,
-    /// Whether it may be set to another level than the highest.
+    /// Whether the feature may be set below its highest level.
     pub may_change: bool,
 }
 
@@ -55,7 +55,7 @@ const STREAMS: Feature = Feature {
     may_change: false,
 };
 
-/// Consoles tell by it which version of Kafka they see. 7 is that of 3.3, 33 that of 4.4.
+/// The feature from which consoles infer the Kafka version: 7 is 3.3, and 33 is 4.4.
 const METADATA: Feature = Feature {
     name: "metadata.version",
     min: 7,
@@ -64,7 +64,7 @@ const METADATA: Feature = Feature {
 };
 
 impl Shard {
-    /// Every feature that is announced, with its level.
+    /// Returns every advertised feature with its finalized level.
     pub(super) fn features(&self) -> [(&'static Feature, i16); 5] {
         [
             (&METADATA, METADATA.max),
@@ -76,8 +76,10 @@ impl Shard {
     }
 
     fn transaction_version(&self) -> i16 {
-        let known = self.metadata.known();
-        known.map_or(0, |known| transaction_version(known, self.nodes.is_some()))
+        let metadata = self.metadata.known();
+        metadata.map_or(0, |metadata| {
+            transaction_version(metadata, self.nodes.is_some())
+        })
     }
 
     pub(super) fn announce_features(&self, response: &mut ApiVersionsResponse, version: i16) {
@@ -90,7 +92,7 @@ impl Shard {
                     .with_max_version(feature.max);
                 response.supported_features.push(supported);
             }
-            // Level 0 is what a cluster has that never heard of the feature.
+            // Level 0 means disabled, and is not listed as finalized.
             if level > 0 {
                 let finalized = FinalizedFeatureKey::default()
                     .with_name(name(feature))
@@ -99,19 +101,20 @@ impl Shard {
                 response.finalized_features.push(finalized);
             }
         }
-        // Clients believe the newest answer of all brokers.
-        let known = self.metadata.known();
-        response.finalized_features_epoch = known.map_or(-1, |known| known.version() as i64);
+        // Clients keep the response with the highest epoch.
+        let metadata = self.metadata.known();
+        response.finalized_features_epoch =
+            metadata.map_or(-1, |metadata| metadata.version() as i64);
     }
 }
 
-/// While a node of an older version is there, the partitions that it leads would refuse what
-/// clients send at the highest level.
-fn transaction_version(known: &Metadata, is_one_of_several: bool) -> i16 {
-    let set = known.broker_overrides(FEATURES).get(TRANSACTIONS.name);
+/// Returns the effective `transaction.version`. It stays below the highest level while the cluster
+/// has an older node, which would reject the requests of that level.
+fn transaction_version(metadata: &Metadata, is_multi_node: bool) -> i16 {
+    let set = metadata.broker_overrides(FEATURES).get(TRANSACTIONS.name);
     let level = set.and_then(|level| level.parse().ok());
     let level = level.unwrap_or(TRANSACTIONS.max);
-    match is_one_of_several && known.level() < RENEWING_LEVEL {
+    match is_multi_node && metadata.metadata_version() < EPOCH_BUMP_VERSION {
         true => level.min(TRANSACTIONS.max - 1),
         false => level,
     }
@@ -123,16 +126,16 @@ mod tests {
 
     use super::*;
     use crate::base::ShardId;
-    use crate::cluster::{Command, Findings, LEVEL, NodeFacts, NodeState};
+    use crate::cluster::{Command, Findings, METADATA_VERSION, NodeState, Registration};
 
     #[test]
-    fn transactions_that_renew_their_producers_are_announced_once_all_nodes_know_them() {
-        let mut known = Metadata::default();
+    fn transaction_version_2_is_advertised_once_all_nodes_support_it() {
+        let mut metadata = Metadata::default();
         let mut enroll = |node, level| {
             let node = NodeId(node);
             let shards = vec![ShardId(0)];
-            let _ = known.apply(&Command::RegisterNode { node, shards });
-            let facts = Arc::new(NodeFacts {
+            let _ = metadata.apply(&Command::RegisterNode { node, shards });
+            let facts = Arc::new(Registration {
                 process: u64::from(node.0),
                 state: NodeState::Live,
                 listeners: Vec::new(),
@@ -145,14 +148,14 @@ mod tests {
                 relaxes_by_default: false,
             });
             let found = Findings::default();
-            let enrolled = known.apply(&Command::EnrollNode { node, facts, found });
-            enrolled.expect("it says something new");
-            transaction_version(&known, true)
+            let enrolled = metadata.apply(&Command::EnrollNode { node, facts, found });
+            enrolled.expect("the registration changes the metadata");
+            transaction_version(&metadata, true)
         };
 
-        assert_eq!(enroll(1, LEVEL), 2);
-        assert_eq!(enroll(2, RENEWING_LEVEL - 1), 1);
-        assert_eq!(enroll(3, LEVEL), 1);
-        assert_eq!(enroll(2, LEVEL), 2);
+        assert_eq!(enroll(1, METADATA_VERSION), 2);
+        assert_eq!(enroll(2, EPOCH_BUMP_VERSION - 1), 1);
+        assert_eq!(enroll(3, METADATA_VERSION), 1);
+        assert_eq!(enroll(2, METADATA_VERSION), 2);
     }
 }

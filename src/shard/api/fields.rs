@@ -1,4 +1,4 @@
-//! Fields that several requests and replies have, and resources that a request names twice.
+//! Fields shared by several APIs, and detection of duplicate resources in a request.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,30 +12,30 @@ pub enum Named<T> {
     Once(T),
     /// A duplicate. This is the first entry; the others are left out, so that the reply has one
     /// result per name, as in Kafka.
-    Often(T),
+    Repeatedly(T),
 }
 
-/// The resources of a request in order, each name once.
-pub fn once_each<T>(things: Vec<T>, name: impl Fn(&T) -> StrBytes) -> Vec<Named<T>> {
+/// Returns a request's resources in order, with one entry per name and duplicates marked.
+pub fn dedup_by_name<T>(resources: Vec<T>, name: impl Fn(&T) -> StrBytes) -> Vec<Named<T>> {
     let mut times = BTreeMap::<StrBytes, u32>::new();
-    for thing in &things {
-        *times.entry(name(thing)).or_default() += 1;
+    for resource in &resources {
+        *times.entry(name(resource)).or_default() += 1;
     }
-    let mut each = Vec::with_capacity(times.len());
-    for thing in things {
-        match times.get_mut(&name(&thing)) {
-            Some(1) => each.push(Named::Once(thing)),
+    let mut unique = Vec::with_capacity(times.len());
+    for resource in resources {
+        match times.get_mut(&name(&resource)) {
+            Some(1) => unique.push(Named::Once(resource)),
             Some(times @ 2..) => {
                 *times = 0;
-                each.push(Named::Often(thing));
+                unique.push(Named::Repeatedly(resource));
             }
             Some(0) | None => {}
         }
     }
-    each
+    unique
 }
 
-/// `isolation_level` of a request.
+/// Parses a request's `isolation_level`.
 pub fn isolation(level: i8) -> Isolation {
     match level {
         1 => Isolation::ReadCommitted,
@@ -43,7 +43,7 @@ pub fn isolation(level: i8) -> Isolation {
     }
 }
 
-/// `current_leader_epoch` of a request; -1 is none. Lower values are older than any epoch.
+/// Parses a request's `current_leader_epoch`: -1 is absent, lower values precede any epoch.
 pub fn leader_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch != -1).then_some(LeaderEpoch(epoch))
 }
@@ -68,10 +68,10 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-pub const OF_TOPICS: i32 =
+pub const TOPIC_OPERATIONS: i32 =
     READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-pub const OF_GROUPS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-pub const OF_THE_CLUSTER: i32 = CREATE
+pub const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
+pub const CLUSTER_OPERATIONS: i32 = CREATE
     | ALTER
     | DESCRIBE
     | CLUSTER_ACTION
@@ -84,14 +84,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_comes_again_is_answered_once_where_it_first_stood() {
-        let found = once_each(vec!["a", "b", "a", "c", "a"], |name| {
+    fn a_duplicate_name_gets_one_result_at_its_first_position() {
+        let found = dedup_by_name(vec!["a", "b", "a", "c", "a"], |name| {
             StrBytes::from_static_str(name)
         });
 
         assert_eq!(
             found,
-            [Named::Often("a"), Named::Once("b"), Named::Once("c")]
+            [Named::Repeatedly("a"), Named::Once("b"), Named::Once("c")]
         );
     }
 }

@@ -1,6 +1,6 @@
-//! InitProducerId 0-5: ids for producers, from a block that the controller allocated to this shard.
-//! Who has a transactional id is for its coordinator to say; it may need a new id at the end of a
-//! transaction, too.
+//! InitProducerId 0-5: assigns producer ids from a block that the controller allocated to this
+//! shard. Transactional requests continue to their coordinator with an unused id, as does EndTxn
+//! when the producer epoch is exhausted.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,14 +10,14 @@ use crate::cluster::{ChangeKind, Command};
 use crate::runtime::ConnectionId;
 use crate::shard::machine::Shard;
 use crate::shard::message::{Outcome, RequestContext};
-use crate::txn::ask::BeginAsk;
-use crate::txn::{Ask, Producer};
+use crate::txn::request::InitProducerId;
+use crate::txn::{Producer, TxnRequest};
 use crate::wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
 use super::calls::Call;
 use super::error::ApiError;
-use super::transactions::Shape;
+use super::transactions::ReplyKind;
 
 /// The producer ids that this shard can assign, and the requests that wait for the next block.
 #[derive(Debug, Default)]
@@ -26,11 +26,11 @@ pub struct ProducerIds {
     waiting: VecDeque<Waiting>,
 }
 
-/// A request for an id; with a transactional id, what its coordinator is asked then.
+/// A request waiting for a producer id, with the coordinator request if it is transactional.
 #[derive(Debug)]
 struct Waiting {
     context: RequestContext,
-    ask: Option<Box<(Shape, Ask)>>,
+    routed: Option<Box<(ReplyKind, TxnRequest)>>,
 }
 
 impl Shard {
@@ -49,35 +49,40 @@ impl Shard {
         if named.0 != named.1 {
             return self.refuse_producer_id(context, ErrorCode::InvalidRequest);
         }
-        let ask = id.map(|id| {
+        let routed = id.map(|id| {
             let known = Producer {
                 id: request.producer_id.0,
                 epoch: request.producer_epoch,
             };
-            let ask = Ask::Begin(BeginAsk {
+            let routed = TxnRequest::Begin(InitProducerId {
                 id: id.as_str().into(),
                 timeout_ms: request.transaction_timeout_ms,
                 known: named.0.then_some(known),
                 fresh: -1,
-                client: self.name_client(context.connection, client_id.as_deref()),
+                client: self.describe_client(context.connection, client_id.as_deref()),
             });
-            Box::new((Shape::Begin, ask))
+            Box::new((ReplyKind::InitProducerId, routed))
         });
         // An idempotent producer that asks for a new epoch gets a new id, as in Kafka.
-        self.wait_for_producer_id(Waiting { context, ask });
+        self.wait_for_producer_id(Waiting { context, routed });
     }
 
-    /// Asks a coordinator, and gives it an id that no producer has.
-    pub(super) fn ask_with_fresh_id(&mut self, context: RequestContext, shape: Shape, ask: Ask) {
-        let ask = Some(Box::new((shape, ask)));
-        self.wait_for_producer_id(Waiting { context, ask });
+    /// Allocates an unused producer id, then routes the request to its transaction coordinator.
+    pub(super) fn route_with_new_producer_id(
+        &mut self,
+        context: RequestContext,
+        kind: ReplyKind,
+        routed: TxnRequest,
+    ) {
+        let routed = Some(Box::new((kind, routed)));
+        self.wait_for_producer_id(Waiting { context, routed });
     }
 
-    /// For people: what it calls itself, and where it is.
-    fn name_client(&self, connection: ConnectionId, client_id: Option<&str>) -> Arc<str> {
+    /// Formats the client id and address for operators.
+    fn describe_client(&self, connection: ConnectionId, client_id: Option<&str>) -> Arc<str> {
         let id = client_id.unwrap_or_default();
         match self.clients.connections.get(connection) {
-            Some(own) => format!("{id} at {}", own.peer.ip().to_canonical()).into(),
+            Some(client) => format!("{id} at {}", client.peer.ip().to_canonical()).into(),
             None => id.into(),
         }
     }
@@ -87,25 +92,25 @@ impl Shard {
         if self.requests.producer_ids.waiting.len() == 1
             || !self.requests.producer_ids.block.is_empty()
         {
-            self.hand_out_producer_ids();
+            self.assign_producer_ids();
         }
     }
 
-    /// The controller has allocated a block of ids, or could not.
-    pub(in crate::shard) fn block_came(&mut self, outcomes: &[Outcome]) {
+    /// Serves or fails the waiting requests after the controller's producer id block allocation.
+    pub(in crate::shard) fn on_producer_id_block(&mut self, outcomes: &[Outcome]) {
         match outcomes.first() {
             Some(Ok(change)) => {
                 if let ChangeKind::ProducerIds { first, count } = change.kind {
                     self.requests.producer_ids.block = first..first + i64::from(count);
                 }
-                self.hand_out_producer_ids();
+                self.assign_producer_ids();
             }
             Some(Err(refusal)) => {
                 let code = ApiError::from(refusal).code;
                 for waiting in std::mem::take(&mut self.requests.producer_ids.waiting) {
-                    match waiting.ask {
-                        Some(ask) if matches!(ask.1, Ask::End { .. }) => {
-                            self.refuse_end(waiting.context);
+                    match waiting.routed {
+                        Some(routed) if matches!(routed.1, TxnRequest::End { .. }) => {
+                            self.refuse_end_txn(waiting.context);
                         }
                         _ => self.refuse_producer_id(waiting.context, code),
                     }
@@ -115,19 +120,19 @@ impl Shard {
         }
     }
 
-    fn hand_out_producer_ids(&mut self) {
+    fn assign_producer_ids(&mut self) {
         while !self.requests.producer_ids.waiting.is_empty() {
             let Some(id) = self.requests.producer_ids.block.next() else {
                 return self.propose(vec![Command::NextProducerIdBlock], Call::ProducerIdBlock);
             };
-            let Some(Waiting { context, ask }) = self.requests.producer_ids.waiting.pop_front()
+            let Some(Waiting { context, routed }) = self.requests.producer_ids.waiting.pop_front()
             else {
                 return;
             };
-            if let Some(ask) = ask {
-                let (shape, mut ask) = *ask;
-                ask.give_fresh(id);
-                self.ask_about_transactions(context, shape, vec![ask]);
+            if let Some(routed) = routed {
+                let (kind, mut routed) = *routed;
+                routed.set_new_producer_id(id);
+                self.route_txn_requests(context, kind, vec![routed]);
             } else {
                 let response = InitProducerIdResponse::default()
                     .with_producer_id(id.into())

@@ -1,17 +1,16 @@
-//! What takes more than one turn: done in slices, so that others are served between them.
+//! Work that takes several turns, done in slices so that other requests are served in between.
 
 use crate::shard::machine::Shard;
 
 use super::fetch::slices::LongFetches;
 use super::metadata::all::FullReplies;
 use super::produce::LongProduces;
-use super::queries::questions::LongQueries;
+use super::queries::slices::LongQueries;
 
-/// Work of each kind that is not finished. Changes of the metadata are one more kind, which
-/// `MetadataCopy` has.
+/// The queues of unfinished sliced work. Pending metadata changes are in `MetadataCopy`.
 #[derive(Debug, Default)]
 pub struct LongWork {
-    /// Which kind had the last slice; `continue_long_work` numbers them.
+    /// The index of the queue that `continue_long_work` served last.
     kind: usize,
     /// Metadata replies with many partitions.
     pub full_replies: FullReplies,
@@ -19,7 +18,7 @@ pub struct LongWork {
     pub produces: LongProduces,
     /// Fetches of too many partitions for one turn.
     pub fetches: LongFetches,
-    /// Questions about too many.
+    /// Queries about too many partitions for one turn.
     pub queries: LongQueries,
 }
 
@@ -33,7 +32,7 @@ impl LongWork {
 }
 
 impl Shard {
-    /// One slice of one kind, so that a small request does not wait for two. The kinds take turns.
+    /// Runs one slice of one queue, round-robin, so that a small request waits for at most one.
     pub(in crate::shard) fn continue_long_work(&mut self) {
         const KINDS: usize = 5;
         for _ in 0..KINDS {

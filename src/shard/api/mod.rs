@@ -1,19 +1,19 @@
-//! Requests: decodes them, checks them, asks the shards that know the answer, encodes the reply.
+//! Request handling: decodes and validates a request, calls the owning shards, encodes the reply.
 //!
 //! Knows: every API and its versions, Kafka's error codes, requests in flight.
 //! Must not know: how bytes arrive, disks.
 //! May use: all of `shard`; its files extend `Shard`.
 //!
-//! One file per API, with a method named after the request, and one for every reply of other
-//! shards that the request waits for. A folder has the APIs whose answer comes from the same
-//! place: `queries` from the owners of partitions, `groups` from coordinators, `topics` from the
-//! controller, `metadata` from this shard's own copy.
+//! Each API has one file, with a method named after the request and one for every reply of other
+//! shards that the request waits for. Directories group the APIs by the source of the response:
+//! `queries` from partition owners, `groups` from coordinators, `topics` from the controller,
+//! `metadata` from this shard's copy of the metadata.
 //!
-//! A new request needs: its line in `wire::request` and `wire::versions`; its layout in
-//! `wire::guard::layouts`, by which frames are checked before they are decoded; a file here, and
-//! its arm in `begin`. Its name in `ApiSet::ENGINE` switches it on. `tests/golden/record.sh`
-//! records its frames, and the lists in `tests/golden.rs`, `tests/wire_fuzz.rs` and
-//! `tests/hostile/mutated.rs` want its name.
+//! A new API needs a line in `wire::request` and `wire::versions`; a layout in
+//! `wire::guard::layouts`, which validates frames before they are decoded; a file here; and an arm
+//! in `handle_request`. Listing it in `ApiSet::ENGINE` enables it. Record its frames with
+//! `tests/golden/record.sh`, and add it to the lists in `tests/golden.rs`, `tests/wire_fuzz.rs` and
+//! `tests/hostile/mutated.rs`.
 
 pub mod calls;
 pub mod fetch;
@@ -28,7 +28,7 @@ mod features;
 mod fields;
 mod groups;
 mod init_producer_id;
-mod leaders;
+mod leader_hints;
 mod long_work;
 mod metadata;
 mod metrics;
@@ -47,7 +47,7 @@ use bytes::Bytes;
 
 use crate::base::ShardId;
 use crate::base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
-use crate::cluster::{PartitionPlace, Topic};
+use crate::cluster::{PartitionLocation, Topic};
 use crate::log::LogError;
 use crate::runtime::ConnectionId;
 use crate::shard::config::layout::Ids;
@@ -70,8 +70,8 @@ impl Shard {
         self.dispatch_converted(id, frame, None);
     }
 
-    /// `client_version`: the client's API version, if the frame was converted from one that is not
-    /// decoded.
+    /// Decodes and dispatches a frame. `client_version` is the client's API version if the frame
+    /// was converted from a version that has no decoder.
     fn dispatch_converted(&mut self, id: ConnectionId, frame: Bytes, client_version: Option<i16>) {
         let bytes = frame.len();
         let mut body = frame.clone();
@@ -80,7 +80,7 @@ impl Shard {
         let decoded = catch_unwind(AssertUnwindSafe(|| decode(&mut body)));
         let (header, request) = match decoded {
             Ok(Ok(decoded)) => decoded,
-            Ok(Err(error)) => return self.undecodable(id, error, &frame),
+            Ok(Err(error)) => return self.on_decode_error(id, error, &frame),
             Err(_) => {
                 return self
                     .clients
@@ -102,12 +102,17 @@ impl Shard {
         let client_id = header.client_id.as_ref();
         self.clients.note_client(context, client_id, &mut self.turn);
         match request {
-            Some(request) => self.begin(context, request, header.client_id),
+            Some(request) => self.handle_request(context, request, header.client_id),
             None => self.decode_offloaded(context, header, body),
         }
     }
 
-    fn begin(&mut self, context: RequestContext, request: Request, client_id: Option<StrBytes>) {
+    fn handle_request(
+        &mut self,
+        context: RequestContext,
+        request: Request,
+        client_id: Option<StrBytes>,
+    ) {
         match request {
             Request::Produce(request) => self.produce(context, request),
             Request::Fetch(request) => self.fetch(context, request),
@@ -150,12 +155,12 @@ impl Shard {
             Request::ConsumerGroupHeartbeat(request) => {
                 self.consumer_group_heartbeat(context, request, client_id);
             }
-            request => self.begin_simple(context, request, client_id),
+            request => self.handle_admin_request(context, request, client_id),
         }
     }
 
-    /// The rest of `begin`, which would be too long otherwise.
-    fn begin_simple(
+    /// Dispatches admin requests. Split from `handle_request` for length only.
+    fn handle_admin_request(
         &mut self,
         context: RequestContext,
         request: Request,
@@ -188,12 +193,12 @@ impl Shard {
             Request::ConsumerGroupDescribe(request) => {
                 self.consumer_group_describe(context, request);
             }
-            request => self.begin_share(context, request, client_id),
+            request => self.handle_share_or_streams_request(context, request, client_id),
         }
     }
 
-    /// What share groups (KIP-932) and streams groups (KIP-1071) ask.
-    fn begin_share(
+    /// Dispatches the requests of share groups (KIP-932) and streams groups (KIP-1071).
+    fn handle_share_or_streams_request(
         &mut self,
         context: RequestContext,
         request: Request,
@@ -219,7 +224,7 @@ impl Shard {
                 self.streams_group_heartbeat(context, *request, client_id);
             }
             Request::StreamsGroupDescribe(request) => self.streams_group_describe(context, request),
-            // `ApiSet` has no other.
+            // `ApiSet` enables no other API.
             other => {
                 let why = format!("{:?} requests are not supported", other.api());
                 self.clients
@@ -236,7 +241,7 @@ impl Shard {
         bytes: usize,
     ) -> Option<RequestContext> {
         let connection = self.clients.connections.get_mut(id)?;
-        connection.slicing = is_answered_at_length(to.api);
+        connection.slicing = has_large_response(to.api);
         self.requests.metrics.request(to.api);
         Some(RequestContext {
             connection: id,
@@ -248,10 +253,10 @@ impl Shard {
         })
     }
 
-    /// A frame that cannot be decoded. Unknown versions of ApiVersions get a reply (KIP-511), as do
-    /// Produce versions that are advertised only for old clients, and requests of old admin tools.
-    /// Any other closes the connection.
-    fn undecodable(&mut self, id: ConnectionId, error: WireError, frame: &Bytes) {
+    /// Handles a frame that cannot be decoded. Unknown ApiVersions versions get a reply (KIP-511),
+    /// as do Produce versions advertised only for old clients, and requests of old admin tools. Any
+    /// other frame closes the connection.
+    fn on_decode_error(&mut self, id: ConnectionId, error: WireError, frame: &Bytes) {
         let WireError::UnsupportedVersion {
             key,
             version,
@@ -268,11 +273,11 @@ impl Shard {
         }
         if later::is_served(key, version) {
             return match later::earlier(frame) {
-                Ok(earlier) => self.dispatch_earlier(id, correlation_id, version, earlier),
+                Ok(earlier) => self.dispatch_down_converted(id, correlation_id, version, earlier),
                 Err(error) => self.clients.connections.refuse(id, &error, false),
             };
         }
-        let answer = if key == ApiKey::ApiVersions as i16 {
+        let response = if key == ApiKey::ApiVersions as i16 {
             reply::unsupported_api_versions(correlation_id).map(Some)
         } else if old_produce::is_refused(key, version) {
             old_produce::refusal(frame)
@@ -280,10 +285,10 @@ impl Shard {
             Ok(None)
         };
         let connections = &mut self.clients.connections;
-        match (answer, ObsoleteRequest::of(frame)) {
+        match (response, ObsoleteRequest::of(frame)) {
             (Ok(Some(reply)), obsolete) => {
                 if let Some(obsolete) = obsolete {
-                    connections.warn_seldom(id, &obsolete, self.turn.now.ticks);
+                    connections.warn_throttled(id, &obsolete, self.turn.now.ticks);
                 }
                 self.reply_at_once(id, reply);
             }
@@ -294,7 +299,7 @@ impl Shard {
         }
     }
 
-    /// To a frame that is not decoded.
+    /// Queues the reply to a frame that was not decoded and so has no request context.
     fn reply_at_once(&mut self, id: ConnectionId, reply: Bytes) {
         if let Some(connection) = self.clients.connections.get_mut(id) {
             let slot = connection.slots.open();
@@ -311,7 +316,7 @@ impl Shard {
         let Some(slot) = context.slot else {
             return;
         };
-        if is_answered_at_length(context.to.api) {
+        if has_large_response(context.to.api) {
             self.clients.resume_decoding(context.connection);
         }
         let frame = match context.client_version {
@@ -343,7 +348,7 @@ impl Shard {
         }
     }
 
-    /// The broker id of this node, for clients that do not see shards.
+    /// Returns this node's broker id, for clients that do not see shards.
     pub(super) fn broker_id(&self) -> i32 {
         self.config.node.broker_id()
     }
@@ -355,10 +360,10 @@ impl Shard {
         }
     }
 
-    /// True if this client sees every shard as a broker of its own.
+    /// Returns true if this client sees every shard as a broker of its own.
     pub(super) fn sees_shards(&self, id: ConnectionId) -> bool {
         let connection = self.clients.connections.get(id);
-        connection.is_some_and(|own| own.view.sees_shards())
+        connection.is_some_and(|connection| connection.view.sees_shards())
     }
 
     /// Finds a topic by name, for replies that have an error for each topic.
@@ -367,9 +372,8 @@ impl Shard {
         topic.ok_or_else(|| ApiError::no_topic(name))
     }
 
-    /// Finds a topic by id, or by name if the id is nil. The error is the same for all, and costs
-    /// nothing: it may be wanted for each of 200,000 partitions, beside which the reply names the
-    /// topic.
+    /// Finds a topic by id, or by name if the id is nil. The error message is static, because it
+    /// may be needed for each of 200,000 partitions and the reply names the topic anyway.
     pub(super) fn find_topic(
         &self,
         name: &str,
@@ -396,7 +400,7 @@ impl Shard {
         &self,
         topic: &Topic,
         index: i32,
-    ) -> Result<PartitionPlace, ApiError> {
+    ) -> Result<PartitionLocation, ApiError> {
         let place = u32::try_from(index)
             .ok()
             .and_then(|index| topic.partition(index));
@@ -406,12 +410,12 @@ impl Shard {
         })
     }
 
-    /// The same for what only its leader may answer.
+    /// Finds a partition of a topic, and fails unless this node is its leader.
     pub(super) fn led_partition(
         &self,
         topic: &Topic,
         index: i32,
-    ) -> Result<PartitionPlace, ApiError> {
+    ) -> Result<PartitionLocation, ApiError> {
         let place = self.find_partition(topic, index)?;
         match self.metadata.is_led_here(place) {
             true => Ok(place),
@@ -419,13 +423,13 @@ impl Shard {
         }
     }
 
-    /// As `led_partition`. With `any_replica`, also a partition that this node follows.
+    /// Finds a partition that this node leads or, with `any_replica`, follows.
     pub(super) fn served_partition(
         &self,
         topic: &Topic,
         index: i32,
         any_replica: bool,
-    ) -> Result<PartitionPlace, ApiError> {
+    ) -> Result<PartitionLocation, ApiError> {
         if any_replica {
             let place = self.find_partition(topic, index)?;
             if place.set.is_some() && self.has_replica(place) {
@@ -435,21 +439,21 @@ impl Shard {
         self.led_partition(topic, index)
     }
 
-    /// True if this node stores the partition. A node that came back with too few shards is in
-    /// replica sets without storing their partitions.
-    fn has_replica(&self, place: PartitionPlace) -> bool {
+    /// Returns true if this node stores the partition. A node that came back with too few shards is
+    /// in replica sets without storing their partitions.
+    fn has_replica(&self, place: PartitionLocation) -> bool {
         self.metadata.holds(place) && self.config.shards.contains(&place.shard)
     }
 
-    /// A brief call has ended: resumes connections if there is room for more.
+    /// Ends backpressure on connections once enough brief calls have completed.
     pub(super) fn after_brief_call(&mut self) {
         if self.requests.calls.brief() < MESH_CALLS_MAX / 2 {
             self.clients.end_backpressure();
         }
     }
 
-    /// Counts a request that clients route by leader or coordinator. If its connection is to move
-    /// to the owner, it waits for data no longer.
+    /// Counts a request that clients route by leader or coordinator. If the connection is to
+    /// migrate to the owning shard, completes its delayed fetches.
     fn note_routed(&mut self, id: ConnectionId, owners: impl Iterator<Item = ShardId>) {
         if self.clients.note_routed(id, owners, &self.turn) {
             self.end_fetches_of(id);
@@ -457,9 +461,9 @@ impl Shard {
     }
 }
 
-/// A few bytes may bring a reply of megabytes. A client has one of these under way at a time, for
-/// `UNSENT_BYTES_MAX` counts no reply before it is there.
-fn is_answered_at_length(api: ApiKey) -> bool {
+/// Returns true if a request of a few bytes may get a reply of megabytes. A client may have only
+/// one of these in flight, because `UNSENT_BYTES_MAX` counts only finished replies.
+fn has_large_response(api: ApiKey) -> bool {
     matches!(
         api,
         ApiKey::DescribeGroups
@@ -470,7 +474,7 @@ fn is_answered_at_length(api: ApiKey) -> bool {
     )
 }
 
-/// Takes the header off the frame, and decodes what follows unless that is long.
+/// Consumes the frame's header, and decodes the body unless it is too large for one turn.
 fn decode(frame: &mut Bytes) -> Result<(RequestHeader, Option<Request>), WireError> {
     let header = RequestHeader::parse(frame)?;
     let request = request::decode_short(&header, frame.clone(), ELEMENTS_PER_TURN_MAX)?;

@@ -1,7 +1,7 @@
-//! Requests and replies of very many elements: decoded and encoded on another thread.
+//! Decodes very large requests and encodes very large replies on another thread.
 //!
-//! For 70,000 partitions either takes 5 to 20 ms, for which nobody else on the core was served. So
-//! does the conversion of batches (`produce::conversions`).
+//! For 70,000 partitions either takes 5 to 20 ms, which would stall all other clients of the core.
+//! Batch conversion (`produce::conversions`) is offloaded for the same reason.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -11,19 +11,19 @@ use crate::base::limits::ELEMENTS_PER_TURN_MAX;
 use crate::runtime::Errand;
 use crate::shard::api::queries::QueryCall;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Offloaded, Product, RequestContext};
+use crate::shard::message::{Message, OffloadResult, Offloaded, RequestContext};
 use crate::wire::{Request, RequestHeader, StrBytes, WireError, request};
 
-use super::{DECODER_PANICKED, is_answered_at_length};
+use super::{DECODER_PANICKED, has_large_response};
 
-/// The memory of a partition: what is known of it, its part of the typed reply, and its bytes.
+/// Estimated memory per partition of a query: its result, typed response and encoded bytes.
 const PARTITION_BYTES: usize = 256;
 
-/// Makes a reply to be sent, in pieces.
+/// A function that encodes a query's response as a list of buffers.
 pub(super) type QueryEncoder = fn(QueryCall) -> Result<Vec<Bytes>, WireError>;
 
 impl Shard {
-    /// Has a request decoded. Its connection is not read meanwhile, which keeps the order.
+    /// Decodes a request on another thread. The connection pauses meanwhile, to keep the order.
     pub(super) fn decode_offloaded(
         &mut self,
         context: RequestContext,
@@ -33,28 +33,28 @@ impl Shard {
         self.clients.hold_decoding(context.connection);
         self.offload(context, context.bytes, move || {
             let decode = AssertUnwindSafe(|| request::decode(&header, body));
-            Product::Request {
+            OffloadResult::Request {
                 decoded: catch_unwind(decode).ok(),
                 client_id: header.client_id,
             }
         });
     }
 
-    /// Sends the reply that `encode` makes of the answers.
+    /// Encodes a completed query's response, on another thread if it is large, and sends it.
     pub(super) fn reply_to_query(&mut self, call: QueryCall, encode: QueryEncoder) {
         let (context, partitions) = (call.context, call.parts.len());
         if partitions <= ELEMENTS_PER_TURN_MAX as usize {
             return self.send_reply(context, encode(call));
         }
         let held = partitions * PARTITION_BYTES;
-        self.offload(context, held, move || Product::Reply(encode(call)));
+        self.offload(context, held, move || OffloadResult::Reply(encode(call)));
     }
 
     pub(super) fn offload(
         &mut self,
         context: RequestContext,
         held: usize,
-        work: impl FnOnce() -> Product + Send + 'static,
+        work: impl FnOnce() -> OffloadResult + Send + 'static,
     ) {
         self.clients.connections.request_memory.reserve(held);
         self.turn.errands.push(Errand(Box::new(move || {
@@ -67,7 +67,7 @@ impl Shard {
         })));
     }
 
-    pub(in crate::shard) fn offload_ended(&mut self, ended: Offloaded) {
+    pub(in crate::shard) fn on_offload_done(&mut self, ended: Offloaded) {
         let Offloaded {
             context,
             held,
@@ -75,27 +75,27 @@ impl Shard {
         } = ended;
         self.clients.connections.request_memory.release(held);
         match product {
-            Product::Reply(frame) => self.send_reply(context, frame),
-            Product::Batches(converted) => self.batches_converted(context, converted),
-            Product::Request { client_id, decoded } => {
+            OffloadResult::Reply(frame) => self.send_reply(context, frame),
+            OffloadResult::Batches(converted) => self.batches_converted(context, converted),
+            OffloadResult::Request { client_id, decoded } => {
                 if self.clients.connections.get(context.connection).is_some() {
-                    self.begin_offloaded(context, client_id, decoded);
+                    self.handle_offloaded(context, client_id, decoded);
                 }
             }
         }
     }
 
-    fn begin_offloaded(
+    fn handle_offloaded(
         &mut self,
         context: RequestContext,
         client_id: Option<StrBytes>,
         decoded: Option<Result<Request, WireError>>,
     ) {
-        if !is_answered_at_length(context.to.api) {
+        if !has_large_response(context.to.api) {
             self.clients.resume_decoding(context.connection);
         }
         match decoded {
-            Some(Ok(request)) => self.begin(context, request, client_id),
+            Some(Ok(request)) => self.handle_request(context, request, client_id),
             Some(Err(error)) => self.refuse_offloaded(context, &error),
             None => self.refuse_offloaded(context, &DECODER_PANICKED),
         }
@@ -110,7 +110,7 @@ impl Shard {
         self.clients
             .connections
             .refuse(context.connection, why, false);
-        // Also one that is to end already has to see that it owes nothing more.
+        // A connection that is already closing must also notice that no reply is pending.
         self.clients.connections.touch(context.connection);
     }
 }

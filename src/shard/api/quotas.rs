@@ -15,7 +15,7 @@ use crate::wire::messages::{
 use crate::wire::{ErrorCode, StrBytes, reply};
 
 use super::error::ApiError;
-use super::fields::{Named, once_each};
+use super::fields::{Named, dedup_by_name};
 
 /// `match_type` of a filter.
 const EXACT: i8 = 0;
@@ -46,11 +46,11 @@ impl Shard {
         context: RequestContext,
         request: DescribeUserScramCredentialsRequest,
     ) {
-        let users = once_each(request.users.unwrap_or_default(), |user| user.name.clone());
+        let users = dedup_by_name(request.users.unwrap_or_default(), |user| user.name.clone());
         let results = users.into_iter().map(|user| {
             let (user, code, what) = match user {
                 Named::Once(user) => (user, ErrorCode::ResourceNotFound, "has no credential"),
-                Named::Often(user) => {
+                Named::Repeatedly(user) => {
                     let what = "is named more than once by the request";
                     (user, ErrorCode::DuplicateResource, what)
                 }

@@ -1,4 +1,4 @@
-//! What a shard keeps for the requests of its clients from turn to turn.
+//! A shard's request handling state that outlives a turn.
 
 use crate::base::Ticks;
 use crate::shard::workarounds::disconnect::Disconnects;
@@ -22,17 +22,17 @@ pub struct Requests {
     pub calls: Calls,
     /// Fetch sessions (KIP-227) that were created on this shard.
     pub sessions: Sessions,
-    /// What takes more than one turn.
+    /// Sliced work that takes more than one turn.
     pub long: LongWork,
     /// Batches to be stored in another codec.
     pub conversions: WaitingConversions,
-    /// Refused ones that wait until those who are to lead know it, and for how long at most.
+    /// Rejected Produce requests that wait for the new leader to take over, with their deadlines.
     pub refusals: Vec<(Ticks, Box<ProduceCall>)>,
     /// Metadata requests that wait until the leaders are certain.
     pub held_metadata: Vec<HeldMetadata>,
     /// Connections that are closed so that their clients send a Metadata request.
     pub disconnects: Disconnects,
-    /// Questions about share groups between nodes.
+    /// In-flight share group requests between nodes.
     pub share_links: ShareLinks,
     pub producer_ids: ProducerIds,
     pub metadata_cache: MetadataCache,
@@ -40,7 +40,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// `fetch_sessions`: the most partitions that all fetch sessions may have.
+    /// Creates empty state. `fetch_sessions` limits the total partitions of all fetch sessions.
     pub fn new(fetch_sessions: usize) -> Self {
         Self {
             apis: ApiSet::ENGINE,

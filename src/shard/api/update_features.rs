@@ -1,5 +1,4 @@
-//! UpdateFeatures 0-2 (KIP-584): sets the level of features (`features`). If one can not be set,
-//! none is.
+//! UpdateFeatures 0-2 (KIP-584): sets feature levels (see `features`), either all or none.
 
 use crate::base::Quoted;
 use crate::cluster::{Command, ConfigEdit, Edit};
@@ -13,8 +12,8 @@ use super::calls::Call;
 use super::error::ApiError;
 use super::features::FEATURES;
 
-/// From this version on a request says which kind of change it wants.
-const KINDS_SINCE: i16 = 1;
+/// The first version with an `upgrade_type` field.
+const UPGRADE_TYPE_SINCE: i16 = 1;
 const UPGRADE: i8 = 1;
 
 impl Shard {
@@ -25,14 +24,14 @@ impl Shard {
     ) {
         let version = context.to.version;
         let updates = request.feature_updates.iter();
-        let edits = updates.map(|one| self.feature_edit(one, version));
+        let edits = updates.map(|update| self.feature_edit(update, version));
         match edits.collect::<Result<Vec<_>, _>>() {
             Err(why) => {
                 let error = ApiError::new(ErrorCode::InvalidUpdateVersion, why);
-                self.answer_update_features(context, Some(error));
+                self.reply_to_update_features(context, Some(error));
             }
             Ok(edits) if edits.is_empty() || request.validate_only => {
-                self.answer_update_features(context, None);
+                self.reply_to_update_features(context, None);
             }
             Ok(edits) => {
                 let scope = FEATURES;
@@ -42,7 +41,7 @@ impl Shard {
         }
     }
 
-    /// The controller has decided, and every shard has applied the change.
+    /// Responds to UpdateFeatures once the controller has decided and all shards have applied it.
     pub(in crate::shard) fn features_updated(
         &mut self,
         context: RequestContext,
@@ -51,7 +50,7 @@ impl Shard {
         let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
         let error = refusal.map(ApiError::from);
         // Changing nothing is not an error.
-        self.answer_update_features(context, error.filter(|error| !error.code.is_none()));
+        self.reply_to_update_features(context, error.filter(|error| !error.code.is_none()));
     }
 
     fn feature_edit(&self, update: &FeatureUpdateKey, version: i16) -> Result<ConfigEdit, String> {
@@ -70,11 +69,11 @@ impl Shard {
         if !(min..=max).contains(&level) {
             return refused(format!("this version has {min} to {max}"));
         }
-        let may_sink = match version >= KINDS_SINCE {
+        let may_downgrade = match version >= UPGRADE_TYPE_SINCE {
             true => update.upgrade_type != UPGRADE,
             false => update.allow_downgrade,
         };
-        if level < present && !may_sink {
+        if level < present && !may_downgrade {
             return refused(format!(
                 "it is {present} now, and the request is no downgrade"
             ));
@@ -88,7 +87,7 @@ impl Shard {
         })
     }
 
-    fn answer_update_features(&mut self, context: RequestContext, error: Option<ApiError>) {
+    fn reply_to_update_features(&mut self, context: RequestContext, error: Option<ApiError>) {
         let mut response = UpdateFeaturesResponse::default().with_error_message(None);
         if let Some(error) = error {
             response.error_code = error.code.code();

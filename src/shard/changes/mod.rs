@@ -1,14 +1,14 @@
-//! Changes of the metadata: applied by every shard in order, to its copy and to its partitions.
+//! Metadata changes, which every shard applies in order to its copy and to its partitions.
 //!
-//! A topic may have very many partitions: to make 70,000 at once kept a core from everybody else
-//! for 25 to 50 ms. So they are made, configured and deleted in slices, one per turn, and later
-//! changes wait.
+//! Creating 70,000 partitions at once blocks a core for 25 to 50 ms. So partitions are created,
+//! configured and deleted in slices, one per turn, while later changes wait.
 //!
-//! Knows: what each kind of change means for partitions, configs and coordinators.
+//! Knows: the effect of each kind of change on partitions, configs and coordinators.
 //! Must not know: requests, or how changes are decided.
 //! May use: `config`, `clients`, `metadata`, `message`, `machine`.
 //!
-//! Begin at `Shard::apply_changes`. A new effect of a change needs its counterpart in `snapshot`.
+//! Start reading at `Shard::apply_changes`. A new effect of a change needs its counterpart in
+//! `snapshot`.
 
 mod snapshot;
 
@@ -18,13 +18,13 @@ use crate::admin::group_config::GroupValues;
 use crate::base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
 use crate::base::{ShardId, Span};
 use crate::cluster::{
-    Change, ChangeKind, Metadata, PartitionPlace, ReplicaSet, Topic, TopicChange,
+    Change, ChangeKind, Metadata, PartitionLocation, ReplicaSet, Topic, TopicChange,
 };
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::JournalError;
 use crate::log::{LogError, SetNumber};
 use crate::shard::clients::quotas::QuotaConfig;
-use crate::shard::config::groups::OwnConfig;
+use crate::shard::config::groups::EffectiveGroupConfig;
 use crate::shard::machine::Shard;
 use crate::shard::message::Message;
 use crate::shard::metadata::topic_configs::TopicConfigs;
@@ -32,7 +32,7 @@ use crate::shares::SHARES_TOPIC;
 use crate::txn::TRANSACTIONS_TOPIC;
 
 impl Shard {
-    /// Shard 0 has sent changes: applies and acknowledges them.
+    /// Queues, applies and acknowledges metadata changes from shard 0.
     pub(in crate::shard) fn changes_received(&mut self, changes: Vec<Change>) {
         let at_once = self.metadata.changes.is_empty();
         self.metadata.changes.queue.extend(changes);
@@ -41,12 +41,12 @@ impl Shard {
         }
     }
 
-    /// Applies one slice.
+    /// Applies one turn's slice of the queued metadata changes.
     pub(in crate::shard) fn continue_changes(&mut self) {
         self.apply_changes(PARTITIONS_CHANGED_PER_TURN_MAX);
     }
 
-    /// Applies changes that concern up to so many partitions.
+    /// Applies queued changes until they have touched `partitions` partitions.
     pub(in crate::shard) fn apply_changes(&mut self, mut partitions: usize) {
         if self.metadata.changes.is_empty() {
             return;
@@ -58,25 +58,25 @@ impl Shard {
         {
             applied = Some(change.version);
             self.metadata.changes.queue.pop_front();
-            // Every change takes some time.
+            // Every change costs at least one unit of the budget.
             partitions = partitions.saturating_sub(1);
         }
         if let Some(version) = applied {
             self.replicas_changed();
             self.report_logs();
-            self.turn.tell(ShardId::ZERO, Message::Applied { version });
+            self.turn.send(ShardId::ZERO, Message::Applied { version });
         }
     }
 
-    /// True if all of it is applied.
+    /// Applies a change within the `partitions` budget. Returns true if the change is complete.
     fn apply_slice(&mut self, change: &Change, partitions: &mut usize) -> bool {
         let ChangeKind::Topic { topic, what } = &change.kind else {
             self.apply_whole(change);
             return true;
         };
-        // Nobody finds a topic before its partitions are there, or after they begin to go.
+        // A topic is visible only while all of its partitions exist.
         let is_deletion = *what == TopicChange::Deleted;
-        if is_deletion && self.metadata.changes.begun.is_none() {
+        if is_deletion && self.metadata.changes.resume_at.is_none() {
             self.copy_change(change);
         }
         let first = match what {
@@ -86,16 +86,16 @@ impl Shard {
             | TopicChange::Replicated
             | TopicChange::Deleted => 0,
         };
-        let from = self.metadata.changes.begun.unwrap_or(first);
+        let from = self.metadata.changes.resume_at.unwrap_or(first);
         let until = from.saturating_add(u32::try_from(*partitions).unwrap_or(u32::MAX));
         self.change_partitions(topic, *what, from, until);
         let end = topic.partition_count();
         if until < end {
-            self.metadata.changes.begun = Some(until);
+            self.metadata.changes.resume_at = Some(until);
             return false;
         }
         *partitions -= (end - from) as usize;
-        self.metadata.changes.begun = None;
+        self.metadata.changes.resume_at = None;
         if !is_deletion {
             self.copy_change(change);
         }
@@ -107,15 +107,17 @@ impl Shard {
     /// Applies a change other than a topic's, which needs no slices.
     fn apply_whole(&mut self, change: &Change) {
         if let ChangeKind::Membership(nodes) = &change.kind {
-            self.tell_clients_of(nodes);
+            self.prepare_client_failover(nodes);
         }
         let nodes = match &change.kind {
             ChangeKind::Membership(nodes) if self.controller.is_some() => Some(nodes),
             _ => None,
         };
-        nodes.into_iter().for_each(|nodes| self.tell_fate(nodes));
+        nodes
+            .into_iter()
+            .for_each(|nodes| self.log_membership_event(nodes));
         self.copy_change(change);
-        nodes.into_iter().for_each(|_| self.tell_caught_up());
+        nodes.into_iter().for_each(|_| self.log_caught_up());
         match &change.kind {
             ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
             ChangeKind::BrokerConfig { .. } => {
@@ -142,13 +144,13 @@ impl Shard {
         }
     }
 
-    /// Does with this shard's partitions `from .. until` of a topic what has happened to it.
+    /// Applies a topic change to this shard's partitions in `from..until`.
     fn change_partitions(&mut self, topic: &Topic, what: TopicChange, from: u32, until: u32) {
         let config = self.metadata.topic_configs.of(topic);
-        let own = self.id;
+        let local = self.id;
         let slice = topic.partitions_from(from);
         let slice = slice.take_while(|place| place.partition < until);
-        for place in slice.filter(|place| place.shard == own) {
+        for place in slice.filter(|place| place.shard == local) {
             if !self.metadata.holds(place) {
                 continue;
             }
@@ -172,12 +174,12 @@ impl Shard {
         }
     }
 
-    /// Partitions are on these replica sets now. All at once: between two of them the leader would
-    /// take records for a set that it does not know yet.
+    /// Moves a topic's partitions to new replica sets. This is not sliced, because between slices
+    /// the leader would accept records for a set that it does not know yet.
     fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
         let config = self.metadata.topic_configs.of(topic);
         for place in topic.partitions().filter(|place| place.shard == self.id) {
-            // Another minimum comes with other configs, perhaps.
+            // A min ISR change may come with other config changes.
             let epoch = self.metadata.epoch_of(place);
             let partitions = &mut self.owner.partitions;
             partitions.configure(place.stream, epoch, config.clone());
@@ -194,9 +196,9 @@ impl Shard {
         }
     }
 
-    /// If the journal is too busy, the deletion follows later. A start completes one that a crash
-    /// interrupted.
-    fn delete_partition(&mut self, topic: &Topic, place: PartitionPlace) {
+    /// Deletes a partition, deferred if the journal is busy. Startup completes a deletion that a
+    /// crash interrupted.
+    fn delete_partition(&mut self, topic: &Topic, place: PartitionLocation) {
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
         match partitions.delete(journal, place.stream) {
             Ok(()) | Err(LogError::UnknownPartition) => {}
@@ -211,22 +213,23 @@ impl Shard {
         }
     }
 
-    /// Includes partitions that this node does not hold: it may get a replica of them later.
+    /// Records a change in the topic history. Includes partitions that this node does not host,
+    /// since it may get a replica later.
     fn note_in_history(&mut self, topic: &Topic, what: TopicChange, first: u32) {
         let history = &mut self.owner.topic_history;
         match what {
             TopicChange::Created | TopicChange::Grown { .. } => {
-                let own = topic
+                let local = topic
                     .partitions_from(first)
                     .filter(|it| it.shard == self.id);
-                history.partitions_created(&topic.name, own.map(|place| place.stream));
+                history.partitions_created(&topic.name, local.map(|place| place.stream));
             }
             TopicChange::Deleted => history.topic_deleted(&topic.name),
             TopicChange::Configured | TopicChange::Replicated => {}
         }
     }
 
-    /// Tells the coordinators of a topic's change.
+    /// Notifies the coordinators of a topic change.
     fn notify_coordinators(&mut self, topic: &Topic, what: TopicChange, first: u32) {
         match what {
             TopicChange::Created | TopicChange::Grown { .. } => {
@@ -237,13 +240,13 @@ impl Shard {
                     self.transactions.open(topic, first, &mut self.turn);
                 } else if *topic.name == *SHARES_TOPIC {
                     self.shares.open(topic, first, &mut self.turn);
-                    // There is nothing in it yet: no member is to wait for that.
+                    // The new topic is empty, so load it now rather than make members wait.
                     self.shares.load(&self.owner, &mut self.turn);
                 }
             }
             TopicChange::Deleted => {
                 let turn = &mut self.turn;
-                self.coordinator.forget_offsets_of(&topic.name, turn);
+                self.coordinator.delete_offsets_of(&topic.name, turn);
                 self.shares.forget_topic(topic.id, turn);
             }
             TopicChange::Configured | TopicChange::Replicated => {}
@@ -252,9 +255,10 @@ impl Shard {
 }
 
 impl Shard {
-    /// The metadata was received: applies its broker configuration before partitions are opened.
+    /// Applies the broker and group configs of newly received metadata, before partitions are
+    /// opened.
     pub(in crate::shard) fn load_broker_configs(&mut self) {
-        self.metadata.topic_configs = TopicConfigs::new(self.metadata.in_force(&self.config));
+        self.metadata.topic_configs = TopicConfigs::new(self.metadata.broker_config(&self.config));
         self.apply_broker_limits();
         let known = self.metadata.known().into_iter();
         let groups = known.flat_map(Metadata::configured_groups);
@@ -264,32 +268,32 @@ impl Shard {
         }
     }
 
-    /// What is set for a group holds from now on, whichever kind it is of and wherever its
-    /// coordinator is.
+    /// Applies a group's config overrides, regardless of the group's type and coordinator.
     fn configure_group(&mut self, group: &Arc<str>) {
         let set = self
             .metadata
             .known()
             .map(|known| known.group_overrides(group));
-        let broker = self.metadata.in_force(&self.config);
+        let broker = self.metadata.broker_config(&self.config);
         let set = set.filter(|set| !set.is_empty());
-        let own = set.map(|set| OwnConfig::of(&self.config, GroupValues { set, broker }));
-        let (members, lending) = own
-            .map(|own| ((own.consumer, own.streams), own.lending))
+        let config =
+            set.map(|set| EffectiveGroupConfig::of(&self.config, GroupValues { set, broker }));
+        let (members, share) = config
+            .map(|config| ((config.consumer, config.streams), config.share))
             .unzip();
-        let rules = lending.as_ref().map(|own| own.rules);
+        let rules = share.as_ref().map(|config| config.rules);
         self.coordinator.groups.configure(group, members);
         self.shares.groups.configure(group, rules);
-        self.lending.configure(group, lending, &mut self.turn);
+        self.share_partitions
+            .configure(group, share, &mut self.turn);
     }
 
-    /// The broker configuration has changed: applies new defaults to topics without values of their
-    /// own.
+    /// Applies changed broker defaults to the topics that do not override them.
     ///
-    /// Visits every topic, and the partitions of those that change, as Kafka does. 100,000
-    /// partitions take a few milliseconds per change.
+    /// Like Kafka, visits every topic and the partitions of those that change. This takes a few
+    /// milliseconds for 100,000 partitions.
     pub(in crate::shard) fn broker_configs_changed(&mut self) {
-        let after = TopicConfigs::new(self.metadata.in_force(&self.config));
+        let after = TopicConfigs::new(self.metadata.broker_config(&self.config));
         let before = std::mem::replace(&mut self.metadata.topic_configs, after);
         self.apply_broker_limits();
         let Some(metadata) = &self.metadata.known else {
@@ -308,9 +312,9 @@ impl Shard {
         }
     }
 
-    /// Applies the limits that are the broker's, not a topic's.
+    /// Applies the broker-level connection quotas and producer id expiration.
     pub(in crate::shard) fn apply_broker_limits(&mut self) {
-        let broker = self.metadata.in_force(&self.config);
+        let broker = self.metadata.broker_config(&self.config);
         let quotas = QuotaConfig::new(broker, &self.clients.listeners.addresses);
         let expiration = broker.number("producer.id.expiration.ms");
         let expiration = expiration.and_then(|time| u64::try_from(time).ok());

@@ -4,7 +4,7 @@
 //! snapshot must have all the effects of the changes that it replaces, so they are
 //! derived here from the difference between the old metadata and the new.
 
-use crate::cluster::{Metadata, PartitionPlace, Topic, TopicChange};
+use crate::cluster::{Metadata, PartitionLocation, Topic, TopicChange};
 use crate::groups::OFFSETS_TOPIC;
 use crate::shard::machine::Shard;
 use crate::shares::SHARES_TOPIC;
@@ -72,7 +72,7 @@ impl Shard {
     /// them before and after, while another coordinated in between. `replicas_changed` loads them
     /// again.
     fn unload_superseded_coordinators(&mut self, before: &Metadata, after: &Metadata) {
-        let is_kept = |topic: &Topic, place: PartitionPlace| {
+        let is_kept = |topic: &Topic, place: PartitionLocation| {
             let old = before.partition(&topic.name, place.partition);
             self.metadata.is_led_here(place)
                 && old.and_then(|old| before.leader_of(old)) == after.leader_of(place)

@@ -17,7 +17,7 @@ use crate::shard::turn::Turn;
 use super::Clients;
 use super::quotas::{MAX, PendingConnection, QUEUE_SECONDS_MAX, RATE};
 
-/// The reason that the log gives, with the name of the listener.
+/// A quota error with its listener name, formatted for the log.
 struct Reason<'a>(QuotaError, &'a str);
 
 impl fmt::Display for Reason<'_> {
@@ -61,7 +61,7 @@ impl Clients {
                 };
                 match self.quotas.enqueue(pending) {
                     Ok(()) => self.admit_connections(turn),
-                    Err(error) => answer_pending(pending, Err(error), turn),
+                    Err(error) => respond_to_pending(pending, Err(error), turn),
                 }
             }
             QuotaMessage::Acquired {
@@ -73,11 +73,11 @@ impl Clients {
         }
     }
 
-    /// Shard 0: answers every connection that need not wait, and sets a timer for the next.
+    /// Answers every connection that need not wait, and sets a timer for the next. Runs on shard 0.
     pub fn admit_connections(&mut self, turn: &mut Turn) {
         let retry_at = loop {
             match self.quotas.dequeue(turn.now.ticks) {
-                Ok((pending, result)) => answer_pending(pending, result, turn),
+                Ok((pending, result)) => respond_to_pending(pending, result, turn),
                 Err(at) => break at,
             }
         };
@@ -104,7 +104,7 @@ impl Clients {
                 connection.admit(key, turn.now.ticks);
                 self.connections.touch(id);
             }
-            // It was closed while it waited.
+            // The connection was closed while it waited.
             (Ok(()), None) => release_quota(Some(key), turn),
             (Err(error), Some(_)) => {
                 let listener = self.listeners.addresses.listener(key.listener);
@@ -116,13 +116,13 @@ impl Clients {
     }
 }
 
-fn answer_pending(pending: PendingConnection, result: Result<(), QuotaError>, turn: &mut Turn) {
+fn respond_to_pending(pending: PendingConnection, result: Result<(), QuotaError>, turn: &mut Turn) {
     let message = QuotaMessage::Acquired {
         connection: pending.connection,
         key: pending.key,
         result,
     };
-    turn.tell(pending.shard, Message::ConnectionQuota(message));
+    turn.send(pending.shard, Message::ConnectionQuota(message));
 }
 
 /// Asks shard 0 to admit a connection that was accepted here.
@@ -137,13 +137,13 @@ pub(super) fn acquire_quota(
         listener,
     };
     let message = QuotaMessage::Acquire { connection, key };
-    turn.tell(ShardId::ZERO, Message::ConnectionQuota(message));
+    turn.send(ShardId::ZERO, Message::ConnectionQuota(message));
 }
 
 /// Gives the quota of a closed connection back, if it was admitted.
 pub(super) fn release_quota(key: Option<QuotaKey>, turn: &mut Turn) {
     if let Some(key) = key {
         let message = QuotaMessage::Release(key);
-        turn.tell(ShardId::ZERO, Message::ConnectionQuota(message));
+        turn.send(ShardId::ZERO, Message::ConnectionQuota(message));
     }
 }

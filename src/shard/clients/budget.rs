@@ -1,25 +1,25 @@
-//! How much of one turn requests may take, from all connections together.
+//! The per-turn limit on request decoding, shared by all connections.
 
 use crate::base::limits::{TURN_BYTES_MAX, TURN_REQUESTS_MAX};
 
-/// What was decoded in this turn.
+/// The requests and bytes decoded in the current turn.
 #[derive(Debug, Default)]
 pub struct Budget {
-    /// Counts the turns.
+    /// The number of the current turn.
     pub turn: u64,
     pub bytes: usize,
-    /// Requests, and what takes as long as some more.
+    /// The number of requests decoded, with expensive ones counted as several.
     pub requests: usize,
 }
 
 impl Budget {
-    /// True if no more requests are decoded in this turn.
+    /// Returns whether no more requests are decoded in this turn.
     pub fn is_spent(&self) -> bool {
         self.bytes >= TURN_BYTES_MAX.as_usize() || self.requests >= TURN_REQUESTS_MAX
     }
 
-    /// Half of a turn is for those who wait, however much it has brought from others, who may send
-    /// anew in every turn.
+    /// Frees at least half of the budget for deferred connections, so that connections that send in
+    /// every turn cannot starve them.
     pub fn keep_half(&mut self) {
         self.requests = self.requests.min(TURN_REQUESTS_MAX / 2);
         self.bytes = self.bytes.min(TURN_BYTES_MAX.as_usize() / 2);

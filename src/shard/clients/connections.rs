@@ -9,7 +9,7 @@ use crate::base::limits::{
     CONNECTIONS_PER_SHARD_MAX, HANDSHAKE_WAIT, IDLE_LOOK_WAIT_MIN, LINGER_BYTES_MAX, LINGER_WAIT,
     LISTENER_END_WAIT, SHORT_MEMORY_SILENCE, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
 };
-use crate::base::{IdMap, Seldom, Span, Ticks, limits};
+use crate::base::{IdMap, LogThrottle, Span, Ticks, limits};
 use crate::runtime::{Actions, ConnectionId, DetachedSocket};
 use crate::shard::config::address::Addresses;
 use crate::shard::config::{ConnectionLimits, ShardConfig};
@@ -25,18 +25,18 @@ use super::reply_memory::ReplyMemory;
 use bytes::Bytes;
 use std::net::SocketAddr;
 
-/// The least time between two warnings about requests that are answered with an error.
+/// The minimum interval between warnings about rejected requests.
 const WARNING_WAIT: Span = Span::seconds(10);
 
-/// The connections, and work lists of them.
+/// The client connections of a shard, and their work queues.
 #[derive(Debug)]
 pub struct Connections {
     map: IdMap<ConnectionId, Connection>,
-    /// Checked when the turn ends, for replies to send and receives to start.
+    /// The connections to check at the end of the turn for replies to send and receives to start.
     touched: Vec<ConnectionId>,
-    /// Decoded in the next turns, the first first: they have complete frames.
+    /// The FIFO queue of connections with complete frames left to decode.
     runnable: VecDeque<ConnectionId>,
-    /// Connections for the driver to close; true: without sending what is queued.
+    /// Connections for the driver to close, each with whether to discard queued output.
     closes: Vec<(ConnectionId, bool)>,
     /// Connections for the driver to reset.
     resets: Vec<ConnectionId>,
@@ -47,8 +47,8 @@ pub struct Connections {
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
     limits: ConnectionLimits,
-    /// Limits the rate of `warn_seldom`.
-    warned: Seldom,
+    /// Limits the rate of `warn_throttled`.
+    warned: LogThrottle,
     /// `client.workarounds.enable`
     has_workarounds: bool,
 }
@@ -66,7 +66,7 @@ impl Connections {
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
             limits: config.connections,
-            warned: Seldom::default(),
+            warned: LogThrottle::default(),
             has_workarounds: config.broker.is_on("client.workarounds.enable"),
         }
     }
@@ -96,18 +96,18 @@ impl Connections {
             // The listener was closed in the meantime.
             return self.closes.push((id, true));
         };
-        let told = (listener.id, addresses.endpoint(listener, peer, local));
+        let advertised = (listener.id, addresses.endpoint(listener, peer, local));
         self.map.insert(
             id,
-            Connection::new(peer, told, now, self.limits.frame_bytes_max),
+            Connection::new(peer, advertised, now, self.limits.frame_bytes_max),
         );
         timers.set(
             now + self.check_interval().min(HANDSHAKE_WAIT),
             Timer::Connection(id),
         );
         if self.map.len() > CONNECTIONS_PER_SHARD_MAX {
-            let most = CONNECTIONS_PER_SHARD_MAX;
-            let why = format!("this core has {most} connections, the most that it takes");
+            let max = CONNECTIONS_PER_SHARD_MAX;
+            let why = format!("this core has {max} connections, the most that it takes");
             return self.refuse(id, &why, true);
         }
         self.touch(id);
@@ -125,7 +125,7 @@ impl Connections {
         }
     }
 
-    /// The oldest send of a connection has completed.
+    /// Handles the completion of a connection's oldest send.
     pub fn sent(&mut self, id: ConnectionId, now: Ticks) {
         if let Some(connection) = self.map.get_mut(&id) {
             let bytes = connection.note_sent(now);
@@ -134,8 +134,7 @@ impl Connections {
         }
     }
 
-    /// It is closed, and the memory that it held is released. Returns the quota to release, if it
-    /// was admitted.
+    /// Removes a closed connection. Returns the quota to release, if the connection was admitted.
     pub fn closed(&mut self, id: ConnectionId) -> Option<QuotaKey> {
         let connection = self.remove(id)?;
         tracing::debug!(peer = %connection.peer, "connection closed");
@@ -155,23 +154,24 @@ impl Connections {
         Some(connection)
     }
 
-    /// Its partial frame is whole, or is not received any further for now. True if there was one.
+    /// Stops tracking a connection's partial frame once it is complete or paused. Returns whether
+    /// there was one.
     pub fn end_frame(&mut self, id: ConnectionId) -> bool {
         let connection = self.map.get_mut(&id);
-        let Some((frame, _)) = connection.and_then(|own| own.partial_frame.take()) else {
+        let Some((frame, _)) = connection.and_then(|it| it.partial_frame.take()) else {
             return false;
         };
         self.request_memory.end_frame(frame);
         true
     }
 
-    /// A connection that migrated here: the driver attaches its socket when the turn ends.
+    /// Queues a migrated connection, whose socket the driver attaches at the end of the turn.
     pub fn attach(&mut self, migrating: MigratingConnection) {
         self.to_attach.push(migrating.socket);
         self.attaching.push_back(migrating.connection);
     }
 
-    /// The driver has attached the oldest socket of `attaching`.
+    /// Registers the oldest connection in `attaching`, after the driver has attached its socket.
     pub fn attached(&mut self, id: ConnectionId, now: Ticks, timers: &mut Timers) {
         let Some(connection) = self.attaching.pop_front() else {
             return;
@@ -203,7 +203,7 @@ impl Connections {
     }
 
     /// Closes a connection for the reason `why`, which is logged. Outstanding replies are still
-    /// sent, unless `at_once`.
+    /// sent, unless `batch_lines`.
     pub fn refuse(&mut self, id: ConnectionId, why: &dyn std::fmt::Display, at_once: bool) {
         let Some(connection) = self.map.get_mut(&id) else {
             return;
@@ -212,7 +212,7 @@ impl Connections {
             return;
         }
         tracing::warn!(peer = %connection.peer, "closing the connection: {why}");
-        connection.end_gently();
+        connection.close_gracefully();
         if at_once {
             connection.closing = true;
             self.closes.push((id, true));
@@ -220,19 +220,18 @@ impl Connections {
         self.touch(id);
     }
 
-    /// Logs a fault of a client whose connection stays open, and that may repeat it at any rate.
-    pub fn warn_seldom(&mut self, id: ConnectionId, why: &dyn std::fmt::Display, now: Ticks) {
+    /// Logs a client error with rate limiting, since the connection stays open and may repeat it.
+    pub fn warn_throttled(&mut self, id: ConnectionId, why: &dyn std::fmt::Display, now: Ticks) {
         if let Some(connection) = self.map.get(&id)
-            && self.warned.may(now, WARNING_WAIT)
+            && self.warned.allow(now, WARNING_WAIT)
         {
             tracing::warn!(peer = %connection.peer, "refusing a request: {why}");
         }
     }
 
-    /// Its listener was closed: it is closed once the outstanding replies are sent, and after
-    /// `LISTENER_END_WAIT` in any case.
+    /// Drains a connection whose listener was closed, and closes it within `LISTENER_END_WAIT`.
     pub fn listener_closed(&mut self, id: ConnectionId, now: Ticks, timers: &mut Timers) {
-        let Some(connection) = self.map.get_mut(&id).filter(|own| !own.closing) else {
+        let Some(connection) = self.map.get_mut(&id).filter(|it| !it.closing) else {
             return;
         };
         tracing::debug!(peer = %connection.peer, "closing the connection: its listener was closed");
@@ -242,8 +241,7 @@ impl Connections {
         self.touch(id);
     }
 
-    /// A connection's timer fired: closes the connection if it has timed out, else sets the timer
-    /// again.
+    /// Closes the connection if it has timed out, and otherwise re-arms its timer.
     pub fn check_timeouts(&mut self, id: ConnectionId, now: Ticks, timers: &mut Timers) {
         let Some(connection) = self.map.get(&id) else {
             return;
@@ -254,9 +252,8 @@ impl Connections {
         }
     }
 
-    /// The longest time between two checks of a connection: a stalled send or an idle time may
-    /// begin at any moment. `IDLE_LOOK_WAIT_MIN` bounds the cost, however short the configured idle
-    /// time is.
+    /// Returns the maximum time between timeout checks, since a connection can stall or go idle at
+    /// any moment. The lower limit caps the cost of a very short idle timeout.
     fn check_interval(&self) -> Span {
         let idle = self.limits.idle.unwrap_or(STALLED_SEND_WAIT);
         idle.clamp(IDLE_LOOK_WAIT_MIN, STALLED_SEND_WAIT)
@@ -275,14 +272,14 @@ impl Connections {
                 tracing::info!(%peer, "closing the connection: {why}");
             }
         }
-        // Even if it is closing already: it may never read the last of its replies.
+        // Also applies to a closing connection, whose client may never read its last replies.
         connection.draining = true;
         connection.closing = true;
         self.closes.push((id, true));
     }
 
-    /// Request memory is used up: closes connections whose partial frame may receive and makes no
-    /// progress, or takes too long. True if a connection still waits for memory.
+    /// Closes connections with stalled or slow partial frames while request memory is exhausted.
+    /// Returns whether any connection still waits for memory.
     pub fn check_memory(&mut self, now: Ticks) -> bool {
         if !self.request_memory.is_short() {
             return false;
@@ -303,7 +300,7 @@ impl Connections {
         self.request_memory.is_short()
     }
 
-    /// Schedules it for decoding in the next turn.
+    /// Schedules a connection for decoding in the next turn.
     pub fn make_runnable(&mut self, id: ConnectionId) {
         if let Some(connection) = self.map.get_mut(&id)
             && !connection.runnable
@@ -313,7 +310,7 @@ impl Connections {
         }
     }
 
-    /// The connection that has been runnable for longest.
+    /// Dequeues the connection that has been runnable the longest.
     pub fn next_runnable(&mut self) -> Option<ConnectionId> {
         let id = self.runnable.pop_front()?;
         if let Some(connection) = self.map.get_mut(&id) {
@@ -326,14 +323,14 @@ impl Connections {
         self.runnable.len()
     }
 
-    /// Schedules it for a check when the turn ends.
+    /// Schedules a connection for a check at the end of the turn.
     pub fn touch(&mut self, id: ConnectionId) {
         if let Some(connection) = self.map.get_mut(&id) {
             touch(&mut self.touched, id, connection);
         }
     }
 
-    /// `touch` for all: at a shutdown, and when back-pressure on the whole shard ends.
+    /// Touches all connections, at shutdown or when shard-wide back-pressure ends.
     pub fn touch_all(&mut self) {
         let mut all: Vec<ConnectionId> = self.map.keys().copied().collect();
         // Sorted, because the order of a hash map differs between runs and a simulation must not.
@@ -341,21 +338,21 @@ impl Connections {
         all.into_iter().for_each(|id| self.touch(id));
     }
 
-    /// True if no connection has outstanding replies.
+    /// Returns whether no connection has outstanding replies.
     pub fn all_idle(&self) -> bool {
         self.map.values().all(Connection::is_idle)
     }
 
-    /// Whether this workaround applies to the connection's client.
+    /// Returns whether this workaround applies to the connection's client.
     pub fn needs(&self, id: ConnectionId, workaround: Workaround) -> bool {
         let is_needed = |it: &Connection| workaround.is_needed_by(it.view.library());
         self.has_workarounds && self.map.get(&id).is_some_and(is_needed)
     }
 
-    /// Closes it once all queued bytes are sent.
+    /// Closes a connection once all queued bytes are sent.
     pub fn close(&mut self, id: ConnectionId, now: Ticks) {
         let wants_reset = self.needs(id, Workaround::ResetOnClose);
-        let Some(connection) = self.map.get_mut(&id).filter(|own| !own.closing) else {
+        let Some(connection) = self.map.get_mut(&id).filter(|it| !it.closing) else {
             return;
         };
         connection.closing = true;
@@ -392,10 +389,10 @@ impl Connections {
         touched
     }
 
-    /// Takes the list of `end_turn` back, for its memory.
+    /// Takes back the list from `end_turn` to reuse its allocation.
     pub fn reuse(&mut self, mut touched: Vec<ConnectionId>) {
         touched.clear();
-        // Who was touched meanwhile.
+        // Keep the connections that were touched in the meantime.
         touched.append(&mut self.touched);
         self.touched = touched;
     }
@@ -414,7 +411,7 @@ impl Connections {
         if connection.closing {
             return;
         }
-        // Mostly there is no more than one, which is sent in the vector that it has.
+        // There is usually at most one reply, whose vector is reused for the send.
         let mut pieces = connection.slots.take_ready().unwrap_or_default();
         while let Some(reply) = connection.slots.take_ready() {
             pieces.extend(reply);
@@ -443,7 +440,7 @@ impl Connections {
     }
 }
 
-/// `Connections::touch`, for a connection at hand.
+/// Like `Connections::touch`, for a connection that is already borrowed.
 fn touch(touched: &mut Vec<ConnectionId>, id: ConnectionId, connection: &mut Connection) {
     if !connection.touched {
         connection.touched = true;

@@ -17,27 +17,27 @@ use super::Clients;
 pub enum ListenState {
     /// Not every shard has joined.
     Starting,
-    /// The driver is to be told at the end of this turn.
+    /// Listening starts at the end of this turn.
     Requested,
     Listening,
     /// The broker shuts down.
     Stopped,
 }
 
-/// The listeners, and what the driver is to do about them when the turn ends.
+/// The listeners, and the pending listener actions for the driver.
 #[derive(Debug)]
 pub struct Listeners {
     pub addresses: Addresses,
     pub state: ListenState,
-    /// To accept connections from, as soon as this shard listens.
+    /// The listeners to start accepting on once this shard is listening.
     pub open: Vec<ListenerId>,
     pub close: Vec<ListenerId>,
     pub bind: Vec<Bind>,
-    /// Other nodes may connect before clients may.
-    pub is_for_nodes: bool,
-    /// Shard 0: since when clients are held off because nodes of a new cluster have not registered.
+    /// Whether to listen early, so that peers can connect before clients are served.
+    pub accepts_peers: bool,
+    /// The time since which shard 0 has delayed listening until a new cluster's nodes register.
     pub held_since: Option<Ticks>,
-    is_told: bool,
+    listen_sent: bool,
 }
 
 impl Listeners {
@@ -48,18 +48,18 @@ impl Listeners {
             open: Vec::new(),
             close: Vec::new(),
             bind: Vec::new(),
-            is_for_nodes: false,
+            accepts_peers: false,
             held_since: None,
-            is_told: false,
+            listen_sent: false,
         }
     }
 }
 
 impl Listeners {
-    /// Logs what changes with these.
+    /// Logs the listeners that `after` adds and removes.
     pub fn log_changes(&self, after: &[Listener]) {
         let before = &self.addresses.listeners;
-        let is_new = |listener: &&Listener| before.iter().all(|own| own.id != listener.id);
+        let is_new = |listener: &&Listener| before.iter().all(|it| it.id != listener.id);
         for listener in after.iter().filter(is_new) {
             let (name, port) = (&listener.name, listener.port);
             for address in listener.bound.iter().map(|ip| SocketAddr::new(*ip, port)) {
@@ -72,19 +72,19 @@ impl Listeners {
                 }
             }
         }
-        let is_gone = |listener: &&Listener| after.iter().all(|own| own.id != listener.id);
+        let is_gone = |listener: &&Listener| after.iter().all(|it| it.id != listener.id);
         for listener in before.iter().filter(is_gone) {
             let (name, port) = (&listener.name, listener.port);
             tracing::info!("listener {name} on port {port} is closed");
         }
     }
 
-    /// Once a turn: what the driver is to do.
+    /// Hands the pending listener actions to the driver.
     pub fn end_turn(&mut self, actions: &mut Actions<Message>) {
         let is_requested = self.state == ListenState::Requested;
-        if (is_requested || self.is_for_nodes) && !self.is_told {
+        if (is_requested || self.accepts_peers) && !self.listen_sent {
             actions.listen = true;
-            self.is_told = true;
+            self.listen_sent = true;
         }
         if is_requested {
             self.state = ListenState::Listening;
@@ -107,15 +107,19 @@ impl Listeners {
 impl Clients {
     /// Replaces the listeners, and closes the connections of removed ones.
     pub fn apply_listeners(&mut self, listeners: Vec<Listener>, turn: &mut Turn) {
-        let ids = |all: &[Listener]| all.iter().map(|own| own.id).collect::<BTreeSet<_>>();
+        let ids = |all: &[Listener]| {
+            all.iter()
+                .map(|current| current.id)
+                .collect::<BTreeSet<_>>()
+        };
         let after = ids(&listeners);
-        let own = &mut self.listeners;
-        let before = std::mem::replace(&mut own.addresses.listeners, listeners);
+        let current = &mut self.listeners;
+        let before = std::mem::replace(&mut current.addresses.listeners, listeners);
         let before = ids(&before);
-        own.open.extend(after.difference(&before));
-        own.close.extend(before.difference(&after));
+        current.open.extend(after.difference(&before));
+        current.close.extend(before.difference(&after));
         for id in self.connections.ids() {
-            let listener = self.connections.get(id).map(|own| own.listener);
+            let listener = self.connections.get(id).map(|it| it.listener);
             if listener.is_some_and(|listener| !after.contains(&listener)) {
                 let (now, timers) = (turn.now.ticks, &mut turn.timers);
                 self.connections.listener_closed(id, now, timers);

@@ -27,8 +27,8 @@ pub struct RoutingCounts {
 
 impl Clients {
     /// Counts a request that clients route by leader or coordinator, and decides whether its
-    /// connection should migrate to the owner. True: it moves as soon as it is owed nothing, and is
-    /// not read until then.
+    /// connection should migrate to the owning shard. Returns true if so; the connection is then
+    /// not read, and migrates once its replies are sent.
     pub fn note_routed(
         &mut self,
         id: ConnectionId,
@@ -40,12 +40,12 @@ impl Clients {
             Owners::One(owner) => Some(owner),
             Owners::Many => None,
         };
-        if owner == Some(turn.own) {
+        if owner == Some(turn.shard_id) {
             self.routing.local += 1;
         } else {
             self.routing.forwarded += 1;
         }
-        let (own, now, migrates) = (turn.own, turn.now.ticks, self.layout.migrates());
+        let (local, now, migrates) = (turn.shard_id, turn.now.ticks, self.layout.migrates());
         let Some(connection) = self.connections.get_mut(id) else {
             return false;
         };
@@ -53,31 +53,31 @@ impl Clients {
             return false;
         }
         let first = match connection.view.follows_ids() {
-            true => connection.steering.begin(owner, own),
+            true => connection.steering.initial_target(owner, local),
             false => None,
         };
-        connection.migrate_to = first.or_else(|| connection.steering.note(owner, own, now));
+        connection.migrate_to = first.or_else(|| connection.steering.note(owner, local, now));
         connection.migrate_to.is_some()
     }
 
-    /// True if a request for partitions of these owners will make its connection migrate: a fetch
-    /// session that it asks for is not created here.
+    /// Returns whether a request for partitions of these owners will make its connection migrate: a
+    /// fetch session that it asks for is not created here.
     pub fn will_migrate(
         &self,
         id: ConnectionId,
         owners: impl Iterator<Item = ShardId>,
         turn: &Turn,
     ) -> bool {
-        let is_new = |own: &Connection| own.view.follows_ids() && own.steering.is_new();
+        let is_new = |it: &Connection| it.view.follows_ids() && it.steering.is_new();
         let is_others = match owners_of(owners) {
-            Owners::One(owner) => owner != turn.own,
+            Owners::One(owner) => owner != turn.shard_id,
             Owners::None | Owners::Many => false,
         };
         let migrates = self.layout.migrates();
         is_others && migrates && self.connections.get(id).is_some_and(is_new)
     }
 
-    /// At the end of a turn: detaches a connection that is to migrate, once it is idle.
+    /// Detaches a connection that is to migrate, once it is idle. Runs at the end of a turn.
     pub(super) fn detach_if_idle(&mut self, id: ConnectionId, actions: &mut Actions<Message>) {
         let Some(connection) = self.connections.get_mut(id) else {
             return;
@@ -92,7 +92,7 @@ impl Clients {
         }
     }
 
-    /// The driver has detached the socket: sends the connection to its target.
+    /// Sends a connection to its target shard after the driver has detached its socket.
     pub fn detached(
         &mut self,
         id: ConnectionId,
@@ -113,25 +113,25 @@ impl Clients {
         };
         tracing::debug!(peer = %connection.peer, to = %target, "the connection moves");
         let migrating = Box::new(MigratingConnection { connection, socket });
-        turn.tell(target, Message::Migrate(migrating));
+        turn.send(target, Message::Migrate(migrating));
     }
 
-    /// A connection migrates here from another shard.
+    /// Accepts a connection that migrates from another shard.
     pub fn connection_migrated(&mut self, migrating: MigratingConnection) {
         if !self.is_stopping {
             self.connections.attach(migrating);
         }
     }
 
-    /// The driver has attached the socket of a connection that migrated here.
+    /// Completes a migration after the driver has attached the socket.
     pub fn attached(&mut self, id: ConnectionId, turn: &mut Turn) {
         self.routing.migrated += 1;
         let now = turn.now.ticks;
         self.connections.attached(id, now, &mut turn.timers);
-        let listener = self.connections.get(id).map(|own| own.listener);
+        let listener = self.connections.get(id).map(|it| it.listener);
         if self.is_stopping {
             self.connections.close(id, now);
-        } else if listener.is_some_and(|own| self.listeners.addresses.listener(own).is_none()) {
+        } else if listener.is_some_and(|it| self.listeners.addresses.listener(it).is_none()) {
             // The listener was closed during the migration.
             self.connections.listener_closed(id, now, &mut turn.timers);
         }
@@ -140,7 +140,7 @@ impl Clients {
 
 /// The shards that own the partitions of a request.
 enum Owners {
-    /// It names no partition.
+    /// The request names no partition.
     None,
     One(ShardId),
     Many,

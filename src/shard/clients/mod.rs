@@ -1,13 +1,13 @@
-//! All connections of a shard: accepts, admits, reads, sends, times out and moves them.
+//! The client connections of a shard: accept, admission, reads, sends, timeouts and migration.
 //!
-//! Knows: listeners, connection quotas, back-pressure, what clients have shown elsewhere.
+//! Knows: listeners, connection quotas, back-pressure, clients' behaviour on other connections.
 //! Must not know: what a frame means, partitions.
 //! May use: `config`, `connection`, `message`, `turn`, `timers`.
 //!
-//! Begin at `Clients`, then `connections` and `receive`.
+//! Start reading at `Clients`, then `connections` and `receive`.
 
-pub mod callers;
 pub mod connections;
+pub mod early_clients;
 pub mod known_clients;
 pub mod listeners;
 pub mod migration;
@@ -36,10 +36,10 @@ use listeners::Listeners;
 use migration::RoutingCounts;
 use quotas::{ConnectionQuotas, QuotaConfig};
 
-/// The connections of a shard, and what decides which of them are read.
+/// The client connections of a shard, with their quotas and back-pressure state.
 pub struct Clients {
     pub connections: Connections,
-    /// Shard 0's counts the connections of all shards; the others' are not used.
+    /// The connection counts of all shards. Used only on shard 0.
     pub quotas: ConnectionQuotas,
     /// Clients that are recognised on connections without ApiVersions.
     known_clients: KnownClients,
@@ -54,7 +54,7 @@ pub struct Clients {
     backpressure: bool,
     /// `Timer::Memory` is set.
     memory_watched: bool,
-    /// The shard stops: no connection comes or moves any more.
+    /// Whether the shard is shutting down, so that connections are no longer accepted or migrated.
     is_stopping: bool,
 }
 
@@ -101,7 +101,7 @@ impl Clients {
         release_quota(quota, turn);
     }
 
-    /// The shard stops: no more requests are read.
+    /// Stops reading requests from all connections, for shutdown.
     pub fn stop(&mut self) {
         self.is_stopping = true;
         for id in self.connections.ids() {
@@ -111,7 +111,7 @@ impl Clients {
         }
     }
 
-    /// From all clients so far.
+    /// Returns the total number of bytes received from clients.
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes
     }

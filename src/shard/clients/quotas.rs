@@ -26,18 +26,18 @@ pub const QUEUE_SECONDS_MAX: u64 = 30;
 pub const MAX: &str = "max.connections";
 pub const RATE: &str = "max.connection.creation.rate";
 
-/// The limits in force, in connections and in connections per second. `usize::MAX`: no limit.
+/// The effective limits on connections and connections per second; `usize::MAX` means no limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaConfig {
     broker_max: usize,
     ip_max: usize,
     ip_overrides: BTreeMap<IpAddr, u32>,
     per_second: u64,
-    /// In the listeners' order.
+    /// The per-listener limits, in listener order.
     listeners: Vec<(ListenerId, ListenerQuotaConfig)>,
 }
 
-/// The limits of one listener; the broker's hold as well.
+/// The limits of one listener, which apply in addition to the broker's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ListenerQuotaConfig {
     max: usize,
@@ -49,7 +49,7 @@ struct ListenerQuotaConfig {
 pub struct ConnectionQuotas {
     config: QuotaConfig,
     count: usize,
-    /// Only addresses that have connections.
+    /// The connection count of each address that has connections.
     count_by_ip: HashMap<IpAddr, usize>,
     rate: RateLimiter,
     listeners: Vec<ListenerQuota>,
@@ -103,8 +103,8 @@ impl QuotaConfig {
     }
 
     fn max_of(&self, ip: IpAddr) -> usize {
-        let own = self.ip_overrides.get(&ip);
-        own.map_or(self.ip_max, |max| *max as usize)
+        let limit = self.ip_overrides.get(&ip);
+        limit.map_or(self.ip_max, |max| *max as usize)
     }
 }
 
@@ -131,7 +131,7 @@ impl ConnectionQuotas {
         Self {
             rate: RateLimiter::new(config.per_second),
             listeners: listeners
-                .map(|(id, own)| ListenerQuota::new(*id, *own))
+                .map(|(id, limit)| ListenerQuota::new(*id, *limit))
                 .collect(),
             config,
             count: 0,
@@ -141,18 +141,18 @@ impl ConnectionQuotas {
         }
     }
 
-    /// Applies to connections that are admitted from now on; none is closed. The queue of a removed
-    /// listener is dropped: the shards that have those connections close them.
+    /// Sets the limits for future admissions, without closing any connection. A removed listener's
+    /// queue is dropped; the shards that hold those connections close them.
     pub fn reconfigure(&mut self, config: QuotaConfig) {
         self.rate.set_rate(config.per_second);
         let mut before = std::mem::take(&mut self.listeners);
-        for &(id, own) in &config.listeners {
+        for &(id, limit) in &config.listeners {
             let known = before.iter().position(|listener| listener.id == id);
             let mut listener = known.map_or_else(
-                || ListenerQuota::new(id, own),
+                || ListenerQuota::new(id, limit),
                 |known| before.swap_remove(known),
             );
-            listener.reconfigure(own);
+            listener.reconfigure(limit);
             self.listeners.push(listener);
         }
         self.next_listener %= self.listeners.len().max(1);
@@ -182,8 +182,8 @@ impl ConnectionQuotas {
         Ok(())
     }
 
-    /// Takes the next connection that need not wait out of its queue: counted, or refused by a
-    /// limit. Without one: when to try again, if any queue has connections.
+    /// Dequeues the next connection that can be admitted or rejected now. Otherwise returns the
+    /// time to retry, if any connection is queued.
     pub fn dequeue(
         &mut self,
         now: Ticks,
@@ -197,7 +197,7 @@ impl ConnectionQuotas {
                 continue;
             };
             let result = self.check_limits(pending.key);
-            // The broker's limiter comes last: asking it takes the token.
+            // The broker's limiter comes last, because this call consumes its token.
             let token = match result {
                 Err(_) => Ok(()),
                 Ok(()) => listener
@@ -222,13 +222,13 @@ impl ConnectionQuotas {
         Err(retry_at)
     }
 
-    /// `Some` if a timer must be set for `at`: no pending one fires by then.
+    /// Returns `at` if a new timer is needed because no pending one fires by then.
     pub fn schedule(&mut self, at: Ticks) -> Option<Ticks> {
         let is_earlier = self.timer_at.is_none_or(|pending| at < pending);
         is_earlier.then(|| *self.timer_at.insert(at))
     }
 
-    /// A timer fired; perhaps one that an earlier one has superseded.
+    /// Clears the pending timer if it is due. A superseded timer leaves it in place.
     pub fn timer_fired(&mut self, now: Ticks) {
         self.timer_at = self.timer_at.filter(|at| *at > now);
     }
@@ -261,7 +261,7 @@ impl ConnectionQuotas {
         *self.count_by_ip.entry(key.ip).or_default() += 1;
     }
 
-    /// A counted connection was closed.
+    /// Releases the quota of a closed connection.
     pub fn release(&mut self, key: QuotaKey) {
         let QuotaKey { ip, listener } = key;
         assert!(self.count > 0, "more connections released than acquired");

@@ -38,9 +38,9 @@ fn from(last: u8) -> QuotaKey {
 }
 
 impl ConnectionQuotas {
-    /// Of a connection that arrives when every queue is empty.
+    /// Enqueues and dequeues one connection. All queues must be empty.
     fn admit(&mut self, key: QuotaKey) -> Result<(), QuotaError> {
-        self.arrive(0, key).expect("room in the queue");
+        self.arrive(0, key).expect("the queue has space");
         let (pending, result) = self.dequeue(Ticks(0)).expect("the queue was empty");
         assert_eq!(pending.key, key);
         result
@@ -55,7 +55,7 @@ impl ConnectionQuotas {
     }
 }
 
-/// The number of the next connection to be admitted, or when to try again.
+/// Returns the id of the next admitted connection, or the time to retry.
 fn next(quotas: &mut ConnectionQuotas, now: u64) -> Result<u64, Option<u64>> {
     let next = quotas.dequeue(Ticks(now));
     let next = next.map(|(pending, _)| pending.connection.0);
@@ -63,7 +63,7 @@ fn next(quotas: &mut ConnectionQuotas, now: u64) -> Result<u64, Option<u64>> {
 }
 
 #[test]
-fn a_closed_connection_makes_room_for_one_from_any_address() {
+fn a_closed_connection_frees_quota_for_any_address() {
     let mut quotas = quotas(&[(MAX, "2")]);
 
     assert_eq!(quotas.admit(from(1)), Ok(()));
@@ -90,7 +90,7 @@ fn an_override_replaces_the_limit_per_ip() {
 }
 
 #[test]
-fn a_full_listener_leaves_room_at_the_others() {
+fn a_full_listener_does_not_block_the_others() {
     let mut quotas = quotas(&[(MAX, "3"), ("listener.name.plaintext.max.connections", "1")]);
 
     assert_eq!(quotas.admit(from(1)), Ok(()));
@@ -109,7 +109,7 @@ fn the_creation_rate_admits_connections_in_order_of_arrival() {
         let listener = number as u32 % 2;
         quotas
             .arrive(number, at(listener, 1))
-            .expect("room in the queue");
+            .expect("the queue has space");
     }
 
     for number in 0..10 {
@@ -127,12 +127,16 @@ fn a_flood_at_a_rate_limited_listener_does_not_starve_another() {
     let rate = "listener.name.inside.max.connection.creation.rate";
     let mut quotas = quotas(&[(RATE, "4"), (rate, "1")]);
     for number in 0..20 {
-        quotas.arrive(number, at(1, 1)).expect("room in the queue");
+        quotas
+            .arrive(number, at(1, 1))
+            .expect("the queue has space");
     }
     assert!((0..10).all(|number| next(&mut quotas, 0) == Ok(number)));
     assert_eq!(next(&mut quotas, 0), Err(Some(SECOND)));
     for number in 20..60 {
-        quotas.arrive(number, at(0, 1)).expect("room in the queue");
+        quotas
+            .arrive(number, at(0, 1))
+            .expect("the queue has space");
     }
 
     // Of the broker's burst of 40 tokens, 30 are left.
@@ -147,11 +151,13 @@ fn a_flood_at_a_rate_limited_listener_does_not_starve_another() {
 fn the_brokers_rate_is_shared_round_robin_between_listeners() {
     let mut quotas = quotas(&[(RATE, "1")]);
     for number in 0..30 {
-        quotas.arrive(number, at(0, 1)).expect("room in the queue");
+        quotas
+            .arrive(number, at(0, 1))
+            .expect("the queue has space");
     }
     assert!((0..10).all(|number| next(&mut quotas, 0) == Ok(number)));
 
-    quotas.arrive(100, at(1, 1)).expect("room in the queue");
+    quotas.arrive(100, at(1, 1)).expect("the queue has space");
 
     assert_eq!(next(&mut quotas, SECOND), Ok(100));
     assert_eq!(next(&mut quotas, 2 * SECOND), Ok(10));
@@ -161,13 +167,15 @@ fn the_brokers_rate_is_shared_round_robin_between_listeners() {
 fn a_refused_connection_neither_waits_nor_takes_a_token() {
     let mut quotas = quotas(&[(RATE, "1"), ("listener.name.inside.max.connections", "0")]);
     for number in 0..20 {
-        quotas.arrive(number, at(1, 1)).expect("room in the queue");
+        quotas
+            .arrive(number, at(1, 1))
+            .expect("the queue has space");
         let refused = quotas.dequeue(Ticks(0)).map(|(_, result)| result);
         assert_eq!(refused, Ok(Err(QuotaError::Listener { max: 0 })));
     }
 
     assert!((0..10).all(|_| quotas.admit(from(1)).is_ok()));
-    quotas.arrive(50, from(1)).expect("room in the queue");
+    quotas.arrive(50, from(1)).expect("the queue has space");
     assert_eq!(next(&mut quotas, 0), Err(Some(SECOND)));
 }
 
@@ -175,7 +183,7 @@ fn a_refused_connection_neither_waits_nor_takes_a_token() {
 fn a_queue_is_no_longer_than_clients_would_wait() {
     let mut quotas = quotas(&[("listener.name.plaintext.max.connection.creation.rate", "2")]);
     for number in 0..60 {
-        quotas.arrive(number, from(1)).expect("room in the queue");
+        quotas.arrive(number, from(1)).expect("the queue has space");
     }
 
     assert_eq!(
@@ -197,7 +205,7 @@ fn a_timer_is_set_only_if_it_fires_before_the_pending_one() {
     assert_eq!(quotas.schedule(Ticks(20)), Some(Ticks(20)));
     quotas.timer_fired(Ticks(20));
     assert_eq!(quotas.schedule(Ticks(70)), Some(Ticks(70)));
-    // The one for 50, which the one for 20 superseded.
+    // The timer for 50 fires, although the timer for 20 superseded it.
     quotas.timer_fired(Ticks(50));
     assert_eq!(quotas.schedule(Ticks(70)), None);
 }
@@ -219,11 +227,11 @@ fn a_lower_limit_closes_no_connection() {
 
 #[test]
 fn a_removed_listener_drops_its_count_and_the_others_keep_theirs() {
-    let own = [("listener.name.plaintext.max.connections", "1"), (MAX, "2")];
-    let mut quotas = quotas(&own);
+    let limits = [("listener.name.plaintext.max.connections", "1"), (MAX, "2")];
+    let mut quotas = quotas(&limits);
     assert_eq!(quotas.admit(from(1)), Ok(()));
     assert_eq!(quotas.admit(at(1, 2)), Ok(()));
-    let (mut without, mut other) = (config(&own), config(&own));
+    let (mut without, mut other) = (config(&limits), config(&limits));
     without.listeners.pop();
     other.listeners[1].0 = ListenerId(2);
 

@@ -19,7 +19,7 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// A full bucket. Configuration refuses a rate of 0, as Kafka does.
+    /// Creates a full bucket. Config validation rejects a rate of 0, as Kafka does.
     pub fn new(per_second: u64) -> Self {
         assert!(per_second > 0, "a rate of 0 would never admit anything");
         Self {
@@ -28,17 +28,17 @@ impl RateLimiter {
         }
     }
 
-    /// Applies from the next token on; tokens already taken stay taken.
+    /// Sets the rate for future tokens. Tokens already taken are not refunded.
     pub fn set_rate(&mut self, per_second: u64) {
         assert!(per_second > 0, "a rate of 0 would never admit anything");
         self.per_second = per_second;
     }
 
-    /// Whether a token is available, without taking it: when the bucket would be full again after
-    /// taking one.
+    /// Checks for a token without taking it. Returns when the bucket would be full again after
+    /// taking it.
     ///
     /// # Errors
-    /// When the next token is available.
+    /// The time at which the next token is available.
     pub fn check(&self, now: Ticks) -> Result<Ticks, Ticks> {
         let one = Span(Span::seconds(1).0 / self.per_second);
         let full_at = self.full_at.max(now) + one;
@@ -51,7 +51,7 @@ impl RateLimiter {
     /// Takes a token.
     ///
     /// # Errors
-    /// When the next token is available.
+    /// The time at which the next token is available.
     pub fn acquire(&mut self, now: Ticks) -> Result<(), Ticks> {
         self.full_at = self.check(now)?;
         Ok(())
@@ -64,7 +64,8 @@ mod tests {
 
     const SECOND: u64 = Span::seconds(1).0;
 
-    /// Tokens taken between `from` and `until` by a caller that retries when it is told to.
+    /// Counts the tokens that a caller gets between `from` and `until` by retrying as soon as
+    /// allowed.
     fn acquired(limiter: &mut RateLimiter, from: u64, until: u64) -> usize {
         let mut now = Ticks(from);
         let mut count = 0;

@@ -1,4 +1,4 @@
-//! Cuts received bytes into frames, with a budget per connection and turn, and back-pressure.
+//! Splits received bytes into frames, with per-connection and per-turn budgets and back-pressure.
 
 use bytes::Bytes;
 
@@ -17,10 +17,10 @@ use crate::shard::turn::Turn;
 
 use super::Clients;
 
-/// A request as it came.
+/// An undecoded request frame.
 pub struct Frame {
     pub bytes: Bytes,
-    /// There is the next one behind it, or a part of that.
+    /// Whether more received bytes follow this frame.
     pub has_more: bool,
 }
 
@@ -35,8 +35,8 @@ enum Decode {
 }
 
 impl Clients {
-    /// Bytes were received. A count of 0: the peer has shut down its sending side. True: there may
-    /// be a frame among them.
+    /// Buffers received bytes, and returns whether they may contain a frame. A `count` of 0 means
+    /// that the client has shut down its sending side.
     pub fn received(&mut self, id: ConnectionId, block: Block, count: usize, now: Ticks) -> bool {
         let Some(connection) = self.connections.get_mut(id) else {
             return false;
@@ -56,28 +56,27 @@ impl Clients {
         true
     }
 
-    /// There is no further frame for now. True: the connection is read no more, so that nobody
-    /// would see its client leave.
+    /// Updates memory accounting after the last available frame. Returns true if the connection is
+    /// no longer read, so that a disconnect would go unnoticed.
     pub fn frames_end(&mut self, id: ConnectionId) -> bool {
         self.account(id);
-        self.connections.get(id).is_some_and(|own| own.draining)
+        self.connections.get(id).is_some_and(|it| it.draining)
     }
 
-    /// Reserves what the connection holds between two receives. What was decoded is no memory of
-    /// its own any more: it may not get a receive for long, and many that kept it would wait for
-    /// each other's.
+    /// Updates the memory reserved for a connection between receives. Decoded bytes are released
+    /// now: the next receive may be far off, and connections that kept them could deadlock.
     fn account(&mut self, id: ConnectionId) {
         let connection = self.connections.get_mut(id);
-        let Some(connection) = connection.filter(|own| !own.receiving) else {
+        let Some(connection) = connection.filter(|it| !it.receiving) else {
             return;
         };
-        let held = connection.inbound.let_go();
+        let held = connection.inbound.release_consumed();
         let before = std::mem::replace(&mut connection.reserved_bytes, held);
         self.connections.request_memory.release(before);
         self.connections.request_memory.reserve(held);
     }
 
-    /// No further request of the connection is decoded before `resume_decoding`.
+    /// Pauses request decoding on a connection until `resume_decoding`.
     pub fn hold_decoding(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.slicing = true;
@@ -91,8 +90,8 @@ impl Clients {
         }
     }
 
-    /// The next whole frame of a connection, within its budget for this turn. `is_busy`: there are
-    /// too many calls for another one.
+    /// Returns a connection's next complete frame, within its budget for this turn. `is_busy` means
+    /// that the shard has too many calls in flight.
     pub fn next_frame(&mut self, id: ConnectionId, is_busy: bool, now: Ticks) -> Option<Frame> {
         let (turn, is_full) = (self.budget.turn, self.budget.is_spent());
         let connection = self.connections.get_mut(id)?;
@@ -125,8 +124,7 @@ impl Clients {
         }
     }
 
-    /// There is room for more calls: goes on with the connections that were not read for want of
-    /// it.
+    /// Resumes the connections that were paused because too many calls were in flight.
     pub fn end_backpressure(&mut self) {
         if std::mem::take(&mut self.backpressure) {
             self.connections.touch_all();
@@ -139,12 +137,12 @@ impl Clients {
         let touched = self.connections.end_turn(now, timers, actions);
         for id in &touched {
             self.detach_if_idle(*id, actions);
-            self.ask_receive(*id, is_busy, turn, actions);
+            self.start_receive(*id, is_busy, turn, actions);
         }
         self.connections.reuse(touched);
     }
 
-    /// Request memory is used up: closes who keeps it from the others for too long.
+    /// Closes connections that hold request memory for too long while it is exhausted.
     pub fn check_memory(&mut self, turn: &mut Turn) {
         self.memory_watched = self.connections.check_memory(turn.now.ticks);
         if self.memory_watched {
@@ -153,8 +151,9 @@ impl Clients {
         }
     }
 
-    /// At the end of a turn: starts a receive, unless back-pressure or request memory forbids it.
-    fn ask_receive(
+    /// Starts a receive, unless back-pressure or request memory forbids it. Runs at the end of a
+    /// turn.
+    fn start_receive(
         &mut self,
         id: ConnectionId,
         is_busy: bool,
@@ -171,24 +170,24 @@ impl Clients {
         if connection.lingering.is_some() && !connection.eof && !connection.closing {
             return self.receive(id, turn.now.ticks, actions);
         }
-        let rests = connection.eof || connection.closing || connection.quota.is_none();
+        let is_paused = connection.eof || connection.closing || connection.quota.is_none();
         let decodes = may_decode(connection, self.budget.turn + 1, is_busy) == Decode::Now;
         let whole = connection.inbound.has_whole_frame();
-        if rests || whole || !decodes {
-            // Back-pressure kept a whole frame from being decoded, and may have ended. If not, the
-            // others need not wait for the rest of a frame that nobody receives.
+        if is_paused || whole || !decodes {
+            // Back-pressure may have ended for a complete frame. If not, other connections should
+            // not wait behind a partial frame that is not being received.
             let ended = self.connections.end_frame(id);
             let others_wait = ended && self.connections.request_memory.is_short();
-            if !rests && whole && decodes || others_wait {
+            if !is_paused && whole && decodes || others_wait {
                 self.connections.make_runnable(id);
             }
             return;
         }
         if !connection.inbound.has_partial_frame() {
-            // Who holds nothing may always begin, if with little: else a few who hold all of the
-            // memory would stop everybody.
+            // A connection that holds no memory may always start a small receive. Otherwise a few
+            // that hold all memory would block the rest.
             if self.connections.request_memory.is_full() {
-                self.with(id, |connection| connection.inbound.expect_little());
+                self.with(id, |connection| connection.inbound.use_small_buffer());
             }
             return self.receive(id, turn.now.ticks, actions);
         }
@@ -248,7 +247,7 @@ fn may_decode(connection: &mut Connection, turn: u64, busy: bool) -> Decode {
         return Decode::Blocked;
     }
     let over = connection.in_flight() >= REQUESTS_PER_CONNECTION_MAX;
-    // Replies of this turn are among them, though nobody has sent them yet.
+    // This includes the replies of this turn, which have not been sent yet.
     let full = connection.unsent_bytes >= UNSENT_BYTES_MAX.as_usize();
     if over || full || busy {
         return Decode::Blocked;
@@ -258,7 +257,7 @@ fn may_decode(connection: &mut Connection, turn: u64, busy: bool) -> Decode {
     if spent { Decode::NextTurn } else { Decode::Now }
 }
 
-/// Explains an invalid length prefix: it tells HTTP and TLS clients.
+/// Describes an invalid length prefix, recognizing HTTP and TLS clients.
 fn invalid_length(length: i32, max: ByteCount) -> String {
     let bytes = length.to_be_bytes();
     let why = match &bytes {

@@ -20,8 +20,8 @@ impl ReplyMemory {
         }
     }
 
-    /// How many of `wanted` bytes a fetch may reserve now. At least `REPLY_BYTES_MIN`, even beyond
-    /// the limit, so that every consumer makes progress.
+    /// Returns how many of `wanted` bytes a fetch may reserve. `REPLY_BYTES_MIN` is available even
+    /// beyond the limit, so that every consumer makes progress.
     pub fn grant(&self, wanted: usize) -> usize {
         let share = self.limit.saturating_sub(self.reserved) / REPLY_MEMORY_SHARE;
         let share = ByteCount(share).max(REPLY_BYTES_MIN);

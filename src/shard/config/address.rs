@@ -24,16 +24,16 @@ impl Endpoint {
     }
 }
 
-/// A listener, with what decides its advertised address.
+/// A bound listener with its configured and advertised addresses.
 #[derive(Clone, Debug)]
 pub struct Listener {
     pub id: ListenerId,
-    /// Its name in `listeners`.
+    /// The listener's name in `listeners`.
     pub name: String,
-    /// Its address in `advertised.listeners`, which overrides every other rule.
+    /// The address in `advertised.listeners`, which overrides every other rule.
     pub advertised: Option<Endpoint>,
-    /// Its address in `listeners`. The host may be a name, an address or a wildcard (`0.0.0.0`,
-    /// `::`); port 0 is any.
+    /// The address in `listeners`. The host may be a name, an IP address or a wildcard (`0.0.0.0`,
+    /// `::`); port 0 means any port.
     pub at: HostPort,
     /// The port that was bound; the first one if each shard has its own.
     pub port: u16,
@@ -44,7 +44,7 @@ pub struct Listener {
 /// All listeners of the broker.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// At least one.
+    /// The client listeners; never empty.
     pub listeners: Vec<Listener>,
     /// Consecutive ports of each listener: one, or one per shard (`listener.layout=ports`).
     pub ports: u16,
@@ -53,7 +53,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// A single listener that advertises its own host and port.
+    /// Creates a single listener that advertises its own host and port.
     pub fn of_one(host: &str, port: u16) -> Self {
         let host = host.to_owned();
         let listener = Listener {
@@ -71,8 +71,8 @@ impl Addresses {
         }
     }
 
-    /// The advertised address for one connection, the same in every reply. It depends on the
-    /// listener: a client inside a network can seldom reach the address that is advertised outside.
+    /// Returns the advertised address for a connection. It depends on the listener, because
+    /// internal clients often cannot reach the external address.
     pub fn endpoint(&self, listener: &Listener, peer: SocketAddr, local: SocketAddr) -> Endpoint {
         if let Some(advertised) = &listener.advertised {
             return advertised.clone();
@@ -86,8 +86,8 @@ impl Addresses {
         Endpoint::new(&local.ip().to_canonical().to_string(), listener.port)
     }
 
-    /// The listener that accepted a connection, by its local address. None: it was removed. Several
-    /// listeners may share a port on different addresses.
+    /// Finds the listener for a connection's local address, or `None` if it was removed. Listeners
+    /// on different addresses may share a port.
     pub fn accepted_by(&self, local: SocketAddr) -> Option<&Listener> {
         let has_port = |listener: &&Listener| {
             let number = local.port().checked_sub(listener.port);
@@ -104,20 +104,24 @@ impl Addresses {
         exact.or(all).or_else(|| at_port.next())
     }
 
-    /// The listener with this id. None: it was removed.
+    /// Returns the listener with this id, or `None` if it was removed.
     pub fn listener(&self, id: ListenerId) -> Option<&Listener> {
         self.listeners.iter().find(|listener| listener.id == id)
     }
 }
 
 impl Listener {
-    /// From its configuration and the addresses that were bound.
+    /// Creates a listener from its config and its bound addresses.
     pub fn new(id: ListenerId, wanted: &ListenAt, bound: &[SocketAddr]) -> Self {
         let port = bound.first().map_or(wanted.at.port, SocketAddr::port);
-        let advertised = wanted.advertised.as_ref().map(|told| {
+        let advertised = wanted.advertised.as_ref().map(|endpoint| {
             // As in Kafka, port 0 stands for the bound one.
-            let told_port = if told.port == 0 { port } else { told.port };
-            Endpoint::new(&told.host, told_port)
+            let port = if endpoint.port == 0 {
+                port
+            } else {
+                endpoint.port
+            };
+            Endpoint::new(&endpoint.host, port)
         });
         Self {
             id,
@@ -129,8 +133,8 @@ impl Listener {
         }
     }
 
-    /// The address that other nodes tell their clients. `peer_host` is this node's host in the list
-    /// of peers, which stands in for a wildcard.
+    /// Returns the address that other nodes advertise for this listener. A wildcard is replaced by
+    /// `peer_host`, this node's host in the peer list.
     pub fn registration(&self, peer_host: &str) -> ListenerAddress {
         let (host, port) = match (&self.advertised, self.at.concrete_host()) {
             (Some(advertised), _) => (advertised.host.to_string(), advertised.port),
@@ -151,13 +155,13 @@ mod tests {
         addresses
     }
 
-    fn told(addresses: &Addresses, peer: &str, local: &str) -> String {
+    fn advertised_to(addresses: &Addresses, peer: &str, local: &str) -> String {
         let local = local.parse().unwrap();
         let listener = addresses
             .accepted_by(local)
             .expect("a listener has the port");
-        let told = addresses.endpoint(listener, peer.parse().unwrap(), local);
-        format!("{} {}", told.host, told.port)
+        let endpoint = addresses.endpoint(listener, peer.parse().unwrap(), local);
+        format!("{} {}", endpoint.host, endpoint.port)
     }
 
     #[test]
@@ -165,29 +169,32 @@ mod tests {
         let mut all = at("0.0.0.0");
         let (peer, local) = ("10.0.0.9:5000", "10.0.0.1:9092");
 
-        assert_eq!(told(&at("kafka.lan"), peer, local), "kafka.lan 9092");
-        assert_eq!(told(&all, peer, local), "10.0.0.1 9092");
-        assert_eq!(told(&all, "172.17.0.1:5", local), "localhost 9092");
         assert_eq!(
-            told(&at("[::]"), "[::ffff:10.0.0.9]:1", "[::ffff:10.0.0.1]:9092"),
+            advertised_to(&at("kafka.lan"), peer, local),
+            "kafka.lan 9092"
+        );
+        assert_eq!(advertised_to(&all, peer, local), "10.0.0.1 9092");
+        assert_eq!(advertised_to(&all, "172.17.0.1:5", local), "localhost 9092");
+        assert_eq!(
+            advertised_to(&at("[::]"), "[::ffff:10.0.0.9]:1", "[::ffff:10.0.0.1]:9092"),
             "10.0.0.1 9092"
         );
 
         all.listeners[0].advertised = Some(Endpoint::new("public", 1));
-        assert_eq!(told(&all, peer, local), "public 1");
+        assert_eq!(advertised_to(&all, peer, local), "public 1");
     }
 
     #[test]
-    fn every_listener_tells_its_own() {
+    fn each_listener_advertises_its_own_address() {
         let peer = "10.0.0.9:5000";
         let mut both = at("0.0.0.0");
         both.ports = 4;
-        let mut add = |host: &str, port: u16, bound: &[&str], told: Option<Endpoint>| {
+        let mut add = |host: &str, port: u16, bound: &[&str], endpoint: Option<Endpoint>| {
             let (host, id) = (host.to_owned(), ListenerId(both.listeners.len() as u32));
             both.listeners.push(Listener {
                 id,
                 name: host.to_uppercase(),
-                advertised: told,
+                advertised: endpoint,
                 at: HostPort { host, port },
                 port,
                 bound: bound.iter().map(|ip| ip.parse().unwrap()).collect(),
@@ -201,7 +208,7 @@ mod tests {
         add("::", 6_000, &["::"], Some(Endpoint::new("any", 2)));
         add("four", 6_000, &["10.0.0.1"], None);
 
-        let check = |local| told(&both, peer, local);
+        let check = |local| advertised_to(&both, peer, local);
 
         assert_eq!(check("10.0.0.1:9092"), "10.0.0.1 9092");
         assert_eq!(check("10.0.0.1:9095"), "10.0.0.1 9092");

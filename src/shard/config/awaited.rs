@@ -1,20 +1,20 @@
-//! Nodes of the list that are not there, as the log, our own command and `/readyz` name them.
+//! Configured peers that are unreachable, as reported by the log, the CLI and `/readyz`.
 
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// A tagged field of our own, which other clients pass over. In ApiVersions: clients are not served
-/// yet. In DescribeCluster: these nodes have never been there.
+/// A Thalweg tagged field that lists missing nodes; other clients skip it. In ApiVersions it means
+/// that the node is not serving yet. In DescribeCluster it lists nodes that never registered.
 pub const AWAITED_TAG: i32 = 10_001;
 
-/// A node that is not there.
+/// A configured peer that is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Awaited {
     pub node: u16,
-    /// Where other nodes look for it, as `HOST:PORT`.
+    /// The node's peer address, as `HOST:PORT`.
     pub address: String,
-    /// When it was last heard, or since when it is looked for, in milliseconds since 1970.
+    /// The time of the last contact, or else the start of the wait, in Unix milliseconds.
     pub since_ms: i64,
 }
 
@@ -23,12 +23,12 @@ impl Awaited {
         serde_json::to_vec(all).unwrap_or_default().into()
     }
 
-    /// None: it is from another version, which says something else.
+    /// Decodes a list of missing nodes. Returns `None` for another version's incompatible format.
     pub fn decode(bytes: &[u8]) -> Option<Vec<Self>> {
         serde_json::from_slice(bytes).ok()
     }
 
-    /// All of them, for people.
+    /// Formats the missing nodes as a human-readable list.
     pub fn list(all: &[Self]) -> String {
         let all: Vec<String> = all.iter().map(Self::to_string).collect();
         all.join(" and ")
@@ -39,7 +39,7 @@ impl std::fmt::Display for Awaited {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "node {} at {}", self.node, self.address)?;
         match Timestamp::from_millisecond(self.since_ms) {
-            // To the second: who looks for it in a log needs no more.
+            // Second precision is enough to find the event in a log.
             Ok(since) => write!(f, " (missing since {since:.0})"),
             Err(_) => Ok(()),
         }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_of_missing_nodes_is_read_back_and_names_them() {
+    fn missing_nodes_round_trip_and_format_readably() {
         let missing = vec![Awaited {
             node: 2,
             address: "b:9192".to_owned(),
@@ -63,7 +63,7 @@ mod tests {
             Some(missing.clone())
         );
         assert_eq!(Awaited::decode(b"else"), None);
-        let words = "node 2 at b:9192 (missing since 2026-12-22T11:51:00Z)";
-        assert_eq!(Awaited::list(&missing), words);
+        let expected = "node 2 at b:9192 (missing since 2026-12-22T11:51:00Z)";
+        assert_eq!(Awaited::list(&missing), expected);
     }
 }

@@ -1,30 +1,31 @@
-//! What a node of several is told of the others.
+//! The static cluster configuration of a node.
 
 use crate::base::NodeId;
 use crate::cluster::{ListenerAddress, Recovery};
 
-/// The nodes of a cluster, and how this one shows itself to them.
+/// The nodes of the cluster, and this node's identity among them.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// All nodes, this one too.
+    /// All nodes, including this one.
     pub peers: Vec<Peer>,
-    /// Where this node takes connections of the others.
+    /// The port on which this node accepts peer connections.
     pub port: u16,
-    /// Drawn by this process: a restart, and a copy of the data directory, differ in it.
+    /// The random incarnation id of this process. It distinguishes restarts and copies of a data
+    /// directory.
     pub process: u64,
-    /// Where clients connect to this node.
+    /// This node's advertised client listeners.
     pub listeners: Vec<ListenerAddress>,
     /// The incarnation of each shard's journal.
     pub journals: Vec<u64>,
-    /// What the nodes know and strangers do not. This one proves that it knows it.
+    /// The shared secret with which this node authenticates to its peers.
     pub secret: Vec<u8>,
-    /// Others may prove this one instead, while the secret is changed.
+    /// A second secret that is accepted from peers during secret rotation.
     pub other_secret: Option<Vec<u8>>,
-    /// The others are lost, and this node begins the cluster anew.
+    /// The pending order to recover the cluster after the loss of its quorum.
     pub recovery: Option<Recovery>,
 }
 
-/// Another node, or this one.
+/// The id and peer address of a cluster node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub node: NodeId,
@@ -33,7 +34,7 @@ pub struct Peer {
 }
 
 impl ClusterConfig {
-    /// Some editors put it at the start of a file. Secrets that differ only by it are the same.
+    /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
     pub(in crate::shard) fn peer(&self, node: NodeId) -> Option<&Peer> {

@@ -1,8 +1,8 @@
-//! What holds for a single group: the broker's settings with those of the group over them.
+//! The effective config of a group: its overrides applied to the broker's settings.
 
 use std::sync::Arc;
 
-use crate::admin::group_config::{Begin, GroupValues};
+use crate::admin::group_config::{GroupValues, ShareOffsetReset};
 use crate::base::Span;
 use crate::groups::{ConsumerConfig, StreamsConfig};
 use crate::log::Isolation;
@@ -10,65 +10,65 @@ use crate::shares::ShareConfig;
 
 use super::ShardConfig;
 
-/// The settings of one group, whichever kind it is of.
+/// The effective settings of one group, for every group type.
 #[derive(Clone, Debug)]
-pub struct OwnConfig {
+pub struct EffectiveGroupConfig {
     pub consumer: ConsumerConfig,
     pub streams: StreamsConfig,
-    pub lending: LendConfig,
+    pub share: SharePartitionConfig,
 }
 
-/// What the leader of a partition has to know of a share group.
+/// The share group settings that a partition leader needs.
 #[derive(Clone, Debug)]
-pub struct LendConfig {
+pub struct SharePartitionConfig {
     pub rules: ShareConfig,
-    pub begin: Begin,
+    pub offset_reset: ShareOffsetReset,
     pub isolation: Isolation,
-    /// Where records are told of that the group gives up; None: nowhere.
-    pub dead_letters: Option<DeadLetters>,
+    /// The dead-letter settings, or `None` if the group has no dead-letter topic.
+    pub dead_letters: Option<DeadLetterConfig>,
 }
 
-/// What is set for a group's dead letters.
+/// The dead-letter settings of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeadLetters {
+pub struct DeadLetterConfig {
     pub topic: Arc<str>,
-    /// They have the record itself.
+    /// Whether dead letters include a copy of the original record.
     pub copies: bool,
 }
 
-impl LendConfig {
-    /// That of groups for which nothing is set.
+impl SharePartitionConfig {
+    /// Creates the settings of a group without overrides.
     pub fn new(rules: ShareConfig) -> Self {
         Self {
             rules,
-            begin: Begin::default(),
+            offset_reset: ShareOffsetReset::default(),
             isolation: Isolation::ReadUncommitted,
             dead_letters: None,
         }
     }
 }
 
-impl OwnConfig {
-    pub fn of(plain: &ShardConfig, own: GroupValues<'_>) -> Self {
-        let topic = own.text("errors.deadletterqueue.topic.name");
+impl EffectiveGroupConfig {
+    pub fn of(base: &ShardConfig, overrides: GroupValues<'_>) -> Self {
+        let topic = overrides.text("errors.deadletterqueue.topic.name");
         let topic = topic.filter(|topic| !topic.is_empty());
-        let dead_letters = topic.map(|topic| DeadLetters {
+        let dead_letters = topic.map(|topic| DeadLetterConfig {
             topic: topic.into(),
-            copies: own.is_on("errors.deadletterqueue.copy.record.enable") == Some(true),
+            copies: overrides.is_on("errors.deadletterqueue.copy.record.enable") == Some(true),
         });
         Self {
-            consumer: consumer(&plain.groups.consumer, own),
-            streams: streams(&plain.groups.streams, own),
-            lending: LendConfig {
+            consumer: consumer(&base.groups.consumer, overrides),
+            streams: streams(&base.groups.streams, overrides),
+            share: SharePartitionConfig {
                 rules: ShareConfig {
                     has_dead_letters: dead_letters.is_some(),
-                    ..shares(&plain.shares, own)
+                    ..shares(&base.shares, overrides)
                 },
-                begin: own
+                offset_reset: overrides
                     .text("share.auto.offset.reset")
-                    .and_then(Begin::read)
+                    .and_then(ShareOffsetReset::read)
                     .unwrap_or_default(),
-                isolation: match own.text("share.isolation.level") {
+                isolation: match overrides.text("share.isolation.level") {
                     Some("read_committed") => Isolation::ReadCommitted,
                     _ => Isolation::ReadUncommitted,
                 },
@@ -78,45 +78,46 @@ impl OwnConfig {
     }
 }
 
-fn consumer(plain: &ConsumerConfig, own: GroupValues<'_>) -> ConsumerConfig {
-    let int = |name, plain| own.number(name).map_or(plain, |set| set as i32);
+fn consumer(base: &ConsumerConfig, overrides: GroupValues<'_>) -> ConsumerConfig {
+    let int = |name, base| overrides.number(name).map_or(base, |set| set as i32);
     ConsumerConfig {
-        session_timeout_ms: int("consumer.session.timeout.ms", plain.session_timeout_ms),
-        heartbeat_interval_ms: int(
-            "consumer.heartbeat.interval.ms",
-            plain.heartbeat_interval_ms,
-        ),
-        ..*plain
+        session_timeout_ms: int("consumer.session.timeout.ms", base.session_timeout_ms),
+        heartbeat_interval_ms: int("consumer.heartbeat.interval.ms", base.heartbeat_interval_ms),
+        ..*base
     }
 }
 
-fn streams(plain: &StreamsConfig, own: GroupValues<'_>) -> StreamsConfig {
-    let int = |name, plain| own.number(name).map_or(plain, |set| set as i32);
+fn streams(base: &StreamsConfig, overrides: GroupValues<'_>) -> StreamsConfig {
+    let int = |name, base| overrides.number(name).map_or(base, |set| set as i32);
     StreamsConfig {
-        session_timeout_ms: int("streams.session.timeout.ms", plain.session_timeout_ms),
-        heartbeat_interval_ms: int("streams.heartbeat.interval.ms", plain.heartbeat_interval_ms),
-        standby_replicas: int("streams.num.standby.replicas", plain.standby_replicas),
-        initial_delay_ms: int("streams.initial.rebalance.delay.ms", plain.initial_delay_ms),
+        session_timeout_ms: int("streams.session.timeout.ms", base.session_timeout_ms),
+        heartbeat_interval_ms: int("streams.heartbeat.interval.ms", base.heartbeat_interval_ms),
+        standby_replicas: int("streams.num.standby.replicas", base.standby_replicas),
+        initial_delay_ms: int("streams.initial.rebalance.delay.ms", base.initial_delay_ms),
         assignment_interval_ms: int(
             "streams.assignment.interval.ms",
-            plain.assignment_interval_ms,
+            base.assignment_interval_ms,
         ),
-        ..*plain
+        ..*base
     }
 }
 
-fn shares(plain: &ShareConfig, own: GroupValues<'_>) -> ShareConfig {
-    let time = |name, plain| own.number(name).map_or(plain, |ms| Span::millis(ms as u64));
-    let interval = own.number("share.heartbeat.interval.ms");
-    let deliveries = own.number("share.delivery.count.limit");
-    let in_flight = own.number("share.partition.max.record.locks");
+fn shares(base: &ShareConfig, overrides: GroupValues<'_>) -> ShareConfig {
+    let time = |name, base| {
+        overrides
+            .number(name)
+            .map_or(base, |ms| Span::millis(ms as u64))
+    };
+    let interval = overrides.number("share.heartbeat.interval.ms");
+    let deliveries = overrides.number("share.delivery.count.limit");
+    let in_flight = overrides.number("share.partition.max.record.locks");
     ShareConfig {
-        session_timeout: time("share.session.timeout.ms", plain.session_timeout),
-        heartbeat_interval_ms: interval.map_or(plain.heartbeat_interval_ms, |ms| ms as i32),
-        lock: time("share.record.lock.duration.ms", plain.lock),
-        deliveries_max: deliveries.map_or(plain.deliveries_max, |most| most as i16),
-        in_flight_max: in_flight.unwrap_or(plain.in_flight_max),
-        may_renew: own.is_on("share.renew.acknowledge.enable") != Some(false),
-        ..*plain
+        session_timeout: time("share.session.timeout.ms", base.session_timeout),
+        heartbeat_interval_ms: interval.map_or(base.heartbeat_interval_ms, |ms| ms as i32),
+        lock: time("share.record.lock.duration.ms", base.lock),
+        deliveries_max: deliveries.map_or(base.deliveries_max, |max| max as i16),
+        in_flight_max: in_flight.unwrap_or(base.in_flight_max),
+        may_renew: overrides.is_on("share.renew.acknowledge.enable") != Some(false),
+        ..*base
     }
 }

@@ -8,14 +8,14 @@
 use crate::admin::BrokerConfig;
 use crate::base::{NodeId, ShardId};
 
-/// `listener.layout`.
+/// The mapping of a node's shards to broker ids and ports (`listener.layout`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Layout {
     /// One broker id per shard, for producers and consumers that keep a connection per id. One per
     /// node for all others.
     #[default]
     Auto,
-    /// One broker id per shard, for every client that is not known to administer.
+    /// One broker id per shard, except for known admin clients.
     Core,
     /// One broker id per node, for every client.
     Node,
@@ -28,22 +28,22 @@ pub enum Layout {
 #[derive(Clone, Copy, Debug)]
 pub struct Ids {
     pub node: NodeId,
-    /// The most broker ids of one node; further shards share them.
+    /// The maximum number of broker ids per node; further shards share them.
     pub shown_max: u16,
 }
 
 impl Ids {
-    /// The broker id of a shard.
+    /// Returns the broker id of a shard.
     pub fn of(self, shard: ShardId, sees_shards: bool) -> i32 {
-        let own = if sees_shards {
+        let offset = if sees_shards {
             shard.0 % self.shown_max
         } else {
             0
         };
-        self.node.broker_id() + i32::from(own)
+        self.node.broker_id() + i32::from(offset)
     }
 
-    /// All broker ids in a client's metadata.
+    /// Returns the node's broker ids as listed in a client's metadata.
     pub fn shown(self, shards: usize, sees_shards: bool) -> impl Iterator<Item = i32> {
         let count = if sees_shards {
             shards.clamp(1, usize::from(self.shown_max))
@@ -56,7 +56,7 @@ impl Ids {
 }
 
 impl Layout {
-    /// From the broker's configuration.
+    /// Reads `listener.layout` from the broker config.
     pub fn of(broker: &BrokerConfig) -> Self {
         match broker.given("listener.layout") {
             Some("core") => Self::Core,
@@ -67,17 +67,17 @@ impl Layout {
         }
     }
 
-    /// The advertised port of a shard, if `first` is that of the node.
+    /// Returns the advertised port of a shard, given the node's `first` port.
     pub fn port(self, first: u16, shard: ShardId) -> i32 {
-        let own = match self {
+        let offset = match self {
             Self::Ports => shard.0,
             Self::Auto | Self::Core | Self::Node => 0,
         };
-        i32::from(first) + i32::from(own)
+        i32::from(first) + i32::from(offset)
     }
 
-    /// The most broker ids of one node. `ids_max` is `listener.ids.max`; with a port per shard it
-    /// does not apply.
+    /// Returns the maximum number of broker ids per node: `ids_max` (`listener.ids.max`), or
+    /// unlimited with a port per shard.
     pub fn shown_max(self, ids_max: u16) -> u16 {
         match self {
             Self::Ports => u16::MAX,
@@ -85,12 +85,12 @@ impl Layout {
         }
     }
 
-    /// Whether connections may migrate to another shard.
+    /// Returns whether connections may migrate to another shard.
     pub fn migrates(self) -> bool {
         self != Self::Ports
     }
 
-    /// Whether a client that may be a producer or an administrator is shown the shards.
+    /// Returns whether clients with an unknown role see one broker per shard.
     pub fn prefers_shards(self) -> bool {
         match self {
             Self::Core | Self::Ports => true,
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ports_give_each_shard_its_own_place_and_keep_connections_there() {
+    fn only_the_ports_layout_has_a_port_per_shard_and_no_migration() {
         for layout in [Layout::Auto, Layout::Core, Layout::Node] {
             assert_eq!(layout.port(9092, ShardId(3)), 9092);
             assert_eq!(layout.shown_max(8), 8);

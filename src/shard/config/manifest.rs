@@ -14,27 +14,27 @@ use crate::journal::Settings;
 /// The newest layout of a data directory that this version reads and writes.
 pub const FORMAT: u32 = 1;
 
-/// What a manifest may say of them; nobody writes any but the usual and the small ones.
+/// The valid segment sizes. In practice only the default and the small size are written.
 const SEGMENT_SIZES: RangeInclusive<u64> = SMALL_SEGMENT_BYTES.0..=SEGMENT_BYTES.0;
 
 /// The shards of a data directory. Their number does not change with the number of cores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
-    /// Generated at the first start; the same on every node of a cluster.
+    /// The cluster id, generated at the first start and shared by all nodes.
     pub cluster_id: String,
     pub node: NodeId,
     /// When `thalweg doctor --accept-clock` last accepted the wall clock, in milliseconds since
     /// 1970.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wall_ms")]
     pub clock_accepted: Option<WallMs>,
-    /// What `thalweg cluster recover` has ordered.
+    /// The recovery order written by `thalweg cluster recover`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
     /// The directory was created for a node of a cluster. Releases up to 0.2.0 did not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created_with_peers: bool,
-    /// The size of its segment files. Directories that do not say so have the usual one.
+    /// The segment file size. Omitted from the file if it is the default.
     #[serde(default = "usual_segment", skip_serializing_if = "is_usual_segment")]
     pub segment_bytes: u64,
     pub shards: Vec<ShardPlace>,
@@ -69,14 +69,14 @@ mod wall_ms {
     }
 }
 
-/// Where a shard is stored.
+/// The storage location of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardPlace {
     pub id: ShardId,
-    /// Relative to the data directory, or absolute (`log.dirs`).
+    /// The shard's directory: relative to the data directory, or absolute (`log.dirs`).
     pub directory: String,
-    /// Differs from that of any earlier journal in this directory. Every group of the journal has
-    /// it, so leftovers of earlier ones are recognised.
+    /// The journal's unique id. Every write group carries it, to detect leftovers of earlier
+    /// journals in the same directory.
     pub incarnation: u64,
 }
 
@@ -85,16 +85,16 @@ pub struct ShardPlace {
 pub enum ManifestError {
     /// Written by a newer version than this.
     Newer { found: u32 },
-    /// Not a manifest; with the parser's message.
+    /// The file could not be parsed; holds the parser's message.
     Unreadable(String),
     /// Shards are not numbered 0, 1, 2 and so on.
     Shards,
-    /// No journal has segments of this size.
+    /// The segment size is invalid.
     Segments { bytes: u64 },
 }
 
 impl Manifest {
-    /// A new directory's manifest. `incarnations` gives one number per shard.
+    /// Creates the manifest of a new data directory, with one shard per entry of `incarnations`.
     pub fn new(node: NodeId, cluster_id: String, incarnations: &[u64]) -> Self {
         let none = Self {
             format: FORMAT,
@@ -109,7 +109,7 @@ impl Manifest {
         none.with_more(incarnations)
     }
 
-    /// This manifest with a further shard for each of `incarnations`.
+    /// Adds a shard for each entry of `incarnations`.
     pub fn with_more(mut self, incarnations: &[u64]) -> Self {
         for &incarnation in incarnations {
             let id = self.shards.len() as u16;
@@ -122,7 +122,7 @@ impl Manifest {
         self
     }
 
-    /// What the journal of one of its shards is opened with.
+    /// Returns the journal settings for a shard.
     pub fn journal_of(&self, place: &ShardPlace) -> Settings {
         Settings {
             segment_bytes: ByteCount(self.segment_bytes),
@@ -131,17 +131,17 @@ impl Manifest {
         }
     }
 
-    /// With less free space, and no old segment to write over, producers are refused.
+    /// Returns the free space below which produces are rejected, unless a segment can be reused.
     pub fn free_bytes_min(&self) -> ByteCount {
         ByteCount((RESERVE_SEGMENTS + 1) * self.segment_bytes)
     }
 
-    /// The text of the file `manifest.json`.
+    /// Serializes the manifest for `manifest.json`.
     pub fn to_text(&self) -> String {
         serde_json::to_string_pretty(self).expect("a manifest is plain data")
     }
 
-    /// Reads the text; refuses what a newer version wrote.
+    /// Parses and validates a manifest, rejecting newer formats.
     pub fn from_text(text: &str) -> Result<Self, ManifestError> {
         #[derive(Deserialize)]
         struct Format {
@@ -175,7 +175,7 @@ impl std::fmt::Display for ManifestError {
                 "the data directory has format {found}, and this version supports up to {FORMAT}; \
                  use a newer version"
             ),
-            Self::Unreadable(words) => write!(f, "cannot parse the manifest: {words}"),
+            Self::Unreadable(message) => write!(f, "cannot parse the manifest: {message}"),
             Self::Shards => write!(
                 f,
                 "the shards of the manifest are not numbered 0, 1, 2, ..."
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_survives_its_text() {
+    fn a_manifest_round_trips_through_text() {
         let mut manifest = Manifest::new(NodeId(1), "abc".into(), &[7, 8, u64::MAX >> 1]);
         let text = manifest.to_text();
         assert!(!text.contains("clock_accepted"), "{text}");

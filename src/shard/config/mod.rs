@@ -1,8 +1,8 @@
-//! What a shard is told before it starts.
+//! The startup configuration of a shard.
 //!
-//! Knows: listeners and their addresses, which broker ids clients see, limits, the shards of a data
-//! directory, what settings of single groups mean.
-//! Must not know: anything that happens while it runs.
+//! Knows: listeners and their addresses, the broker ids that clients see, limits, the shards of a
+//! data directory, per-group configs.
+//! Must not know: runtime state.
 //! May use: nothing else of `shard`.
 
 pub mod address;
@@ -32,21 +32,20 @@ use address::Addresses;
 use cluster::ClusterConfig;
 use layout::Layout;
 
-/// Where shards are kept if nobody said so, as in a simulation.
+/// The default data directory, as used in simulations.
 const LOG_DIR: &str = "thalweg-data";
 
-/// The configuration of one shard. The same for all shards of a process, but for `journal`.
+/// The configuration of one shard. Identical for all shards of a process, except for `journal`.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
     pub node: NodeId,
-    /// Written to the metadata at the first start, and taken from there later.
+    /// The cluster id to store at the first start. Later starts use the one in the metadata.
     pub cluster_id: String,
     /// Every shard of the manifest, in order.
     pub shards: Vec<ShardId>,
-    /// The data directory of each of them, as an absolute path, for DescribeLogDirs.
+    /// The absolute data directory of each shard, for DescribeLogDirs.
     pub log_dirs: Vec<String>,
-    /// The listeners that it starts with, and their advertised addresses. They may change while the
-    /// broker runs: `clients` has those that there are.
+    /// The initial listeners and advertised addresses. `clients` tracks dynamic changes.
     pub addresses: Addresses,
     /// `listener.layout`: which broker ids clients see.
     pub layout: Layout,
@@ -67,7 +66,7 @@ pub struct ShardConfig {
     pub shares: ShareConfig,
     /// `request.memory.bytes`, per shard.
     pub request_memory: ByteCount,
-    /// The other nodes; None: there is this one alone.
+    /// The cluster configuration, or `None` on a standalone node.
     pub cluster: Option<Arc<ClusterConfig>>,
 }
 
@@ -91,7 +90,7 @@ pub struct Defaults {
 pub struct ConnectionLimits {
     /// `socket.request.max.bytes`
     pub frame_bytes_max: ByteCount,
-    /// `connections.max.idle.ms`; None: no limit.
+    /// `connections.max.idle.ms`, or `None` for no limit.
     pub idle: Option<Span>,
 }
 
@@ -117,14 +116,14 @@ impl Default for Defaults {
 }
 
 impl ShardConfig {
-    /// `broker.rack`, unless it is empty.
+    /// Returns `broker.rack`, unless it is empty.
     pub(super) fn rack(&self) -> Option<&str> {
         self.broker
             .value_of("broker.rack")
             .filter(|rack| !rack.is_empty())
     }
 
-    /// Kafka's defaults for one node.
+    /// Creates a standalone configuration with Kafka's defaults.
     pub fn new(
         node: NodeId,
         cluster_id: String,
@@ -155,7 +154,7 @@ impl ShardConfig {
         }
     }
 
-    /// The listeners of the start, that for other nodes among them.
+    /// Returns the number of initial listeners, including the peer listener.
     pub fn listener_count(&self) -> usize {
         self.addresses.listeners.len() + usize::from(self.cluster.is_some())
     }
@@ -182,7 +181,7 @@ impl ShardConfig {
             let shards = self.shards.len().max(1);
             self.defaults.fetch_sessions = (slots as usize).div_ceil(shards);
         }
-        self.groups = groups_as(&broker);
+        self.groups = group_config(&broker);
         self.connections = ConnectionLimits {
             frame_bytes_max: number("socket.request.max.bytes").map_or(FRAME_BYTES_MAX, |bytes| {
                 ByteCount(bytes).min(FRAME_BYTES_MAX)
@@ -203,14 +202,14 @@ impl ShardConfig {
         if let Some(bytes) = number("index.cache.bytes") {
             self.journal.index_cache_bytes = ByteCount(bytes);
         }
-        self.transactions = transactions_as(&broker);
-        self.shares = shares_as(&broker);
+        self.transactions = txn_config(&broker);
+        self.shares = share_config(&broker);
         self.request_memory = self.request_memory_of(&broker);
         self.broker = broker;
     }
 
-    /// `request.memory.bytes`, or this shard's part of `queued.max.request.bytes`, or as before if
-    /// neither is set; never less than one request needs.
+    /// Returns `request.memory.bytes`, or else this shard's share of `queued.max.request.bytes`, or
+    /// else the current value; at least enough for one request.
     fn request_memory_of(&self, broker: &BrokerConfig) -> ByteCount {
         let number = |name| {
             broker
@@ -218,15 +217,15 @@ impl ShardConfig {
                 .and_then(|count| u64::try_from(count).ok())
         };
         let shards = self.shards.len().max(1) as u64;
-        let own = broker.given("request.memory.bytes").is_some();
-        let queued = number("queued.max.request.bytes").filter(|_| !own);
+        let is_set = broker.given("request.memory.bytes").is_some();
+        let queued = number("queued.max.request.bytes").filter(|_| !is_set);
         let queued = queued.map(|bytes| bytes / shards);
         let bytes = queued.or(number("request.memory.bytes"));
         let bytes = bytes.map_or(self.request_memory, ByteCount);
         bytes.max(REQUEST_MEMORY_BYTES_MIN)
     }
 
-    /// The shards that can get new partitions.
+    /// Returns this node's shards and defaults for placing new partitions.
     pub fn site(&self) -> Site<'_> {
         Site {
             node: self.node,
@@ -237,7 +236,7 @@ impl ShardConfig {
     }
 }
 
-/// A number that the operator set. The default, if there is none or it does not fit.
+/// Returns a numeric config, or `default` if it is unset or does not fit `T`.
 fn number<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str, default: T) -> T {
     let given = broker.number(name);
     given
@@ -245,20 +244,28 @@ fn number<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str, default: T) -> T {
         .unwrap_or(default)
 }
 
-/// The settings of the transaction coordinator.
-fn transactions_as(broker: &BrokerConfig) -> TxnConfig {
-    let own = TxnConfig::default();
+/// Builds the transaction coordinator's settings.
+fn txn_config(broker: &BrokerConfig) -> TxnConfig {
+    let defaults = TxnConfig::default();
     let partitions = "transaction.state.log.num.partitions";
     TxnConfig {
-        partitions: number(broker, partitions, own.partitions).max(1),
-        timeout_ms_max: number(broker, "transaction.max.timeout.ms", own.timeout_ms_max),
-        expiration_ms: number(broker, "transactional.id.expiration.ms", own.expiration_ms),
+        partitions: number(broker, partitions, defaults.partitions).max(1),
+        timeout_ms_max: number(
+            broker,
+            "transaction.max.timeout.ms",
+            defaults.timeout_ms_max,
+        ),
+        expiration_ms: number(
+            broker,
+            "transactional.id.expiration.ms",
+            defaults.expiration_ms,
+        ),
     }
 }
 
-/// The settings of share groups.
-fn shares_as(broker: &BrokerConfig) -> ShareConfig {
-    // Each has a default and bounds that fit.
+/// Builds the share group settings.
+fn share_config(broker: &BrokerConfig) -> ShareConfig {
+    // Each of these keys has a default and a range that fits the type.
     let int = |name| number(broker, name, 1_i32);
     let count = |name| int(name).max(1).unsigned_abs();
     let time = |name| Span::millis(count(name).into());
@@ -275,89 +282,107 @@ fn shares_as(broker: &BrokerConfig) -> ShareConfig {
     }
 }
 
-/// The settings of the group coordinator; `memory` is not configurable.
-fn groups_as(broker: &BrokerConfig) -> GroupConfig {
-    let own = GroupConfig::default();
+/// Builds the group coordinator's settings; `memory` is not configurable.
+fn group_config(broker: &BrokerConfig) -> GroupConfig {
+    let defaults = GroupConfig::default();
     let int = |name, default: i32| number(broker, name, default);
     let count = |name, default: u32| number(broker, name, default);
     let retention = number(
         broker,
         "offsets.retention.minutes",
-        own.offsets_retention_ms / 60_000,
+        defaults.offsets_retention_ms / 60_000,
     );
-    let metadata = count("offset.metadata.max.bytes", own.metadata_bytes_max as u32);
+    let metadata = count(
+        "offset.metadata.max.bytes",
+        defaults.metadata_bytes_max as u32,
+    );
     GroupConfig {
-        offsets_partitions: count("offsets.topic.num.partitions", own.offsets_partitions),
+        offsets_partitions: count("offsets.topic.num.partitions", defaults.offsets_partitions),
         initial_rebalance_delay_ms: count(
             "group.initial.rebalance.delay.ms",
-            own.initial_rebalance_delay_ms,
+            defaults.initial_rebalance_delay_ms,
         ),
-        session_timeout_ms_min: int("group.min.session.timeout.ms", own.session_timeout_ms_min),
-        session_timeout_ms_max: int("group.max.session.timeout.ms", own.session_timeout_ms_max),
-        members_max: count("group.max.size", own.members_max),
+        session_timeout_ms_min: int(
+            "group.min.session.timeout.ms",
+            defaults.session_timeout_ms_min,
+        ),
+        session_timeout_ms_max: int(
+            "group.max.session.timeout.ms",
+            defaults.session_timeout_ms_max,
+        ),
+        members_max: count("group.max.size", defaults.members_max),
         metadata_bytes_max: metadata as usize,
         offsets_retention_ms: retention.saturating_mul(60_000),
         retention_check_ms: number(
             broker,
             "offsets.retention.check.interval.ms",
-            i64::from(own.retention_check_ms),
+            i64::from(defaults.retention_check_ms),
         )
         .clamp(1, u32::MAX.into()) as u32,
-        memory: own.memory,
-        consumer: consumers_as(broker),
-        streams: streams_as(broker),
+        memory: defaults.memory,
+        consumer: consumer_config(broker),
+        streams: streams_config(broker),
     }
 }
 
-/// Those of streams groups.
-fn streams_as(broker: &BrokerConfig) -> StreamsConfig {
-    let own = StreamsConfig::default();
+/// Builds the streams group settings.
+fn streams_config(broker: &BrokerConfig) -> StreamsConfig {
+    let defaults = StreamsConfig::default();
     let int = |name, default: i32| number(broker, name, default);
     StreamsConfig {
-        session_timeout_ms: int("group.streams.session.timeout.ms", own.session_timeout_ms),
+        session_timeout_ms: int(
+            "group.streams.session.timeout.ms",
+            defaults.session_timeout_ms,
+        ),
         heartbeat_interval_ms: int(
             "group.streams.heartbeat.interval.ms",
-            own.heartbeat_interval_ms,
+            defaults.heartbeat_interval_ms,
         ),
         members_max: int("group.streams.max.size", i32::MAX).unsigned_abs(),
-        standby_replicas: int("group.streams.num.standby.replicas", own.standby_replicas),
+        standby_replicas: int(
+            "group.streams.num.standby.replicas",
+            defaults.standby_replicas,
+        ),
         initial_delay_ms: int(
             "group.streams.initial.rebalance.delay.ms",
-            own.initial_delay_ms,
+            defaults.initial_delay_ms,
         ),
         assignment_interval_ms: int(
             "group.streams.assignment.interval.ms",
-            own.assignment_interval_ms,
+            defaults.assignment_interval_ms,
         ),
         task_offset_interval_ms: int(
             "group.streams.task.offset.interval.ms",
-            own.task_offset_interval_ms,
+            defaults.task_offset_interval_ms,
         ),
         acceptable_recovery_lag: number(
             broker,
             "group.streams.acceptable.recovery.lag",
-            own.acceptable_recovery_lag,
+            defaults.acceptable_recovery_lag,
         ),
     }
 }
 
-/// Those of consumer groups.
-fn consumers_as(broker: &BrokerConfig) -> ConsumerConfig {
-    let own = GroupConfig::default().consumer;
+/// Builds the consumer group settings.
+fn consumer_config(broker: &BrokerConfig) -> ConsumerConfig {
+    let defaults = GroupConfig::default().consumer;
     let int = |name, default: i32| number(broker, name, default);
     let assignors = broker.value_of("group.consumer.assignors");
     let assignors = assignors.filter(|names| !names.is_empty());
     let migration = broker.value_of("group.consumer.migration.policy");
     ConsumerConfig {
-        session_timeout_ms: int("group.consumer.session.timeout.ms", own.session_timeout_ms),
+        session_timeout_ms: int(
+            "group.consumer.session.timeout.ms",
+            defaults.session_timeout_ms,
+        ),
         heartbeat_interval_ms: int(
             "group.consumer.heartbeat.interval.ms",
-            own.heartbeat_interval_ms,
+            defaults.heartbeat_interval_ms,
         ),
         members_max: int("group.consumer.max.size", i32::MAX).unsigned_abs(),
-        assignors: assignors.map_or(own.assignors, ConsumerConfig::assignors_of),
+        assignors: assignors.map_or(defaults.assignors, ConsumerConfig::assignors_of),
         migration: migration
             .and_then(Migration::named)
-            .unwrap_or(own.migration),
+            .unwrap_or(defaults.migration),
     }
 }

@@ -1,76 +1,77 @@
-//! Client libraries: which of them keep a connection per broker id, and what their Metadata
-//! requests tell about a client.
+//! Client library detection: which libraries connect per broker id, and what their Metadata
+//! requests reveal.
 //!
-//! Who produces and consumes is shown a broker per shard, so that each connection can be served by
-//! the core that owns its partitions. Who asks every broker for its groups or log directories must
-//! be shown one, or counts everything once per shard. No request says which of the two a client is,
-//! but the libraries ask for metadata in different ways. `tests/clients` verifies this with them.
+//! Producers and consumers see one broker per shard, so that each connection is served by the core
+//! that owns its partitions. Admin clients that query all brokers for groups or log directories
+//! must see one per node, or they count everything once per shard. No request states the client's
+//! role, so it is inferred from how each library requests metadata. `tests/clients` verifies this
+//! against the real libraries.
 
 use crate::wire::ApiKey;
 use crate::wire::messages::MetadataRequest;
 
-/// A library whose clients are told apart.
+/// A client library that the broker recognizes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Library {
     /// Apache's Java client, with Connect, Streams and Kafka's own tools.
     Java,
     Franz {
-        /// Before 1.20 it asks for all topics when it only needs the brokers.
+        /// Whether the client requests all topics just to list brokers, as before franz-go 1.20.
         lists_by_topics: bool,
     },
     Rdkafka {
-        /// From 2.10 on it identifies brokers by id; before by host and port.
+        /// Whether the client identifies brokers by id (librdkafka 2.10 and later), not by host and
+        /// port.
         connects_per_id: bool,
     },
     KafkaPython,
     Aiokafka,
-    /// Our command line.
+    /// The `thalweg` CLI.
     Thalweg,
     /// Our load generator, which only produces and consumes.
     Loadgen,
-    /// It sends a software name that is not known here. It may be librdkafka under an application's
-    /// name.
+    /// An unrecognized software name, possibly librdkafka under an application's name.
     Unknown,
-    /// Any other. kafkajs and brod connect per host and port. Sarama connects per id, but asks for
-    /// all topics whether it is a producer or an exporter of metrics.
+    /// Any other library. kafkajs and brod connect per host and port. Sarama connects per id, but
+    /// requests all topics both as a producer and as a metrics exporter.
     #[default]
     Other,
 }
 
-/// What a Metadata request asks for.
+/// The scope of a Metadata request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub enum MetadataScope {
     Brokers,
     AllTopics,
     Topics { may_create: bool },
 }
 
-/// What a client has done on one connection. A later deed tells more than an earlier one.
+/// The kind of requests seen on a connection. Later variants take precedence over earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Deed {
+pub enum Activity {
     #[default]
     None,
-    /// It looks up a coordinator, an offset or a producer id, as clients of all kinds do.
-    LooksUp,
-    Administers,
-    /// It produces, fetches, or is a member of a group.
-    Works,
-    /// It has asked what is asked of every broker: it is told of one from now on.
-    AsksEveryBroker,
+    /// A coordinator, offset or producer id lookup, which any kind of client may send.
+    Lookup,
+    Admin,
+    /// A produce, fetch or group membership request.
+    Data,
+    /// A request that admin clients send to every broker. The client then sees one broker per node.
+    QueriesAllBrokers,
 }
 
-/// What a Metadata request tells about a client.
+/// The role of a client, as inferred from a Metadata request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It produces or consumes.
+    /// A producer or consumer.
     Worker,
-    /// It administers or observes.
+    /// An admin or monitoring client.
     Observer,
     Unclear,
 }
 
 impl Library {
-    /// By the software name and version in ApiVersions (KIP-511).
+    /// Identifies the library from the software name and version in ApiVersions (KIP-511).
     pub fn of_software(name: &str, version: &str) -> Self {
         // librdkafka's wrappers send both versions: `1.2.3-librdkafka-2.12.0`, or `-rdkafka-`.
         if let Some((_, version)) = version.rsplit_once("rdkafka-") {
@@ -94,8 +95,8 @@ impl Library {
         }
     }
 
-    /// By the default client id, if there is no software name: aiokafka (up to 0.14 at least), and
-    /// kafka-python before 2.1.
+    /// Identifies the library from its default client id. Needed for aiokafka (up to at least 0.14)
+    /// and kafka-python before 2.1, which send no software name.
     pub fn of_client_id(client_id: &str) -> Self {
         match () {
             () if client_id.starts_with("aiokafka-") => Self::Aiokafka,
@@ -110,7 +111,7 @@ impl Library {
         }
     }
 
-    /// Whether it opens one connection per broker id, even if ids share host and port.
+    /// Returns whether the library opens a connection per broker id, even if ids share an address.
     pub fn connects_per_id(self) -> bool {
         match self {
             Self::Rdkafka { connects_per_id } => connects_per_id,
@@ -119,17 +120,17 @@ impl Library {
         }
     }
 
-    /// Whether it sends different requests on different connections to the same broker id, so that
-    /// none shows all that its client does.
-    pub fn shows_itself_in_parts(self) -> bool {
+    /// Returns whether the library spreads request types over several connections per broker, so
+    /// that no single connection reveals the client's role.
+    pub fn splits_connections(self) -> bool {
         matches!(self, Self::Franz { .. })
     }
 
-    /// Whether the client id shows a producer or consumer: by default, or as Streams makes them,
-    /// whose consumers name topics as administrators do.
+    /// Returns whether the client id is a default producer or consumer id, or one from Kafka
+    /// Streams, whose consumers request metadata like admin clients.
     pub fn is_worker_by_id(self, client_id: &str) -> bool {
-        let begins = |words: &[&str]| words.iter().any(|word| client_id.starts_with(word));
-        let ends = |words: &[&str]| words.iter().any(|word| client_id.ends_with(word));
+        let begins = |affixes: &[&str]| affixes.iter().any(|affix| client_id.starts_with(affix));
+        let ends = |affixes: &[&str]| affixes.iter().any(|affix| client_id.ends_with(affix));
         match self {
             Self::Java => begins(&["consumer-", "producer-"]) || ends(&["-consumer", "-producer"]),
             Self::KafkaPython => begins(&["kafka-python-producer-"]),
@@ -139,29 +140,31 @@ impl Library {
         }
     }
 
-    /// What a Metadata request tells. `deed`: the most telling of the connection. `has_listed`: it
-    /// has asked for all topics or none before.
-    pub fn role(self, subject: Subject, deed: Deed, has_listed: bool) -> Role {
-        match (self, subject) {
-            (Self::Java | Self::KafkaPython | Self::Thalweg, subject) => match subject {
-                Subject::Topics { may_create: true } => Role::Worker,
+    /// Infers the client's role from a Metadata request. `activity` is the highest seen on the
+    /// connection, and `has_listed` is true if it has already requested all topics or none.
+    pub fn role(self, scope: MetadataScope, activity: Activity, has_listed: bool) -> Role {
+        match (self, scope) {
+            (Self::Java | Self::KafkaPython | Self::Thalweg, scope) => match scope {
+                MetadataScope::Topics { may_create: true } => Role::Worker,
                 _ => Role::Observer,
             },
-            (Self::Franz { .. }, Subject::Topics { .. }) => Role::Worker,
-            // It asks every broker next.
-            (Self::Franz { .. }, Subject::Brokers) => Role::Observer,
-            (Self::Franz { lists_by_topics }, Subject::AllTopics) => match lists_by_topics {
+            (Self::Franz { .. }, MetadataScope::Topics { .. }) => Role::Worker,
+            // The client is about to query every broker.
+            (Self::Franz { .. }, MetadataScope::Brokers) => Role::Observer,
+            (Self::Franz { lists_by_topics }, MetadataScope::AllTopics) => match lists_by_topics {
                 true => Role::Observer,
                 false => Role::Unclear,
             },
-            (Self::Rdkafka { .. } | Self::Aiokafka, _) if deed == Deed::Works => Role::Worker,
-            (Self::Rdkafka { .. }, Subject::Topics { may_create: true }) => Role::Worker,
-            // It asks for the brokers on every new connection, unless it reads or writes a topic.
-            // A client without topics must not see the shards on any connection: the next one could
-            // not be told from an administrator's, and its list of brokers would shrink.
-            (Self::Rdkafka { .. }, _) if deed != Deed::None && !has_listed => Role::Worker,
-            // Its administrators ask for all topics first.
-            (Self::Aiokafka, Subject::Topics { .. }) if !has_listed => Role::Worker,
+            (Self::Rdkafka { .. } | Self::Aiokafka, _) if activity == Activity::Data => {
+                Role::Worker
+            }
+            (Self::Rdkafka { .. }, MetadataScope::Topics { may_create: true }) => Role::Worker,
+            // librdkafka lists the brokers on every new connection unless it uses a topic. A client
+            // without topics must never see shards: its next connection would look like an admin
+            // client's, and its broker list would shrink.
+            (Self::Rdkafka { .. }, _) if activity != Activity::None && !has_listed => Role::Worker,
+            // aiokafka's admin client requests all topics first.
+            (Self::Aiokafka, MetadataScope::Topics { .. }) if !has_listed => Role::Worker,
             (Self::Rdkafka { .. } | Self::Aiokafka, _) => Role::Unclear,
             (Self::Loadgen, _) => Role::Worker,
             (Self::Unknown | Self::Other, _) => Role::Unclear,
@@ -169,8 +172,8 @@ impl Library {
     }
 }
 
-impl Subject {
-    /// In version 0 an empty list means all topics.
+impl MetadataScope {
+    /// Classifies a Metadata request. In version 0 an empty list means all topics.
     pub fn of(request: &MetadataRequest, version: i16) -> Self {
         match &request.topics {
             None => Self::AllTopics,
@@ -183,7 +186,7 @@ impl Subject {
     }
 }
 
-impl Deed {
+impl Activity {
     pub fn of(api: ApiKey) -> Self {
         match api {
             ApiKey::Produce
@@ -191,11 +194,11 @@ impl Deed {
             | ApiKey::JoinGroup
             | ApiKey::SyncGroup
             | ApiKey::Heartbeat
-            | ApiKey::ConsumerGroupHeartbeat => Self::Works,
+            | ApiKey::ConsumerGroupHeartbeat => Self::Data,
             ApiKey::ListGroups
             | ApiKey::DescribeLogDirs
             | ApiKey::DescribeCluster
-            | ApiKey::ListTransactions => Self::AsksEveryBroker,
+            | ApiKey::ListTransactions => Self::QueriesAllBrokers,
             // Members fetch offsets too, after they have joined.
             ApiKey::OffsetFetch
             | ApiKey::OffsetDelete
@@ -207,11 +210,11 @@ impl Deed {
             | ApiKey::DeleteRecords
             | ApiKey::DescribeConfigs
             | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs => Self::Administers,
+            | ApiKey::IncrementalAlterConfigs => Self::Admin,
             ApiKey::FindCoordinator
             | ApiKey::ListOffsets
             | ApiKey::OffsetForLeaderEpoch
-            | ApiKey::InitProducerId => Self::LooksUp,
+            | ApiKey::InitProducerId => Self::Lookup,
             _ => Self::None,
         }
     }

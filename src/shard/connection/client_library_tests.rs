@@ -5,7 +5,7 @@ fn connects_per_id(name: &str, version: &str) -> bool {
 }
 
 #[test]
-fn only_clients_that_are_known_to_connect_per_id_are_taken_for_that() {
+fn only_known_libraries_are_assumed_to_connect_per_id() {
     assert!(connects_per_id("apache-kafka-java", "4.1.1"));
     assert!(connects_per_id("librdkafka", "2.10.0"));
     assert!(connects_per_id("librdkafka", "v2.12.1-3-gabcdef"));
@@ -27,7 +27,7 @@ fn only_clients_that_are_known_to_connect_per_id_are_taken_for_that() {
 }
 
 #[test]
-fn who_does_not_say_its_name_is_known_by_the_client_id_it_has_by_default() {
+fn a_client_without_a_software_name_is_identified_by_its_default_client_id() {
     for (client_id, library) in [
         ("aiokafka-0.14.0", Library::Aiokafka),
         ("aiokafka-producer-1", Library::Aiokafka),

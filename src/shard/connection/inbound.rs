@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::base::ByteCount;
 use crate::base::limits::{
-    FRAME_BYTES_MAX, FRAME_BYTES_MAX_BUT_PRODUCE, FRAME_ROOM_CLASSES, SMALL_FRAME_BYTES,
+    FRAME_BUFFER_CLASSES, FRAME_BYTES_MAX, FRAME_BYTES_MAX_BUT_PRODUCE, SMALL_FRAME_BYTES,
 };
 use crate::runtime::{Block, BlockPool};
 
@@ -17,19 +17,19 @@ const PREFIX: usize = 4;
 const PRODUCE: i16 = 0;
 /// The largest `typical`, and so the largest buffer for a receive whose frame length is not known.
 const TYPICAL_MAX: usize = 2 << 20;
-/// The buffer for a receive that may bring several frames. It stays in the core's own cache, from
-/// receive to receive: one of 2 MiB cost the broker 10 % more processor time per byte produced in
-/// batches of 64 KiB (1.14 and 1.02 s/GB, 2-core virtual machine, 2026-12-21).
+/// The buffer size for a receive that may contain several frames, small enough to stay in the
+/// core's cache. A 2 MiB buffer cost 10 % more CPU time per byte produced in 64 KiB batches (1.14
+/// versus 1.02 s/GB on a 2-core virtual machine).
 const SEVERAL_FRAMES: usize = 256 << 10;
 
 /// Bytes that were received and not taken as frames yet.
 ///
 /// Memory follows the bytes received, never the length prefix: a frame's block grows through
-/// `FRAME_ROOM_CLASSES` as it fills. A peer gets a larger buffer at once only if it has sent frames
+/// `FRAME_BUFFER_CLASSES` as it fills. A peer gets a larger buffer at once only if it has sent frames
 /// of that size before.
 #[derive(Debug)]
 pub struct Inbound {
-    /// None: no byte is buffered, or the driver has it for a receive.
+    /// The buffer, or `None` if it is empty or held by the driver for a receive.
     block: Option<Block>,
     /// Where in the block the next frame begins.
     start: usize,
@@ -57,14 +57,14 @@ pub enum NextFrame {
 /// The buffer for the next receive.
 #[derive(Debug)]
 pub struct ReceiveBuffer {
-    /// None: the driver takes a block from the pool once there are bytes.
+    /// The block to receive into. If `None`, the driver takes one from the pool when bytes arrive.
     pub into: Option<Block>,
-    /// The size of that block.
+    /// The size of the block to take from the pool.
     pub want: ByteCount,
 }
 
 impl ReceiveBuffer {
-    /// For input that is discarded.
+    /// The buffer for input that is discarded.
     pub const DISCARD: Self = Self {
         into: None,
         want: ByteCount::kib(64),
@@ -72,19 +72,19 @@ impl ReceiveBuffer {
 }
 
 impl Inbound {
-    /// An empty buffer. `max` is the largest frame that is accepted.
+    /// Creates an empty buffer that accepts frames of up to `max` bytes.
     pub fn new(max: ByteCount) -> Self {
         Self {
             block: None,
             start: 0,
-            typical: FRAME_ROOM_CLASSES[0].as_usize(),
+            typical: FRAME_BUFFER_CLASSES[0].as_usize(),
             last: 0,
             max,
             other_max: max.min(FRAME_BYTES_MAX_BUT_PRODUCE),
         }
     }
 
-    /// An empty buffer for frames of another node. They have no API key, so `max` holds for all.
+    /// Creates an empty buffer for peer frames. They have no API key, so `max` applies to all.
     pub fn of_peer(max: ByteCount) -> Self {
         let mut inbound = Self::new(max);
         inbound.set_peer_max(max);
@@ -97,32 +97,32 @@ impl Inbound {
         (self.max, self.other_max) = (max, max);
     }
 
-    /// The driver returns a block with newly received bytes.
+    /// Takes a block with newly received bytes back from the driver.
     pub fn received(&mut self, block: Block) {
         assert!(self.block.is_none(), "two blocks for one connection");
         assert!(self.start <= block.filled(), "a block came back shorter");
         if block.filled() == block.capacity() {
-            // There may be more to receive than fitted: few large receives are cheaper.
+            // More data may be pending, and fewer large receives are cheaper.
             self.typical = self.typical.max((self.typical * 4).min(SEVERAL_FRAMES));
         }
         self.block = Some(block);
     }
 
-    /// The driver returns a block without new bytes.
+    /// Takes a block without new bytes back from the driver.
     pub fn restore(&mut self, block: Block) {
         assert!(self.block.is_none(), "two blocks for one connection");
         self.block = Some(block);
     }
 
-    /// Drops what was received.
+    /// Discards the buffered bytes.
     pub fn clear(&mut self) {
         self.block = None;
         self.start = 0;
     }
 
-    /// Gives up the block if all of it was taken; whoever has the frames keeps it alive. Returns
-    /// the bytes that are still held.
-    pub fn let_go(&mut self) -> usize {
+    /// Releases the block if it is fully consumed; the frames keep it alive. Returns the bytes
+    /// still held.
+    pub fn release_consumed(&mut self) -> usize {
         if !self.has_partial_frame() {
             self.clear();
         }
@@ -152,9 +152,9 @@ impl Inbound {
         NextFrame::Complete(frame)
     }
 
-    /// Memory is short: the next receive gets a small buffer, whatever the peer has sent before.
-    pub fn expect_little(&mut self) {
-        self.typical = FRAME_ROOM_CLASSES[0].as_usize();
+    /// Makes the next receive use the smallest buffer, for when memory is low.
+    pub fn use_small_buffer(&mut self) {
+        self.typical = FRAME_BUFFER_CLASSES[0].as_usize();
     }
 
     /// Hands out the buffer for the next receive: the current block while the partial frame fits,
@@ -178,7 +178,7 @@ impl Inbound {
             return ReceiveBuffer { into, want };
         }
         if self.start == 0 && (block.capacity() - block.filled()) * 4 >= block.capacity() {
-            // Fill what there is before growing.
+            // Fill the current block before growing.
             let into = Some(block);
             return ReceiveBuffer { into, want };
         }
@@ -192,12 +192,12 @@ impl Inbound {
         }
     }
 
-    /// Bytes of memory that a partial frame holds.
+    /// Returns the bytes of memory held by a partial frame.
     pub fn held(&self) -> usize {
         self.block.as_ref().map_or(0, Block::charge)
     }
 
-    /// True if `next_frame` would not return `Partial`.
+    /// Returns whether `next_frame` would not return `Partial`.
     pub fn has_whole_frame(&self) -> bool {
         let Some(block) = &self.block else {
             return false;
@@ -209,12 +209,12 @@ impl Inbound {
         })
     }
 
-    /// Nothing that was sent is left to be read.
+    /// Returns whether all received bytes have been consumed.
     pub fn is_read(&self) -> bool {
         !self.has_partial_frame() && !self.has_whole_frame()
     }
 
-    /// The size class of the next frame, as far as its length is known.
+    /// Returns the size class of the next frame, or `Small` if its length is not known yet.
     pub fn next_frame_size(&self) -> FrameSize {
         let waiting = self.block.as_ref().map(Block::filled_bytes);
         let length = waiting.and_then(|bytes| claimed_length(&bytes[self.start..]));
@@ -224,15 +224,15 @@ impl Inbound {
         }
     }
 
-    /// True if any byte of the next frame has been received.
+    /// Returns whether any byte of the next frame has been received.
     pub fn has_partial_frame(&self) -> bool {
         self.block
             .as_ref()
             .is_some_and(|block| block.filled() > self.start)
     }
 
-    /// The largest frame that `waiting` may be the beginning of: Produce has a limit of its own.
-    /// Before the API key has arrived it may be a Produce.
+    /// Returns the size limit for the frame that starts with `waiting`. Produce has a separate
+    /// limit, which also applies until the API key has arrived.
     fn max_of(&self, waiting: &[u8]) -> ByteCount {
         let rest = waiting.get(PREFIX..);
         let key = rest.and_then(|rest| rest.first_chunk());
@@ -243,10 +243,10 @@ impl Inbound {
         }
     }
 
-    /// The size of a larger block: the next class above the bytes received, but no more than the
-    /// frame needs or this peer's frames typically need.
+    /// Returns the size to grow the block to: the next class above the bytes received, capped by
+    /// the size of this frame or of a typical one.
     fn larger_size(&self, partial: usize, needed: usize) -> usize {
-        let class = FRAME_ROOM_CLASSES
+        let class = FRAME_BUFFER_CLASSES
             .iter()
             .map(|class| class.as_usize())
             .find(|class| *class > partial)
@@ -256,8 +256,8 @@ impl Inbound {
         class.max(typical).min(useful).max(partial + 1)
     }
 
-    /// `typical`, less what would hold the beginning of a frame, which is copied when the buffer is
-    /// full: peers mostly send frames of one size.
+    /// Rounds `typical` down to a multiple of the last frame size. Clients mostly send equal
+    /// frames, so this avoids copying a partial frame from the end of a full buffer.
     fn useful_size(&self) -> usize {
         match self.typical.checked_div(self.last) {
             Some(frames @ 1..) => frames * self.last,
@@ -269,8 +269,8 @@ impl Inbound {
         self.last = bytes;
         // Rises at once, falls slowly; never past a class that is worth keeping ready.
         let kept = self.typical - self.typical / 16;
-        let least = FRAME_ROOM_CLASSES[0].as_usize();
-        self.typical = bytes.max(kept).clamp(least, TYPICAL_MAX);
+        let min = FRAME_BUFFER_CLASSES[0].as_usize();
+        self.typical = bytes.max(kept).clamp(min, TYPICAL_MAX);
     }
 }
 

@@ -1,7 +1,8 @@
 use super::*;
 use crate::wire::versions::APIS;
 
-/// Plays the driver: hands `bytes` over in receives of at most `step` bytes, and gathers frames.
+/// Simulates the driver: delivers `bytes` in receives of at most `step` bytes, and collects the
+/// frames.
 fn feed(inbound: &mut Inbound, mut bytes: &[u8], step: usize) -> Vec<Bytes> {
     let pool = BlockPool::default();
     let mut frames = Vec::new();
@@ -47,7 +48,7 @@ fn frames_come_out_whole_however_the_bytes_arrive() {
 }
 
 #[test]
-fn of_frames_of_one_size_hardly_a_byte_is_copied() {
+fn equal_sized_frames_are_rarely_copied() {
     let frame = framed(&[vec![7; 65_700]]);
     let stream = frame.repeat(200);
     let (mut inbound, pool) = (Inbound::new(FRAME_BYTES_MAX), BlockPool::default());
@@ -93,9 +94,9 @@ fn lengths_that_no_request_has_are_invalid() {
     }
 }
 
-/// What is said of this length, once the API key behind it is there.
-fn next_frame(most: ByteCount, length: i32, key: i16) -> NextFrame {
-    let mut inbound = Inbound::new(most);
+/// Returns the result of `next_frame` for a buffer with only this length prefix and API key.
+fn next_frame(limit: ByteCount, length: i32, key: i16) -> NextFrame {
+    let mut inbound = Inbound::new(limit);
     let mut block = BlockPool::default().take(ByteCount(16));
     block.append(&length.to_be_bytes());
     block.append(&key.to_be_bytes());
@@ -104,17 +105,17 @@ fn next_frame(most: ByteCount, length: i32, key: i16) -> NextFrame {
 }
 
 #[test]
-fn only_produce_may_pass_16_mib_and_it_is_a_bound_to_the_byte() {
-    let most = FRAME_BYTES_MAX_BUT_PRODUCE;
+fn only_produce_may_exceed_16_mib_and_the_limit_is_exact() {
+    let limit = FRAME_BYTES_MAX_BUT_PRODUCE;
     let others = APIS.iter().map(|api| api.key as i16);
     for key in others.chain([-1, i16::MAX]).filter(|key| *key != PRODUCE) {
         let fits = next_frame(FRAME_BYTES_MAX, 16 << 20, key);
-        let passes = next_frame(FRAME_BYTES_MAX, (16 << 20) + 1, key);
+        let exceeds = next_frame(FRAME_BYTES_MAX, (16 << 20) + 1, key);
 
         assert!(matches!(fits, NextFrame::Partial), "key {key}: {fits:?}");
         assert!(
-            matches!(passes, NextFrame::InvalidLength { max: told, .. } if told == most),
-            "key {key}: {passes:?}"
+            matches!(exceeds, NextFrame::InvalidLength { max: reported, .. } if reported == limit),
+            "key {key}: {exceeds:?}"
         );
     }
     let produce = next_frame(FRAME_BYTES_MAX, (16 << 20) + 1, PRODUCE);
@@ -122,25 +123,25 @@ fn only_produce_may_pass_16_mib_and_it_is_a_bound_to_the_byte() {
 }
 
 #[test]
-fn the_operators_bound_holds_for_all_if_it_is_the_lower_one() {
+fn a_lower_configured_limit_applies_to_all_apis() {
     for key in [PRODUCE, 3] {
-        let passes = next_frame(ByteCount(5_000), 5_001, key);
+        let exceeds = next_frame(ByteCount(5_000), 5_001, key);
 
         assert!(
             matches!(
-                passes,
+                exceeds,
                 NextFrame::InvalidLength {
                     max: ByteCount(5_000),
                     ..
                 }
             ),
-            "key {key}: {passes:?}"
+            "key {key}: {exceeds:?}"
         );
     }
 }
 
 #[test]
-fn the_operators_bound_on_requests_holds_to_the_byte() {
+fn the_configured_request_limit_is_exact() {
     for (length, bad) in [(5_000, false), (5_001, true)] {
         let mut inbound = Inbound::new(ByteCount(5_000));
         let mut block = BlockPool::default().take(ByteCount(16));

@@ -1,11 +1,11 @@
-//! One connection as plain state: bytes in, requests in flight, bytes out, timeouts.
+//! The state of one connection: input, in-flight requests, output and timeouts.
 //!
-//! Knows: frames, the order of replies, which client library this is and which brokers it is told
-//! about, where the connection should move to, and the memory that requests may take.
+//! Knows: frames, reply order, the client library and the brokers it sees, the migration target,
+//! and request memory.
 //! Must not know: what a frame means, messages between shards.
 //! May use: `config`, `timers`.
 //!
-//! Begin at `Connection`, then `inbound`.
+//! Start reading at `Connection`, then `inbound`.
 
 pub mod client_library;
 pub mod inbound;
@@ -35,72 +35,71 @@ use slots::Slots;
 use steering::Steering;
 use view::View;
 
-/// One connection. Plain state: `Connections` decides by it, and the driver owns the socket.
+/// The state of one client connection. `Connections` acts on it, and the driver owns the socket.
 #[derive(Debug)]
 pub struct Connection {
     pub peer: SocketAddr,
-    /// The listener that accepted it.
+    /// The listener that accepted the connection.
     pub listener: ListenerId,
     /// The advertised address: what Metadata and FindCoordinator tell this client to connect to.
     pub endpoint: Endpoint,
     pub inbound: Inbound,
     pub slots: Slots,
     pub outbound: Outbound,
-    /// Bytes of replies that the kernel has not taken yet: its part of `ReplyMemory`.
+    /// The reply bytes not yet written to the socket, charged to `ReplyMemory`.
     pub unsent_bytes: usize,
-    /// What it is counted by, once shard 0 has admitted it. It is not read before.
+    /// The quota key, set once shard 0 admits the connection. Nothing is read until then.
     pub quota: Option<QuotaKey>,
-    /// The driver has a receive for it.
+    /// Whether a receive is in flight.
     pub receiving: bool,
     /// The peer has shut down its sending side. Outstanding replies are still sent.
     pub eof: bool,
-    /// No more requests are read; it closes once the outstanding replies are sent.
+    /// Whether the connection has stopped reading, and closes once its replies are sent.
     pub draining: bool,
-    /// Its input is discarded, so it needs a lingering close.
+    /// Whether input is discarded, which requires a lingering close.
     pub rejected: bool,
     /// Our sending side is shut down, and what the peer still sends is discarded.
     pub lingering: Option<Lingering>,
-    /// The driver was told to close it; only `Closed` is awaited.
+    /// Whether a close was submitted to the driver and only `Closed` is outstanding.
     pub closing: bool,
-    /// It is in `Connections::touched`.
+    /// Whether the connection is in `Connections::touched`.
     pub touched: bool,
-    /// It is in `Connections::runnable`.
+    /// Whether the connection is in `Connections::runnable`.
     pub runnable: bool,
-    /// Bytes held by its partial frame: its part of `RequestMemory`.
+    /// The bytes held by a partial frame, charged to `RequestMemory`.
     pub reserved_bytes: usize,
-    /// Its partial frame, and when that began.
+    /// The partially received frame and its start time.
     pub partial_frame: Option<(PartialFrameId, Ticks)>,
     /// When the newest receive was handed to the driver.
     pub receiving_since: Ticks,
-    /// Which brokers its client is told about.
+    /// The client's view of the brokers.
     pub view: View,
     pub steering: Steering,
-    /// The shard to migrate to as soon as it is idle; no more requests are read until then.
+    /// The shard to migrate to once the connection is idle. No requests are read until then.
     pub migrate_to: Option<ShardId>,
-    /// The driver was asked to detach its socket.
+    /// Whether the driver is detaching the socket.
     pub detaching: bool,
     /// Produce requests in flight that get no reply (acks=0).
     pub unacknowledged: usize,
-    /// Its fetches that may wait for data.
+    /// The connection's fetches that may be waiting for data.
     pub waiting_fetches: Vec<Token>,
-    /// The members of share groups that read by it.
+    /// The share sessions on this connection.
     pub shares: ShareSessions,
-    /// A request is under way that later ones must not overtake or add to: none is decoded before
-    /// it lets go.
+    /// Whether decoding is paused for an in-progress request that later ones must not overtake.
     pub slicing: bool,
-    /// Requests, and bytes of them, that were decoded in the turn `turn`.
+    /// The turn to which `turn_requests` and `turn_bytes`, the decoded amounts, refer.
     pub turn: u64,
     pub turn_requests: usize,
     pub turn_bytes: usize,
-    /// Its listener was closed: it is closed then, whether its replies are sent or not.
+    /// The deadline for closing the connection after its listener was closed.
     close_at: Option<Ticks>,
-    /// When it was accepted, or admitted.
+    /// The time at which the connection was accepted or admitted.
     opened: Ticks,
-    /// When it last sent or received anything, counted from its first whole request on.
+    /// The time of the last send or receive, or `None` before the first complete request.
     last_active: Option<Ticks>,
 }
 
-/// What a connection is counted by.
+/// The IP address and listener against whose quotas a connection counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaKey {
     /// The peer's address; IPv4-mapped addresses as IPv4.
@@ -108,7 +107,7 @@ pub struct QuotaKey {
     pub listener: ListenerId,
 }
 
-/// Which limit refused a connection.
+/// The quota that rejected a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuotaError {
     Broker {
@@ -128,8 +127,7 @@ pub enum QuotaError {
     ListenerClosed,
 }
 
-/// After 100 ms without requests or replies on a connection its client is taken to have read all
-/// replies.
+/// The idle time after which a client is assumed to have read all replies.
 const QUIET_WAIT: Span = Span::millis(100);
 
 /// A lingering close: closing a socket that has unread bytes makes the kernel send RST, and the
@@ -141,10 +139,10 @@ pub struct Lingering {
     pub bytes: u64,
 }
 
-/// Which timeout closes a connection.
+/// The timeout that closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timeout {
-    /// No whole request since it connected (`HANDSHAKE_WAIT`).
+    /// No complete request has arrived since the client connected (`HANDSHAKE_WAIT`).
     Handshake,
     /// No request, and no reply outstanding (`connections.max.idle.ms`).
     Idle,
@@ -154,7 +152,7 @@ pub enum Timeout {
     HalfClosed,
     /// The peer did not close its end of a lingering close (`LINGER_WAIT`).
     Linger,
-    /// Its listener was closed, and its replies were not sent in time (`LISTENER_END_WAIT`).
+    /// The listener was closed, and the replies were not sent in time (`LISTENER_END_WAIT`).
     ListenerClosed,
 }
 
@@ -202,13 +200,13 @@ impl Connection {
         }
     }
 
-    /// Its listener was closed: no more requests are read, and it is closed at `at` at the latest.
+    /// Stops reading requests, and closes the connection no later than `at`.
     pub fn drain_until(&mut self, at: Ticks) {
-        self.end_gently();
+        self.close_gracefully();
         self.close_at = Some(at);
     }
 
-    /// Its state on the shard that it has migrated to, which has reserved `held` bytes for it.
+    /// Resets the per-shard state after a migration. The new shard has reserved `held` bytes.
     pub fn migrated(mut self, now: Ticks, held: usize) -> Self {
         assert!(self.is_idle(), "it migrated with replies outstanding");
         self.steering.migrated(now);
@@ -219,30 +217,29 @@ impl Connection {
         self.touched = false;
         self.runnable = false;
         self.reserved_bytes = held;
-        // Turns are counted by each shard for itself.
+        // Turn numbers are per shard.
         (self.turn, self.turn_requests, self.turn_bytes) = (0, 0, 0);
         self
     }
 
-    /// Shard 0 has admitted it. The time for its first request begins now.
+    /// Marks the connection as admitted, and starts the timeout for its first request.
     pub fn admit(&mut self, quota: QuotaKey, now: Ticks) {
         self.quota = Some(quota);
         self.opened = now;
     }
 
-    /// A whole request was received.
+    /// Records the arrival of a complete request.
     pub fn note_request(&mut self, now: Ticks) {
         self.last_active = Some(now);
     }
 
-    /// Part of a request was received. As in Kafka, a slow upload is not idle. Before the first
-    /// whole request bytes do not count: they need not be from a Kafka client.
+    /// Records the arrival of a partial request. As in Kafka, a slow upload is not idle. Bytes
+    /// before the first complete request do not count, since they may not be from a Kafka client.
     pub fn note_bytes(&mut self, now: Ticks) {
         self.last_active = self.last_active.map(|_| now);
     }
 
-    /// The oldest send has completed: its idle time begins now, not with the request. Returns the
-    /// bytes of the send.
+    /// Records the completion of the oldest send, which restarts the idle timer. Returns its size.
     pub fn note_sent(&mut self, now: Ticks) -> usize {
         let bytes = self.outbound.sent(now);
         self.unsent_bytes -= bytes;
@@ -250,49 +247,50 @@ impl Connection {
         bytes
     }
 
-    /// When it last sent or received anything. None before its first whole request.
+    /// Returns the time of the last send or receive, or `None` before the first complete request.
     pub fn last_active(&self) -> Option<Ticks> {
         self.last_active
     }
 
-    /// Requests in flight: received, and their replies not handed to the driver.
+    /// Returns the number of requests whose replies have not been handed to the driver.
     pub fn in_flight(&self) -> usize {
         self.slots.len() + self.unacknowledged
     }
 
-    /// Only fetches are outstanding, if anything, and those wait for data.
+    /// Returns whether all outstanding requests, if any, are fetches waiting for data.
     pub fn awaits_only_data(&self) -> bool {
         self.in_flight() == self.waiting_fetches.len() && self.is_read()
     }
 
-    /// No byte of a request is left to be read. The driver may have the beginning of one, to
-    /// receive the rest behind it.
+    /// Returns whether no request bytes are pending, including a partial frame held by the driver.
     fn is_read(&self) -> bool {
         self.inbound.is_read() && self.partial_frame.is_none()
     }
 
-    /// It closes once it has its replies. Its client may be sending the next request, and must get
-    /// them all the same.
-    pub fn end_gently(&mut self) {
+    /// Closes the connection after its replies are sent. Uses a lingering close, so that a client
+    /// that is still sending receives them.
+    pub fn close_gracefully(&mut self) {
         self.draining = true;
         self.rejected = true;
     }
 
-    /// No request is in flight and no reply is being sent.
+    /// Returns whether no request is in flight and no reply is being sent.
     pub fn is_idle(&self) -> bool {
         self.in_flight() == 0 && self.outbound.is_empty()
     }
 
-    /// Its client has read all replies by now, which a reset may discard.
+    /// Returns whether the client has had time to read all replies, which a TCP reset could
+    /// discard.
     pub fn may_be_reset(&self, now: Ticks) -> bool {
         let is_quiet = |last: Ticks| now.since(last) >= QUIET_WAIT;
         self.is_idle() && self.last_active.is_some_and(is_quiet)
     }
 
-    /// When to check again. `idle` is `connections.max.idle.ms`; None: no limit.
+    /// Checks the timeouts and returns when to check again. `idle` is `connections.max.idle.ms`, if
+    /// limited.
     ///
     /// # Errors
-    /// The timeout that has passed.
+    /// The timeout that has expired.
     pub fn check_timeouts(&self, now: Ticks, idle: Option<Span>) -> Result<Ticks, Timeout> {
         if let Some(lingering) = self.lingering {
             let due = lingering.since + LINGER_WAIT;
@@ -311,19 +309,19 @@ impl Connection {
         }
         let (limit, why): ((Ticks, Span), Timeout) = match self.outbound.waiting_since() {
             Some(since) => ((since, STALLED_SEND_WAIT), Timeout::StalledSend),
-            // It waits for admission or for memory: the delay is ours. But nobody sees it leave
-            // while a fetch of it waits, which may be for days.
+            // The broker is not reading, for admission or memory, so the client is not at fault.
+            // But a disconnect would go unnoticed while a fetch waits, possibly for days.
             None if !self.receiving && !self.eof => match (self.last_active, idle) {
                 (Some(last), Some(idle)) if self.in_flight() > 0 => ((last, idle), Timeout::Idle),
                 _ => return Ok(now + HANDSHAKE_WAIT),
             },
             None => match self.last_active {
                 None => ((self.opened, HANDSHAKE_WAIT), Timeout::Handshake),
-                // A group may keep it waiting for long, and it may have left.
+                // A group request can wait for a long time, and the client may be gone.
                 Some(last) if self.in_flight() > 0 && self.eof => {
                     ((last, STALLED_SEND_WAIT), Timeout::HalfClosed)
                 }
-                // It waits for a reply: the delay is ours.
+                // The client is waiting for the broker's reply.
                 Some(_) if self.in_flight() > 0 => return Ok(now + HANDSHAKE_WAIT),
                 Some(last) => match idle {
                     Some(idle) => ((last, idle), Timeout::Idle),
@@ -363,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_has_come_in_part_is_under_way() {
+    fn a_partially_received_request_counts_as_outstanding() {
         let mut memory = request_memory::RequestMemory::new(ByteCount::mib(1));
         let frame = memory.begin_frame(crate::runtime::ConnectionId(1));
         let mut connection = opened();

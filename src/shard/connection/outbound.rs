@@ -1,4 +1,4 @@
-//! Replies on their way out, counted until the kernel has them.
+//! Outgoing replies, tracked until they are written to the socket.
 
 use std::collections::VecDeque;
 
@@ -8,17 +8,17 @@ use crate::base::Ticks;
 use crate::base::limits::SEND_BYTES_MAX;
 use crate::runtime::{ConnectionId, Send};
 
-/// What one connection's peer has not yet taken.
+/// The in-flight sends of one connection.
 #[derive(Debug, Default)]
 pub struct Outbound {
-    /// The bytes of each send under way, oldest first.
+    /// The size of each in-flight send, oldest first.
     sends: VecDeque<usize>,
-    /// When the peer last took something, or the oldest send began.
+    /// The time at which the last send completed, or else the oldest one started.
     since: Ticks,
 }
 
 impl Outbound {
-    /// Hands `pieces` to the driver: one send, or several if there is much.
+    /// Hands `pieces` to the driver, in sends of at most `SEND_BYTES_MAX`.
     pub fn send(
         &mut self,
         connection: ConnectionId,
@@ -57,7 +57,7 @@ impl Outbound {
         out.push(Send { connection, pieces });
     }
 
-    /// The oldest send has left. Returns its bytes.
+    /// Completes the oldest send and returns its size.
     pub fn sent(&mut self, now: Ticks) -> usize {
         let bytes = self.sends.pop_front().unwrap_or(0);
         self.since = now;
@@ -68,7 +68,7 @@ impl Outbound {
         self.sends.is_empty()
     }
 
-    /// Since when the peer has taken nothing of what is queued.
+    /// Returns the time of the last send progress, if any send is in flight.
     pub fn waiting_since(&self) -> Option<Ticks> {
         (!self.sends.is_empty()).then_some(self.since)
     }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn much_is_sent_in_several_sends_and_every_byte_once() {
+    fn a_large_reply_is_split_into_sends_that_cover_each_byte_once() {
         let mut outbound = Outbound::default();
         let mut sends = Vec::new();
         let big = Bytes::from(vec![7; (5 << 20) / 2]);

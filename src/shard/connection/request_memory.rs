@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::base::ByteCount;
 use crate::runtime::ConnectionId;
 
-/// Accounts for `request.memory.bytes`. When it is used up, only the connection with the oldest
-/// partial frame keeps receiving: that frame completes and frees its memory, so there is no
-/// deadlock. Connections without one may begin, with little.
+/// The accounting for `request.memory.bytes`. When memory is exhausted, only the oldest partial
+/// frame keeps receiving; it completes and frees its memory, so there is no deadlock. Connections
+/// without a partial frame may still start a small receive.
 #[derive(Debug)]
 pub struct RequestMemory {
     limit: u64,
@@ -29,7 +29,7 @@ pub enum FrameSize {
     Large,
 }
 
-/// Names a partial frame; a smaller number is an older frame.
+/// The id of a partial frame. Older frames have smaller ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialFrameId(u64);
 
@@ -59,7 +59,7 @@ impl RequestMemory {
         self.reserved -= bytes as u64;
     }
 
-    /// The first bytes of a frame have arrived, and not all of it.
+    /// Starts tracking a partially received frame.
     pub fn begin_frame(&mut self, connection: ConnectionId) -> PartialFrameId {
         self.next_frame += 1;
         self.partial.insert(self.next_frame, connection);
@@ -70,11 +70,11 @@ impl RequestMemory {
         self.partial.remove(&frame.0);
     }
 
-    /// True if `connection` may receive more of its partial frame now. If not, it is queued and
-    /// `take_resumed` returns it later. The last quarter of the memory is reserved for small
+    /// Returns whether `connection` may receive more of its partial frame now. If not, it is queued
+    /// and `take_resumed` returns it later. The last quarter of the memory is reserved for small
     /// frames, so that a few clients with huge ones do not starve the others.
     pub fn may_receive(&mut self, connection: ConnectionId, size: FrameSize) -> bool {
-        if self.has_room(size) || self.oldest() == Some(connection) {
+        if self.has_capacity(size) || self.oldest() == Some(connection) {
             return true;
         }
         if self.is_waiting.insert(connection) {
@@ -83,24 +83,24 @@ impl RequestMemory {
         false
     }
 
-    fn has_room(&self, size: FrameSize) -> bool {
+    fn has_capacity(&self, size: FrameSize) -> bool {
         match size {
             FrameSize::Small => self.reserved < self.limit,
             FrameSize::Large => self.reserved < self.limit - self.limit / 4,
         }
     }
 
-    /// True if it is used up: a connection may only begin a frame, with as little as there is.
+    /// Returns whether memory is exhausted, so that new frames must start with the smallest buffer.
     pub fn is_full(&self) -> bool {
-        !self.has_room(FrameSize::Small)
+        !self.has_capacity(FrameSize::Small)
     }
 
-    /// True while a connection waits for memory.
+    /// Returns whether a connection waits for memory.
     pub fn is_short(&self) -> bool {
         !self.is_waiting.is_empty()
     }
 
-    /// The connections with a partial frame, oldest frame first.
+    /// Returns the connections with a partial frame, oldest frame first.
     pub fn partial_frames(&self) -> Vec<ConnectionId> {
         self.partial.values().copied().collect()
     }
@@ -109,10 +109,10 @@ impl RequestMemory {
         self.partial.first_key_value().map(|(_, id)| *id)
     }
 
-    /// The next waiting connection for which there is memory now.
+    /// Dequeues the next waiting connection for which memory is available.
     pub fn take_resumed(&mut self) -> Option<ConnectionId> {
         for size in [FrameSize::Small, FrameSize::Large] {
-            if self.has_room(size)
+            if self.has_capacity(size)
                 && let Some(next) = self.waiting[size as usize].pop_front()
             {
                 self.is_waiting.remove(&next);

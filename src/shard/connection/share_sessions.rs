@@ -1,6 +1,6 @@
-//! The share sessions of a connection (KIP-932): which partitions a member reads, so that its
-//! requests name only what changes. They end with the connection, as in Kafka, and what the member
-//! has is taken back then.
+//! The share sessions of a connection (KIP-932). A session tracks a member's partitions, so that
+//! requests only list changes. As in Kafka, closing the connection ends its sessions and releases
+//! their acquired records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +8,17 @@ use std::sync::Arc;
 use crate::cluster::Uuid;
 
 /// A topic's id and a partition.
-type Place = (Uuid, i32);
+type TopicIdPartition = (Uuid, i32);
 
-/// Members that a connection can have: a client has one.
+/// The maximum number of sessions per connection. A normal client has one.
 const SESSIONS_MAX: usize = 16;
-/// Partitions that one request reads. The next goes on with the others.
-const PLACES_PER_ROUND: usize = 1_000;
+/// The maximum number of partitions that one request reads. The next request continues with the
+/// rest.
+const PARTITIONS_PER_ROUND: usize = 1_000;
 
-/// The epoch of a request that begins a session, and of one that ends it.
-pub const BEGINS: i32 = 0;
-pub const ENDS: i32 = -1;
+/// The session epoch that opens a session; `FINAL_EPOCH` closes it.
+pub const INITIAL_EPOCH: i32 = 0;
+pub const FINAL_EPOCH: i32 = -1;
 
 #[derive(Debug, Default)]
 pub struct ShareSessions(Vec<ShareSession>);
@@ -27,10 +28,11 @@ pub struct ShareSession {
     pub group: Arc<str>,
     pub member: Arc<str>,
     next_epoch: i32,
-    /// The next request begins with this one, or the one after it.
-    next: Place,
-    /// True: the member reads it. False: it did once, and may still have records of it.
-    places: BTreeMap<Place, bool>,
+    /// The partition at or after which the next request starts.
+    next: TopicIdPartition,
+    /// The session's partitions. The value is false for a forgotten partition, in which the member
+    /// may still hold records.
+    partitions: BTreeMap<TopicIdPartition, bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,33 +43,34 @@ pub enum SessionError {
 }
 
 impl ShareSessions {
-    /// A request of this member and epoch.
+    /// Validates a request's session epoch and advances it.
     ///
     /// # Errors
-    /// There is no such session, or a request before this one was lost.
-    pub fn go_on(
+    /// The session does not exist, or the epoch is not the expected one.
+    pub fn advance(
         &mut self,
         (group, member): (&str, &str),
         epoch: i32,
     ) -> Result<&mut ShareSession, SessionError> {
-        let is_meant = |own: &&mut ShareSession| *own.group == *group && *own.member == *member;
-        let own = self.0.iter_mut().find(is_meant);
-        let own = own.ok_or(SessionError::NotFound)?;
-        if epoch == ENDS {
-            return Ok(own);
+        let matches =
+            |session: &&mut ShareSession| *session.group == *group && *session.member == *member;
+        let session = self.0.iter_mut().find(matches);
+        let session = session.ok_or(SessionError::NotFound)?;
+        if epoch == FINAL_EPOCH {
+            return Ok(session);
         }
-        if epoch != own.next_epoch {
+        if epoch != session.next_epoch {
             return Err(SessionError::InvalidEpoch);
         }
-        // Who has sent so many begins again at 1.
-        own.next_epoch = epoch.checked_add(1).unwrap_or(1);
-        Ok(own)
+        // The epoch wraps around to 1.
+        session.next_epoch = epoch.checked_add(1).unwrap_or(1);
+        Ok(session)
     }
 
-    /// Begins a session, in place of one that the member had. That one is returned.
+    /// Opens a session, and returns the member's previous one if it was replaced.
     ///
     /// # Errors
-    /// The connection has too many.
+    /// The connection has too many sessions.
     pub fn begin(
         &mut self,
         group: Arc<str>,
@@ -82,50 +85,50 @@ impl ShareSessions {
             member,
             next_epoch: 1,
             next: (Uuid::nil(), 0),
-            places: BTreeMap::new(),
+            partitions: BTreeMap::new(),
         });
         Ok(before)
     }
 
     pub fn end(&mut self, group: &str, member: &str) -> Option<ShareSession> {
-        let is_meant = |own: &ShareSession| *own.group == *group && *own.member == *member;
-        let place = self.0.iter().position(is_meant)?;
-        Some(self.0.remove(place))
+        let matches =
+            |session: &ShareSession| *session.group == *group && *session.member == *member;
+        let index = self.0.iter().position(matches)?;
+        Some(self.0.remove(index))
     }
 
-    /// The connection is closed.
+    /// Removes and returns all sessions when the connection closes.
     pub fn take(&mut self) -> Vec<ShareSession> {
         std::mem::take(&mut self.0)
     }
 }
 
 impl ShareSession {
-    pub fn add(&mut self, place: Place) {
-        self.places.insert(place, true);
+    pub fn add(&mut self, partition: TopicIdPartition) {
+        self.partitions.insert(partition, true);
     }
 
-    pub fn remove(&mut self, place: Place) {
-        if let Some(is_read) = self.places.get_mut(&place) {
+    pub fn remove(&mut self, partition: TopicIdPartition) {
+        if let Some(is_read) = self.partitions.get_mut(&partition) {
             *is_read = false;
         }
     }
 
-    /// What the member reads, each time beginning with another, so that none has to wait for the
-    /// others to be read to their end.
-    pub fn next_round(&mut self) -> Vec<Place> {
-        let from_next = self.places.range(self.next..);
-        let in_turn = from_next.chain(self.places.range(..self.next));
+    /// Returns the partitions for the next fetch, rotating the start so that none is starved.
+    pub fn next_round(&mut self) -> Vec<TopicIdPartition> {
+        let from_next = self.partitions.range(self.next..);
+        let in_turn = from_next.chain(self.partitions.range(..self.next));
         let read = in_turn.filter(|(_, is_read)| **is_read);
-        let mut read = read.map(|(place, _)| *place);
-        let round: Vec<Place> = read.by_ref().take(PLACES_PER_ROUND).collect();
+        let mut read = read.map(|(partition, _)| *partition);
+        let round: Vec<TopicIdPartition> = read.by_ref().take(PARTITIONS_PER_ROUND).collect();
         let second = round.get(1).or(round.first()).copied();
         self.next = read.next().or(second).unwrap_or(self.next);
         round
     }
 
-    /// All of which the member may have records.
-    pub fn all(&self) -> impl Iterator<Item = Place> + '_ {
-        self.places.keys().copied()
+    /// Returns all partitions in which the member may hold acquired records.
+    pub fn all(&self) -> impl Iterator<Item = TopicIdPartition> + '_ {
+        self.partitions.keys().copied()
     }
 }
 
@@ -134,40 +137,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_very_many_partitions_each_has_its_turn() {
+    fn rotation_reaches_every_partition_of_a_large_session() {
         let mut sessions = ShareSessions::default();
         sessions.begin("g".into(), "m".into()).expect("the first");
-        let session = sessions.go_on(("g", "m"), 1).expect("it has begun");
+        let session = sessions.advance(("g", "m"), 1).expect("it has begun");
         (0..2_500).for_each(|index| session.add((Uuid::nil(), index)));
 
         let rounds = (0..3).flat_map(|_| session.next_round());
-        let seen: std::collections::BTreeSet<Place> = rounds.collect();
+        let seen: std::collections::BTreeSet<TopicIdPartition> = rounds.collect();
 
         assert_eq!(seen.len(), 2_500);
     }
 
     #[test]
-    fn a_session_goes_on_epoch_by_epoch_until_it_ends() {
+    fn a_session_requires_consecutive_epochs_until_it_is_closed() {
         let mut sessions = ShareSessions::default();
-        let own = ("g", "m");
-        let place = |index| (Uuid::nil(), index);
+        let key = ("g", "m");
+        let partition = |index| (Uuid::nil(), index);
 
-        assert_eq!(sessions.go_on(own, 1).err(), Some(SessionError::NotFound));
+        assert_eq!(sessions.advance(key, 1).err(), Some(SessionError::NotFound));
         assert!(sessions.begin("g".into(), "m".into()).unwrap().is_none());
-        let session = sessions.go_on(own, 1).unwrap();
-        (0..3).for_each(|index| session.add(place(index)));
-        session.remove(place(1));
+        let session = sessions.advance(key, 1).unwrap();
+        (0..3).for_each(|index| session.add(partition(index)));
+        session.remove(partition(1));
 
-        assert_eq!(session.next_round(), [place(0), place(2)]);
-        assert_eq!(session.next_round(), [place(2), place(0)]);
-        assert_eq!(session.next_round(), [place(0), place(2)]);
+        assert_eq!(session.next_round(), [partition(0), partition(2)]);
+        assert_eq!(session.next_round(), [partition(2), partition(0)]);
+        assert_eq!(session.next_round(), [partition(0), partition(2)]);
         assert_eq!(session.all().count(), 3);
         assert_eq!(
-            sessions.go_on(own, 1).err(),
+            sessions.advance(key, 1).err(),
             Some(SessionError::InvalidEpoch)
         );
-        assert!(sessions.go_on(own, ENDS).is_ok());
+        assert!(sessions.advance(key, FINAL_EPOCH).is_ok());
         assert!(sessions.end("g", "m").is_some());
-        assert_eq!(sessions.go_on(own, 2).err(), Some(SessionError::NotFound));
+        assert_eq!(sessions.advance(key, 2).err(), Some(SessionError::NotFound));
     }
 }

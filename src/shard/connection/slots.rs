@@ -27,9 +27,9 @@ impl Slots {
     /// Stores the reply of `slot`.
     pub fn fill(&mut self, slot: Slot, reply: Vec<Bytes>) {
         assert!(slot.0 >= self.first, "a second reply to {slot:?}");
-        let place = (slot.0 - self.first) as usize;
-        assert!(self.replies[place].is_none(), "a second reply to {slot:?}");
-        self.replies[place] = Some(reply);
+        let index = (slot.0 - self.first) as usize;
+        assert!(self.replies[index].is_none(), "a second reply to {slot:?}");
+        self.replies[index] = Some(reply);
     }
 
     /// Removes and returns the oldest reply, if it is ready.
@@ -39,7 +39,7 @@ impl Slots {
         self.replies.pop_front().flatten()
     }
 
-    /// Requests whose replies were not taken yet.
+    /// Returns the number of requests whose replies have not been taken.
     pub fn len(&self) -> usize {
         self.replies.len()
     }

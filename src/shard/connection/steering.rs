@@ -17,40 +17,40 @@ pub struct Steering {
     /// The owner of each of the last `STEERING_REQUESTS` requests. A request for partitions of
     /// several shards counts for the shard that received it.
     recent: VecDeque<ShardId>,
-    /// When it migrated to this shard, if it did.
+    /// The time at which the connection migrated to this shard, if it did.
     migrated_at: Option<Ticks>,
 }
 
 impl Steering {
-    /// No routed request has shown yet which shard it was opened for.
+    /// Returns whether the connection has neither sent a routed request nor migrated.
     pub fn is_new(&self) -> bool {
         self.recent.is_empty() && self.migrated_at.is_none()
     }
 
-    /// A connection of a client that has one per shard: the first request for partitions of `owner`
-    /// (None: of several shards) tells which it is for. Returns the shard to migrate to, if any.
-    pub fn begin(&self, owner: Option<ShardId>, own: ShardId) -> Option<ShardId> {
-        owner.filter(|owner| self.is_new() && *owner != own)
+    /// Returns the migration target, if any, for the first routed request of a client that connects
+    /// per shard. `owner` is `None` if the request spans shards.
+    pub fn initial_target(&self, owner: Option<ShardId>, local: ShardId) -> Option<ShardId> {
+        owner.filter(|owner| self.is_new() && *owner != local)
     }
 
-    /// A request for partitions of `owner` (None: of several shards) was received by `own`. Returns
-    /// the shard to migrate to, if any.
-    pub fn note(&mut self, owner: Option<ShardId>, own: ShardId, now: Ticks) -> Option<ShardId> {
-        let owner = owner.unwrap_or(own);
+    /// Records a request for `owner` received on `local`, and returns the migration target, if any.
+    /// `owner` is `None` if the request spans shards.
+    pub fn note(&mut self, owner: Option<ShardId>, local: ShardId, now: Ticks) -> Option<ShardId> {
+        let owner = owner.unwrap_or(local);
         if self.recent.len() == STEERING_REQUESTS {
             self.recent.pop_front();
         }
         self.recent.push_back(owner);
         let waits = self.migrated_at.is_some_and(|at| now < at + STEERING_WAIT);
-        if owner == own || waits || self.recent.len() < STEERING_REQUESTS {
+        if owner == local || waits || self.recent.len() < STEERING_REQUESTS {
             return None;
         }
-        let theirs = self.recent.iter().filter(|shard| **shard == owner).count();
+        let count = self.recent.iter().filter(|shard| **shard == owner).count();
         // Over 90 %.
-        (theirs * 10 > STEERING_REQUESTS * 9).then_some(owner)
+        (count * 10 > STEERING_REQUESTS * 9).then_some(owner)
     }
 
-    /// It has migrated: the window starts empty.
+    /// Resets the window after a migration.
     pub fn migrated(&mut self, now: Ticks) {
         self.recent = VecDeque::new();
         self.migrated_at = Some(now);
@@ -66,27 +66,27 @@ mod tests {
     const THERE: ShardId = ShardId(3);
 
     #[test]
-    fn the_first_request_tells_whom_the_connection_was_opened_for() {
+    fn the_first_routed_request_selects_the_shard() {
         let steering = Steering::default();
 
-        assert_eq!(steering.begin(Some(THERE), HERE), Some(THERE));
-        assert_eq!(steering.begin(Some(HERE), HERE), None);
-        assert_eq!(steering.begin(None, HERE), None);
+        assert_eq!(steering.initial_target(Some(THERE), HERE), Some(THERE));
+        assert_eq!(steering.initial_target(Some(HERE), HERE), None);
+        assert_eq!(steering.initial_target(None, HERE), None);
     }
 
     #[test]
-    fn who_began_here_or_with_several_shards_stays_for_a_while() {
+    fn a_local_or_multi_shard_first_request_prevents_early_migration() {
         for first in [Some(HERE), None] {
             let mut steering = Steering::default();
 
             assert_eq!(steering.note(first, HERE, Ticks(0)), None);
-            assert_eq!(steering.begin(Some(THERE), HERE), None);
+            assert_eq!(steering.initial_target(Some(THERE), HERE), None);
             assert_eq!(steering.note(Some(THERE), HERE, Ticks(0)), None);
         }
     }
 
     #[test]
-    fn nearly_all_requests_of_another_shard_move_it_again_but_not_soon() {
+    fn a_connection_migrates_again_only_after_the_steering_wait() {
         let mut steering = Steering::default();
         steering.migrated(Ticks(5));
         let later = Ticks(5) + STEERING_WAIT;
@@ -104,7 +104,7 @@ mod tests {
         let later = Ticks(0) + Span::seconds(60);
 
         for count in 0..1_000 {
-            // One in eight is ours.
+            // One request in eight is local.
             let owner = if count % 8 == 0 { HERE } else { THERE };
             assert_eq!(steering.note(Some(owner), HERE, later), None);
         }

@@ -1,31 +1,30 @@
-//! Decides which brokers a connection is told about: the node alone, or each shard as a broker of
-//! its own.
+//! Decides whether a connection sees one broker per node or one per shard.
 //!
-//! Producers and consumers see the shards if their library keeps a connection per broker id;
-//! everybody else sees the node. All replies on a connection that name a broker id follow this.
+//! Producers and consumers see shards if their library connects per broker id; all other clients
+//! see nodes. Every response on the connection that contains a broker id follows this choice.
 
 use crate::shard::config::layout::Layout;
 
-use super::client_library::{Deed, Library, Role, Subject};
+use super::client_library::{Activity, Library, MetadataScope, Role};
 
-/// What one connection was told, and what its client has shown of itself.
+/// A connection's view of the brokers, and the client behaviour that determines it.
 #[derive(Debug)]
 pub struct View {
     layout: Layout,
-    /// None until its first request.
+    /// The client library, or `None` before the first request.
     library: Option<Library>,
-    /// Its client id is a producer's or consumer's.
+    /// Whether the client id identifies a producer or consumer.
     is_worker_by_id: bool,
-    deed: Deed,
-    /// It has asked for all topics or none.
+    activity: Activity,
+    /// Whether the client has requested metadata for all topics or for none.
     has_listed: bool,
-    /// Whether its last Metadata reply had the shards.
-    told_shards: Option<bool>,
+    /// Whether the last Metadata response listed shards.
+    listed_shards: Option<bool>,
 }
 
-/// What the client has done on other connections, where that is known (`known_clients`).
+/// The client's behaviour on its other connections, from `known_clients`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Elsewhere {
+pub struct ClientHints {
     pub is_told_shards: bool,
     pub asks_every_broker: bool,
 }
@@ -36,9 +35,9 @@ impl View {
             layout,
             library: None,
             is_worker_by_id: false,
-            deed: Deed::None,
+            activity: Activity::None,
             has_listed: false,
-            told_shards: None,
+            listed_shards: None,
         }
     }
 
@@ -46,7 +45,7 @@ impl View {
         self.library.is_some()
     }
 
-    /// Only the first request says whose connection this is.
+    /// Sets the client library. Only the first call has an effect.
     pub fn identify(&mut self, library: Library, client_id: &str) {
         if self.library.is_none() {
             self.library = Some(library);
@@ -58,38 +57,38 @@ impl View {
         self.library.unwrap_or_default()
     }
 
-    pub fn note(&mut self, deed: Deed) {
-        self.deed = self.deed.max(deed);
+    pub fn note(&mut self, activity: Activity) {
+        self.activity = self.activity.max(activity);
     }
 
-    /// Whether the reply to this Metadata request has the shards.
-    pub fn decide(&mut self, subject: Subject, elsewhere: Elsewhere) -> bool {
+    /// Decides whether the response to this Metadata request lists shards.
+    pub fn decide(&mut self, scope: MetadataScope, hints: ClientHints) -> bool {
         let role = match self.is_worker_by_id {
             true => Role::Worker,
-            false => self.library().role(subject, self.deed, self.has_listed),
+            false => self.library().role(scope, self.activity, self.has_listed),
         };
-        self.has_listed |= !matches!(subject, Subject::Topics { .. });
-        let asks = self.deed == Deed::AsksEveryBroker || elsewhere.asks_every_broker;
+        self.has_listed |= !matches!(scope, MetadataScope::Topics { .. });
+        let queries_all = self.activity == Activity::QueriesAllBrokers || hints.asks_every_broker;
         // librdkafka fails its requests to a broker that a later reply lacks.
         let is_rdkafka = matches!(self.library(), Library::Rdkafka { .. });
-        let keeps_shards = is_rdkafka && self.told_shards == Some(true);
+        let keeps_shards = is_rdkafka && self.listed_shards == Some(true);
         let sees_shards = self.follows_ids()
-            && !asks
+            && !queries_all
             && match role {
                 Role::Worker => true,
                 Role::Observer => false,
                 Role::Unclear => {
-                    keeps_shards || elsewhere.is_told_shards || self.layout.prefers_shards()
+                    keeps_shards || hints.is_told_shards || self.layout.prefers_shards()
                 }
             };
-        self.told_shards = Some(sees_shards);
+        self.listed_shards = Some(sees_shards);
         sees_shards
     }
 
-    /// Whether other replies name shards. The node's id, which is also that of shard 0, is known to
-    /// every client, so it is right before there was a Metadata reply.
+    /// Returns whether responses other than Metadata use shard broker ids. Every client knows the
+    /// node's id, which is also shard 0's, so that id is safe before the first Metadata response.
     pub fn sees_shards(&self) -> bool {
-        let asks = self.deed == Deed::AsksEveryBroker;
+        let queries_all = self.activity == Activity::QueriesAllBrokers;
         let is_unclear = || {
             matches!(
                 self.library(),
@@ -97,10 +96,10 @@ impl View {
             )
         };
         let before = || self.is_worker_by_id || self.layout.prefers_shards() && is_unclear();
-        self.follows_ids() && !asks && self.told_shards.unwrap_or_else(before)
+        self.follows_ids() && !queries_all && self.listed_shards.unwrap_or_else(before)
     }
 
-    /// Whether its client has a connection for each broker id that it's told of.
+    /// Returns whether the client is assumed to open a connection per broker id.
     pub fn follows_ids(&self) -> bool {
         match self.layout {
             Layout::Auto => self.library().connects_per_id(),

@@ -1,11 +1,11 @@
 use super::*;
 use crate::wire::ApiKey;
 
-const BROKERS: Subject = Subject::Brokers;
-const ALL: Subject = Subject::AllTopics;
-/// Topics by name, which the request may create or not.
-const NAMED: Subject = Subject::Topics { may_create: false };
-const WANTED: Subject = Subject::Topics { may_create: true };
+const BROKERS: MetadataScope = MetadataScope::Brokers;
+const ALL: MetadataScope = MetadataScope::AllTopics;
+/// A request for named topics without auto-creation; `WANTED` allows it.
+const NAMED: MetadataScope = MetadataScope::Topics { may_create: false };
+const WANTED: MetadataScope = MetadataScope::Topics { may_create: true };
 
 fn view(layout: Layout, software: (&str, &str), client_id: &str) -> View {
     let mut view = View::new(layout);
@@ -14,9 +14,9 @@ fn view(layout: Layout, software: (&str, &str), client_id: &str) -> View {
     view
 }
 
-/// What the connection sees after each of these Metadata requests.
-fn seen(view: &mut View, subjects: &[Subject]) -> Vec<bool> {
-    let decide = |subject: &Subject| view.decide(*subject, Elsewhere::default());
+/// Returns whether the connection sees shards after each of these Metadata requests.
+fn seen(view: &mut View, subjects: &[MetadataScope]) -> Vec<bool> {
+    let decide = |subject: &MetadataScope| view.decide(*subject, ClientHints::default());
     subjects.iter().map(decide).collect()
 }
 
@@ -43,19 +43,19 @@ fn librdkafka_sees_the_shards_only_if_it_reads_or_writes_a_topic() {
     let mut admin = view(Layout::Auto, RDKAFKA, "rdkafka");
 
     assert_eq!(seen(&mut producer, &[WANTED]), [true]);
-    producer.note(Deed::of(ApiKey::Produce));
+    producer.note(Activity::of(ApiKey::Produce));
     assert_eq!(seen(&mut producer, &[ALL, BROKERS]), [true, true]);
 
     assert_eq!(seen(&mut member, &[BROKERS]), [false]);
-    member.note(Deed::of(ApiKey::FindCoordinator));
-    member.note(Deed::of(ApiKey::ListOffsets));
+    member.note(Activity::of(ApiKey::FindCoordinator));
+    member.note(Activity::of(ApiKey::ListOffsets));
     assert_eq!(seen(&mut member, &[NAMED, ALL]), [false, false]);
-    member.note(Deed::of(ApiKey::JoinGroup));
+    member.note(Activity::of(ApiKey::JoinGroup));
     assert_eq!(seen(&mut member, &[NAMED, ALL]), [true, true]);
 
     assert_eq!(seen(&mut admin, &[NAMED, BROKERS, ALL]), [false; 3]);
-    admin.note(Deed::of(ApiKey::FindCoordinator));
-    admin.note(Deed::of(ApiKey::OffsetFetch));
+    admin.note(Activity::of(ApiKey::FindCoordinator));
+    admin.note(Activity::of(ApiKey::OffsetFetch));
     assert_eq!(seen(&mut admin, &[NAMED, ALL]), [false; 2]);
 }
 
@@ -70,13 +70,13 @@ fn librdkafka_keeps_the_shards_that_it_was_shown() {
 fn a_further_connection_of_librdkafkas_consumer_sees_the_shards_before_it_fetches() {
     let mut view = view(Layout::Auto, RDKAFKA, "");
 
-    view.note(Deed::of(ApiKey::ListOffsets));
+    view.note(Activity::of(ApiKey::ListOffsets));
 
     assert_eq!(seen(&mut view, &[ALL, NAMED, BROKERS]), [true; 3]);
 }
 
 #[test]
-fn who_asks_every_broker_sees_one_from_then_on() {
+fn a_client_that_queries_all_brokers_sees_one_from_then_on() {
     for api in [
         ApiKey::ListGroups,
         ApiKey::DescribeLogDirs,
@@ -87,8 +87,8 @@ fn who_asks_every_broker_sees_one_from_then_on() {
             let mut view = view(Layout::Auto, software, "");
             assert_eq!(seen(&mut view, &[WANTED]), [true], "{software:?}");
 
-            view.note(Deed::of(api));
-            view.note(Deed::of(ApiKey::Produce));
+            view.note(Activity::of(api));
+            view.note(Activity::of(ApiKey::Produce));
 
             assert!(!view.sees_shards(), "{software:?} {api:?}");
             assert_eq!(seen(&mut view, &[WANTED]), [false], "{software:?} {api:?}");
@@ -97,24 +97,24 @@ fn who_asks_every_broker_sees_one_from_then_on() {
 }
 
 #[test]
-fn franz_go_is_judged_by_what_it_does_on_all_its_connections() {
+fn franz_go_is_classified_across_all_its_connections() {
     let mut view = view(Layout::Auto, FRANZ, "kgo");
-    let works = Elsewhere {
+    let worker = ClientHints {
         is_told_shards: true,
         asks_every_broker: false,
     };
-    let asks = Elsewhere {
+    let admin = ClientHints {
         asks_every_broker: true,
-        ..works
+        ..worker
     };
 
     assert_eq!(
         seen(&mut view, &[BROKERS, ALL, NAMED]),
         [false, false, true]
     );
-    assert!(view.decide(ALL, works), "its producer goes on undisturbed");
-    assert!(!view.decide(BROKERS, works), "it asks each of them next");
-    assert!(!view.decide(NAMED, asks));
+    assert!(view.decide(ALL, worker), "its producer goes on undisturbed");
+    assert!(!view.decide(BROKERS, worker), "it asks each of them next");
+    assert!(!view.decide(NAMED, admin));
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! When a coordinator has something to do next.
+//! The wake-up timer of a coordinator.
 
 use crate::base::Ticks;
 use crate::shard::timers::Timer;
 use crate::shard::turn::Turn;
 
-/// The next time at which a coordinator wakes. A timer that was set can not be taken back: if an
-/// earlier one came between, both fire.
+/// A coordinator's next wake-up time. Shard timers cannot be cancelled, so one that was superseded
+/// by an earlier timer still fires.
 #[derive(Debug)]
 pub struct Alarm {
     timer: Timer,
@@ -17,7 +17,7 @@ impl Alarm {
         Self { timer, at: None }
     }
 
-    /// Sets the timer, unless it fires as early already. None: there is nothing to wait for.
+    /// Schedules a wake-up at `at`, unless it is `None` or an earlier one is scheduled.
     pub fn set(&mut self, at: Option<Ticks>, turn: &mut Turn) {
         let is_earlier = |at: &Ticks| self.at.is_none_or(|known| *at < known);
         if let Some(at) = at.filter(is_earlier) {
@@ -26,8 +26,8 @@ impl Alarm {
         }
     }
 
-    /// A timer has fired. False: it was for a time that an earlier one has already dealt with.
-    pub fn rings(&mut self, now: Ticks) -> bool {
+    /// Clears the wake-up and returns true if it is due. Returns false for a superseded timer.
+    pub fn take_due(&mut self, now: Ticks) -> bool {
         self.at.take_if(|at| *at <= now).is_some()
     }
 }

@@ -8,33 +8,33 @@ use crate::base::random::Random;
 use crate::base::{IdMap, ShardId, WallMs};
 use crate::cluster::Topic;
 use crate::groups::{
-    Ask, Caller, Effects, GroupConfig, GroupError, Groups, OFFSETS_TOPIC, Write, WriteId,
+    Caller, Effects, GroupConfig, GroupError, GroupRequest, Groups, OFFSETS_TOPIC, Write, WriteId,
 };
 use crate::journal::JournalError;
 use crate::log::LogError;
-use crate::shard::message::{Message, Place, TransactionOf, Verification};
+use crate::shard::message::{Message, PartIndex, TransactionOf, Verification};
 use crate::shard::timers::{Timer, Token};
 use crate::shard::turn::Turn;
 use crate::wire::batch::BatchBuilder;
 
 use super::alarm::Alarm;
 use super::loader::Loader;
-use super::{append, tell};
+use super::{append, log_event};
 
 /// The groups of this shard, and the partitions that store them.
 #[derive(Debug)]
-pub struct Coordinator {
+pub struct GroupCoordinator {
     pub groups: Groups,
     /// The partitions of `__consumer_offsets` on this shard.
     pub(super) log: Loader,
     /// Records that are being appended.
     writes: IdMap<Token, WriteId>,
     alarm: Alarm,
-    /// The groups know all topics; from then on they hear of changes.
+    /// Whether `groups` has the initial topic list, after which it gets only changes.
     pub(super) knows_topics: bool,
 }
 
-impl Coordinator {
+impl GroupCoordinator {
     pub fn new(config: GroupConfig, random: Random) -> Self {
         Self {
             groups: Groups::new(config, random),
@@ -45,19 +45,18 @@ impl Coordinator {
         }
     }
 
-    /// A topic is new or has more partitions: members that read it get them with their next
-    /// heartbeats.
+    /// Records a new or expanded topic. Subscribers are reassigned on their next heartbeat.
     pub fn topic_changed(&mut self, topic: &Topic) {
         let count = topic.partition_count();
         self.groups.topics.put(&topic.name, topic.id, count);
     }
 
-    /// A request to a group of this shard, from any shard.
-    pub fn asked(
+    /// Handles a request from any shard for a group coordinated here.
+    pub fn on_request(
         &mut self,
-        (from, token, place): (ShardId, Token, Place),
+        (from, token, place): (ShardId, Token, PartIndex),
         partition: u32,
-        ask: Ask,
+        request: GroupRequest,
         turn: &mut Turn,
     ) {
         let caller = Caller {
@@ -67,25 +66,25 @@ impl Coordinator {
         };
         let mut effects = Effects::default();
         let groups = &mut self.groups;
-        groups.ask(caller, partition, ask, turn.now, &mut effects);
+        groups.handle(caller, partition, request, turn.now, &mut effects);
         self.perform(effects, turn);
     }
 
     /// Performs what `groups` decided: appends records and sends replies.
     pub(super) fn perform(&mut self, effects: Effects, turn: &mut Turn) {
         for rebalanced in effects.rebalanced {
-            tell(rebalanced);
+            log_event(rebalanced);
         }
         for write in effects.writes {
             self.write(write, turn);
         }
-        for (caller, answer) in effects.answers {
+        for (caller, response) in effects.answers {
             let message = Message::Grouped {
                 token: Token(caller.token),
-                place: Place(caller.part),
-                answer: Box::new(answer),
+                place: PartIndex(caller.part),
+                answer: Box::new(response),
             };
-            turn.tell(caller.shard, message);
+            turn.send(caller.shard, message);
         }
         self.alarm.set(self.groups.wake_at(), turn);
     }
@@ -94,16 +93,16 @@ impl Coordinator {
         let records = write.records.iter();
         let records = records.map(|record| (&record.key, record.value.as_ref()));
         let builder = match &write.held_by {
-            Some(holder) => BatchBuilder::new()
-                .producer(holder.producer, holder.epoch, -1)
+            Some(producer) => BatchBuilder::new()
+                .producer(producer.producer, producer.epoch, -1)
                 .transactional(),
             None => BatchBuilder::new(),
         };
-        // Nobody would decide about offsets that come after the end.
-        let unverified = write.held_by.as_ref().map(|holder| TransactionOf {
-            id: holder.id.clone(),
+        // Verify the transaction: offsets appended after its marker would stay pending forever.
+        let unverified = write.held_by.as_ref().map(|producer| TransactionOf {
+            id: producer.id.clone(),
             place: (OFFSETS_TOPIC.into(), write.partition as i32),
-            joins: holder.joins,
+            joins: producer.joins,
             verification: Verification::Needed,
         });
         let stream = self.log.streams.get(&write.partition).copied();
@@ -111,12 +110,12 @@ impl Coordinator {
             Some(token) => {
                 self.writes.insert(token, write.id);
             }
-            None => self.written(write.id, Err(GroupError::NotCoordinator), turn),
+            None => self.on_written(write.id, Err(GroupError::NotCoordinator), turn),
         }
     }
 
-    /// An append is durable, or has failed. False: it was none of group records.
-    pub fn appended(
+    /// Completes an append of group records. Returns false if `token` belongs to another operation.
+    pub fn on_appended(
         &mut self,
         token: Token,
         result: Result<(), LogError>,
@@ -125,11 +124,11 @@ impl Coordinator {
         let Some(write) = self.writes.remove(&token) else {
             return false;
         };
-        self.written(write, result.map_err(write_error), turn);
+        self.on_written(write, result.map_err(write_error), turn);
         true
     }
 
-    fn written(&mut self, write: WriteId, result: Result<(), GroupError>, turn: &mut Turn) {
+    fn on_written(&mut self, write: WriteId, result: Result<(), GroupError>, turn: &mut Turn) {
         let mut effects = Effects::default();
         let groups = &mut self.groups;
         groups.written(write, result, turn.now, &mut effects);
@@ -138,7 +137,7 @@ impl Coordinator {
 
     /// Runs expired sessions and rebalance timeouts.
     pub fn wake(&mut self, turn: &mut Turn) {
-        if !self.alarm.rings(turn.now.ticks) {
+        if !self.alarm.take_due(turn.now.ticks) {
             return;
         }
         let mut effects = Effects::default();
@@ -146,15 +145,15 @@ impl Coordinator {
         self.perform(effects, turn);
     }
 
-    /// Periodic work: expires committed offsets.
+    /// Expires committed offsets. Called periodically.
     pub fn tick(&mut self, wall: WallMs, turn: &mut Turn) {
         let mut effects = Effects::default();
         self.groups.tick(wall, turn.now, &mut effects);
         self.perform(effects, turn);
     }
 
-    /// A topic was deleted: deletes the offsets that were committed for it.
-    pub fn forget_offsets_of(&mut self, topic: &str, turn: &mut Turn) {
+    /// Deletes the committed offsets of a deleted topic.
+    pub fn delete_offsets_of(&mut self, topic: &str, turn: &mut Turn) {
         self.groups.topics.remove(topic);
         let mut effects = Effects::default();
         let groups = &mut self.groups;
@@ -162,7 +161,7 @@ impl Coordinator {
         self.perform(effects, turn);
     }
 
-    /// Shutdown: answers members that wait for a rebalance.
+    /// Fails the requests that are waiting for a rebalance, at shutdown.
     pub fn end_waits(&mut self, turn: &mut Turn) {
         let mut effects = Effects::default();
         self.groups.stop(turn.now, &mut effects);
@@ -170,7 +169,7 @@ impl Coordinator {
     }
 }
 
-/// The group error for a failed append.
+/// Maps an append error to a group error.
 fn write_error(error: LogError) -> GroupError {
     match error {
         LogError::TooLarge { .. }
@@ -191,9 +190,11 @@ fn write_error(error: LogError) -> GroupError {
             | JournalError::OutOfRange
             | JournalError::Format { .. },
         ) => GroupError::NotCoordinator,
-        LogError::InvalidTransactionState | LogError::NotOfTransaction => GroupError::HolderIsDone,
-        LogError::InvalidProducerEpoch { .. } => GroupError::HolderIsOld,
-        LogError::InvalidMapping => GroupError::HolderIsAnother,
+        LogError::InvalidTransactionState | LogError::NotOfTransaction => {
+            GroupError::InvalidTxnState
+        }
+        LogError::InvalidProducerEpoch { .. } => GroupError::InvalidProducerEpoch,
+        LogError::InvalidMapping => GroupError::InvalidProducerIdMapping,
         LogError::InvalidTimestamp { .. }
         | LogError::ClaimsAppendTime
         | LogError::NoKey { .. }

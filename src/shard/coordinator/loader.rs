@@ -1,5 +1,5 @@
-//! The partitions of an internal topic that are coordinated here. They are read when this shard
-//! gets them: one slice per turn, while their coordinator answers COORDINATOR_LOAD_IN_PROGRESS.
+//! Loads the internal topic partitions that this shard coordinates, one slice per turn. Meanwhile
+//! the coordinator responds with COORDINATOR_LOAD_IN_PROGRESS.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use crate::base::limits::{BATCH_BYTES_MAX, GROUP_LOAD_BYTES};
 use crate::base::{IdMap, Span};
-use crate::cluster::{PartitionPlace, Topic};
+use crate::cluster::{PartitionLocation, Topic};
 use crate::journal::{JournalError, StreamId};
-use crate::log::{Isolation, LogError, Offset, ReadAsk};
-use crate::shard::message::{FetchAsk, FetchPart, FetchedPart, Message, Place};
+use crate::log::{FetchParams, Isolation, LogError, Offset};
+use crate::shard::message::{FetchPart, FetchedPart, Message, PartIndex, ShardFetch};
 use crate::shard::partitions::Owner;
 use crate::shard::timers::{Timer, Token};
 use crate::shard::turn::Turn;
@@ -18,52 +18,52 @@ use crate::wire::batch::{BatchHeader, Marker, records};
 
 /// The delay before a failed read is retried.
 const LOAD_RETRY: Span = Span::seconds(1);
-/// Before it is looked again whether the last records are committed.
+/// The delay before checking again whether the high watermark has reached the log end.
 const COMMIT_WAIT: Span = Span::millis(10);
 
-/// The delay before a partition is tried again that waits for a repair.
+/// The delay before retrying a partition that is waiting for repair.
 const REPAIR_WAIT: Span = Span::millis(10);
 
 /// The partitions of one internal topic that are coordinated here.
 #[derive(Debug)]
 pub struct Loader {
     topic: &'static str,
-    /// It fires when the next slice is to be read.
+    /// The timer that triggers the next read.
     timer: Timer,
     pub streams: BTreeMap<u32, StreamId>,
-    /// Where each partition ended when it had been loaded.
+    /// The end offset of each partition when its loading finished.
     ends: BTreeMap<u32, Offset>,
     /// Partitions that are not loaded yet.
     loading: VecDeque<u32>,
-    /// The next offset to read, of those of them that were begun.
+    /// The next offset to read for each partition that has started loading.
     positions: BTreeMap<u32, Offset>,
-    /// Slices that are being read, and of which partition.
+    /// The in-flight reads and their partitions.
     reads: IdMap<Token, u32>,
 }
 
-/// Partitions that are coordinated here from now on, and no longer.
+/// The partitions whose leadership this shard gained and lost.
 #[derive(Debug, Default)]
-pub struct Moved {
-    pub begun: Vec<u32>,
-    pub ended: Vec<u32>,
+pub struct LeadershipChanges {
+    pub gained: Vec<u32>,
+    pub lost: Vec<u32>,
 }
 
-/// What was read of a partition.
+/// A range of batches read from a partition.
 pub struct Slice {
     pub partition: u32,
     from: Offset,
     part: FetchedPart,
 }
 
-/// A record of a coordinator, or a marker among them.
-pub enum Found {
+/// A coordinator record or a transaction marker read from the log.
+pub enum LogEntry {
     Record {
-        /// The producer in whose transaction it was written.
+        /// The producer id, if the record is transactional.
         transaction: Option<i64>,
         key: Bytes,
         value: Option<Bytes>,
     },
-    End(Marker),
+    Marker(Marker),
 }
 
 impl Loader {
@@ -79,10 +79,10 @@ impl Loader {
         }
     }
 
-    /// This shard has got partitions of the topic, from `first` on. Those that are new.
+    /// Starts loading this shard's partitions from index `first` on. Returns the newly opened ones.
     pub fn open(&mut self, topic: &Topic, first: u32, turn: &mut Turn) -> Vec<u32> {
-        let own = turn.own;
-        let here = |place: &PartitionPlace| place.shard == own;
+        let local = turn.shard_id;
+        let here = |place: &PartitionLocation| place.shard == local;
         let mut opened = Vec::new();
         for place in topic.partitions_from(first).filter(here) {
             let known = self.streams.insert(place.partition, place.stream);
@@ -95,32 +95,31 @@ impl Loader {
         opened
     }
 
-    /// Of several nodes the one that leads a partition coordinates what is in it: it loads that
-    /// when it begins to lead, and forgets it when another does.
+    /// Starts loading the partitions that this node now leads, and drops those it no longer leads.
     pub fn follow_leaders(
         &mut self,
         topic: &Topic,
-        is_led: impl Fn(PartitionPlace) -> bool,
+        is_led: impl Fn(PartitionLocation) -> bool,
         turn: &mut Turn,
-    ) -> Moved {
-        let own = turn.own;
-        let mut moved = Moved::default();
-        for place in topic.partitions().filter(|place| place.shard == own) {
+    ) -> LeadershipChanges {
+        let local = turn.shard_id;
+        let mut moved = LeadershipChanges::default();
+        for place in topic.partitions().filter(|place| place.shard == local) {
             let partition = place.partition;
             match (is_led(place), self.streams.contains_key(&partition)) {
                 (true, false) => {
                     self.streams.insert(partition, place.stream);
                     self.loading.push_back(partition);
-                    moved.begun.push(partition);
+                    moved.gained.push(partition);
                 }
                 (false, true) => {
                     self.streams.remove(&partition);
                     self.ends.remove(&partition);
                     self.positions.remove(&partition);
                     self.loading.retain(|other| *other != partition);
-                    // What is being read of it is not for the next partition.
+                    // Discard the in-flight reads of this partition.
                     self.reads.retain(|_, other| *other != partition);
-                    moved.ended.push(partition);
+                    moved.lost.push(partition);
                 }
                 (true, true) | (false, false) => continue,
             }
@@ -129,11 +128,10 @@ impl Loader {
         moved
     }
 
-    /// Reads the next slice of the first partition that is not loaded. Returns those that are
-    /// loaded now.
+    /// Reads the next slice of the first loading partition. Returns the partitions that finished.
     pub fn load(&mut self, owner: &Owner, turn: &mut Turn) -> Vec<u32> {
         let mut loaded = Vec::new();
-        // The next slice follows when the last has come.
+        // Only one read is in flight at a time.
         while self.reads.is_empty()
             && let Some(partition) = self.loading.front().copied()
         {
@@ -152,7 +150,7 @@ impl Loader {
             if from < facts.high_watermark {
                 self.read(partition, stream, from, turn);
             } else if facts.high_watermark < facts.end {
-                // A former leader may have acknowledged it. That is known soon.
+                // A previous leader may have acknowledged the tail. Wait for the high watermark.
                 self.loading.rotate_left(1);
                 turn.timers.set(turn.now.ticks + COMMIT_WAIT, self.timer);
                 break;
@@ -166,20 +164,20 @@ impl Loader {
         loaded
     }
 
-    /// The partition with this stream, if it is loaded and this record came later. Of earlier ones
-    /// `replay` tells, in their order.
+    /// Returns the partition of `stream` if `record` was appended after loading finished. Earlier
+    /// records are delivered in order by `replay`.
     pub fn appended_since(&self, stream: StreamId, record: Offset) -> Option<u32> {
         let mut all = self.streams.iter();
-        let (partition, _) = all.find(|(_, own)| **own == stream)?;
+        let (partition, _) = all.find(|(_, local)| **local == stream)?;
         let end = self.ends.get(partition)?;
         (record >= *end).then_some(*partition)
     }
 
     fn read(&mut self, partition: u32, stream: StreamId, from: Offset, turn: &mut Turn) {
         let part = FetchPart {
-            place: Place(0),
+            place: PartIndex(0),
             stream,
-            ask: ReadAsk {
+            ask: FetchParams {
                 from,
                 leader_epoch: None,
                 isolation: Isolation::ReadUncommitted,
@@ -187,7 +185,7 @@ impl Loader {
                 first_whole: true,
             },
         };
-        let ask = FetchAsk {
+        let request = ShardFetch {
             parts: vec![part],
             bytes_max: GROUP_LOAD_BYTES,
             wait: None,
@@ -195,19 +193,25 @@ impl Loader {
         };
         let token = turn.next_token();
         self.reads.insert(token, partition);
-        turn.tell(turn.own, Message::Fetch { token, ask });
+        turn.send(
+            turn.shard_id,
+            Message::Fetch {
+                token,
+                ask: request,
+            },
+        );
     }
 
-    /// True if `token` is that of a slice.
+    /// Returns true if `token` belongs to one of this loader's reads.
     pub fn awaits(&self, token: Token) -> bool {
         self.reads.contains_key(&token)
     }
 
-    /// A slice has been read, or could not be.
-    pub fn slice_came(
+    /// Handles a read result and schedules the next read. Returns the slice on success.
+    pub fn on_slice_read(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         turn: &mut Turn,
     ) -> Option<Slice> {
         let partition = self.reads.remove(&token)?;
@@ -223,12 +227,12 @@ impl Loader {
                     from,
                     part,
                 });
-                // An empty slice must not be read for ever.
+                // Always advance, so that an empty slice is not read forever.
                 if end > from { end } else { from.plus(1) }
             }
             Some((_, Err(LogError::OffsetOutOfRange { start, .. }))) if start > from => start,
-            // The next record is damaged, and another replica may have it. Loading without it would
-            // take committed offsets back. The other partitions are loaded meanwhile.
+            // The next record is corrupt, and another replica may have it. Skipping it would roll
+            // back committed offsets. Load the other partitions in the meantime.
             Some((_, Err(LogError::NotLeader))) => {
                 self.loading.retain(|other| *other != partition);
                 self.loading.push_back(partition);
@@ -265,14 +269,14 @@ impl Loader {
         slice
     }
 
-    /// Gives the records of a slice to `take`, which says whether it knows what they mean.
-    pub fn replay(&mut self, slice: &Slice, mut take: impl FnMut(Found) -> bool) {
+    /// Passes each entry of a slice to `apply`, which returns false if it cannot decode the entry.
+    pub fn replay(&mut self, slice: &Slice, mut apply: impl FnMut(LogEntry) -> bool) {
         let mut unread = 0_u32;
         for batch in &slice.part.batches {
             let header = BatchHeader::parse(&batch.payload).ok();
             if header.is_some_and(|header| header.is_control()) {
                 let marker = Marker::read(&batch.payload);
-                unread += u32::from(!marker.is_some_and(|marker| take(Found::End(marker))));
+                unread += u32::from(!marker.is_some_and(|marker| apply(LogEntry::Marker(marker))));
                 continue;
             }
             let header = header.filter(|header| header.is_transactional());
@@ -289,7 +293,7 @@ impl Loader {
                 if record.offset < slice.from.0 {
                     continue;
                 }
-                unread += u32::from(!take(Found::Record {
+                unread += u32::from(!apply(LogEntry::Record {
                     transaction,
                     key: record.key.unwrap_or_default(),
                     value: record.value,

@@ -1,43 +1,43 @@
 //! Loads a partition of `__consumer_offsets` into its groups.
 
-use crate::cluster::{Metadata, PartitionPlace, Topic};
+use crate::cluster::{Metadata, PartitionLocation, Topic};
 use crate::groups::Effects;
 use crate::log::{Decided, LogError};
-use crate::shard::message::{FetchedPart, Place};
+use crate::shard::message::{FetchedPart, PartIndex};
 use crate::shard::partitions::Owner;
 use crate::shard::timers::Token;
 use crate::shard::turn::Turn;
 
-use super::groups::Coordinator;
-use super::loader::Found;
+use super::groups::GroupCoordinator;
+use super::loader::LogEntry;
 
-impl Coordinator {
-    /// This shard has got partitions of `__consumer_offsets`.
+impl GroupCoordinator {
+    /// Starts loading this shard's partitions of `__consumer_offsets`.
     pub fn open(&mut self, topic: &Topic, first: u32, turn: &mut Turn) {
         for partition in self.log.open(topic, first, turn) {
             self.groups.open(partition);
         }
     }
 
-    /// Other nodes lead some of them, or no longer.
+    /// Loads and unloads groups after leadership changes in `__consumer_offsets`.
     pub fn follow_leaders(
         &mut self,
         topic: &Topic,
-        is_led: impl Fn(PartitionPlace) -> bool,
+        is_led: impl Fn(PartitionLocation) -> bool,
         turn: &mut Turn,
     ) {
         let moved = self.log.follow_leaders(topic, is_led, turn);
         let mut effects = Effects::default();
-        for partition in moved.begun {
+        for partition in moved.gained {
             self.groups.open(partition);
         }
-        for partition in moved.ended {
+        for partition in moved.lost {
             self.groups.close(partition, turn.now, &mut effects);
         }
         self.perform(effects, turn);
     }
 
-    /// Goes on with loading.
+    /// Continues loading, and activates the partitions that have finished.
     pub fn load(&mut self, owner: &Owner, known: Option<&Metadata>, turn: &mut Turn) {
         if let Some(known) = known
             && !std::mem::replace(&mut self.knows_topics, true)
@@ -53,37 +53,37 @@ impl Coordinator {
         }
     }
 
-    /// A slice has been read, if `token` is that of one.
-    pub fn slice_came(
+    /// Replays a slice that was read, if `token` belongs to the loader.
+    pub fn on_slice_read(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         turn: &mut Turn,
     ) {
-        let Some(slice) = self.log.slice_came(token, parts, turn) else {
+        let Some(slice) = self.log.on_slice_read(token, parts, turn) else {
             return;
         };
         let (groups, partition, now) = (&mut self.groups, slice.partition, turn.now);
         self.log.replay(&slice, |found| match found {
-            Found::Record {
+            LogEntry::Record {
                 transaction,
                 key,
                 value,
             } => groups.replay(partition, &key, value, transaction, now),
-            Found::End(marker) => {
-                groups.decide(partition, marker.producer_id, marker.commits);
+            LogEntry::Marker(marker) => {
+                groups.complete_txn(partition, marker.producer_id, marker.commits);
                 true
             }
         });
     }
 
-    /// A transaction that may have committed offsets has ended. After a start, and when this node
-    /// begins to lead, the partition also tells of those that ended before: they say nothing of
-    /// what their producers have written since.
-    pub fn decided(&mut self, decided: Decided) {
+    /// Commits or aborts pending offsets on a transaction marker. Ignores markers from before the
+    /// end of loading, which are reported again after a restart or leader change and must not
+    /// affect the producer's later offsets.
+    pub fn on_txn_marker(&mut self, decided: Decided) {
         let partition = self.log.appended_since(decided.stream, decided.marker);
         if let Some(partition) = partition {
-            (self.groups).decide(partition, decided.producer, decided.commits);
+            (self.groups).complete_txn(partition, decided.producer, decided.commits);
         }
     }
 }

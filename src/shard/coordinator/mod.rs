@@ -1,13 +1,12 @@
-//! Coordinators: of consumer groups, whose partition of `__consumer_offsets` is here, of
-//! transactions, whose partition of `__transaction_state` is, and of share groups, whose partition
-//! of `__share_group_state` is.
+//! The runtime of the group, transaction and share coordinators, for the partitions of
+//! `__consumer_offsets`, `__transaction_state` and `__share_group_state` that this shard leads.
 //!
-//! Knows: which partitions of these topics are loaded, and records on the way to them.
+//! Knows: which partitions of these topics are loaded, and the appends in flight to them.
 //! Must not know: requests.
 //! May use: `partitions`, `message`, `turn`, `timers`.
 //!
-//! What is decided stands in the rooms `groups`, `txn` and `shares`; here it is carried out. Begin
-//! at `Coordinator::asked`.
+//! The state machines are in `groups`, `txn` and `shares`; this module performs their I/O. Start
+//! reading at `GroupCoordinator::on_request`.
 
 pub mod alarm;
 pub mod groups;
@@ -20,13 +19,13 @@ mod loading;
 use bytes::Bytes;
 
 use crate::journal::StreamId;
-use crate::shard::message::{Message, Place, ProducePart, TransactionOf};
+use crate::shard::message::{Message, PartIndex, ProducePart, TransactionOf};
 use crate::shard::timers::Token;
 use crate::shard::turn::Turn;
 use crate::wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
 
-/// Says in the log what coordinators explain to operators.
-fn tell(line: impl std::fmt::Display) {
+/// Logs a coordinator event at info level.
+fn log_event(line: impl std::fmt::Display) {
     tracing::info!("{line}");
 }
 
@@ -50,11 +49,11 @@ fn append<'a>(
     let batch = CheckedBatch::of_broker(builder.build()).ok()?;
     let token = turn.next_token();
     let part = ProducePart {
-        place: Place(0),
+        place: PartIndex(0),
         stream,
         batch,
         unverified: unverified.map(Box::new),
     };
-    turn.tell(turn.own, Message::own_batches(token, vec![part]));
+    turn.send(turn.shard_id, Message::internal_produce(token, vec![part]));
     Some(token)
 }

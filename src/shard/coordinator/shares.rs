@@ -1,21 +1,21 @@
-//! The coordinator of share groups of a shard: performs the writes and sends the replies that
-//! `shares` decides.
+//! The share coordinator of a shard: performs the writes and sends the responses of `shares`.
 
 use crate::base::{IdMap, ShardId};
-use crate::cluster::{Metadata, PartitionPlace, Topic, Uuid};
+use crate::cluster::{Metadata, PartitionLocation, Topic, Uuid};
 use crate::log::LogError;
-use crate::shard::message::{FetchedPart, Message, Place, ShareMessage};
+use crate::shard::message::{FetchedPart, Message, PartIndex, ShareMessage};
 use crate::shard::partitions::Owner;
 use crate::shard::timers::{Timer, Token};
 use crate::shard::turn::Turn;
 use crate::shares::{
-    Ask, Caller, Effects, SHARES_TOPIC, ShareConfig, ShareError, ShareGroups, Write, WriteId,
+    Caller, Effects, SHARES_TOPIC, ShareConfig, ShareError, ShareGroups, ShareRequest, Write,
+    WriteId,
 };
 use crate::wire::batch::BatchBuilder;
 
 use super::alarm::Alarm;
 use super::append;
-use super::loader::{Found, Loader};
+use super::loader::{Loader, LogEntry};
 
 /// The share groups of this shard, and the partitions that store them.
 #[derive(Debug)]
@@ -37,12 +37,12 @@ impl ShareCoordinator {
         }
     }
 
-    /// A question about a group of this shard, from any shard.
-    pub fn asked(
+    /// Handles a request from any shard for a share group coordinated here.
+    pub fn on_request(
         &mut self,
-        (from, token, place): (ShardId, Token, Place),
+        (from, token, place): (ShardId, Token, PartIndex),
         partition: u32,
-        ask: Ask,
+        request: ShareRequest,
         known: Option<&Metadata>,
         turn: &mut Turn,
     ) {
@@ -56,30 +56,30 @@ impl ShareCoordinator {
             Some((topic.id, topic.partition_count()))
         };
         let now = turn.now;
-        let is_beat = matches!(ask, Ask::Beat(_));
-        self.act(turn, |own, out| {
-            own.ask(caller, partition, ask, &topics, now, out);
+        let is_heartbeat = matches!(request, ShareRequest::Beat(_));
+        self.run(turn, |groups, out| {
+            groups.handle(caller, partition, request, &topics, now, out);
         });
-        if is_beat {
-            // It looks at every member, and only heartbeats change when sessions end.
+        if is_heartbeat {
+            // `wake_at` scans every member, and only heartbeats change session deadlines.
             self.alarm.set(self.groups.wake_at(), turn);
         }
     }
 
-    /// Lets the coordinator decide something, and performs it.
-    fn act(&mut self, turn: &mut Turn, decide: impl FnOnce(&mut ShareGroups, &mut Effects)) {
+    /// Runs an operation on the state machine and performs its effects.
+    fn run(&mut self, turn: &mut Turn, operation: impl FnOnce(&mut ShareGroups, &mut Effects)) {
         let mut effects = Effects::default();
-        decide(&mut self.groups, &mut effects);
+        operation(&mut self.groups, &mut effects);
         for write in effects.writes {
             self.write(write, turn);
         }
-        for (caller, answer) in effects.answers {
+        for (caller, response) in effects.answers {
             let message = ShareMessage::Answer {
                 token: Token(caller.token),
-                place: Place(caller.part),
-                answer: Box::new(answer),
+                place: PartIndex(caller.part),
+                answer: Box::new(response),
             };
-            turn.tell(caller.shard, Message::Share(message));
+            turn.send(caller.shard, Message::Share(message));
         }
     }
 
@@ -91,12 +91,12 @@ impl ShareCoordinator {
             Some(token) => {
                 self.writes.insert(token, write.id);
             }
-            None => self.written(write.id, Err(ShareError::NotCoordinator), turn),
+            None => self.on_written(write.id, Err(ShareError::NotCoordinator), turn),
         }
     }
 
-    /// An append is durable, or has failed. False: it was none of this coordinator.
-    pub fn appended(
+    /// Completes an append of share state. Returns false if `token` belongs to another operation.
+    pub fn on_appended(
         &mut self,
         token: Token,
         result: Result<(), LogError>,
@@ -109,75 +109,75 @@ impl ShareCoordinator {
             LogError::NotLeader | LogError::UnknownPartition => ShareError::NotCoordinator,
             _ => ShareError::NotAvailable,
         });
-        self.written(write, result, turn);
+        self.on_written(write, result, turn);
         true
     }
 
-    fn written(&mut self, write: WriteId, result: Result<(), ShareError>, turn: &mut Turn) {
-        self.act(turn, |own, out| own.written(write, result, out));
+    fn on_written(&mut self, write: WriteId, result: Result<(), ShareError>, turn: &mut Turn) {
+        self.run(turn, |groups, out| groups.written(write, result, out));
     }
 
-    /// Ends sessions of members that were silent for too long.
+    /// Removes members whose sessions have expired.
     pub fn wake(&mut self, turn: &mut Turn) {
-        if self.alarm.rings(turn.now.ticks) {
+        if self.alarm.take_due(turn.now.ticks) {
             self.groups.wake(turn.now.ticks);
             self.alarm.set(self.groups.wake_at(), turn);
         }
     }
 
-    /// A topic was deleted: nobody goes on in it.
+    /// Deletes the share partition state of a deleted topic.
     pub fn forget_topic(&mut self, topic: Uuid, turn: &mut Turn) {
-        self.act(turn, |own, out| own.topic_deleted(topic, out));
+        self.run(turn, |groups, out| groups.topic_deleted(topic, out));
     }
 
-    /// This shard has got partitions of `__share_group_state`.
+    /// Starts loading this shard's partitions of `__share_group_state`.
     pub fn open(&mut self, topic: &Topic, first: u32, turn: &mut Turn) {
         for partition in self.log.open(topic, first, turn) {
             self.groups.open(partition);
         }
     }
 
-    /// Other nodes lead some of them, or no longer.
+    /// Loads and unloads groups after leadership changes in `__share_group_state`.
     pub fn follow_leaders(
         &mut self,
         topic: &Topic,
-        is_led: impl Fn(PartitionPlace) -> bool,
+        is_led: impl Fn(PartitionLocation) -> bool,
         turn: &mut Turn,
     ) {
         let moved = self.log.follow_leaders(topic, is_led, turn);
-        for partition in moved.begun {
+        for partition in moved.gained {
             self.groups.open(partition);
         }
-        for partition in moved.ended {
+        for partition in moved.lost {
             self.groups.close(partition);
         }
     }
 
-    /// Goes on with loading.
+    /// Continues loading, and activates the partitions that have finished.
     pub fn load(&mut self, owner: &Owner, turn: &mut Turn) {
         for partition in self.log.load(owner, turn) {
             self.groups.loaded(partition);
         }
     }
 
-    /// True if `token` is that of a slice that is being read.
+    /// Returns true if `token` belongs to one of the loader's reads.
     pub fn awaits(&self, token: Token) -> bool {
         self.log.awaits(token)
     }
 
-    pub fn slice_came(
+    pub fn on_slice_read(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         turn: &mut Turn,
     ) {
-        let Some(slice) = self.log.slice_came(token, parts, turn) else {
+        let Some(slice) = self.log.on_slice_read(token, parts, turn) else {
             return;
         };
         let (groups, partition) = (&mut self.groups, slice.partition);
         self.log.replay(&slice, |found| match found {
-            Found::Record { key, value, .. } => groups.replay(partition, &key, value),
-            Found::End(_) => false,
+            LogEntry::Record { key, value, .. } => groups.replay(partition, &key, value),
+            LogEntry::Marker(_) => false,
         });
     }
 }

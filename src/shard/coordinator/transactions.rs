@@ -1,29 +1,29 @@
-//! The transaction coordinator of a shard: performs the writes, sends the replies and the markers
-//! that `txn` decides.
+//! The transaction coordinator of a shard: performs the writes of `txn`, and sends its responses
+//! and transaction markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::{IdMap, ShardId, Span, WallMs};
-use crate::cluster::{PartitionPlace, Topic};
+use crate::cluster::{PartitionLocation, Topic};
 use crate::log::LogError;
-use crate::shard::message::{FetchedPart, Message, Place, TxnMessage};
+use crate::shard::message::{FetchedPart, Message, PartIndex, TxnMessage};
 use crate::shard::partitions::Owner;
 use crate::shard::timers::{Timer, Token};
 use crate::shard::turn::Turn;
-use crate::txn::ask::Id;
+use crate::txn::request::Id;
 use crate::txn::{
-    Ask, Caller, Effects, Mark, TRANSACTIONS_TOPIC, Transactions, TxnConfig, TxnError, Write,
-    WriteId,
+    Caller, Effects, TRANSACTIONS_TOPIC, Transactions, TxnConfig, TxnError, TxnMarker, TxnRequest,
+    Write, WriteId,
 };
 use crate::wire::batch::BatchBuilder;
 
 use super::alarm::Alarm;
 use super::append;
-use super::loader::{Found, Loader};
+use super::loader::{Loader, LogEntry};
 
-/// What became of a marker; true: it need not be sent again. A partition that is gone, or whose
-/// producer has gone on, has nothing to learn.
-pub fn is_settled(result: Result<(), LogError>) -> bool {
+/// Returns true if a marker needs no retry: it was written, the partition was deleted, or the
+/// producer already has a higher epoch.
+pub fn is_marker_done(result: Result<(), LogError>) -> bool {
     matches!(
         result,
         Ok(()) | Err(LogError::UnknownPartition | LogError::InvalidProducerEpoch { .. })
@@ -38,10 +38,10 @@ pub struct TransactionCoordinator {
     /// Records that are being appended.
     writes: IdMap<Token, WriteId>,
     /// Markers that were sent and not confirmed.
-    marks: BTreeMap<Token, Mark>,
-    /// What they end, and where. None is sent twice at a time: the second might end the next
+    markers: BTreeMap<Token, TxnMarker>,
+    /// Markers in flight, by transactional id and partition. A duplicate could end the next
     /// transaction.
-    marking: BTreeSet<(Id, crate::txn::ask::Place)>,
+    in_flight: BTreeSet<(Id, crate::txn::request::TopicPartition)>,
     alarm: Alarm,
 }
 
@@ -51,19 +51,19 @@ impl TransactionCoordinator {
             transactions: Transactions::new(config),
             log: Loader::new(TRANSACTIONS_TOPIC, Timer::TransactionLoad),
             writes: IdMap::default(),
-            marks: BTreeMap::new(),
-            marking: BTreeSet::new(),
+            markers: BTreeMap::new(),
+            in_flight: BTreeSet::new(),
             alarm: Alarm::new(Timer::Transactions),
         }
     }
 
-    /// A question about an id of this shard, from any shard. `is_shared`: the id's partition has
-    /// replicas on other nodes.
-    pub fn asked(
+    /// Handles a request from any shard for a transactional id coordinated here. `is_replicated` is
+    /// true if the id's partition has replicas on other nodes.
+    pub fn on_request(
         &mut self,
-        (from, token, place): (ShardId, Token, Place),
-        (partition, is_shared): (u32, bool),
-        ask: Ask,
+        (from, token, place): (ShardId, Token, PartIndex),
+        (partition, is_replicated): (u32, bool),
+        request: TxnRequest,
         turn: &mut Turn,
     ) {
         let caller = Caller {
@@ -71,45 +71,48 @@ impl TransactionCoordinator {
             token: token.0,
             part: place.0,
         };
-        self.act(turn, |own, turn, out| {
-            own.set_shared(partition, is_shared);
-            own.ask(caller, partition, ask, turn.now, out);
+        self.run(turn, |txns, turn, out| {
+            txns.set_replicated(partition, is_replicated);
+            txns.handle(caller, partition, request, turn.now, out);
         });
     }
 
-    /// Lets the coordinator decide something, and performs it.
-    fn act(
+    /// Runs an operation on the state machine and performs its effects, including sending markers.
+    fn run(
         &mut self,
         turn: &mut Turn,
-        decide: impl FnOnce(&mut Transactions, &mut Turn, &mut Effects),
+        operation: impl FnOnce(&mut Transactions, &mut Turn, &mut Effects),
     ) {
         let mut effects = Effects::default();
-        decide(&mut self.transactions, turn, &mut effects);
-        effects.tell();
-        for mark in &effects.marks {
-            self.transactions.assert_decided(mark);
+        operation(&mut self.transactions, turn, &mut effects);
+        effects.log_warnings();
+        for marker in &effects.marks {
+            self.transactions.assert_decided(marker);
         }
         for write in effects.writes {
             self.write(write, turn);
         }
-        for mark in effects.marks {
-            if self.marking.insert((mark.id.clone(), mark.place.clone())) {
+        for marker in effects.marks {
+            if self
+                .in_flight
+                .insert((marker.id.clone(), marker.place.clone()))
+            {
                 let token = turn.next_token();
-                let sent = Box::new(mark.clone());
-                self.marks.insert(token, mark);
-                turn.tell(
-                    turn.own,
+                let sent = Box::new(marker.clone());
+                self.markers.insert(token, marker);
+                turn.send(
+                    turn.shard_id,
                     Message::Txn(TxnMessage::Mark { token, mark: sent }),
                 );
             }
         }
-        for (caller, answer) in effects.answers {
+        for (caller, response) in effects.answers {
             let message = TxnMessage::Answer {
                 token: Token(caller.token),
-                place: Place(caller.part),
-                answer: Box::new(answer),
+                place: PartIndex(caller.part),
+                answer: Box::new(response),
             };
-            turn.tell(caller.shard, Message::Txn(message));
+            turn.send(caller.shard, Message::Txn(message));
         }
         self.alarm.set(self.transactions.wake_at(), turn);
     }
@@ -122,12 +125,12 @@ impl TransactionCoordinator {
             Some(token) => {
                 self.writes.insert(token, write.id);
             }
-            None => self.written(write.id, Err(TxnError::NotCoordinator), turn),
+            None => self.on_written(write.id, Err(TxnError::NotCoordinator), turn),
         }
     }
 
-    /// An append is durable, or has failed. False: it was none of this coordinator.
-    pub fn appended(
+    /// Completes an append of state or a marker. Returns false if `token` belongs to neither.
+    pub fn on_appended(
         &mut self,
         token: Token,
         result: Result<(), LogError>,
@@ -138,94 +141,100 @@ impl TransactionCoordinator {
                 LogError::NotLeader | LogError::UnknownPartition => TxnError::NotCoordinator,
                 _ => TxnError::NotAvailable,
             });
-            self.written(write, result, turn);
+            self.on_written(write, result, turn);
             return true;
         }
-        self.marked(token, is_settled(result), turn)
+        self.on_marker_result(token, is_marker_done(result), turn)
     }
 
-    /// The marker is durable, or there is nowhere to write it, or (false) it is to be sent again.
-    pub fn marked(&mut self, token: Token, is_done: bool, turn: &mut Turn) -> bool {
-        let Some(mark) = self.marks.remove(&token) else {
+    /// Completes a marker write, which is retried unless `is_done`. Returns false for an unknown
+    /// token.
+    pub fn on_marker_result(&mut self, token: Token, is_done: bool, turn: &mut Turn) -> bool {
+        let Some(marker) = self.markers.remove(&token) else {
             return false;
         };
-        self.marking.remove(&(mark.id.clone(), mark.place.clone()));
+        self.in_flight
+            .remove(&(marker.id.clone(), marker.place.clone()));
         if is_done {
-            self.act(turn, |own, turn, out| own.marked(&mark, turn.now, out));
+            self.run(turn, |txns, turn, out| {
+                txns.on_marker_written(&marker, turn.now, out)
+            });
         }
         true
     }
 
-    fn written(&mut self, write: WriteId, result: Result<(), TxnError>, turn: &mut Turn) {
-        self.act(turn, |own, turn, out| {
-            own.written(write, result, turn.now, out);
+    fn on_written(&mut self, write: WriteId, result: Result<(), TxnError>, turn: &mut Turn) {
+        self.run(turn, |txns, turn, out| {
+            txns.written(write, result, turn.now, out);
         });
     }
 
-    /// Sends markers again, and ends transactions over their time.
+    /// Resends unconfirmed markers and aborts transactions that timed out.
     pub fn wake(&mut self, turn: &mut Turn) {
-        if !self.alarm.rings(turn.now.ticks) {
+        if !self.alarm.take_due(turn.now.ticks) {
             return;
         }
-        self.act(turn, |own, turn, out| own.wake(turn.now, out));
+        self.run(turn, |txns, turn, out| txns.wake(turn.now, out));
     }
 
-    /// This shard has got partitions of `__transaction_state`.
+    /// Starts loading this shard's partitions of `__transaction_state`.
     pub fn open(&mut self, topic: &Topic, first: u32, turn: &mut Turn) {
         for partition in self.log.open(topic, first, turn) {
             self.transactions.open(partition);
         }
     }
 
-    /// Other nodes lead some of them, or no longer.
+    /// Loads and unloads transactional ids after leadership changes in `__transaction_state`.
     pub fn follow_leaders(
         &mut self,
         topic: &Topic,
-        is_led: impl Fn(PartitionPlace) -> bool,
+        is_led: impl Fn(PartitionLocation) -> bool,
         turn: &mut Turn,
     ) {
         let moved = self.log.follow_leaders(topic, is_led, turn);
-        self.act(turn, |own, _, out| {
+        self.run(turn, |txns, _, out| {
             moved
-                .begun
+                .gained
                 .iter()
-                .for_each(|partition| own.open(*partition));
+                .for_each(|partition| txns.open(*partition));
             moved
-                .ended
+                .lost
                 .iter()
-                .for_each(|partition| own.close(*partition, out));
+                .for_each(|partition| txns.close(*partition, out));
         });
     }
 
-    /// Goes on with loading.
+    /// Continues loading, and activates the partitions that have finished.
     pub fn load(&mut self, owner: &Owner, turn: &mut Turn) {
         for partition in self.log.load(owner, turn) {
-            self.act(turn, |own, turn, out| own.loaded(partition, turn.now, out));
+            self.run(turn, |txns, turn, out| {
+                txns.loaded(partition, turn.now, out)
+            });
         }
     }
 
-    /// True if `token` is that of a slice that is being read.
+    /// Returns true if `token` belongs to one of the loader's reads.
     pub fn awaits(&self, token: Token) -> bool {
         self.log.awaits(token)
     }
 
-    pub fn slice_came(
+    pub fn on_slice_read(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         turn: &mut Turn,
     ) {
-        let Some(slice) = self.log.slice_came(token, parts, turn) else {
+        let Some(slice) = self.log.on_slice_read(token, parts, turn) else {
             return;
         };
         let (transactions, partition) = (&mut self.transactions, slice.partition);
         self.log.replay(&slice, |found| match found {
-            Found::Record { key, value, .. } => transactions.replay(partition, &key, value),
-            Found::End(_) => false,
+            LogEntry::Record { key, value, .. } => transactions.replay(partition, &key, value),
+            LogEntry::Marker(_) => false,
         });
     }
 
-    /// How long the oldest transaction has taken that is not over.
+    /// Returns the age of the oldest incomplete transaction.
     pub fn oldest_age(&self, wall: WallMs) -> Span {
         let age = self
             .transactions
@@ -234,8 +243,8 @@ impl TransactionCoordinator {
         Span::millis(u64::try_from(age).unwrap_or(0))
     }
 
-    /// Periodic work: forgets old ids.
+    /// Expires unused transactional ids. Called periodically.
     pub fn tick(&mut self, wall: WallMs, turn: &mut Turn) {
-        self.act(turn, |own, _, out| own.tick(wall, out));
+        self.run(turn, |txns, _, out| txns.tick(wall, out));
     }
 }

@@ -1,32 +1,33 @@
-//! The controller of the metadata, on shard 0.
+//! The metadata controller on shard 0.
 //!
-//! A proposed command is decided by the metadata state machine, written to the metadata log,
-//! applied by every shard, and only then answered: whoever created a topic finds it on any shard.
+//! A proposed command is validated by the metadata state machine, written to the metadata log and
+//! applied by every shard before the response is sent. A client that creates a topic therefore
+//! finds it on any shard.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use crate::base::{NodeId, ShardId};
 use crate::cluster::{
-    Belonging, Change, Command, MetadataLog, ProposalToken, QuorumLog, Refusal, Settlement,
+    Change, Command, MetadataLog, MetadataOwner, ProposalToken, QuorumLog, Refusal, Settlement,
 };
 use crate::journal::{Journal, JournalError};
 use crate::log::LeaderEpoch;
 use crate::shard::message::{Message, Outbox, Outcome};
 use crate::shard::timers::Token;
 
-/// Who decides.
-enum Decider {
-    /// This node alone.
-    Alone(MetadataLog),
-    /// A quorum of several, wherever its leader is.
-    Several(Box<QuorumLog>),
-    /// There may be one; it is not known yet. Nothing is decided meanwhile.
+/// The log that commits metadata commands.
+enum Backend {
+    /// The local log of a standalone node.
+    Standalone(MetadataLog),
+    /// The Raft log of a cluster, whichever node leads it.
+    Quorum(Box<QuorumLog>),
+    /// The node has not found its quorum yet. Nothing is committed in this state.
     Unknown(Option<MetadataLog>),
 }
 
 /// The metadata log, and the proposals that are not answered yet.
 pub struct Controller {
-    decider: Decider,
+    backend: Backend,
     /// All shards but this one.
     others: Vec<ShardId>,
     next_id: u64,
@@ -38,14 +39,14 @@ pub struct Controller {
     retries: VecDeque<(ProposalToken, Command)>,
     /// Replies that wait until every shard has applied the metadata version given first.
     replies: VecDeque<(u64, ShardId, Message)>,
-    own: ShardId,
+    shard_id: ShardId,
     /// The metadata version of each shard that has a copy.
     applied: BTreeMap<ShardId, u64>,
     /// Shards that asked for the metadata before the node was registered.
     waiting_to_join: Vec<ShardId>,
     /// Shards whose partitions are open.
     joined: BTreeSet<ShardId>,
-    /// The latest leader epoch in them.
+    /// The latest leader epoch among the joined shards' partitions.
     latest_epoch: LeaderEpoch,
     /// The node is registered, and other shards may have the metadata.
     ready: bool,
@@ -53,12 +54,12 @@ pub struct Controller {
     is_abandoned: bool,
 }
 
-impl Decider {
-    /// False: the same is to be proposed again later.
+impl Backend {
+    /// Proposes a command. Returns false if the caller must retry later.
     fn propose(&mut self, journal: &mut Journal, command: &Command, token: ProposalToken) -> bool {
         match self {
-            Self::Alone(log) => log.propose(journal, command, token),
-            Self::Several(log) => {
+            Self::Standalone(log) => log.propose(journal, command, token),
+            Self::Quorum(log) => {
                 log.propose(command, token);
                 true
             }
@@ -68,16 +69,16 @@ impl Decider {
 
     fn settle(&mut self, journal: &mut Journal) -> Vec<Settlement> {
         match self {
-            Self::Alone(log) => log.settle(journal),
-            Self::Several(log) => log.settle(journal),
+            Self::Standalone(log) => log.settle(journal),
+            Self::Quorum(log) => log.settle(journal),
             Self::Unknown(_) => Vec::new(),
         }
     }
 
     fn abandon(&mut self) -> Vec<ProposalToken> {
         match self {
-            Self::Alone(log) => log.abandon(),
-            Self::Several(log) => log.abandon(),
+            Self::Standalone(log) => log.abandon(),
+            Self::Quorum(log) => log.abandon(),
             Self::Unknown(_) => Vec::new(),
         }
     }
@@ -91,40 +92,45 @@ struct RequestId(u64);
 struct Request {
     from: ShardId,
     token: Token,
-    /// One per command; None: not decided yet.
+    /// The outcome of each command, or `None` while it is pending.
     outcomes: Vec<Option<Outcome>>,
 }
 
 impl Controller {
-    pub fn new(log: MetadataLog, own: ShardId, shards: &[ShardId]) -> Self {
+    pub fn new(log: MetadataLog, shard_id: ShardId, shards: &[ShardId]) -> Self {
         let version = log.metadata().version();
-        Self::with(Decider::Alone(log), version, own, shards)
+        Self::with(Backend::Standalone(log), version, shard_id, shards)
     }
 
-    /// One node of several. Err: it has not been in a quorum, and `found` or `join_quorum` follows.
-    pub fn of_several(
+    /// Creates the controller of a cluster member. If `log` is `Err`, the node has no quorum state,
+    /// and `found` or `join_quorum` must follow.
+    pub fn for_cluster(
         log: Result<QuorumLog, MetadataLog>,
-        own: ShardId,
+        shard_id: ShardId,
         shards: &[ShardId],
     ) -> Self {
-        let decider = match log {
-            Ok(log) => Decider::Several(Box::new(log)),
-            Err(archive) => Decider::Unknown(Some(archive)),
+        let backend = match log {
+            Ok(log) => Backend::Quorum(Box::new(log)),
+            Err(archive) => Backend::Unknown(Some(archive)),
         };
-        Self::with(decider, 0, own, shards)
+        Self::with(backend, 0, shard_id, shards)
     }
 
-    fn with(decider: Decider, version: u64, own: ShardId, shards: &[ShardId]) -> Self {
+    fn with(backend: Backend, version: u64, shard_id: ShardId, shards: &[ShardId]) -> Self {
         Self {
-            decider,
-            others: shards.iter().copied().filter(|id| *id != own).collect(),
+            backend,
+            others: shards
+                .iter()
+                .copied()
+                .filter(|id| *id != shard_id)
+                .collect(),
             next_id: 0,
             pending: HashMap::new(),
             requests: BTreeMap::new(),
             retries: VecDeque::new(),
             replies: VecDeque::new(),
-            own,
-            applied: BTreeMap::from([(own, version)]),
+            shard_id,
+            applied: BTreeMap::from([(shard_id, version)]),
             waiting_to_join: Vec::new(),
             joined: BTreeSet::new(),
             latest_epoch: LeaderEpoch(0),
@@ -133,44 +139,44 @@ impl Controller {
         }
     }
 
-    /// The quorum, if this node belongs to one.
+    /// Returns the quorum log, if this node belongs to a quorum.
     pub fn quorum(&mut self) -> Option<&mut QuorumLog> {
-        match &mut self.decider {
-            Decider::Several(log) => Some(log),
-            Decider::Alone(_) | Decider::Unknown(_) => None,
+        match &mut self.backend {
+            Backend::Quorum(log) => Some(log),
+            Backend::Standalone(_) | Backend::Unknown(_) => None,
         }
     }
 
-    /// The same, to be looked at.
-    pub fn seen_quorum(&self) -> Option<&QuorumLog> {
-        match &self.decider {
-            Decider::Several(log) => Some(log),
-            Decider::Alone(_) | Decider::Unknown(_) => None,
+    /// Returns a shared reference to the quorum log, if this node belongs to a quorum.
+    pub fn quorum_ref(&self) -> Option<&QuorumLog> {
+        match &self.backend {
+            Backend::Quorum(log) => Some(log),
+            Backend::Standalone(_) | Backend::Unknown(_) => None,
         }
     }
 
-    /// This node has never been in a quorum with others, and has metadata that none of them knows.
-    pub fn was_alone(&self) -> bool {
-        let is_own = |log: &MetadataLog| {
+    /// Returns whether this node has standalone metadata that it has never shared with a quorum.
+    pub fn was_standalone(&self) -> bool {
+        let is_standalone = |log: &MetadataLog| {
             let known = log.metadata();
             let is_enrolled = known.nodes().any(|(node, _)| known.member(node).is_some());
             let is_first = known.version() > 0 && !is_enrolled;
-            is_first || log.belongs() == Some(Belonging::Own)
+            is_first || log.belongs() == Some(MetadataOwner::Standalone)
         };
-        matches!(&self.decider, Decider::Unknown(Some(log)) if is_own(log))
+        matches!(&self.backend, Backend::Unknown(Some(log)) if is_standalone(log))
     }
 
-    /// This node was in a quorum, and has forgotten what that had decided.
+    /// Returns whether this node was a quorum member and has lost its metadata.
     pub fn has_lost(&self) -> bool {
-        matches!(&self.decider, Decider::Unknown(Some(log)) if log.is_lost())
+        matches!(&self.backend, Backend::Unknown(Some(log)) if log.is_lost())
     }
 
-    /// It is not known which quorum this node belongs to.
+    /// Returns whether this node has yet to found or join a quorum.
     pub fn is_undecided(&self) -> bool {
-        matches!(self.decider, Decider::Unknown(_))
+        matches!(self.backend, Backend::Unknown(_))
     }
 
-    /// Begins a cluster with what is here.
+    /// Founds a new cluster from the local metadata.
     pub fn found(
         &mut self,
         node: NodeId,
@@ -178,22 +184,21 @@ impl Controller {
         journal: &mut Journal,
         seed: u64,
     ) -> Result<(), JournalError> {
-        if let Decider::Unknown(archive) = &mut self.decider
+        if let Backend::Unknown(archive) = &mut self.backend
             && let Some(archive) = archive.take()
         {
-            let log = QuorumLog::found(node, archive, cluster_id, journal, seed)?;
-            self.decider = Decider::Several(Box::new(log));
+            let log = QuorumLog::bootstrap(node, archive, cluster_id, journal, seed)?;
+            self.backend = Backend::Quorum(Box::new(log));
         }
         Ok(())
     }
 
-    /// Waits to be taken in by a cluster that is there.
+    /// Prepares to be admitted to an existing quorum.
     pub fn join_quorum(&mut self, node: NodeId, journal: &Journal, seed: u64) {
-        if let Decider::Unknown(archive) = &mut self.decider
+        if let Backend::Unknown(archive) = &mut self.backend
             && let Some(archive) = archive.take()
         {
-            self.decider =
-                Decider::Several(Box::new(QuorumLog::join(node, archive, journal, seed)));
+            self.backend = Backend::Quorum(Box::new(QuorumLog::join(node, archive, journal, seed)));
         }
     }
 
@@ -214,11 +219,11 @@ impl Controller {
             outcomes: vec![None; commands.len()],
         };
         self.requests.insert(id, request);
-        for (place, command) in commands.into_iter().enumerate() {
+        for (index, command) in commands.into_iter().enumerate() {
             let proposal = ProposalToken(self.next_id);
             self.next_id += 1;
-            self.pending.insert(proposal, (id, place));
-            if !self.retries.is_empty() || !self.decider.propose(journal, &command, proposal) {
+            self.pending.insert(proposal, (id, index));
+            if !self.retries.is_empty() || !self.backend.propose(journal, &command, proposal) {
                 self.retries.push_back((proposal, command));
             }
         }
@@ -227,12 +232,12 @@ impl Controller {
     /// Returns the changes that have become durable, in order. Call `publish` with them.
     pub fn settle(&mut self, journal: &mut Journal) -> Vec<Change> {
         while let Some((proposal, command)) = self.retries.front()
-            && self.decider.propose(journal, command, *proposal)
+            && self.backend.propose(journal, command, *proposal)
         {
             self.retries.pop_front();
         }
         let mut changes = Vec::new();
-        let settlements = self.decider.settle(journal);
+        let settlements = self.backend.settle(journal);
         if settlements.is_empty() {
             return changes;
         }
@@ -250,12 +255,12 @@ impl Controller {
     /// Sends `changes`, which lead to `version`, to the other shards. The requests that are decided
     /// get their replies once every shard has applied them.
     pub fn publish(&mut self, version: u64, changes: &[Change], out: &mut Outbox) {
-        // As in most turns.
+        // The fast path, taken in most turns.
         if changes.is_empty() && self.requests.is_empty() {
             return;
         }
         if !changes.is_empty() {
-            let others = self.applied.keys().filter(|shard| **shard != self.own);
+            let others = self.applied.keys().filter(|shard| **shard != self.shard_id);
             for shard in others {
                 let changes = changes.to_vec();
                 out.push_back((*shard, Message::Changes { changes }));
@@ -281,17 +286,18 @@ impl Controller {
         self.send_replies(out);
     }
 
-    /// A shard has applied the metadata up to `version`.
+    /// Records that a shard has applied the metadata up to `version`, and sends the replies now
+    /// due.
     pub fn applied(&mut self, shard: ShardId, version: u64, out: &mut Outbox) {
         self.applied.insert(shard, version);
         self.send_replies(out);
     }
 
-    /// The journal has failed: every undecided command fails, and no further one is decided.
+    /// Fails all pending commands after a journal failure. No further command is committed.
     pub fn abandon(&mut self, version: u64, out: &mut Outbox) {
         self.is_abandoned = true;
         let stopped = || Err(Refusal::Journal(JournalError::Stopped));
-        for proposal in self.decider.abandon() {
+        for proposal in self.backend.abandon() {
             self.record(proposal, stopped());
         }
         for (proposal, _) in std::mem::take(&mut self.retries) {
@@ -300,7 +306,8 @@ impl Controller {
         self.publish(version, &[], out);
     }
 
-    /// A shard asks for the metadata. True if it may have it now; if not, `ready` returns it.
+    /// Handles a shard's request for the metadata. Returns false if the shard must wait for
+    /// `ready`.
     pub fn join(&mut self, shard: ShardId, version: u64) -> bool {
         if !self.ready {
             self.waiting_to_join.push(shard);
@@ -314,18 +321,19 @@ impl Controller {
         self.ready
     }
 
-    /// True if a proposal waits for nothing but the next turn.
-    pub fn has_unasked(&self) -> bool {
-        self.seen_quorum().is_some_and(QuorumLog::has_unasked)
+    /// Returns whether a proposal is ready to be sent in the next turn.
+    pub fn has_unsent(&self) -> bool {
+        self.quorum_ref()
+            .is_some_and(QuorumLog::has_unsent_commands)
     }
 
-    /// The node is registered. Returns the shards that asked for the metadata before.
+    /// Marks the node as registered, and returns the shards that are waiting for the metadata.
     pub fn ready(&mut self) -> Vec<ShardId> {
         self.ready = true;
         std::mem::take(&mut self.waiting_to_join)
     }
 
-    /// A shard has opened its partitions, whose latest leader epoch is `epoch`.
+    /// Records that a shard has opened its partitions, whose latest leader epoch is `epoch`.
     pub fn joined(&mut self, shard: ShardId, epoch: LeaderEpoch) {
         self.joined.insert(shard);
         self.latest_epoch = self.latest_epoch.max(epoch);
@@ -339,23 +347,23 @@ impl Controller {
         self.ready && self.joined.len() == self.others.len()
     }
 
-    /// True when every proposal is answered, or none will be: of several nodes too few are left or
-    /// have come yet, or this one has no journal to follow their decisions in.
+    /// Returns whether all proposals are complete, or none can complete because the quorum has no
+    /// leader or the local journal has failed.
     pub fn is_idle(&self) -> bool {
-        let is_cut_off = match &self.decider {
-            Decider::Several(log) => self.is_abandoned || log.leader().is_none(),
-            Decider::Alone(_) => false,
-            Decider::Unknown(_) => true,
+        let is_cut_off = match &self.backend {
+            Backend::Quorum(log) => self.is_abandoned || log.leader().is_none(),
+            Backend::Standalone(_) => false,
+            Backend::Unknown(_) => true,
         };
         is_cut_off || (self.requests.is_empty() && self.replies.is_empty())
     }
 
     fn record(&mut self, proposal: ProposalToken, outcome: Outcome) {
-        let Some((id, place)) = self.pending.remove(&proposal) else {
+        let Some((id, index)) = self.pending.remove(&proposal) else {
             return;
         };
         if let Some(request) = self.requests.get_mut(&id) {
-            request.outcomes[place] = Some(outcome);
+            request.outcomes[index] = Some(outcome);
         }
     }
 

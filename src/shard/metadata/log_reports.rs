@@ -1,6 +1,6 @@
-//! What a shard tells the controller about its logs, so that a rolled-back disk is never elected
-//! over a complete one (`cluster::election`): how far its journal is flushed, and where its logs
-//! end in replica sets that have no leader.
+//! A shard's log reports to the controller: the journal's flushed position, and the log ends in
+//! leaderless replica sets. They ensure that a rolled-back disk is never elected over a complete
+//! one (`cluster::election`).
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use crate::cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
 use crate::journal::{Journal, Sequence};
 use crate::log::{Partitions, SetNumber};
 
-/// A flushed position that has moved is reported with the first metadata change after this time;
-/// there is one every minute. An ISR that shrinks has it reported at once, because fewer replicas
-/// are left to compare a log with.
+/// The minimum interval between reports of the flushed position. Reports follow metadata changes,
+/// which occur at least once a minute. An ISR shrink triggers one immediately, because fewer
+/// replicas remain for comparison.
 const FLUSHED_INTERVAL: Span = Span::seconds(30);
 /// A report that the metadata still lacks after this time is proposed again.
 const REPORT_TIMEOUT: Span = Span::seconds(1);
 
-/// What one shard has reported.
+/// The state of one shard's log reports.
 #[derive(Debug, Default)]
 pub struct LogReports {
     pub started: StartPosition,
     /// The flushed position that was last proposed, and when.
     sent: Option<(Sequence, Ticks)>,
-    /// The size of each ISR at the last look, of the sets in use that this shard has a replica of.
+    /// The ISR size at the last check, for each active replica set on this shard.
     isr_sizes: BTreeMap<SetId, usize>,
     /// Reports that the metadata lacks: the version and partition count of their set, and when they
     /// were proposed.
     pending: BTreeMap<SetId, ((u32, u32), Ticks)>,
-    /// How many records had been truncated at the last look.
+    /// The count of truncated records at the last check.
     truncated: u64,
     /// The write group of a truncation that is not flushed yet.
     truncation: Option<Sequence>,
@@ -51,8 +51,8 @@ impl LogReports {
         is_due
     }
 
-    /// Examines new metadata. Returns the log reports to propose with the position `flushed`, which
-    /// may be none; None if no proposal is due.
+    /// Returns the possibly empty log reports to propose with the position `flushed`, or `None` if
+    /// no proposal is due.
     pub fn due(
         &mut self,
         (node, shard): (NodeId, ShardId),
@@ -60,8 +60,9 @@ impl LogReports {
         (partitions, flushed): (&Partitions, Sequence),
         now: Ticks,
     ) -> Option<Vec<LogReport>> {
-        if !known.is_there(node) {
-            // The controller refuses what a fenced node proposes: all is due again afterwards.
+        if !known.is_live(node) {
+            // The controller rejects a fenced node's proposals, so everything must be reported
+            // again.
             self.sent = None;
             self.pending.clear();
             return None;

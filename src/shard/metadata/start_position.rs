@@ -1,12 +1,12 @@
-//! The position at which a shard found its journal, which the controller compares with the one that
-//! was flushed before (`cluster::election`).
+//! The journal position at startup, which the controller compares with the last reported flushed
+//! position (`cluster::election`).
 //!
-//! Every start writes a few groups. A rolled-back disk that restarts without a controller would so
-//! pass the recorded position, and its rollback would go unnoticed. The journal therefore keeps the
+//! Every start appends a few write groups. A rolled-back disk that restarts without a controller
+//! could thus pass the recorded position and hide the rollback. The journal therefore keeps the
 //! position of the first such start until the controller has seen it.
 //!
-//! It is stored as the first index of the empty stream `StreamId::STARTS`: twice the write group,
-//! plus one until the controller has seen it, and plus two afterwards.
+//! The position is stored as the first index of the empty stream `StreamId::STARTS`: twice the
+//! write group, plus one while unreported, and plus two afterwards.
 
 use crate::journal::{Index, Journal, Sequence, StreamId};
 
@@ -16,15 +16,15 @@ enum State {
     Unreported,
     /// The metadata has a report of this process.
     Reported,
-    /// This write group records that.
+    /// The stored position is being cleared in this write group.
     Clearing(Sequence),
-    /// The next start uses the position that it finds itself.
+    /// The stored position is cleared, so the next start uses the journal's actual position.
     Cleared,
 }
 
 #[derive(Debug, Default)]
 pub struct StartPosition {
-    /// The last write group that a process with a committed report has left.
+    /// The last write group of the latest incarnation whose report was committed.
     pub group: Sequence,
     state: State,
 }
@@ -71,7 +71,7 @@ impl StartPosition {
         }
     }
 
-    /// Returns the position that the next start is sure to report, or exceed, with a sound disk.
+    /// Returns the position that the next start will reach or exceed if the disk is healthy.
     pub fn reportable(&self, journal: &Journal) -> Sequence {
         if self.state == State::Cleared {
             journal.flushed()

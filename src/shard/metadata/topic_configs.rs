@@ -11,12 +11,12 @@ use crate::wire::batch::Codec;
 #[derive(Debug)]
 pub struct TopicConfigs {
     defaults: Overrides,
-    /// The configuration of a topic without values of its own.
+    /// The config of a topic without overrides.
     plain: Arc<TopicConfig>,
 }
 
 impl TopicConfigs {
-    /// From the broker's static and dynamic configuration.
+    /// Computes the topic defaults from the broker's static and dynamic config.
     pub fn new(broker: InForce<'_>) -> Self {
         let mut defaults = broker.topic_defaults();
         let plain = TopicConfig::from_overrides(&defaults).or_else(|error| {
@@ -42,7 +42,7 @@ impl TopicConfigs {
         self.plain.flush_within(0).is_some()
     }
 
-    /// The effective configuration of `topic`.
+    /// Returns the effective config of `topic`.
     pub fn of(&self, topic: &Topic) -> Arc<TopicConfig> {
         if self.defaults.is_empty() {
             return topic.config.clone();
@@ -57,14 +57,14 @@ impl TopicConfigs {
         }
     }
 
-    /// What is to be done with a batch of `topic` before it is appended. Asked for every batch, and
-    /// so without the effective configuration, if the answer can be told by less.
-    pub fn conversion(&self, topic: &Topic, came_in: Codec) -> Option<Conversion> {
+    /// Returns the recompression that a batch of `topic` needs, if any. Runs for every batch, so it
+    /// avoids building the effective config where possible.
+    pub fn conversion(&self, topic: &Topic, codec: Codec) -> Option<Conversion> {
         let wanted = topic.config.compression.or(self.plain.compression)?;
-        if wanted == came_in {
+        if wanted == codec {
             return None;
         }
-        self.of(topic).conversion(came_in)
+        self.of(topic).conversion(codec)
     }
 }
 
@@ -74,13 +74,13 @@ mod tests {
     use crate::admin::{BrokerConfig, BrokerKey};
 
     fn topic(overrides: &[(&str, &str)]) -> Topic {
-        let own = overrides.iter();
-        let own = own.map(|(name, value)| (name.to_string(), value.to_string()));
-        Topic::for_test(own.collect())
+        let pairs = overrides.iter();
+        let pairs = pairs.map(|(name, value)| (name.to_string(), value.to_string()));
+        Topic::for_test(pairs.collect())
     }
 
     #[test]
-    fn a_topic_follows_the_broker_but_for_what_was_set_for_it() {
+    fn a_topic_inherits_broker_defaults_unless_it_overrides_them() {
         let mut broker = BrokerConfig::default();
         for (name, value) in [("log.retention.hours", "2"), ("message.max.bytes", "7")] {
             let key = BrokerKey::find(name).expect("a key");
@@ -89,18 +89,21 @@ mod tests {
         let dynamic = Overrides::from([("log.retention.ms".to_owned(), "9".to_owned())]);
         let fixed = InForce::fixed(&broker);
 
-        let told = TopicConfigs::new(fixed);
+        let initial = TopicConfigs::new(fixed);
         let changed = TopicConfigs::new(InForce {
             cluster: &dynamic,
             ..fixed
         });
-        let own = topic(&[("retention.ms", "5"), ("max.message.bytes", "6")]);
+        let custom = topic(&[("retention.ms", "5"), ("max.message.bytes", "6")]);
 
-        assert_eq!(told.of(&topic(&[])).retention_ms, Some(7_200_000));
+        assert_eq!(initial.of(&topic(&[])).retention_ms, Some(7_200_000));
         assert_eq!(changed.of(&topic(&[])).retention_ms, Some(9));
-        assert_eq!(told.of(&own).retention_ms, Some(5));
-        assert_eq!(told.of(&topic(&[])).max_message_bytes, 7);
-        assert_eq!(told.of(&own).max_message_bytes, 6);
-        assert_eq!(told.of(&topic(&[("flush.ms", "5")])).max_message_bytes, 7);
+        assert_eq!(initial.of(&custom).retention_ms, Some(5));
+        assert_eq!(initial.of(&topic(&[])).max_message_bytes, 7);
+        assert_eq!(initial.of(&custom).max_message_bytes, 6);
+        assert_eq!(
+            initial.of(&topic(&[("flush.ms", "5")])).max_message_bytes,
+            7
+        );
     }
 }

@@ -1,32 +1,31 @@
-//! Replies of an owner that wait: for batches and deletions to become durable, and for searches of
-//! the journal.
+//! An owner's pending replies, which wait for writes to become durable or for journal searches.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::base::{IdMap, ShardId, Ticks};
 use crate::log::{AckToken, Appended, LogError};
-use crate::shard::message::{Message, Outbox, Place, QueryResult};
+use crate::shard::message::{Message, Outbox, PartIndex, QueryResult};
 use crate::shard::timers::Token;
 
-/// A reply that is not complete.
+/// A reply to a produce or query message whose partition results are not all complete.
 #[derive(Debug)]
 pub struct PendingReply {
     requester: ShardId,
     token: Token,
     parts: Parts,
-    /// Parts that are not durable yet, or are being read.
+    /// The number of partition results that are not durable yet or are being read.
     missing: usize,
-    /// Every part has been added.
+    /// Whether all partition results have been added.
     closed: bool,
-    /// Its client waits no longer.
+    /// The deadline from the request's timeout.
     until: Ticks,
 }
 
 /// The results, in reply to `Message::Produce` or `Message::Query`.
 #[derive(Debug)]
 enum Parts {
-    Produced(Vec<(Place, Result<Appended, LogError>)>),
-    Queried(Vec<(Place, Result<QueryResult, LogError>)>),
+    Produced(Vec<(PartIndex, Result<Appended, LogError>)>),
+    Queried(Vec<(PartIndex, Result<QueryResult, LogError>)>),
 }
 
 impl Parts {
@@ -45,7 +44,7 @@ impl Parts {
     }
 }
 
-/// Names a pending reply.
+/// The id of a pending reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyId(u64);
 
@@ -64,14 +63,19 @@ impl Acks {
         self.replies.is_empty()
     }
 
-    /// Begins the reply to `Message::Produce`.
-    pub fn open(&mut self, asked: (ShardId, Token), parts: usize, until: Ticks) -> ReplyId {
-        self.open_with(asked, Parts::Produced(Vec::with_capacity(parts)), until)
+    /// Opens a pending reply to `Message::Produce`.
+    pub fn open(&mut self, reply_to: (ShardId, Token), parts: usize, until: Ticks) -> ReplyId {
+        self.open_with(reply_to, Parts::Produced(Vec::with_capacity(parts)), until)
     }
 
-    /// Begins the reply to `Message::Query`.
-    pub fn open_query(&mut self, asked: (ShardId, Token), parts: usize, until: Ticks) -> ReplyId {
-        self.open_with(asked, Parts::Queried(Vec::with_capacity(parts)), until)
+    /// Opens a pending reply to `Message::Query`.
+    pub fn open_query(
+        &mut self,
+        reply_to: (ShardId, Token),
+        parts: usize,
+        until: Ticks,
+    ) -> ReplyId {
+        self.open_with(reply_to, Parts::Queried(Vec::with_capacity(parts)), until)
     }
 
     fn open_with(
@@ -94,16 +98,17 @@ impl Acks {
         id
     }
 
-    /// The acknowledgement token of the next part that must become durable.
+    /// Returns the acknowledgement token for the next write that must become durable.
     pub fn next_token(&self) -> AckToken {
         AckToken(self.first + self.waiting.len() as u64)
     }
 
-    /// Adds a result. `waits`: it is staged under `next_token`, and not durable yet.
+    /// Adds an append result. If `waits`, the batch is staged under `next_token` and not durable
+    /// yet.
     pub fn add(
         &mut self,
         id: ReplyId,
-        place: Place,
+        place: PartIndex,
         part: Result<Appended, LogError>,
         waits: bool,
     ) {
@@ -115,11 +120,11 @@ impl Acks {
         self.added(id, waits);
     }
 
-    /// As `add`, for a query.
+    /// Adds a query result. If `waits`, its write is staged under `next_token` and not durable yet.
     pub fn add_query_result(
         &mut self,
         id: ReplyId,
-        place: Place,
+        place: PartIndex,
         part: Result<QueryResult, LogError>,
         waits: bool,
     ) {
@@ -133,7 +138,7 @@ impl Acks {
 
     /// Adds a query whose result needs a search of the journal. Returns its index, for
     /// `search_finished`.
-    pub fn add_search(&mut self, id: ReplyId, place: Place) -> usize {
+    pub fn add_search(&mut self, id: ReplyId, place: PartIndex) -> usize {
         let none = Err(LogError::UnknownPartition);
         self.add_query_result(id, place, none, false);
         let reply = self.replies.get_mut(&id).expect("the reply is open");
@@ -141,7 +146,7 @@ impl Acks {
         reply.parts.len() - 1
     }
 
-    /// The search of `add_search` has finished.
+    /// Stores the result of a search that `add_search` registered.
     pub fn search_finished(
         &mut self,
         id: ReplyId,
@@ -167,21 +172,21 @@ impl Acks {
         }
     }
 
-    /// Every part has been added: the reply is sent as soon as none is missing.
+    /// Marks a reply as having all its partitions. It is sent once all of them are complete.
     pub fn close(&mut self, id: ReplyId, out: &mut Outbox) {
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         reply.closed = true;
         self.send_if_done(id, out);
     }
 
-    /// The part that waited under `ack` is durable.
+    /// Completes the write identified by `ack`, which has become durable.
     pub fn durable(&mut self, ack: AckToken, out: &mut Outbox) {
         if let Some((id, _)) = self.take(ack) {
             self.part_completed(id, out);
         }
     }
 
-    /// The part that waited under `ack` will not become durable.
+    /// Fails the write identified by `ack` with `error`.
     pub fn failed(&mut self, ack: AckToken, error: LogError, out: &mut Outbox) {
         let Some((id, index)) = self.take(ack) else {
             return;
@@ -192,19 +197,19 @@ impl Acks {
         self.part_completed(id, out);
     }
 
-    /// Ends the waits of those whose clients wait no longer. What they wait for may still become
-    /// durable. `short`: who waits for partitions that lack replicas.
-    pub fn end_late(
+    /// Fails the writes whose request has timed out; they may still become durable. `under_min_isr`
+    /// returns the writes to partitions below `min.insync.replicas`.
+    pub fn expire(
         &mut self,
         now: Ticks,
-        short: impl FnOnce() -> BTreeSet<AckToken>,
+        under_min_isr: impl FnOnce() -> BTreeSet<AckToken>,
         out: &mut Outbox,
     ) {
         let is_late = |reply: &PendingReply| reply.closed && reply.until <= now;
         if !self.replies.values().any(is_late) {
             return;
         }
-        let short = short();
+        let under_min_isr = under_min_isr();
         let tokens = (self.first..).map(AckToken).zip(&self.waiting);
         let late = tokens.filter(|(_, waits)| {
             let reply = waits.as_ref().and_then(|(id, _)| self.replies.get(id));
@@ -216,7 +221,7 @@ impl Acks {
         };
         let late = late.map(|(token, waits)| {
             let is_batch = waits.as_ref().is_some_and(|(id, _)| is_batch(id));
-            match is_batch && short.contains(&token) {
+            match is_batch && under_min_isr.contains(&token) {
                 true => (token, LogError::NotEnoughReplicasAfterAppend),
                 false => (token, LogError::TimedOut),
             }
@@ -226,7 +231,7 @@ impl Acks {
         }
     }
 
-    /// As `failed`, unless the broker itself waits: it does so without end.
+    /// Fails the write identified by `ack` if it is a client's. Internal writes wait indefinitely.
     pub fn refuse_client(&mut self, ack: AckToken, error: LogError, out: &mut Outbox) {
         let place = ack.0.checked_sub(self.first);
         let waits = place.and_then(|place| self.waiting.get(place as usize)?.as_ref());
@@ -298,9 +303,9 @@ mod tests {
         let (mut acks, mut out) = (Acks::default(), Outbox::new());
         let id = acks.open((ShardId(1), Token(9)), 2, Ticks::MAX);
         let first = acks.next_token();
-        acks.add(id, Place(0), appended(5), true);
+        acks.add(id, PartIndex(0), appended(5), true);
         let second = acks.next_token();
-        acks.add(id, Place(1), appended(6), true);
+        acks.add(id, PartIndex(1), appended(6), true);
         acks.close(id, &mut out);
 
         acks.durable(second, &mut out);
@@ -318,20 +323,20 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_too_long_hears_so_and_of_nothing_else_later() {
+    fn an_expired_request_gets_a_timeout_and_no_second_reply() {
         let (mut acks, mut out) = (Acks::default(), Outbox::new());
         let (late, patient) = (Ticks(10), Ticks(20));
         let ids = [late, patient].map(|until| acks.open((ShardId(1), Token(until.0)), 1, until));
         let tokens = ids.map(|id| {
             let token = acks.next_token();
-            acks.add(id, Place(0), appended(5), true);
+            acks.add(id, PartIndex(0), appended(5), true);
             acks.close(id, &mut out);
             token
         });
 
-        acks.end_late(Ticks(9), BTreeSet::new, &mut out);
+        acks.expire(Ticks(9), BTreeSet::new, &mut out);
         assert!(out.is_empty());
-        acks.end_late(Ticks(10), BTreeSet::new, &mut out);
+        acks.expire(Ticks(10), BTreeSet::new, &mut out);
         let Some((_, Message::Produced { token, parts })) = out.pop_front() else {
             panic!("no answer");
         };

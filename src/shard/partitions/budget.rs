@@ -1,22 +1,23 @@
-//! What a shard does in one turn for requests whose cost their size does not tell.
+//! Per-turn work limits for requests whose cost does not follow from their size.
 
 use crate::base::limits::{QUERIES_PER_TURN_MAX, TIME_WALK_BYTES_MAX};
 
-/// A search of the journal by time takes about as long as so many other questions.
+/// The cost of one timestamp search of the journal, in ordinary queries.
 const QUERIES_PER_SEARCH: usize = 20;
 
-/// The same cost in bytes of records that a search looks at.
+/// The cost of one timestamp search of the journal, in scanned record bytes.
 const BYTES_PER_SEARCH: usize =
     TIME_WALK_BYTES_MAX.as_usize() / QUERIES_PER_TURN_MAX * QUERIES_PER_SEARCH;
 
-/// What is left of it.
+/// The work that the current turn may still do.
 #[derive(Debug)]
 pub struct Budget {
-    /// Questions about partitions.
+    /// The remaining number of partition queries.
     pub queries: usize,
-    /// Bytes of records, decompressed, that searches by time look at one by one.
+    /// The remaining decompressed record bytes that timestamp searches may scan.
     pub searched: usize,
-    /// The same for producers, who must not take it from searches, nor those from them.
+    /// The remaining record bytes that produce validation may scan. Separate from `searched`, so
+    /// that neither starves the other.
     pub produced: usize,
 }
 
@@ -35,8 +36,8 @@ impl Budget {
         self.queries = self.queries.saturating_sub(QUERIES_PER_SEARCH);
     }
 
-    /// Charges a query that searches the journal once more. It may pass many compacted batches
-    /// without looking at a record, and must still leave the rest of the turn to others.
+    /// Charges a repeated journal search. A query may skip many compacted batches without scanning
+    /// a record, and must still yield to other requests.
     pub fn note_repeated_search(&mut self) {
         self.searched = self.searched.saturating_sub(BYTES_PER_SEARCH);
     }

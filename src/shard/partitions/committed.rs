@@ -13,19 +13,21 @@ use crate::runtime::Directory;
 use super::Owner;
 
 const VERSION: u8 = 1;
-/// Stream and offset.
+/// The size of a checkpoint row: a stream id and an offset.
 const ROW_BYTES: usize = 16;
-/// So many partitions share an entry of the journal.
+/// The maximum number of partitions per journal entry.
 const ROWS_MAX: usize = 8_192;
-/// Of stops that did not know all: what was committed stays so.
+/// The number of older entries kept when a shutdown does not know all high watermarks. Old values
+/// remain valid lower bounds.
 const ENTRIES_MAX: i64 = 64;
 
-/// Offsets below which records are committed.
+/// The checkpointed high watermark of each stream.
 pub type Committed = BTreeMap<StreamId, Index>;
 
 impl Owner {
-    /// Before the journal is closed. If it takes nothing more, the next start lacks nothing.
-    pub fn keep_committed(&mut self, streams: impl Iterator<Item = StreamId>) {
+    /// Checkpoints the high watermarks before the journal closes. Best effort: a failure loses no
+    /// data.
+    pub fn checkpoint_high_watermarks(&mut self, streams: impl Iterator<Item = StreamId>) {
         let mut knows_all = true;
         let facts = streams.filter_map(|stream| {
             // A node that stops before it has opened its partitions has their log ends in place of
@@ -52,7 +54,7 @@ impl Owner {
             false => first.max(Index(end.0 - ENTRIES_MAX)),
         };
         if before.is_some_and(|(oldest, _)| oldest < first) {
-            // It takes a few bytes until the next stop.
+            // A failed trim only wastes a few bytes until the next shutdown.
             let _ = self.journal.trim(StreamId::COMMITTED, first);
         }
     }
@@ -83,7 +85,7 @@ fn encode(rows: &[(StreamId, Index)]) -> Vec<u8> {
     bytes
 }
 
-/// What a later version has written is passed over.
+/// Merges a checkpoint entry into `committed`. Skips entries of unknown versions.
 fn add_to(committed: &mut Committed, bytes: &[u8]) {
     let Some((&VERSION, rows)) = bytes.split_first() else {
         return;
@@ -99,10 +101,10 @@ fn add_to(committed: &mut Committed, bytes: &[u8]) {
     }
 }
 
-/// What a stopped node has written of it.
+/// Reads the high watermarks that earlier clean shutdowns have checkpointed.
 ///
 /// # Errors
-/// The device refuses, or the entries are damaged.
+/// The read fails, or the entries are damaged.
 pub fn read_committed(
     journal: &mut Journal,
     directory: &mut dyn Directory,
@@ -121,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_several_stops_the_one_that_knew_most_counts_and_unknown_versions_do_not() {
+    fn the_highest_checkpointed_offset_wins_and_unknown_versions_are_skipped() {
         let mut committed = Committed::new();
         let row = |stream, end| (StreamId(stream), Index(end));
 

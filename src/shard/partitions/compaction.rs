@@ -1,8 +1,8 @@
-//! Compaction between turns: the partitions decide, another thread does the work.
+//! Drives log compaction: the shard picks the partitions, and another thread does the work.
 
 use crate::base::{ByteCount, Ticks};
 use crate::cluster::Metadata;
-use crate::log::{RetentionTime, Room, SetNumber, Worked};
+use crate::log::{MapCapacity, RetentionTime, SetNumber, Worked};
 use crate::runtime::Errand;
 use crate::shard::message::Message;
 use crate::shard::turn::Turn;
@@ -10,31 +10,31 @@ use crate::shard::turn::Turn;
 use super::Owner;
 
 impl Owner {
-    /// Looks which partitions need it.
-    pub fn look_for_compaction(&mut self, time: RetentionTime) {
+    /// Finds the partitions that need compaction.
+    pub fn check_compaction(&mut self, time: RetentionTime) {
         let (partitions, journal) = (&mut self.partitions, &mut self.journal);
-        self.compactor.look(partitions, journal, time);
+        self.compactor.poll(partitions, journal, time);
     }
 
-    /// Begins with the next one, if none is being compacted. `has_all`: all replicas of the set are
-    /// in sync. `memory` is for its keys.
-    pub fn begin_compaction(
+    /// Starts compacting the next partition, unless a round is in progress. `has_full_isr` tests
+    /// whether all replicas of a set are in the ISR. `memory` limits the key map.
+    pub fn start_compaction(
         &mut self,
         time: RetentionTime,
-        has_all: &dyn Fn(SetNumber) -> bool,
+        has_full_isr: &dyn Fn(SetNumber) -> bool,
         memory: ByteCount,
     ) {
         let (partitions, journal) = (&mut self.partitions, &mut self.journal);
-        let room = Room::within(memory);
-        (self.compactor).begin(partitions, journal, time, has_all, room);
+        let limits = MapCapacity::within(memory);
+        (self.compactor).begin(partitions, journal, time, has_full_isr, limits);
     }
 
-    /// A round has ended, or the next may begin.
-    pub fn has_compaction_news(&self, now: Ticks) -> bool {
+    /// Returns true if a compaction round has finished or the next one can start.
+    pub fn has_compaction_work(&self, now: Ticks) -> bool {
         !self.compacted.is_empty() || self.compactor.has_more(&self.journal, now)
     }
 
-    /// Takes it further, once in every turn.
+    /// Advances compaction by one step. Runs once per turn.
     pub(super) fn compact(&mut self, turn: &mut Turn) {
         let (work, ended) = self.compactor.step(&mut self.journal, turn.now.ticks);
         if let Some(work) = work {
@@ -47,19 +47,19 @@ impl Owner {
         }
     }
 
-    /// Another thread has done its part.
+    /// Handles the result of a compaction step from the worker thread.
     pub fn compacted(&mut self, worked: Worked) {
         self.compactor.worked(worked, &mut self.journal);
     }
 
     /// Logs the rounds that have ended, at DEBUG: they are routine, and may come every few seconds.
-    pub fn report_compaction(&mut self, known: Option<&Metadata>, now: Ticks) {
+    pub fn report_compaction(&mut self, metadata: Option<&Metadata>, now: Ticks) {
         for round in self.compacted.drain(..) {
-            let mut topics = known.into_iter().flat_map(Metadata::topics);
+            let mut topics = metadata.into_iter().flat_map(Metadata::topics);
             let place = topics.find_map(|topic| {
                 let mut places = topic.partitions();
-                let own = places.find(|place| place.stream == round.task.stream)?;
-                Some(format!("{}-{}", topic.name, own.partition))
+                let found = places.find(|place| place.stream == round.task.stream)?;
+                Some(format!("{}-{}", topic.name, found.partition))
             });
             let (before, after) = (round.before, round.after);
             tracing::debug!(

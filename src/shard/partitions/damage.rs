@@ -11,9 +11,9 @@ use crate::replication::RepairEvent;
 
 use super::Owner;
 
-/// Partitions named in one log message; the others are counted.
+/// The maximum number of partitions named in one log message; the others are counted.
 const NAMED_MAX: usize = 10;
-/// Damaged ranges that are remembered as logged; further ones are not logged.
+/// The maximum number of damaged ranges that are logged and remembered.
 const REPORTED_MAX: usize = 10_000;
 
 const ADVICE: &str = "the records before and after are served; a fetch of damaged offsets gets \
@@ -26,15 +26,15 @@ const REPAIR: &str = "they are copied from other replicas where there are any";
 pub type ReportedDamage = BTreeSet<(String, i32, i64)>;
 
 impl Owner {
-    /// Logs what recovery found, once the partitions are open and `known` has their names.
-    pub fn report_damage(&self, own: ShardId, known: &Metadata) {
+    /// Logs the damage that recovery found, once the partitions are open and their names are known.
+    pub fn report_damage(&self, shard: ShardId, metadata: &Metadata) {
         let partitions = &self.partitions;
         let damage = self.journal.damage();
         if damage.is_empty() && partitions.unreadable().is_empty() {
             return;
         }
-        let names = names(known);
-        let is_repaired = known.nodes().count() > 1;
+        let names = names(metadata);
+        let is_repaired = metadata.nodes().count() > 1;
         for damage in damage {
             report_one(damage, &names, if is_repaired { REPAIR } else { ADVICE });
         }
@@ -44,7 +44,7 @@ impl Owner {
         }
         if let Some(names) = list(partitions.cut_short(), &names) {
             tracing::error!(
-                shard = %own,
+                shard = %shard,
                 partitions = names,
                 "damage on disk may have destroyed the last records of these partitions; new \
                  records get offsets beyond any that was used; {ADVICE}"
@@ -52,7 +52,7 @@ impl Owner {
         }
         if let Some(names) = list(partitions.unreadable(), &names) {
             tracing::error!(
-                shard = %own,
+                shard = %shard,
                 partitions = names,
                 "the state of these partitions' idempotent producers is damaged: if a producer \
                  gets OUT_OF_ORDER_SEQUENCE_NUMBER, restart it"
@@ -60,7 +60,7 @@ impl Owner {
         }
     }
 
-    /// A fetch of a partition ended with this error.
+    /// Logs the damaged range that a fetch ran into, once per range.
     pub fn report_damaged_fetch(&mut self, topic: &str, partition: i32, error: &LogError) {
         let LogError::Journal(JournalError::Lost {
             file,
@@ -88,11 +88,11 @@ impl Owner {
 }
 
 /// Logs the outcomes of repairs.
-pub fn report_repairs(events: &[RepairEvent], known: &Metadata) {
+pub fn report_repairs(events: &[RepairEvent], metadata: &Metadata) {
     if events.is_empty() {
         return;
     }
-    let names = names(known);
+    let names = names(metadata);
     for event in events {
         match event {
             RepairEvent::Repaired {
@@ -136,11 +136,11 @@ pub fn report_repairs(events: &[RepairEvent], known: &Metadata) {
 }
 
 /// Logs damage that the scrub has found, and that no other replica can repair.
-pub fn report_scrub(found: &[LostRange], known: &Metadata) {
+pub fn report_scrub(found: &[LostRange], metadata: &Metadata) {
     if found.is_empty() {
         return;
     }
-    let names = names(known);
+    let names = names(metadata);
     for lost in found {
         let (file, at) = (format!("{:08}.journal", lost.file.0), lost.at.0);
         if lost.stream.is_internal() {
@@ -165,40 +165,39 @@ pub fn report_scrub(found: &[LostRange], known: &Metadata) {
     }
 }
 
-/// This shard has records of a partition that the metadata has not created yet.
-pub fn report_lost_metadata(own: ShardId, stream: StreamId) {
+/// Logs that this shard has records of a partition that is missing from the metadata.
+pub fn report_lost_metadata(shard: ShardId, stream: StreamId) {
     tracing::error!(
-        shard = %own,
+        shard = %shard,
         stream = stream.0,
-        "this shard holds records of a topic that the metadata does not know: the last \
-         changes of the metadata, in the journal of shard 0, are lost or can not be read. \
-         Nothing was deleted; the broker stops. Copy the data directory to another disk, \
-         check the device of shard 0 (dmesg, smartctl), and start again: the error may have \
-         been temporary. If it is not, restore the directory of shard 0 from a backup"
+        "this shard holds records of a topic that the metadata does not know: the last changes \
+         of the metadata, in the journal of shard 0, are lost or cannot be read. Nothing was \
+         deleted; the broker stops. Copy the data directory to another disk, check the device of \
+         shard 0 (dmesg, smartctl), and start again: the error may have been temporary. If it is \
+         not, restore the directory of shard 0 from a backup"
     );
 }
 
-/// The same of one of several nodes: the metadata are the cluster's.
-pub fn report_stray_records(own: ShardId, stream: StreamId) {
+/// Logs that this shard has records of a partition that the cluster's metadata does not have.
+pub fn report_stray_records(shard: ShardId, stream: StreamId) {
     tracing::error!(
-        shard = %own,
+        shard = %shard,
         stream = stream.0,
         "this shard holds records of a topic that the cluster does not know: this node was \
          started without --peers for a time, or most disks of the others were put back to an \
          older state. Nothing was deleted; the broker stops. To bring the node back, keep this \
-         data directory elsewhere and start the node on an empty one: the others fill it, except \
-         for partitions that have no other replica"
+         data directory elsewhere and start the node on an empty one: it catches up from the \
+         others, except for partitions that have no other replica"
     );
 }
 
-/// At the start of one of several nodes: names partitions whose last complete replica was on its
-/// lost disk.
-pub fn report_lost_partitions(own: NodeId, known: &Metadata) {
-    let places = known.topics().flat_map(|topic| topic.partitions());
-    let lost = places.filter(|place| known.holds(own, *place) && known.is_lost(*place));
+/// Logs, at startup, the partitions whose last complete replica was on this node's lost disk.
+pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
+    let places = metadata.topics().flat_map(|topic| topic.partitions());
+    let lost = places.filter(|place| metadata.holds(node, *place) && metadata.is_lost(*place));
     let lost: Vec<StreamId> = lost.map(|place| place.stream).collect();
     if !lost.is_empty()
-        && let Some(partitions) = list(&lost, &names(known))
+        && let Some(partitions) = list(&lost, &names(metadata))
     {
         tracing::error!(
             partitions,
@@ -209,7 +208,7 @@ pub fn report_lost_partitions(own: NodeId, known: &Metadata) {
     }
 }
 
-/// The end of the metadata may be lost, and this start goes on without it.
+/// Logs that the node starts although the tail of the metadata log may be lost.
 pub fn report_lost_changes() {
     tracing::error!(
         "damage on disk may have destroyed the last changes of the metadata: see whether \
@@ -250,7 +249,7 @@ fn name_of(stream: StreamId, names: &BTreeMap<StreamId, String>) -> String {
     }
 }
 
-/// The first `NAMED_MAX` names, and how many more there are. None if there are none.
+/// Formats the first `NAMED_MAX` partition names and a count of the rest; `None` if empty.
 fn list(streams: &[StreamId], names: &BTreeMap<StreamId, String>) -> Option<String> {
     let named = streams.iter().take(NAMED_MAX);
     let mut listed: Vec<String> = named.map(|stream| name_of(*stream, names)).collect();

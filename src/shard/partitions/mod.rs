@@ -1,12 +1,12 @@
-//! The partitions that a shard owns: appends, reads and queries for any shard, its own included.
+//! The partitions that a shard owns: serves appends, reads and queries for all shards.
 //!
 //! Knows: the shard's journal, batches that wait for it, replies that wait for a flush or a read;
 //! which partition is being compacted.
 //! Must not know: clients, requests.
 //! May use: `message`, `turn`, `timers`.
 //!
-//! Replies go into an outbox. One that waits for a flush or for a read of the journal is sent by a
-//! later `settle`. Begin at `Owner::produce`, then `acks`.
+//! Replies go into an outbox. A later `settle` sends those that wait for a flush or a journal read.
+//! Start reading at `Owner::produce`, then `acks`.
 
 mod acks;
 mod budget;
@@ -27,8 +27,8 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::base::{Now, ShardId, Span, Ticks, is_planted};
 use crate::journal::{Journal, JournalError, ReadDone, StreamId};
 use crate::log::{
-    AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, Inquiry, LogError, Partitions,
-    RetentionClock, Round, Settled, WatchToken,
+    AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions,
+    RetentionClock, Round, Settled, TimestampSampler, WatchToken,
 };
 use crate::replication::ShardStorage;
 use crate::replication::replicator::FIRST_READ;
@@ -45,8 +45,8 @@ use refusals::Refusals;
 use topic_history::TopicHistory;
 use unverified::Unverified;
 
-/// After a long sleep, links are made anew and the metadata is brought up to date within this.
-const NEWS_WAIT: Span = Span::millis(200);
+/// The time needed after a process pause to reconnect links and refresh the metadata.
+const PAUSE_RECOVERY_WAIT: Span = Span::millis(200);
 
 /// The partitions of a shard, its journal, and the requests that wait for them.
 pub struct Owner {
@@ -58,55 +58,56 @@ pub struct Owner {
     /// Batches that the journal was too busy for, in order of arrival. While there are any, later
     /// ones are queued behind them.
     pending_produces: VecDeque<produce::PendingProduce>,
-    /// The journal may take more of them now: the next turn is to go on.
+    /// Whether the next turn should continue staging `pending_produces`.
     has_more_to_stage: bool,
-    /// The journal was too busy for the first of them, and no disk operation has ended since. To
-    /// ask it before would be in vain, and is not free: some batches are decompressed first.
+    /// Whether the journal rejected a batch as busy and no disk operation has completed since. An
+    /// earlier retry would fail, and is expensive: some batches are decompressed first.
     journal_is_busy: bool,
-    /// Requests with a batch whose records take several turns to check, and later ones of the same
-    /// connections. The first is worked on; those of other connections overtake them.
+    /// Requests whose record validation takes several turns, and later requests of the same
+    /// connections. Only the first makes progress; other connections overtake them.
     long_checks: VecDeque<produce::PendingProduce>,
-    /// The journal was too busy for the first of them when it was last asked: its room is theirs
-    /// next, however many small batches wait for it.
+    /// Whether `long_checks` found the journal busy. If so, it goes first once the journal has
+    /// capacity, so that small batches cannot starve it.
     checks_are_due: bool,
-    /// Requests with a batch of a transaction that a coordinator is asked about.
+    /// Requests that wait for transaction verification by a coordinator (KIP-890).
     unverified: Unverified,
     /// Batches that were refused with a retriable error and have not been resent.
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
     pub created_at: Option<Ticks>,
-    /// Which producers must start at sequence 0 in a partition that never had a record.
+    /// The topic deletions that decide which producers must start at sequence 0 in an empty
+    /// partition.
     pub topic_history: TopicHistory,
-    /// Queries that the journal was too busy for, or the last turn had no time for.
+    /// Queries deferred because the journal was busy or the turn's budget was spent.
     pending_queries: VecDeque<query::PendingQueries>,
-    /// Searches within a batch that go on in the next turn.
+    /// Timestamp searches within a batch that continue in the next turn.
     long_searches: VecDeque<offsets::LongSearch>,
-    /// Queries wait for the next turn, and for nothing else.
+    /// Whether some pending queries can proceed in the next turn.
     has_more_to_answer: bool,
-    /// What this turn may still do.
+    /// The remaining work budget of this turn.
     budget: Budget,
-    /// The wall clock is in doubt: new batches of clients are asked.
-    pub clock_inquiry: Option<Inquiry>,
-    /// The journal has failed, and every request that waited for it was answered with the error.
+    /// A check of a suspect wall clock against the timestamps of newly produced batches.
+    pub clock_check: Option<TimestampSampler>,
+    /// Whether the journal has failed and all requests that waited for it got the error.
     failed: bool,
-    /// The last append failed because the disk is full.
+    /// Whether the last append failed because the disk is full.
     full: bool,
-    /// Other nodes may lead what is replicated: their clients are sent there.
-    is_cut_off: bool,
-    /// Another node may lead by now: see `unless_unsure`.
-    pub is_unsure: bool,
-    /// As `QuorumSeen::was_current`.
+    /// Whether this node has lost the quorum, and so redirects clients of replicated partitions.
+    is_isolated: bool,
+    /// Whether this node's leadership may be stale; see `not_leader_if_stale`.
+    pub may_be_stale: bool,
+    /// Whether this node's metadata has been current before; a copy of `QuorumStatus::was_current`.
     pub was_current: bool,
-    /// This process did nothing for long, and hears by then who leads.
-    doubts_until: Ticks,
-    /// None until the metadata is known.
+    /// The time until which leadership counts as possibly stale after a process pause.
+    stale_until: Ticks,
+    /// The clock that retention uses; `None` until the metadata is loaded.
     pub retention: Option<RetentionClock>,
     /// Damaged records that were logged already.
     pub reported_damage: ReportedDamage,
-    /// Reads for followers that have ended.
+    /// Completed journal reads for follower catch-up.
     pub follower_reads: Vec<ReadDone>,
     pub(super) compactor: Compactor,
-    /// Rounds of compaction that have ended, to be told of.
+    /// Completed compaction rounds that have not been logged yet.
     compacted: Vec<Round>,
     /// Transactions that have ended in a partition, for the groups that committed offsets in them.
     pub decided: Vec<Decided>,
@@ -133,13 +134,13 @@ impl Owner {
             long_searches: VecDeque::new(),
             has_more_to_answer: false,
             budget: Budget::default(),
-            clock_inquiry: None,
+            clock_check: None,
             failed: false,
             full: false,
-            is_cut_off: false,
-            is_unsure: false,
+            is_isolated: false,
+            may_be_stale: false,
             was_current: false,
-            doubts_until: Ticks(0),
+            stale_until: Ticks(0),
             retention: None,
             reported_damage: ReportedDamage::default(),
             follower_reads: Vec::new(),
@@ -149,14 +150,14 @@ impl Owner {
         }
     }
 
-    /// A disk operation ended.
+    /// Passes a completed disk operation to the journal.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         self.journal_is_busy = false;
         self.journal.completed(now, done);
     }
 
-    /// Once per turn: sends the replies that the journal's progress allows, and retries what it was
-    /// too busy for.
+    /// Sends the replies that the journal's progress allows, and retries deferred work. Runs once
+    /// per turn.
     pub fn settle(&mut self, turn: &mut Turn) {
         let out = &mut turn.outbox;
         self.partitions.settle(&self.journal, &mut self.settled);
@@ -215,7 +216,7 @@ impl Owner {
         self.budget = Budget::default();
     }
 
-    /// These appends are not acknowledged: another replica leads now.
+    /// Fails pending appends with NOT_LEADER_OR_FOLLOWER after this replica has lost leadership.
     pub fn depose(&mut self, tokens: Vec<AckToken>, out: &mut Outbox) {
         for token in tokens {
             match is_planted("old leader acknowledges") {
@@ -223,65 +224,64 @@ impl Owner {
                 false => self.acks.failed(token, LogError::NotLeader, out),
             }
         }
-        // Those that wait for room in the journal may wait in vain, and are to hear of it, too.
+        // Retry the batches that wait for journal capacity, so that they get the error too.
         self.journal_is_busy = false;
     }
 
-    /// This node has lost the quorum, or has it again. Clients that wait for replicas are sent
-    /// away; what the broker itself has written waits on.
-    pub fn cut_off(&mut self, is_cut_off: bool, out: &mut Outbox) {
-        if is_cut_off && !self.is_cut_off {
+    /// Records whether this node has lost the quorum. On loss, client writes that await replication
+    /// fail with NOT_LEADER_OR_FOLLOWER; the broker's internal writes keep waiting.
+    pub fn set_isolated(&mut self, is_isolated: bool, out: &mut Outbox) {
+        if is_isolated && !self.is_isolated {
             for token in self.partitions.waiting_for_others() {
                 self.acks.refuse_client(token, LogError::NotLeader, out);
             }
         }
-        self.is_cut_off = is_cut_off;
+        self.is_isolated = is_isolated;
     }
 
-    /// For an error that says that a client is ahead of a partition. It may be, if another node has
-    /// led meanwhile. Such errors are final: a consumer would go on at the beginning or at the end,
-    /// and some producers give up.
-    fn unless_unsure(&self, error: LogError, stream: StreamId) -> LogError {
-        match self.is_unsure && self.partitions.is_shared(stream) {
+    /// Replaces an error that says the client is ahead of the log with `NotLeader`, if another node
+    /// may have led meanwhile. Such errors are not retriable: a consumer would reset its offset,
+    /// and some producers fail.
+    fn not_leader_if_stale(&self, error: LogError, stream: StreamId) -> LogError {
+        match self.may_be_stale && self.partitions.is_shared(stream) {
             true => LogError::NotLeader,
             false => error,
         }
     }
 
-    /// The process did nothing for half a second or more, and another node may lead by now. This
-    /// one would judge the next batch by old knowledge of its producer, and some clients give up
-    /// after such an error. So for 200 ms it sends producers away.
-    pub fn slept(&mut self, now: Ticks) {
-        self.doubts_until = now + NEWS_WAIT;
+    /// Rejects produces for 200 ms after a process pause of half a second or more. Another node may
+    /// lead by now, and stale producer state would cause errors that are fatal to some clients.
+    pub fn on_process_paused(&mut self, now: Ticks) {
+        self.stale_until = now + PAUSE_RECOVERY_WAIT;
     }
 
-    /// True if other nodes may have become leaders without this one knowing it yet. Its replicas
-    /// may then be outdated, so clients are not told offsets or a coordinator's state from them.
+    /// Returns true if this node may have lost leadership without knowing it. Its replicas may then
+    /// be stale, so it serves no offsets or coordinator state from them.
     pub fn may_be_deposed(&self, now: Ticks) -> bool {
-        self.is_cut_off || self.is_unsure && self.was_current || now < self.doubts_until
+        self.is_isolated || self.may_be_stale && self.was_current || now < self.stale_until
     }
 
-    /// Of several nodes too few may be in sync: who waits for them is answered in time.
-    pub fn end_late(&mut self, now: Ticks, out: &mut Outbox) {
-        let short = || self.partitions.waiting_in_short_sets();
-        self.acks.end_late(now, short, out);
+    /// Fails requests whose timeout expired while they waited for replication.
+    pub fn expire_requests(&mut self, now: Ticks, out: &mut Outbox) {
+        let under_min_isr = || self.partitions.waiting_in_short_sets();
+        self.acks.expire(now, under_min_isr, out);
     }
 
-    /// No more is staged or compacted, so that the journal comes to rest.
+    /// Stops staging and compaction, so that the journal can drain.
     pub fn close(&mut self) {
         self.compactor = Compactor::default();
         self.journal.close();
     }
 
-    /// What replication works with.
-    pub fn seat(&mut self) -> ShardStorage<'_> {
+    /// Borrows the journal and the partitions for replication.
+    pub fn storage(&mut self) -> ShardStorage<'_> {
         ShardStorage {
             journal: &mut self.journal,
             partitions: &mut self.partitions,
         }
     }
 
-    /// There is work that waits for the next turn only.
+    /// Returns true if there is work that the next turn can do without waiting for I/O.
     pub fn has_more_to_do(&self) -> bool {
         let checks = !self.long_checks.is_empty() && !self.journal_is_busy;
         let more = self.has_more_to_stage || self.has_more_to_answer || checks;
@@ -289,12 +289,12 @@ impl Owner {
         more || !self.long_searches.is_empty() || reads
     }
 
-    /// True if no append or deletion waits for the journal.
+    /// Returns true if no append or deletion waits for the journal.
     pub fn is_idle(&self) -> bool {
         self.pending_produces.is_empty() && self.unverified.is_empty() && self.acks.is_empty()
     }
 
-    /// True once the journal has failed and its requests are answered.
+    /// Returns true once the journal has failed and its requests are answered.
     pub fn has_failed(&self) -> bool {
         self.failed
     }
@@ -316,13 +316,13 @@ impl Owner {
     }
 }
 
-/// Names the wait of a fetch by the shard that sent it and that shard's token.
+/// Packs the requesting shard and its token into the id of a delayed fetch's wait.
 fn wait_token(requester: ShardId, token: Token) -> FetchToken {
     assert!(token.0 < 1 << 48, "tokens have run out");
     FetchToken(u64::from(requester.0) << 48 | token.0)
 }
 
-/// Names the watch of a fetch session by the session's shard and its id there.
+/// Packs a fetch session's shard and session id into the id of its watch.
 fn watch_token(requester: ShardId, session: i32) -> WatchToken {
     WatchToken(u64::from(requester.0) << 32 | u64::from(session.cast_unsigned()))
 }

@@ -1,24 +1,24 @@
-//! ListOffsets: known offsets, and searches of the journal by timestamp.
+//! ListOffsets: known offsets, and journal searches by timestamp.
 //!
-//! The search ends within a batch, whose records may have to be decompressed: as many a turn as
-//! `Budget` allows.
+//! A search ends by scanning one batch, which may need decompression. `Budget` limits the bytes
+//! scanned per turn.
 
 use crate::journal::{ReadDone, StreamId};
 use crate::log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
-use crate::shard::message::{OffsetAsk, Outbox, QueryPart, QueryResult};
+use crate::shard::message::{ListOffsetsQuery, Outbox, QueryPart, QueryResult};
 
 use super::Owner;
 use super::acks::ReplyId;
-use super::reads::{OffsetQuery, ReadFor};
+use super::reads::{PendingSearch, ReadFor};
 
-/// A search within a batch that goes on in the next turn.
+/// A timestamp search within a batch that continues in the next turn.
 pub(super) struct LongSearch {
-    query: OffsetQuery,
+    query: PendingSearch,
     batch: RecordSearch,
 }
 
 impl Owner {
-    /// Where a partition of this shard ends for clients; None if that is not known.
+    /// Returns the high watermark of a partition of this shard, if it is known.
     pub fn end_of(&self, stream: StreamId) -> Option<i64> {
         let (spec, isolation) = (OffsetSpec::Latest, Isolation::ReadUncommitted);
         let plan = self.partitions.plan_offset(stream, spec, isolation, None);
@@ -33,20 +33,20 @@ impl Owner {
         &mut self,
         reply: ReplyId,
         part: &QueryPart,
-        ask: OffsetAsk,
+        request: ListOffsetsQuery,
         out: &mut Outbox,
     ) {
-        let OffsetAsk {
+        let ListOffsetsQuery {
             spec,
             isolation,
             claimed,
-        } = ask;
+        } = request;
         let plan = self
             .partitions
             .plan_offset(part.stream, spec, isolation, claimed);
         let found = match plan {
             Ok(OffsetPlan::Search(plan)) => {
-                let query = OffsetQuery {
+                let query = PendingSearch {
                     reply,
                     index: self.acks.add_search(reply, part.place),
                     search: self.partitions.start_search(plan),
@@ -60,7 +60,7 @@ impl Owner {
         self.acks.add_query_result(reply, part.place, found, false);
     }
 
-    fn search(&mut self, query: OffsetQuery, out: &mut Outbox) {
+    fn search(&mut self, query: PendingSearch, out: &mut Outbox) {
         let token = self.reads.next_read();
         self.budget.note_search();
         match self.journal.search(query.search.plan().request(token)) {
@@ -70,7 +70,12 @@ impl Owner {
     }
 
     /// Queues the batch that the journal has found for `continue_searches`.
-    pub(super) fn search_finished(&mut self, query: OffsetQuery, done: ReadDone, out: &mut Outbox) {
+    pub(super) fn search_finished(
+        &mut self,
+        query: PendingSearch,
+        done: ReadDone,
+        out: &mut Outbox,
+    ) {
         let plan = query.search.plan();
         match done.result {
             Ok(slices) => {
@@ -85,8 +90,8 @@ impl Owner {
         }
     }
 
-    /// Goes on with searches within batches, as far as the turn's budget goes. The one that has
-    /// used it up goes to the end.
+    /// Continues the searches within batches until the turn's budget is spent. The search that
+    /// exhausts it moves to the back of the queue.
     pub(super) fn continue_searches(&mut self, out: &mut Outbox) {
         while self.budget.searched > 0
             && let Some(mut first) = self.long_searches.pop_front()

@@ -22,12 +22,11 @@ use super::refusals::Batch;
 /// the partition did not exist yet.
 const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 
-/// The connection that a request came from, and its shard: their batches are appended in order.
-/// None: that shard's own batches.
+/// The shard and connection that a request came from; no connection means an internal write.
+/// Batches of one origin are appended in order.
 pub type Origin = (ShardId, Option<ConnectionId>);
 
-/// The batches of one request that were not appended, because the journal was too busy, or the turn
-/// has looked into enough of them.
+/// A request's remaining batches, deferred because the journal was busy or the turn's budget spent.
 pub struct PendingProduce {
     pub(super) reply: ReplyId,
     pub(super) origin: Origin,
@@ -59,7 +58,7 @@ impl Owner {
     ) {
         let latest = wait.until().unwrap_or(Ticks::MAX);
         let leader_epoch = match (origin.1, &parts[..]) {
-            (None, [own]) => self.partitions.leader_epoch(own.stream),
+            (None, [part]) => self.partitions.leader_epoch(part.stream),
             _ => None,
         };
         let pending = PendingProduce {
@@ -93,8 +92,8 @@ impl Owner {
         let mut staged = 0;
         while let Some(pending) = self.pending_produces.pop_front() {
             let bytes = pending.bytes();
-            let much = staged + bytes > PRODUCE_BYTES_PER_TURN_MAX.as_usize();
-            if staged > 0 && (much || self.budget.produced == 0) {
+            let is_over_limit = staged + bytes > PRODUCE_BYTES_PER_TURN_MAX.as_usize();
+            if staged > 0 && (is_over_limit || self.budget.produced == 0) {
                 self.has_more_to_stage = true;
                 return self.pending_produces.push_front(pending);
             }
@@ -105,7 +104,7 @@ impl Owner {
         }
     }
 
-    /// Goes on with the first of `long_checks`: checks more records, or appends a batch.
+    /// Continues the first request in `long_checks`: validates more records, or appends a batch.
     pub(super) fn continue_checks(&mut self, turn: &mut Turn) {
         if self.journal_is_busy {
             self.checks_are_due = !self.long_checks.is_empty();
@@ -135,7 +134,7 @@ impl Owner {
         if rest.check.is_none() {
             return Some(rest);
         }
-        // A decoder takes memory, so that only the first keeps its own. Others begin anew.
+        // Decoders take memory, so only the first request keeps one. The others restart later.
         if !self.long_checks.is_empty() {
             rest.check = None;
         }
@@ -225,18 +224,18 @@ impl Owner {
     ) {
         if pending.origin.1.is_none() {
             self.void_verifications_if_marker(part);
-        } else if let Some(inquiry) = &mut self.clock_inquiry
+        } else if let Some(check) = &mut self.clock_check
             && !appended.duplicate
         {
-            inquiry.hear(appended.record_time, now.wall);
+            check.observe(appended.record_time, now.wall);
         }
         if !self.refusals.is_empty() {
-            self.record_answer(part, Ok(()), now.ticks);
+            self.record_result(part, Ok(()), now.ticks);
         }
         let token = token.filter(|_| !appended.settled);
         if let (AckWait::Leader(_), Some(token)) = (pending.wait, token) {
             self.partitions
-                .trust_leader(&self.journal, part.stream, token);
+                .ack_on_leader(&self.journal, part.stream, token);
         }
         (self.acks).add(pending.reply, part.place, Ok(appended), token.is_some());
     }
@@ -249,24 +248,24 @@ impl Owner {
         error: LogError,
         now: Ticks,
     ) {
-        self.record_answer(part, Err(error), now);
+        self.record_result(part, Err(error), now);
         self.acks.add(reply, part.place, Err(error), false);
     }
 
     #[cold]
-    fn record_answer(&mut self, part: &ProducePart, result: Result<(), LogError>, now: Ticks) {
+    fn record_result(&mut self, part: &ProducePart, result: Result<(), LogError>, now: Ticks) {
         if let Some(batch) = self.idempotent_batch(part, now) {
             self.refusals.record(&batch, result, now);
         }
     }
 
-    /// The error for a batch whose sequence is not `expected`.
+    /// Returns the error for a batch whose sequence is not `expected`.
     #[cold]
     fn out_of_order(&self, part: &ProducePart, expected: i32, now: Ticks) -> LogError {
         let found = part.batch.header.base_sequence;
         let error = LogError::OutOfOrderSequence { expected, found };
         let retriable = self.error_behind_gap(part, expected, now);
-        retriable.unwrap_or_else(|| self.unless_unsure(error, part.stream))
+        retriable.unwrap_or_else(|| self.not_leader_if_stale(error, part.stream))
     }
 
     #[cold]
@@ -289,7 +288,7 @@ impl Owner {
         facts.is_some_and(|facts| facts.end == Offset(0))
     }
 
-    /// The batch as `Refusals` knows it. None if it has no sequence.
+    /// Describes a batch for `Refusals`. Returns `None` unless its producer is idempotent.
     fn idempotent_batch(&self, part: &ProducePart, now: Ticks) -> Option<Batch> {
         let header = &part.batch.header;
         let is_recent = |created| now.since(created) < NEW_PARTITION_SPAN;
@@ -305,7 +304,7 @@ impl Owner {
         })
     }
 
-    /// The error for a batch that is refused before it is verified and appended.
+    /// Returns the error, if any, that rejects a batch before verification and append.
     fn refusal(
         &self,
         pending: &PendingProduce,
@@ -313,13 +312,13 @@ impl Owner {
         now: Ticks,
     ) -> Option<LogError> {
         let out_of_order = || self.out_of_order(part, 0, now);
-        (self.hindrance(pending, part, now))
+        (self.availability_error(pending, part, now))
             .or_else(|| self.skips_first_batch(part).then(out_of_order))
     }
 
-    /// Why a replicated partition takes nothing of a client now. What the broker itself writes is
-    /// appended all the same within its leader epoch: a coordinator would only write it again.
-    fn hindrance(
+    /// Returns an error if leadership may be stale or the ISR is below the minimum. Internal writes
+    /// are still appended within their leader epoch, because the coordinator would only retry them.
+    fn availability_error(
         &self,
         pending: &PendingProduce,
         part: &ProducePart,
@@ -330,14 +329,14 @@ impl Owner {
         if epoch.is_some() && epoch != partitions.leader_epoch(part.stream) {
             return Some(LogError::NotLeader);
         }
-        let has_slept = now < self.doubts_until && !is_planted("old producer state judges");
-        let is_in_doubt = self.is_cut_off || has_slept;
-        if is_client && is_in_doubt && partitions.is_shared(part.stream) {
+        let was_paused = now < self.stale_until && !is_planted("old producer state judges");
+        let may_be_stale = self.is_isolated || was_paused;
+        if is_client && may_be_stale && partitions.is_shared(part.stream) {
             return Some(LogError::NotLeader);
         }
-        let asks_for_all = is_client && matches!(pending.wait, AckWait::Replicas(_));
-        let is_short = asks_for_all && partitions.lacks_replicas(part.stream);
-        is_short.then_some(LogError::NotEnoughReplicas)
+        let is_acks_all = is_client && matches!(pending.wait, AckWait::Replicas(_));
+        let under_min_isr = is_acks_all && partitions.lacks_replicas(part.stream);
+        under_min_isr.then_some(LogError::NotEnoughReplicas)
     }
 
     /// Logs once when the disk becomes full, and once when it has space again.

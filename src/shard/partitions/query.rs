@@ -7,15 +7,14 @@ use crate::base::limits::LONG_SEARCHES_MAX;
 use crate::base::{Now, ShardId};
 use crate::journal::JournalError;
 use crate::log::LogError;
-use crate::shard::message::{PartitionQuery, QueryAsk, QueryPart, QueryResult};
+use crate::shard::message::{PartitionQuery, QueryPart, QueryResult, ShardQuery};
 use crate::shard::timers::Token;
 use crate::shard::turn::Turn;
 
 use super::Owner;
 use super::acks::ReplyId;
 
-/// The pending queries of one request: the journal was too busy for the first of them, or the turn
-/// has answered enough.
+/// A request's remaining queries, deferred because the journal was busy or the turn's budget spent.
 #[derive(Debug)]
 pub struct PendingQueries {
     reply: ReplyId,
@@ -25,23 +24,25 @@ pub struct PendingQueries {
 impl Owner {
     /// Answers the queries in order. If the journal is too busy for a deletion, that and the
     /// queries after it are retried in the next turn.
-    pub fn query(&mut self, asked: (ShardId, Token), ask: QueryAsk, turn: &mut Turn) {
+    pub fn query(&mut self, reply_to: (ShardId, Token), request: ShardQuery, turn: &mut Turn) {
         let pending = PendingQueries {
-            reply: self.acks.open_query(asked, ask.parts.len(), ask.until),
-            parts: ask.parts.into(),
+            reply: self
+                .acks
+                .open_query(reply_to, request.parts.len(), request.until),
+            parts: request.parts.into(),
         };
-        // Who came before goes first: else new queries could take all of every turn.
+        // Queue behind earlier requests, which new queries could otherwise starve.
         if !self.pending_queries.is_empty() {
             self.has_more_to_answer = true;
             return self.pending_queries.push_back(pending);
         }
-        if let Some(rest) = self.answer(pending, turn) {
+        if let Some(rest) = self.run_queries(pending, turn) {
             self.pending_queries.push_back(rest);
         }
     }
 
-    /// Goes on with what the journal was too busy for, and with what the last turn had no time for.
-    /// A request that is not done goes to the end, so that a long one does not hold up the others.
+    /// Continues the deferred queries. An unfinished request moves to the back of the queue, so
+    /// that a large one does not block the others.
     pub(super) fn retry_queries(&mut self, turn: &mut Turn) {
         self.has_more_to_answer = false;
         for _ in 0..self.pending_queries.len() {
@@ -52,16 +53,21 @@ impl Owner {
             let Some(pending) = self.pending_queries.pop_front() else {
                 return;
             };
-            if let Some(rest) = self.answer(pending, turn) {
+            if let Some(rest) = self.run_queries(pending, turn) {
                 self.pending_queries.push_back(rest);
             }
         }
     }
 
-    /// Returns what is left for later.
-    fn answer(&mut self, mut pending: PendingQueries, turn: &mut Turn) -> Option<PendingQueries> {
+    /// Runs a request's queries within the turn's budget, and returns those that remain.
+    fn run_queries(
+        &mut self,
+        mut pending: PendingQueries,
+        turn: &mut Turn,
+    ) -> Option<PendingQueries> {
         while let Some(part) = pending.parts.pop_front() {
-            let searches = matches!(&part.query, PartitionQuery::Offset(ask) if ask.searches());
+            let searches =
+                matches!(&part.query, PartitionQuery::Offset(request) if request.searches());
             let behind = self.long_searches.len() >= LONG_SEARCHES_MAX;
             if self.budget.queries == 0 || searches && behind {
                 pending.parts.push_front(part);
@@ -69,12 +75,12 @@ impl Owner {
                 return Some(pending);
             }
             self.budget.queries -= 1;
-            if let PartitionQuery::Offset(ask) = part.query {
+            if let PartitionQuery::Offset(request) = part.query {
                 if self.may_be_deposed(turn.now.ticks) && self.partitions.is_shared(part.stream) {
                     let refused = Err(LogError::NotLeader);
                     (self.acks).add_query_result(pending.reply, part.place, refused, false);
                 } else {
-                    self.find_offset(pending.reply, &part, ask, &mut turn.outbox);
+                    self.find_offset(pending.reply, &part, request, &mut turn.outbox);
                 }
                 continue;
             }
@@ -90,7 +96,7 @@ impl Owner {
         None
     }
 
-    /// The result, and whether it must become durable before it is sent.
+    /// Runs one query. Returns its result, and whether that must be durable before it is sent.
     fn run_query(&mut self, part: &QueryPart, now: Now) -> (Result<QueryResult, LogError>, bool) {
         let (partitions, stream) = (&mut self.partitions, part.stream);
         let found = match part.query {

@@ -5,24 +5,24 @@ use std::collections::HashMap;
 use crate::base::ShardId;
 use crate::journal::ReadToken;
 use crate::log::{LogError, Offset, OffsetSearch};
-use crate::shard::message::{FetchedPart, Place};
+use crate::shard::message::{FetchedPart, PartIndex};
 use crate::shard::timers::Token;
 
 use super::acks::ReplyId;
 
-/// Names a fetch that waits for reads.
+/// The id of a fetch that waits for journal reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct GatherId(u64);
+pub struct PendingFetchId(u64);
 
-/// A reply that gathers its parts from reads.
+/// A fetch reply that waits for journal reads.
 #[derive(Debug)]
-pub struct Gather<P> {
+pub struct PendingFetch<P> {
     pub requester: ShardId,
     pub token: Token,
-    pub parts: Vec<(Place, Result<P, LogError>)>,
-    /// Parts that are being read.
+    pub parts: Vec<(PartIndex, Result<P, LogError>)>,
+    /// The number of partitions still being read.
     pub missing: usize,
-    /// The fetch also waits for more data: `Woken` will follow.
+    /// Whether the fetch has also registered a wait, so that `Woken` will follow.
     pub waits: bool,
 }
 
@@ -31,18 +31,18 @@ pub struct Gather<P> {
 pub enum ReadFor {
     /// A fetch, and the index of the part.
     Fetch {
-        gather: GatherId,
+        fetch: PendingFetchId,
         index: usize,
         /// `Partitions::count_aborted` when the read began.
         aborted: (usize, Offset),
     },
     /// A search for the offset of a timestamp.
-    Offset(Box<OffsetQuery>),
+    Offset(Box<PendingSearch>),
 }
 
 /// One partition's search by timestamp, and the index of its query in the reply.
 #[derive(Debug)]
-pub struct OffsetQuery {
+pub struct PendingSearch {
     pub reply: ReplyId,
     pub index: usize,
     pub search: OffsetSearch,
@@ -52,27 +52,27 @@ pub struct OffsetQuery {
 #[derive(Debug, Default)]
 pub struct Reads {
     next: u64,
-    under_way: HashMap<ReadToken, ReadFor>,
-    pub fetches: HashMap<GatherId, Gather<FetchedPart>>,
+    in_flight: HashMap<ReadToken, ReadFor>,
+    pub fetches: HashMap<PendingFetchId, PendingFetch<FetchedPart>>,
 }
 
 impl Reads {
-    pub fn next_gather(&mut self) -> GatherId {
+    pub fn next_fetch_id(&mut self) -> PendingFetchId {
         self.next += 1;
-        GatherId(self.next)
+        PendingFetchId(self.next)
     }
 
-    /// A token for the next read; without `started` it is not used.
+    /// Allocates a read token. The read is tracked only once `started` is called.
     pub fn next_read(&mut self) -> ReadToken {
         self.next += 1;
         ReadToken(self.next)
     }
 
     pub fn started(&mut self, token: ReadToken, purpose: ReadFor) {
-        self.under_way.insert(token, purpose);
+        self.in_flight.insert(token, purpose);
     }
 
     pub fn ended(&mut self, token: ReadToken) -> Option<ReadFor> {
-        self.under_way.remove(&token)
+        self.in_flight.remove(&token)
     }
 }

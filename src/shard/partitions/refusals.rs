@@ -32,11 +32,12 @@ pub struct Batch {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub sequence: i32,
-    /// None: the partition is not on this shard.
+    /// The partition's leader epoch, or `None` if the partition is not on this shard.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The partition has a replica set: another node may have refused any earlier batch.
+    /// Whether the partition is replicated, so that another node may have rejected an earlier
+    /// batch.
     pub is_replicated: bool,
-    /// The partition may be new: the producer's first batch may have been refused as unknown.
+    /// Whether the partition is so new that the producer's first batch may not have found it.
     pub is_new_partition: bool,
 }
 
@@ -45,7 +46,8 @@ pub struct Batch {
 struct Refusal {
     sequence: i32,
     error: LogError,
-    /// The refusal is void in any other leader epoch: another leader may have taken the batch.
+    /// The only leader epoch in which the refusal holds: another leader may have accepted the
+    /// batch.
     leader_epoch: Option<LeaderEpoch>,
     until: Ticks,
 }
@@ -53,7 +55,7 @@ struct Refusal {
 /// The refused batches of one shard's partitions; at most `REFUSALS_MAX`.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    /// By partition, producer id and producer epoch.
+    /// The oldest refused batch by partition, producer id and producer epoch.
     oldest: BTreeMap<(StreamId, i64, i16), Refusal>,
     sweep_at: Ticks,
 }
@@ -69,8 +71,8 @@ impl Refusals {
         self.oldest.is_empty()
     }
 
-    /// The retriable error for a batch that does not follow what the partition has of its producer.
-    /// None: no earlier batch is still to come. `expected` is the sequence that would follow.
+    /// Returns the retriable error for a batch that skips the `expected` sequence, or `None` if no
+    /// earlier batch can still be resent.
     pub fn error_behind_gap(&self, batch: &Batch, expected: i32, now: Ticks) -> Option<LogError> {
         // 0 also stands for a producer that the partition does not know, at whatever sequence.
         if expected != 0 && !is_after(batch.sequence, expected) {
@@ -83,7 +85,7 @@ impl Refusals {
         may_be_refused.then_some(LogError::EarlierBatchMissing)
     }
 
-    /// Records the answer that a batch gets.
+    /// Records whether a batch was appended or rejected.
     pub fn record(&mut self, batch: &Batch, result: Result<(), LogError>, now: Ticks) {
         self.sweep(now);
         let refused = self.find(batch, now).map(|refusal| refusal.sequence);
@@ -125,13 +127,13 @@ impl Refusals {
     }
 }
 
-/// Whether `sequence` comes after `other`. Sequences wrap from `i32::MAX` to 0.
+/// Returns true if `sequence` comes after `other`. Sequences wrap from `i32::MAX` to 0.
 fn is_after(sequence: i32, other: i32) -> bool {
     let distance = sequence.wrapping_sub(other) & i32::MAX;
     (1..=i32::MAX / 2).contains(&distance)
 }
 
-/// Whether a producer resends a batch that was not appended because of this error.
+/// Returns true if a producer resends a batch that was not appended because of this error.
 fn is_retriable(error: LogError) -> bool {
     matches!(
         error,

@@ -1,8 +1,8 @@
-//! Tells a batch that overtook its producer's first one from a producer that continues in a topic
-//! that was deleted and created again.
+//! Distinguishes a batch that overtook its producer's first one from a producer that continues in a
+//! recreated topic.
 //!
-//! Both bring a sequence above 0 to a partition that never had a record. The first must be refused
-//! (KAFKA-15591), or the batches before it are out of order for ever. The second must be appended,
+//! Both bring a sequence above 0 to a partition that never had a record. The first must be rejected
+//! (KAFKA-15591), or the batches before it stay out of order forever. The second must be appended,
 //! as in Kafka 4.4, because OUT_OF_ORDER_SEQUENCE_NUMBER for its oldest batch is fatal for
 //! librdkafka. The shard can rule out the second if it has seen every deletion since the producer
 //! got its id, and none was of a topic with this name.
@@ -17,7 +17,7 @@ use crate::journal::StreamId;
 /// The deletions of topics that a shard has seen since it started, or since it last forgot them.
 #[derive(Debug, Default)]
 pub struct TopicHistory {
-    /// The producer ids that were allocated in that time.
+    /// The producer ids allocated during the period that this history covers.
     producer_ids: Range<i64>,
     deleted: BTreeSet<Arc<str>>,
     /// This shard's partitions of topics that have the name of a deleted one.
@@ -35,23 +35,24 @@ impl TopicHistory {
 
     pub fn topic_deleted(&mut self, name: &Arc<str>) {
         self.deleted.insert(name.clone());
-        self.keep_bound();
+        self.enforce_limit();
     }
 
     /// Notes this shard's partitions of a new or grown topic.
     pub fn partitions_created(&mut self, name: &str, streams: impl Iterator<Item = StreamId>) {
         if self.deleted.contains(name) {
             self.recreated.extend(streams);
-            self.keep_bound();
+            self.enforce_limit();
         }
     }
 
-    /// Whether the producer cannot have written to an earlier topic of this partition's name.
+    /// Returns true if the producer cannot have written to an earlier topic of this partition's
+    /// name.
     pub fn must_start_at_zero(&self, stream: StreamId, producer_id: i64) -> bool {
         self.producer_ids.contains(&producer_id) && !self.recreated.contains(&stream)
     }
 
-    fn keep_bound(&mut self) {
+    fn enforce_limit(&mut self) {
         if self.deleted.len() + self.recreated.len() > TOPIC_HISTORY_MAX {
             *self = Self {
                 producer_ids: self.producer_ids.end..self.producer_ids.end,
@@ -68,7 +69,7 @@ mod tests {
     const STREAM: StreamId = StreamId(20);
 
     #[test]
-    fn only_producers_whose_whole_life_was_seen_must_start_at_zero() {
+    fn only_producers_allocated_within_the_history_must_start_at_zero() {
         let mut history = TopicHistory::default();
         let strict = |history: &TopicHistory| {
             [999, 1_000, 2_000, 4_000].map(|id| history.must_start_at_zero(STREAM, id))

@@ -1,45 +1,45 @@
-//! For whom this node waits, and when the log says so.
+//! The peers that this node is waiting for, and when to log them.
 
-use crate::base::{Now, Seldom, Span, Ticks};
+use crate::base::{LogThrottle, Now, Span, Ticks};
 use crate::shard::config::awaited::Awaited;
 
 use super::Peers;
 
-/// A start that takes longer says for whom it waits, and again after the second.
-const USUAL_WAIT: Span = Span::seconds(3);
-const SAID_WAIT: Span = Span::seconds(60);
+/// The startup time after which missing peers are logged, and again every `LOG_INTERVAL`.
+const STARTUP_GRACE: Span = Span::seconds(3);
+const LOG_INTERVAL: Span = Span::seconds(60);
 
-/// What the log has said of them.
+/// The throttle for log lines about missing peers at startup.
 #[derive(Debug, Default)]
-pub struct Waiting {
+pub struct StartupWaitLog {
     since: Option<Ticks>,
-    said: Seldom,
+    throttle: LogThrottle,
     missing: Vec<u16>,
 }
 
-impl Waiting {
-    /// True if the log is to say that these are missing.
-    pub fn is_news(&mut self, missing: &[Awaited], now: Ticks) -> bool {
+impl StartupWaitLog {
+    /// Returns whether to log that these peers are missing.
+    pub fn should_log(&mut self, missing: &[Awaited], now: Ticks) -> bool {
         let since = *self.since.get_or_insert(now);
         let missing: Vec<u16> = missing.iter().map(|one| one.node).collect();
-        if now.since(since) < USUAL_WAIT {
+        if now.since(since) < STARTUP_GRACE {
             return false;
         }
         if self.missing != missing {
             self.missing = missing;
-            self.said = Seldom::default();
+            self.throttle = LogThrottle::default();
         }
-        self.said.may(now, SAID_WAIT)
+        self.throttle.allow(now, LOG_INTERVAL)
     }
 }
 
 impl Peers {
-    /// The nodes that this shard has no link to.
+    /// Returns the peers to which this shard has no link.
     pub fn awaited(&self, now: Now) -> Vec<Awaited> {
         let peers = self.config().peers.iter();
         let missing = peers.filter_map(|peer| {
             let contact = self.contact(peer.node)?;
-            let silence = now.ticks.since(contact.heard).0 / 1_000_000;
+            let silence = now.ticks.since(contact.last_received).0 / 1_000_000;
             let address = match peer.host.contains(':') {
                 true => format!("[{}]:{}", peer.host, peer.port),
                 false => format!("{}:{}", peer.host, peer.port),
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_long_start_is_explained_once_a_minute_and_when_others_are_missing() {
-        let mut waiting = Waiting::default();
+        let mut waiting = StartupWaitLog::default();
         let missing = |nodes: &[u16]| {
             let one = |node: &u16| Awaited {
                 node: *node,
@@ -71,7 +71,7 @@ mod tests {
         };
         let mut at = |seconds, nodes: &[u16]| {
             let now = Ticks(5) + Span::seconds(seconds);
-            waiting.is_news(&missing(nodes), now)
+            waiting.should_log(&missing(nodes), now)
         };
 
         assert!(!at(0, &[2, 3]));

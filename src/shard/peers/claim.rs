@@ -1,56 +1,57 @@
-//! Which process is a node. A copy of its data directory says the same of itself as the node does:
-//! so does a restart, but only once the former process has ended.
+//! Detects two processes with the same node id. A process on a copied data directory looks like a
+//! restart, except that the previous incarnation is still running.
 //!
-//! Who accepts a link has three signs: the process that it knows has spoken lately; the one that
-//! answers at the node's own address; and the one that is registered. A process that is none of
-//! them is sent away while the node lives. It comes again, and ends if that does not help.
+//! The accepting node trusts three incarnations: the one it recently received from, the one that
+//! responds at the node's address, and the registered one. Any other is rejected while the node is
+//! alive. A rejected process retries, and eventually exits.
 
 use bytes::Bytes;
 
 use super::connection::Stage;
 use super::handshake::Hello;
-use super::{LINK_SILENCE_MAX, News, Peers};
+use super::{LINK_SILENCE_MAX, LinkEvent, Peers};
 use crate::base::plant::is_planted;
 use crate::base::{NodeId, Span, Ticks};
 use crate::runtime::ConnectionId;
-use crate::shard::connection::peer_frames::First;
+use crate::shard::connection::peer_frames::PeerFrameType;
 
-/// A process that is sent away for this long ends. A node that has restarted is sent away for
-/// `LINK_SILENCE_MAX` at most.
+/// A process that is rejected for this long exits. A restarted node is rejected for at most
+/// `LINK_SILENCE_MAX`.
 pub const REFUSED_MAX: Span = Span::seconds(5);
-/// After this time without a refusal the next one is the first again.
+/// The gap between rejections after which the `REFUSED_MAX` timer restarts.
 const REFUSED_PAUSE: Span = Span::seconds(1);
-/// To a process that is sent away. Older versions take it for an odd frame, and dial again.
-pub(super) const SENT_AWAY: u8 = First::SentAway as u8;
+/// The frame type that rejects a duplicate process. Older versions treat it as malformed and
+/// redial.
+pub(super) const DUPLICATE_NODE: u8 = PeerFrameType::DuplicateNode as u8;
 
-/// What this node knows of the process that is another one.
+/// A peer's current incarnation, used to reject a second process with the same node id.
 #[derive(Debug, Default)]
 pub struct Claim {
-    /// The process that was last proven to be the node. 0: none is.
+    /// The last authenticated incarnation id of the node, or 0 if there is none.
     process: u64,
-    /// When it last gave a sign of life.
-    lived: Ticks,
-    /// The one that the metadata have.
+    /// The last time that this incarnation was known to be alive.
+    alive_at: Ticks,
+    /// The incarnation id registered in the metadata.
     pub registered: u64,
     /// The process that was last refused, and when it was first refused.
     refused: Option<(u64, Ticks)>,
 }
 
 impl Claim {
-    pub fn lives(&mut self, process: u64, now: Ticks) {
-        (self.process, self.lived) = (process, now);
+    pub fn mark_alive(&mut self, process: u64, now: Ticks) {
+        (self.process, self.alive_at) = (process, now);
     }
 
-    /// Nobody has listened until now.
-    pub fn slept(&mut self, now: Ticks) {
-        self.lived = now;
+    /// Restarts the liveness timeout after a local pause, during which nothing could be received.
+    pub fn on_resume(&mut self, now: Ticks) {
+        self.alive_at = now;
     }
 
     pub fn is_of(&self, process: u64) -> bool {
         self.process == process
     }
 
-    /// Its process has surely ended.
+    /// Clears the claim after the process is known to have exited.
     pub fn ended(&mut self) {
         self.process = 0;
     }
@@ -61,88 +62,93 @@ impl Claim {
         self.refused.get_or_insert((process, now)).1
     }
 
-    /// True if this process can not be the node, as another one is, and lives.
-    pub fn is_against(&self, process: u64, now: Ticks) -> bool {
+    /// Returns whether `process` must be rejected because another incarnation is alive.
+    pub fn conflicts_with(&self, process: u64, now: Ticks) -> bool {
         if is_planted("any process is the node") {
             return false;
         }
         let is_known = [self.process, self.registered].contains(&process);
-        self.process != 0 && !is_known && now.since(self.lived) < LINK_SILENCE_MAX
+        self.process != 0 && !is_known && now.since(self.alive_at) < LINK_SILENCE_MAX
     }
 }
 
-/// Other nodes take this process for a second one of its node.
+/// A period during which peers reject this process as a duplicate of its node.
 #[derive(Clone, Copy, Debug)]
-pub struct Refused {
+pub struct DuplicateRejection {
     first: Ticks,
     last: Ticks,
     pub by: NodeId,
 }
 
-impl Refused {
-    /// This has gone on for too long: the node's other process stays.
+impl DuplicateRejection {
+    /// Returns whether the rejections have lasted so long that this process must exit.
     pub fn is_final(&self) -> bool {
         self.last.since(self.first) >= REFUSED_MAX
     }
 }
 
 impl Peers {
-    /// Which process is registered as each of the others.
-    pub fn know_registered(&mut self, process_of: impl Fn(NodeId) -> Option<u64>) {
+    /// Updates each peer's registered incarnation id from the metadata.
+    pub fn set_registered(&mut self, process_of: impl Fn(NodeId) -> Option<u64>) {
         for (node, contact) in &mut self.contacts {
             contact.claim.registered = process_of(*node).unwrap_or(0);
         }
     }
 
-    /// Sends a process away that is not the node for which it gives itself out. False: it may be.
-    pub(super) fn send_away(&mut self, id: ConnectionId, other: &Hello, now: Ticks) -> bool {
+    /// Rejects a process whose node id belongs to another live incarnation. Returns whether it did.
+    pub(super) fn reject_duplicate(&mut self, id: ConnectionId, other: &Hello, now: Ticks) -> bool {
         let contact = self.contacts.get_mut(&other.from);
-        let Some(contact) = contact.filter(|it| it.claim.is_against(other.process, now)) else {
+        let Some(contact) = contact.filter(|it| it.claim.conflicts_with(other.process, now)) else {
             return false;
         };
         // A node that has restarted is refused for a moment too, and after a power cut its old link
         // may still be open. Only a ping that was answered since then shows that two processes run.
         let refused_since = contact.claim.refuse(other.process, now);
-        let are_both_alive = contact.link.is_some() && contact.lived > refused_since;
-        if are_both_alive && self.may_complain(other.from, now) {
+        let are_both_alive = contact.link.is_some() && contact.alive_at > refused_since;
+        if are_both_alive && self.may_warn(other.from, now) {
             let from = self.connections.get(&id).and_then(|it| it.from);
             tracing::error!(
                 node = other.from.0,
                 from = from.map(|address| address.to_string()),
-                "a second process wants to be this node, while the first one lives: it is refused. \
-                 Either it runs on a copy of the node's data directory, or two nodes were given \
-                 one number"
+                "rejected a second process with this node id while the first is alive. Either it \
+                 runs on a copy of the node's data directory, or two nodes have the same id"
             );
         }
-        self.send(id, vec![Bytes::from_static(&[SENT_AWAY])], now);
-        // If this side closed it now, the other might not get to read that.
-        self.set_stage(id, Stage::SentAway);
+        self.send(id, vec![Bytes::from_static(&[DUPLICATE_NODE])], now);
+        // Leave the connection open, so that the peer can read the rejection.
+        self.set_stage(id, Stage::Rejected);
         true
     }
 
-    /// Another node has sent this process away.
-    pub(super) fn sent_away(&mut self, by: NodeId, now: Ticks) {
+    /// Handles a peer's rejection of this process as a duplicate.
+    pub(super) fn on_rejected(&mut self, by: NodeId, now: Ticks) {
         let before = self.refused.filter(|it| now.since(it.last) < REFUSED_PAUSE);
         let first = before.map_or(now, |it| it.first);
         let last = now;
-        self.refused = Some(Refused { first, last, by });
-        self.break_off(by);
+        self.refused = Some(DuplicateRejection { first, last, by });
+        self.disconnect(by);
     }
 
-    /// A process has answered at the address of a node whose link is lost.
-    pub(super) fn found_at_home(&mut self, own: &Hello, answer: &Hello, proof: &[u8], now: Ticks) {
-        if answer.from != own.to || !self.is_proven(answer, own, proof) {
+    /// Handles the handshake response to a probe of a disconnected node's address.
+    pub(super) fn on_probe_response(
+        &mut self,
+        local: &Hello,
+        remote: &Hello,
+        proof: &[u8],
+        now: Ticks,
+    ) {
+        if remote.from != local.to || !self.is_proven(remote, local, proof) {
             return;
         }
-        let Some(contact) = self.contacts.get_mut(&answer.from) else {
+        let Some(contact) = self.contacts.get_mut(&remote.from) else {
             return;
         };
         if contact.link.is_none() {
-            contact.claim.lives(answer.process, now);
-            // The address was free for it: the former process has ended.
-            if contact.process != answer.process && !contact.has_ended {
+            contact.claim.mark_alive(remote.process, now);
+            // A new process has bound the address, so the previous one has exited.
+            if contact.process != remote.process && !contact.has_ended {
                 contact.has_ended = true;
-                self.news.push(News::Gone);
+                self.events.push(LinkEvent::ProcessExited);
             }
         }
     }
@@ -153,28 +159,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_process_is_the_node_once_the_first_has_ended_or_is_silent() {
+    fn a_second_process_is_accepted_once_the_first_has_exited_or_is_silent() {
         let at = |ms| Ticks(0) + Span::millis(ms);
         let mut claim = Claim::default();
-        assert!(!claim.is_against(7, at(0)), "nothing is known");
+        assert!(!claim.conflicts_with(7, at(0)), "nothing is known");
 
-        claim.lives(7, at(100));
-        assert!(!claim.is_against(7, at(200)));
-        assert!(claim.is_against(8, at(2_099)));
-        assert!(!claim.is_against(8, at(2_100)), "the first is silent");
+        claim.mark_alive(7, at(100));
+        assert!(!claim.conflicts_with(7, at(200)));
+        assert!(claim.conflicts_with(8, at(2_099)));
+        assert!(!claim.conflicts_with(8, at(2_100)), "the first is silent");
         claim.ended();
-        assert!(!claim.is_against(8, at(200)));
+        assert!(!claim.conflicts_with(8, at(200)));
     }
 
     #[test]
-    fn the_registered_process_is_the_node_though_a_copy_came_first() {
+    fn the_registered_process_is_accepted_even_if_a_copy_connected_first() {
         let now = Ticks(0) + Span::seconds(1);
         let mut claim = Claim::default();
 
-        claim.lives(8, now);
+        claim.mark_alive(8, now);
         claim.registered = 7;
 
-        assert!(!claim.is_against(7, now));
-        assert!(claim.is_against(9, now));
+        assert!(!claim.conflicts_with(7, now));
+        assert!(claim.conflicts_with(9, now));
     }
 }

@@ -13,33 +13,33 @@ use crate::runtime::{ConnectionId, Send};
 use crate::shard::connection::inbound::Inbound;
 use crate::shard::connection::outbound::Outbound;
 
-/// How far the handshake has come.
+/// The handshake state of a peer connection.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The connection was accepted, and waits for the dialler's greeting.
+    /// The connection was accepted, and waits for the dialler's hello.
     Accepted,
-    /// The greeting names another shard of this node, which gets the socket once it is detached.
+    /// The hello names another shard of this node, which gets the socket once it is detached.
     Migrating { to: ShardId, greeting: Bytes },
-    /// This side dialled, and has sent its greeting.
-    Greeted(Hello),
-    /// The same, only to learn which process listens there. No link results from it.
+    /// This side dialled and has sent its hello.
+    HelloSent(Hello),
+    /// This side has sent a hello only to learn the peer's incarnation id. No link results.
     Probing(Hello),
-    /// This side has answered a greeting with its proof, and waits for the dialler's proof.
-    Answered {
-        own: Hello,
-        other: Hello,
+    /// This side has responded to a hello with its proof, and waits for the dialler's proof.
+    ProofSent {
+        local: Hello,
+        remote: Hello,
         purpose: Purpose,
     },
     /// Both sides have proven the secret.
     Up(NodeId),
-    /// The peer is a second process with a node's id. It was told so, and is to close.
-    SentAway,
+    /// The peer was rejected as a duplicate of its node, and is expected to close the connection.
+    Rejected,
 }
 
 /// Which frames of its link a connection carries.
 #[derive(Debug)]
 pub(super) enum Role {
-    /// All of them.
+    /// All frames: this is the link's only connection.
     Only,
     /// Heartbeats and Raft messages.
     Control {
@@ -57,18 +57,18 @@ pub(super) enum Role {
 pub(super) struct PeerConnection {
     pub stage: Stage,
     pub role: Role,
-    /// The dialler's address. None: this side dialled.
+    /// The dialler's address, or `None` if this side dialled.
     pub from: Option<SocketAddr>,
     /// When the connection was made.
     pub since: Ticks,
-    /// When bytes last arrived on it.
-    pub heard: Ticks,
+    /// The time at which bytes last arrived.
+    pub last_received: Ticks,
     pub inbound: Inbound,
     pub outbound: Outbound,
     /// False for a peer that runs a release without fragments.
     uses_fragments: bool,
     pub reassembly: Reassembly,
-    /// It has carried more than heartbeats since the last heartbeat was sent.
+    /// Whether the connection has carried other frames since the last heartbeat was sent.
     pub is_busy: bool,
     pub round_trips: RoundTrips,
     pub is_receiving: bool,
@@ -82,7 +82,7 @@ impl PeerConnection {
             role: Role::Only,
             from,
             since: now,
-            heard: now,
+            last_received: now,
             inbound: Inbound::of_peer(GREETING_BYTES_MAX),
             outbound: Outbound::default(),
             uses_fragments: false,
@@ -103,7 +103,7 @@ impl PeerConnection {
         });
     }
 
-    /// The node at the other end, while the connection is part of a link.
+    /// Returns the peer's node id while the connection is part of a link.
     pub fn node(&self) -> Option<NodeId> {
         match self.stage {
             Stage::Up(node) if !self.is_closing => Some(node),
@@ -111,7 +111,7 @@ impl PeerConnection {
         }
     }
 
-    /// The other connection of the same link.
+    /// Returns the other connection of the same link.
     pub fn sibling(&self) -> Option<ConnectionId> {
         match self.role {
             Role::Only => None,

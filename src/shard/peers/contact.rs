@@ -1,76 +1,77 @@
-//! What a node knows of another: whether there is a link, and when it was last heard.
+//! The link and liveness state of a peer.
 
-use crate::base::{Seldom, ShardId, Span, Ticks};
+use crate::base::{LogThrottle, ShardId, Span, Ticks};
 use crate::runtime::ConnectionId;
 
 use super::claim::Claim;
 
-/// What is known of another node.
+/// The link, incarnation and liveness of one peer.
 #[derive(Debug)]
 pub struct Contact {
     /// The link's only connection, or its control connection, once the handshake is complete.
     pub link: Option<ConnectionId>,
-    /// The process that was last there.
+    /// The peer's most recent incarnation id, or 0 if it has never connected.
     pub process: u64,
-    /// Another one was there before, which has ended.
-    pub(super) follows: bool,
-    /// Since when it is there.
-    pub(super) began: Ticks,
-    /// Which process is the node.
+    /// Whether this incarnation replaced an earlier one that this node had seen.
+    pub(super) is_restart: bool,
+    /// The time at which this incarnation first connected.
+    pub(super) first_seen: Ticks,
+    /// The incarnation that currently holds the peer's node id.
     pub(super) claim: Claim,
-    /// It has the cluster's metadata.
+    /// Whether the peer has the cluster's metadata.
     pub has_quorum: bool,
-    /// That metadata's version, as the node last said it. 0: it has not yet.
+    /// The last version of the metadata that the peer reported, or 0 if none.
     pub version: u64,
-    /// When something last came from it, or since when it is missed.
-    pub heard: Ticks,
-    /// When its last link ended.
+    /// The time of the last receive from the peer, or else the start of the wait for it.
+    pub last_received: Ticks,
+    /// The time at which the last link closed.
     pub lost: Ticks,
-    /// It led nothing any more by then.
+    /// Whether the last link closed during a controlled shutdown of the peer.
     pub has_left: bool,
-    /// Its last link was given up because nothing came on it.
+    /// Whether the last link was closed by the silence timeout.
     pub(super) fell_silent: bool,
-    /// It lived at this time, or later: it has answered a question of then. 0: none on this link.
-    pub lived: Ticks,
-    /// Its machine says that the process is not there any more.
+    /// The send time of the latest ping that the peer answered on this link, or 0 if none.
+    pub alive_at: Ticks,
+    /// Whether a probe has shown that the peer's process has exited.
     pub has_ended: bool,
-    /// When the log last said that the two do not get on.
-    pub(super) complained: Seldom,
+    /// Throttles warnings about this peer.
+    pub(super) warned: LogThrottle,
     pub(super) is_dialled: bool,
     pub(super) dial_at: Ticks,
     pub(super) dial_wait: Span,
-    /// Dials in a row that were taken by a shard of a lower number than this one's.
+    /// The number of consecutive dials accepted by a lower-numbered shard than this one.
     pub(super) misses: u32,
 }
 
-/// A node that has shard `n` answers one dial in `n + 1` with that or a higher one, at least. That
-/// it fails to for 16 times as many happens once in nine million times.
+/// The misses per shard after which a legacy peer is assumed to lack shard `n`. If it has the
+/// shard, at least one dial in `n + 1` reaches it or a higher one, so the odds of an error are one
+/// in nine million.
 const MISSES_PER_SHARD_MAX: u32 = 16;
-/// Within this time a node that lives has dialled one that has just started.
+/// The time within which a live peer dials a node that has just started.
 const COPY_WAIT: Span = Span::millis(300);
-/// A node whose link has ended is in doubt for one second. By then another node leads in its place,
-/// or it has a new link.
-const DOUBT: Span = Span::seconds(1);
-/// A node sends a sign of life every 200 ms. After 600 ms without one, clients are not sent to it.
-const DOUBTED_SILENCE: Span = Span::millis(600);
+/// How long a peer is suspected after its link closes. By then it has reconnected or been replaced
+/// as leader.
+const SUSPECT_WINDOW: Span = Span::seconds(1);
+/// The silence after which clients are no longer sent to a peer: three 200 ms heartbeat intervals.
+const SUSPECT_SILENCE: Span = Span::millis(600);
 
 impl Contact {
     pub(super) fn new(dial_wait: Span) -> Self {
         Self {
             link: None,
             process: 0,
-            follows: false,
-            began: Ticks(0),
+            is_restart: false,
+            first_seen: Ticks(0),
             claim: Claim::default(),
             has_quorum: false,
             version: 0,
-            heard: Ticks(0),
+            last_received: Ticks(0),
             lost: Ticks(0),
             has_left: false,
             fell_silent: false,
-            lived: Ticks(0),
+            alive_at: Ticks(0),
             has_ended: false,
-            complained: Seldom::default(),
+            warned: LogThrottle::default(),
             is_dialled: false,
             dial_at: Ticks(0),
             dial_wait,
@@ -78,73 +79,75 @@ impl Contact {
         }
     }
 
-    /// Shard `met` of a legacy node has answered a dial of shard `own`, which dials again at once.
-    /// If the node seems to lack that shard, the usual backoff stays: it may restart with more.
-    pub(super) fn missed(&mut self, met: ShardId, own: ShardId, now: Ticks) {
-        self.misses = match met < own {
+    /// Handles a dial from shard `local` that reached shard `remote` of a legacy node, by
+    /// redialling immediately. If the node seems to lack the shard, keeps the normal backoff, since
+    /// it may restart with more.
+    pub(super) fn missed(&mut self, remote: ShardId, local: ShardId, now: Ticks) {
+        self.misses = match remote < local {
             true => self.misses.saturating_add(1),
             false => 0,
         };
-        if self.misses < MISSES_PER_SHARD_MAX * (u32::from(own.0) + 1) {
+        if self.misses < MISSES_PER_SHARD_MAX * (u32::from(local.0) + 1) {
             self.dial_at = now;
         }
     }
 
-    /// There is a link to this process.
-    pub(super) fn is_process(&mut self, process: u64, now: Ticks) {
+    /// Records the incarnation id of a newly linked peer.
+    pub(super) fn set_process(&mut self, process: u64, now: Ticks) {
         if self.process != process {
-            self.follows = self.process != 0;
-            self.began = now;
+            self.is_restart = self.process != 0;
+            self.first_seen = now;
             self.process = process;
         }
     }
 
-    /// Something came on its link.
-    pub(super) fn hear(&mut self, now: Ticks) {
+    /// Records that bytes arrived from the peer.
+    pub(super) fn on_receive(&mut self, now: Ticks) {
         self.fell_silent = false;
-        self.heard = now;
-        self.claim.lives(self.process, now);
+        self.last_received = now;
+        self.claim.mark_alive(self.process, now);
     }
 
-    /// Something may have come, while this node did nothing.
-    pub(super) fn slept(&mut self, now: Ticks) {
-        self.heard = now;
-        self.claim.slept(now);
+    /// Restarts the peer's timeouts after a local pause, during which nothing could be received.
+    pub(super) fn on_resume(&mut self, now: Ticks) {
+        self.last_received = now;
+        self.claim.on_resume(now);
     }
 
-    /// True if a link shows that this process, which is registered as the node, has ended. A node
-    /// that has just started may have heard a copy of the other one first: that one comes, too.
+    /// Returns whether the linked incarnation has replaced the registered `process`. A node that
+    /// has just started waits `COPY_WAIT`, in case a duplicate connected before the original.
     pub fn has_replaced(&self, process: u64, now: Ticks) -> bool {
-        let is_sure = self.follows || now.since(self.began) >= COPY_WAIT;
+        let is_sure = self.is_restart || now.since(self.first_seen) >= COPY_WAIT;
         self.link.is_some() && self.process != process && is_sure
     }
 
-    /// True if the node's machine says that this process is not there any more.
+    /// Returns whether a probe has shown that `process` has exited.
     pub fn has_lost(&self, process: u64) -> bool {
         self.link.is_none() && self.has_ended && !self.claim.is_of(process)
     }
 
-    /// Its link has ended, and it is not known yet what became of it.
+    /// Returns whether the link closed within the last `SUSPECT_WINDOW`.
     pub fn has_just_gone(&self, now: Ticks) -> bool {
-        self.link.is_none() && self.process != 0 && now.since(self.lost) < DOUBT
+        self.link.is_none() && self.process != 0 && now.since(self.lost) < SUSPECT_WINDOW
     }
 
-    /// It may not lead any more what it leads by the metadata.
-    pub fn is_in_doubt(&self, now: Ticks) -> bool {
+    /// Returns whether the peer may have failed, so that its leaderships in the metadata may be
+    /// stale.
+    pub fn is_suspected(&self, now: Ticks) -> bool {
         self.is_silent(now) || self.has_just_gone(now)
     }
 
-    /// There is a link, and nothing comes on it.
+    /// Returns whether the link is open but has been silent for `SUSPECT_SILENCE`.
     pub fn is_silent(&self, now: Ticks) -> bool {
-        self.link.is_some() && now.since(self.heard) >= DOUBTED_SILENCE
+        self.link.is_some() && now.since(self.last_received) >= SUSPECT_SILENCE
     }
 
-    /// It has just closed its link, which was not given up for silence.
+    /// Returns whether the link has just closed for a reason other than the silence timeout.
     pub fn has_just_ended(&self, now: Ticks) -> bool {
         self.has_just_gone(now) && !self.fell_silent
     }
 
-    /// It has closed its link less than `span` ago, and not for a planned stop.
+    /// Returns whether the peer closed its link within `span`, without a controlled shutdown.
     pub fn has_died_within(&self, span: Span, now: Ticks) -> bool {
         self.has_just_ended(now) && !self.has_left && now.since(self.lost) < span
     }

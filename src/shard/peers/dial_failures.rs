@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::base::{NodeId, Span, Ticks};
 
-/// Dials fail for a moment at every start and restart. That is not logged.
+/// How long dial failures go unlogged, since they are normal during a start or restart.
 const GRACE: Span = Span::seconds(3);
 /// The same reason is logged again after this time, another one after `GRACE`.
 const REPEAT: Span = Span::seconds(60);
@@ -17,7 +17,7 @@ pub struct DialFailures(BTreeMap<NodeId, Failing>);
 struct Failing {
     /// The time of the last log line, or else of the first failure.
     since: Ticks,
-    /// The reason in that line.
+    /// The last logged reason.
     logged: Option<String>,
 }
 
@@ -36,7 +36,7 @@ impl DialFailures {
         is_due
     }
 
-    /// There was a connection to the node, whichever side has dialled.
+    /// Clears a node's failures after a connection in either direction.
     pub fn connected(&mut self, node: NodeId) {
         self.0.remove(&node);
     }

@@ -1,61 +1,61 @@
-//! Nodes that go and come back: what of it is worth a line in the log.
+//! Membership and link events, and which of them to log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{NodeId, Seldom, ShardId, Span, Ticks};
+use crate::base::{LogThrottle, NodeId, ShardId, Span, Ticks};
 use crate::cluster::{Membership, Metadata, NodeState, ReplicaSet};
 
 use super::contact::Contact;
 
-/// A link that comes and goes all the time is told of once in this time.
+/// The minimum interval between log lines about a flapping link.
 const LINK_WAIT: Span = Span::seconds(10);
 
-/// What this node has said of others, and still has to say.
+/// The state for logging membership and link events.
 #[derive(Debug, Default)]
-pub struct Comings {
+pub struct MembershipLog {
     is_quiet: bool,
-    /// Nodes that are back, and lack records that others have.
+    /// The nodes that have rejoined but have not caught up.
     pub behind: BTreeSet<NodeId>,
-    /// When the end of a link was last told, and whether its return is to be told, too.
-    links: BTreeMap<NodeId, (Seldom, bool)>,
+    /// Per peer, the throttle for link-down lines, and whether a link-up line is pending.
+    links: BTreeMap<NodeId, (LogThrottle, bool)>,
 }
 
-/// A change in what is known of one node.
+/// A change in the membership state of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    Gone,
-    Leaves,
-    Back,
-    IsNew,
+pub enum MembershipEvent {
+    Fenced,
+    ShuttingDown,
+    Rejoined,
+    Joined,
 }
 
-/// Partitions whose leader a change takes away, with another one or without.
+/// The number of partitions that a change moves to another leader or leaves leaderless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moved {
+pub struct LeaderChanges {
     led_by_others: u32,
     leaderless: u32,
 }
 
-impl Fate {
-    /// `change` is not applied yet.
+impl MembershipEvent {
+    /// Classifies a membership `change` that has not yet been applied to `known`.
     pub fn of(known: &Metadata, change: &Membership) -> Option<(NodeId, Self)> {
         let (node, after) = change.node.as_ref()?;
         let before = known.member(*node);
         let was = before.map(|before| before.state);
         let is_same = before.is_some_and(|before| before.process == after.process);
-        let fate = match (was, after.state) {
-            (Some(NodeState::Live | NodeState::Leaving), NodeState::Gone) => Self::Gone,
-            (Some(NodeState::Live), NodeState::Leaving) => Self::Leaves,
-            (None, NodeState::Live) => Self::IsNew,
+        let event = match (was, after.state) {
+            (Some(NodeState::Live | NodeState::Leaving), NodeState::Gone) => Self::Fenced,
+            (Some(NodeState::Live), NodeState::Leaving) => Self::ShuttingDown,
+            (None, NodeState::Live) => Self::Joined,
             (Some(NodeState::Live), NodeState::Live) if is_same => return None,
-            (Some(_), NodeState::Live) => Self::Back,
+            (Some(_), NodeState::Live) => Self::Rejoined,
             _ => return None,
         };
-        Some((*node, fate))
+        Some((*node, event))
     }
 }
 
-impl Moved {
+impl LeaderChanges {
     pub fn of(known: &Metadata, change: &Membership) -> Self {
         let mut moved = Self::default();
         for after in &change.sets {
@@ -71,7 +71,7 @@ impl Moved {
     }
 }
 
-impl std::fmt::Display for Moved {
+impl std::fmt::Display for LeaderChanges {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
             led_by_others,
@@ -84,8 +84,8 @@ impl std::fmt::Display for Moved {
     }
 }
 
-impl Comings {
-    /// Each shard has a link of its own: the first speaks for all.
+impl MembershipLog {
+    /// Creates the state for `shard`. Every shard has links, but only shard 0 logs.
     pub fn of(shard: ShardId) -> Self {
         Self {
             is_quiet: shard != ShardId::ZERO,
@@ -94,41 +94,42 @@ impl Comings {
     }
 
     pub fn link_ended(&mut self, node: NodeId, now: Ticks) {
-        if !self.is_quiet && self.may_tell_end(node, now) {
+        if !self.is_quiet && self.should_log_down(node, now) {
             tracing::info!("the link to node {} has ended", node.0);
         }
     }
 
     pub fn link_began(&mut self, node: NodeId) {
-        if !self.is_quiet && self.owes_return(node) {
+        if !self.is_quiet && self.should_log_up(node) {
             tracing::info!("there is a link to node {} again", node.0);
         }
     }
 
-    fn may_tell_end(&mut self, node: NodeId, now: Ticks) -> bool {
-        let (told, is_owed) = self.links.entry(node).or_default();
-        let is_told = told.may(now, LINK_WAIT);
-        *is_owed |= is_told;
-        is_told
+    fn should_log_down(&mut self, node: NodeId, now: Ticks) -> bool {
+        let (throttle, is_pending) = self.links.entry(node).or_default();
+        let is_logged = throttle.allow(now, LINK_WAIT);
+        *is_pending |= is_logged;
+        is_logged
     }
 
-    fn owes_return(&mut self, node: NodeId) -> bool {
+    fn should_log_up(&mut self, node: NodeId) -> bool {
         let link = self.links.get_mut(&node);
-        link.is_some_and(|(_, is_owed)| std::mem::take(is_owed))
+        link.is_some_and(|(_, is_pending)| std::mem::take(is_pending))
     }
 
-    /// Nodes that have come back and are in sync everywhere by now, with their partitions.
+    /// Removes and returns the rejoined nodes that are back in all their ISRs, with their partition
+    /// counts.
     pub fn caught_up(&mut self, known: &Metadata) -> Vec<(NodeId, u32)> {
         let mut done = Vec::new();
         self.behind.retain(|node| {
             let is_used = |set: &&std::sync::Arc<ReplicaSet>| {
                 set.nodes.contains(node) && known.set_load(set.id) > 0
             };
-            let mut own = known.sets().filter(is_used);
-            let is_behind = !known.is_there(*node) || own.any(|set| !set.is_in_sync(*node));
+            let mut sets = known.sets().filter(is_used);
+            let is_behind = !known.is_live(*node) || sets.any(|set| !set.is_in_sync(*node));
             if !is_behind {
-                let own = known.sets().filter(is_used);
-                done.push((*node, own.map(|set| known.set_load(set.id)).sum()));
+                let sets = known.sets().filter(is_used);
+                done.push((*node, sets.map(|set| known.set_load(set.id)).sum()));
             }
             is_behind
         });
@@ -136,15 +137,15 @@ impl Comings {
     }
 }
 
-/// As its links show it to this node, which gave it up for that.
-pub fn why_gone(contact: Option<&Contact>, change: &Membership, now: Ticks) -> String {
+/// Describes why the controller fenced a node, based on the state of its link.
+pub fn fence_reason(contact: Option<&Contact>, change: &Membership, now: Ticks) -> String {
     let process = change.node.as_ref().map(|(_, facts)| facts.process);
     match contact {
         Some(contact) if contact.link.is_some() && Some(contact.process) != process => {
-            "it was started anew".to_owned()
+            "it was restarted".to_owned()
         }
         Some(contact) if !contact.has_ended => {
-            let silence = now.since(contact.heard).0 / 1_000_000;
+            let silence = now.since(contact.last_received).0 / 1_000_000;
             format!("it has been silent for {silence} ms")
         }
         _ => "its process has ended".to_owned(),
@@ -156,16 +157,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_that_flaps_is_told_of_seldom_and_in_pairs() {
-        let mut comings = Comings::default();
+    fn a_flapping_link_is_logged_in_throttled_pairs() {
+        let mut log = MembershipLog::default();
         let at = |seconds| Ticks(0) + Span::seconds(seconds);
         let node = NodeId(2);
 
-        assert!(!comings.owes_return(node));
-        assert!(comings.may_tell_end(node, at(1)));
-        assert!(comings.owes_return(node));
-        assert!(!comings.may_tell_end(node, at(2)));
-        assert!(!comings.owes_return(node));
-        assert!(comings.may_tell_end(node, at(11)));
+        assert!(!log.should_log_up(node));
+        assert!(log.should_log_down(node, at(1)));
+        assert!(log.should_log_up(node));
+        assert!(!log.should_log_down(node, at(2)));
+        assert!(!log.should_log_up(node));
+        assert!(log.should_log_down(node, at(11)));
     }
 }

@@ -5,12 +5,12 @@
 use bytes::Bytes;
 
 use crate::base::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::shard::connection::peer_frames::First;
+use crate::shard::connection::peer_frames::PeerFrameType;
 
-pub(super) const FRAGMENT: u8 = First::Fragment as u8;
+pub(super) const FRAGMENT: u8 = PeerFrameType::Fragment as u8;
 const HEADER_BYTES: usize = 2;
 
-/// The fragments of a frame, each as pieces of at most `bytes_max` together. Nothing is copied.
+/// Splits a frame into fragments of at most `bytes_max` bytes, without copying.
 pub(super) fn split(frame: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {
     assert!(bytes_max > HEADER_BYTES, "fragments of {bytes_max} bytes");
     let header = || vec![Bytes::from_static(&[FRAGMENT, 0])];

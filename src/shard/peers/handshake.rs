@@ -1,5 +1,5 @@
-//! How two nodes recognise each other: each proves that it knows the secret, over numbers that the
-//! other has drawn. It keeps strangers out; who can change what is on the wire is not kept out.
+//! Mutual challenge-response authentication: each node proves the shared secret with an HMAC over
+//! both nonces. This rejects unknown nodes, but does not protect against an on-path attacker.
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -9,39 +9,39 @@ use crate::base::limits::GREETING_BYTES_MAX;
 use crate::cluster::quorum::{In, Out};
 use crate::shard::config::cluster::ClusterConfig;
 
-/// The first bytes of a link, and the version of all that follows.
+/// The first bytes of a hello, which include the peer protocol version.
 const MAGIC: u32 = 0x4857_4701;
-/// The longest name of a cluster.
+/// The maximum length of a cluster id.
 const NAME_BYTES_MAX: usize = 64;
 // The fixed fields of a greeting, its proof and its purpose take less than 128 bytes.
 const _: () = assert!(NAME_BYTES_MAX + 128 <= GREETING_BYTES_MAX.as_usize());
 
-/// A proof, as long as the hash.
+/// An HMAC-SHA256 proof of the shared secret.
 pub type Proof = [u8; 32];
 
-/// Why this is no greeting, in words.
-pub fn why_unknown(bytes: &[u8]) -> &'static str {
+/// Describes why these bytes are not a valid hello.
+pub fn invalid_hello_reason(bytes: &[u8]) -> &'static str {
     match In(bytes).u32() {
         Some(magic) if magic != MAGIC && magic >> 8 == MAGIC >> 8 => {
-            "it runs a version of Thalweg that speaks another language between nodes: run versions \
+            "it runs a version of Thalweg that uses an incompatible peer protocol: run versions \
              that follow each other, and update one node at a time"
         }
-        _ => "no node of a cluster speaks there",
+        _ => "it does not use the peer protocol",
     }
 }
 
-/// What each side says of itself.
+/// The first handshake message, with which each side identifies itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub from: NodeId,
     pub to: NodeId,
     pub shard: u16,
     pub process: u64,
-    /// Drawn for this link.
+    /// A random nonce for this connection.
     pub number: u128,
-    /// It has the cluster's metadata; one that has not may be taken in.
+    /// Whether the sender has the cluster's metadata. If not, it may be admitted as a new member.
     pub has_quorum: bool,
-    /// Empty if it belongs to none.
+    /// The sender's cluster id, or empty if it has none.
     pub cluster: String,
 }
 
@@ -60,7 +60,7 @@ impl Hello {
         out.0
     }
 
-    /// The greeting, and what follows it. None: no node of this kind speaks.
+    /// Decodes a hello and returns it with the remaining bytes, or `None` if it is invalid.
     pub fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let mut bytes = In(bytes);
         if bytes.u32()? != MAGIC {
@@ -85,8 +85,8 @@ impl Hello {
     }
 }
 
-/// What a connection is dialled for. It follows the dialler's `Hello`, where a legacy node ignores
-/// it. A node that has understood it appends `Link` to the proof in its answer.
+/// The purpose of a connection. It follows the dialler's `Hello`, where a legacy node ignores it. A
+/// node that understands it appends `Link` to the proof in its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// No bytes. The sender is a probe, or a release that has one connection for each link, knows
@@ -94,7 +94,7 @@ pub enum Purpose {
     Legacy,
     /// The first connection of a link.
     Link,
-    /// The records connection of the link whose first greeting had this number.
+    /// The records connection of the link whose first hello had this nonce.
     Records { link: u128 },
 }
 
@@ -110,7 +110,8 @@ impl Purpose {
         }
     }
 
-    /// None: malformed. Further bytes are ignored, so that a later release can add some.
+    /// Decodes a purpose, or returns `None` if it is malformed. Trailing bytes are ignored for
+    /// forward compatibility.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes.split_first() {
             None => Some(Self::Legacy),
@@ -124,31 +125,31 @@ impl Purpose {
     }
 }
 
-/// Splits what follows the `Hello` of an answer into the proof, and `Link` or `Legacy`.
-pub fn split_answer(bytes: &[u8]) -> (&[u8], Purpose) {
+/// Splits the bytes after a response's `Hello` into the proof, and `Link` or `Legacy`.
+pub fn split_response(bytes: &[u8]) -> (&[u8], Purpose) {
     match bytes.split_at_checked(size_of::<Proof>()) {
         Some((proof, [1, ..])) => (proof, Purpose::Link),
         _ => (bytes, Purpose::Legacy),
     }
 }
 
-/// That `speaker` knows the secret, given what both have said of themselves.
-pub fn prove(secret: &[u8], speaker: &Hello, other: &Hello) -> Proof {
-    mac(secret, speaker, other).finalize().into_bytes().into()
+/// Computes the proof that `prover` knows the secret: an HMAC over both hellos.
+pub fn prove(secret: &[u8], prover: &Hello, other: &Hello) -> Proof {
+    mac(secret, prover, other).finalize().into_bytes().into()
 }
 
-/// Compares in constant time.
-pub fn is_proven(secret: &[u8], speaker: &Hello, other: &Hello, proof: &[u8]) -> bool {
-    // A node proves its file as it is written, so either side may have the byte-order mark.
+/// Verifies a proof in constant time.
+pub fn is_proven(secret: &[u8], prover: &Hello, other: &Hello, proof: &[u8]) -> bool {
+    // A node uses its secret file verbatim, so either side may include a byte order mark.
     let mark = ClusterConfig::BYTE_ORDER_MARK;
     let plain = secret.strip_prefix(mark).unwrap_or(secret);
-    let proves = |secret: &[u8]| mac(secret, speaker, other).verify_slice(proof).is_ok();
+    let proves = |secret: &[u8]| mac(secret, prover, other).verify_slice(proof).is_ok();
     proves(plain) || proves(&[mark, plain].concat())
 }
 
-fn mac(secret: &[u8], speaker: &Hello, other: &Hello) -> Hmac<Sha256> {
+fn mac(secret: &[u8], prover: &Hello, other: &Hello) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("a key of any length will do");
-    mac.update(&speaker.encode());
+    mac.update(&prover.encode());
     mac.update(&other.encode());
     mac
 }
@@ -172,9 +173,9 @@ mod tests {
     #[test]
     fn a_byte_order_mark_does_not_make_another_secret() {
         let (one, two) = (hello(1, 5), hello(2, 6));
-        let is_accepted = |proven: &str, own: &str| {
+        let is_accepted = |proven: &str, local: &str| {
             let proof = prove(proven.as_bytes(), &one, &two);
-            is_proven(own.as_bytes(), &one, &two, &proof)
+            is_proven(local.as_bytes(), &one, &two, &proof)
         };
 
         assert!(is_accepted("\u{feff}secret", "secret"));
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_its_speaker_its_numbers_and_its_secret_only() {
+    fn a_proof_is_valid_only_for_its_prover_nonces_and_secret() {
         let (one, two) = (hello(1, 5), hello(2, 6));
         let proof = prove(b"secret", &one, &two);
 
@@ -203,18 +204,18 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_another_version_is_told_from_a_stranger() {
+    fn a_version_mismatch_is_distinguished_from_a_foreign_protocol() {
         let mut greeting = hello(1, 5).encode();
         let newer = greeting.first_chunk_mut().expect("it is long enough");
         *newer = (MAGIC + 1).to_le_bytes();
 
         assert_eq!(Hello::decode(&greeting), None);
-        assert!(why_unknown(&greeting).contains("version"));
-        assert!(!why_unknown(b"GET / HTTP/1.1").contains("version"));
+        assert!(invalid_hello_reason(&greeting).contains("version"));
+        assert!(!invalid_hello_reason(b"GET / HTTP/1.1").contains("version"));
     }
 
     #[test]
-    fn a_purpose_survives_its_bytes_and_an_answer_without_one_is_of_a_legacy_node() {
+    fn a_purpose_round_trips_and_a_response_without_one_is_legacy() {
         let records = Purpose::Records { link: 7 << 100 };
         for purpose in [Purpose::Legacy, Purpose::Link, records] {
             let mut bytes = Vec::new();
@@ -223,12 +224,12 @@ mod tests {
         }
         assert_eq!(Purpose::decode(&[2, 0]), None);
 
-        assert_eq!(split_answer(&[1; 32]), (&[1; 32][..], Purpose::Legacy));
-        assert_eq!(split_answer(&[1; 33]), (&[1; 32][..], Purpose::Link));
+        assert_eq!(split_response(&[1; 32]), (&[1; 32][..], Purpose::Legacy));
+        assert_eq!(split_response(&[1; 33]), (&[1; 32][..], Purpose::Link));
     }
 
     #[test]
-    fn a_greeting_survives_its_bytes_and_a_part_of_one_is_none() {
+    fn a_hello_round_trips_and_a_truncated_one_is_rejected() {
         let bytes = hello(1, u128::MAX - 3).encode();
 
         assert_eq!(

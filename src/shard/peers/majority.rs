@@ -1,61 +1,62 @@
-//! Whether this node still hears what the quorum decides.
+//! Detects whether this node is cut off from the metadata quorum.
 //!
-//! One that does not may have been given up, and would not know. So shard 0 asks the others five
-//! times a second whether they live. What counts is when a question was sent, and not when its
-//! answer came: that may have been on its way for long.
+//! Such a node may have been fenced without knowing it, so shard 0 pings its peers five times a
+//! second. Liveness counts from a ping's send time, because the response may have been delayed.
 //!
-//! Most nodes are not enough. Decisions come from the quorum's leader alone, and if only the link
-//! to that one is cut, the sign is that another node has newer metadata.
+//! Reaching a majority is not enough, since changes come only from the quorum leader. If only that
+//! link is down, the symptom is a peer with newer metadata.
 
 use super::Peers;
 use super::contact::Contact;
 use crate::base::{NodeId, Span, Ticks};
 
-/// `broker.session.timeout.ms`, as the others count it: see `SILENCE_MAX` of the quorum.
-const SESSION: Span = Span::millis(1_500);
+/// The equivalent of `broker.session.timeout.ms`; matches the controller's `SILENCE_MAX`.
+const SESSION_TIMEOUT: Span = Span::millis(1_500);
 
 impl Contact {
-    /// It answers, and can decide nothing.
+    /// Returns whether the peer is connected but has no metadata, so that it cannot vote.
     fn is_empty(&self) -> bool {
         self.link.is_some() && !self.has_quorum
     }
 
-    /// When it surely lived. Of older versions only what they say by themselves tells.
-    fn lived_at(&self) -> Ticks {
-        match self.lived {
-            Ticks(0) => self.heard,
-            lived => lived,
+    /// Returns when the peer was last known to be alive. For older versions, which ignore pings,
+    /// this is the last receive.
+    fn last_alive(&self) -> Ticks {
+        match self.alive_at {
+            Ticks(0) => self.last_received,
+            alive_at => alive_at,
         }
     }
 }
 
 impl Peers {
-    /// The nodes that run without the cluster's metadata.
+    /// Returns the connected nodes that do not have the cluster's metadata.
     pub fn empty(&self) -> Vec<NodeId> {
         let empty = self.contacts().filter(|(_, it)| it.is_empty());
         empty.map(|(node, _)| node).collect()
     }
 
-    /// Once a tick. False if others may have decided what is not known here: most voters have not
-    /// answered on a link within a session, or a node has newer metadata. Unlike `lost_quorum` it
-    /// allows nothing for a process that has just woken up, nor for one that is catching up.
+    /// Returns whether the local metadata is up to date: a majority of voters responded within a
+    /// session, and no peer has a newer version. Unlike `lost_quorum`, it gives no grace period
+    /// after a pause or while catching up. Called once per tick.
     pub fn is_current(&mut self, voters: &[NodeId], now: Ticks) -> bool {
         let linked = || self.contacts().filter(|(_, it)| it.link.is_some());
-        let is_fresh = |lived| lived > self.woke && now.since(lived) < SESSION;
+        let is_fresh =
+            |alive_at| alive_at > self.resumed_at && now.since(alive_at) < SESSION_TIMEOUT;
         // A node that is still starting names no version, and may know of a newer one.
-        let answer = linked().filter(|(_, it)| is_fresh(it.lived) && it.version > 0);
-        let answer = answer.map(|(node, _)| node).chain([self.own]);
-        let is_majority = answer.filter(|node| voters.contains(node)).count() * 2 > voters.len();
+        let responsive = linked().filter(|(_, it)| is_fresh(it.alive_at) && it.version > 0);
+        let responsive = responsive.map(|(node, _)| node).chain([self.local_node]);
+        let is_majority =
+            responsive.filter(|node| voters.contains(node)).count() * 2 > voters.len();
         let newest = linked().map(|(_, it)| it.version).max().unwrap_or(0);
-        // Each change comes to some node first: one that was current has a tick to follow.
+        // Some node always gets a change first, so an up-to-date node has one tick to follow.
         let is_current = is_majority && self.version >= self.due_version.unwrap_or(newest);
         self.due_version = is_current.then_some(newest);
         is_current
     }
 
-    /// The voters that have answered nothing for a session or are back with an empty disk, if this
-    /// node is cut off from the quorum without them.
-    /// `leader` is the quorum's, as far as is known here.
+    /// Returns the voters that are silent for a session or have an empty disk, if their absence
+    /// cuts this node off from the quorum. `leader` is the last known quorum leader.
     pub fn lost_quorum(
         &self,
         voters: &[NodeId],
@@ -64,9 +65,10 @@ impl Peers {
     ) -> Option<Vec<NodeId>> {
         let is_silent = |node: &NodeId| {
             let contact = self.contacts.get(node);
-            let lived = contact.map_or(Ticks(0), Contact::lived_at);
+            let alive_at = contact.map_or(Ticks(0), Contact::last_alive);
             let is_empty = contact.is_some_and(Contact::is_empty);
-            *node != self.own && (is_empty || now.since(lived.max(self.woke)) >= SESSION)
+            *node != self.local_node
+                && (is_empty || now.since(alive_at.max(self.resumed_at)) >= SESSION_TIMEOUT)
         };
         let silent: Vec<NodeId> = voters.iter().copied().filter(is_silent).collect();
         let knows_more = |(node, it): (NodeId, &Contact)| {

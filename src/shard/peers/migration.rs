@@ -26,7 +26,8 @@ pub(super) struct Migrations {
 }
 
 impl Migrations {
-    /// Must run after the clients have added their sockets to `actions.attach`.
+    /// Hands the pending detaches and attaches to the driver. Must run after the clients have added
+    /// their sockets to `actions.attach`.
     pub fn end_turn(&mut self, actions: &mut Actions<Message>) {
         actions.detach.append(&mut self.to_detach);
         self.attaching.extend(actions.attach.iter().map(|_| None));
@@ -56,7 +57,7 @@ impl Peers {
                 from,
                 greeting,
             };
-            turn.tell(to, Message::MigratePeer(Box::new(peer)));
+            turn.send(to, Message::MigratePeer(Box::new(peer)));
         }
     }
 

@@ -1,19 +1,19 @@
-//! Links to the shards of the same number on other nodes.
+//! Links to the shards with the same number on other nodes.
 //!
-//! Knows: who dials whom, the handshake, frames, when a node was last heard.
+//! Knows: dialling, the handshake, frames, the last contact with each node.
 //! Must not know: what a frame means, clients, `Shard`.
 //! May use: `config`, `connection`, `message`, `turn`, `timers`.
 //!
-//! Of two nodes the one with the lower number dials. The other dials once a link is lost, only to
-//! learn whether the process still runs.
+//! The node with the lower id dials. The other dials only after a link is lost, to probe whether
+//! the process is still running.
 //!
 //! A link is one TCP connection, which delivers frames in order. A link of shard 0 also carries
-//! the quorum's traffic, and has two: the *control connection* for heartbeats and Raft messages,
-//! and the *records connection* for everything else. So no queue, in this process or in a kernel,
-//! holds records ahead of a heartbeat. Frames keep their order within each of the two, and the link
-//! ends when either connection does. A link to a legacy node (`Purpose::Legacy`) has one.
+//! quorum traffic and has two: the *control connection* for heartbeats and Raft messages, and the
+//! *records connection* for everything else. Heartbeats therefore never queue behind records, in
+//! this process or in a kernel. Frames are ordered within each connection, and the link closes when
+//! either does. A link to a legacy node (`Purpose::Legacy`) has one connection.
 //!
-//! Begin at `Peers`, then `greeting`.
+//! Start reading at `Peers`, then `greeting`.
 
 pub mod awaited;
 pub mod claim;
@@ -24,10 +24,10 @@ pub mod events;
 mod fragments;
 mod greeting;
 pub mod handshake;
-pub mod knock;
-pub mod life;
+pub mod heartbeat;
 mod majority;
 mod migration;
+pub mod probe;
 mod round_trips;
 mod silence;
 
@@ -37,7 +37,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::{IdMap, NodeId, Seldom, ShardId, Span, Ticks};
+use crate::base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
 use crate::runtime::event::Receive;
 use crate::runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
 use crate::shard::config::cluster::ClusterConfig;
@@ -47,48 +47,49 @@ use crate::shard::message::Message;
 use crate::shard::timers::Timer;
 use crate::shard::turn::Turn;
 
-use claim::{Refused, SENT_AWAY};
+use claim::{DUPLICATE_NODE, DuplicateRejection};
 use connection::{PeerConnection, Role, Stage};
 use contact::Contact;
 use dial_failures::DialFailures;
 use fragments::FRAGMENT;
-use handshake::{Purpose, why_unknown};
-use life::ALIVE;
+use handshake::{Purpose, invalid_hello_reason};
+use heartbeat::HEARTBEAT;
 use migration::Migrations;
 
-/// Before a node is dialled again; and after a link is lost at first, doubled each time. A refused
-/// dial proves that the process has ended, but its kernel may still take a few.
+/// The maximum redial backoff. After a lost link it doubles from `REDIAL_WAIT_MIN`: a refused dial
+/// proves that the process has exited, but its kernel may still accept the first few.
 const REDIAL_WAIT: Span = Span::millis(100);
 const REDIAL_WAIT_MIN: Span = Span::millis(5);
-/// The time that a handshake may take. A link must have its records connection within it, too.
-const GREETING_WAIT: Span = Span::seconds(2);
+/// The handshake timeout, which also applies to establishing a link's records connection.
+const HANDSHAKE_TIMEOUT: Span = Span::seconds(2);
 /// A link is closed and dialled again if one of its connections is silent for this long.
 const LINK_SILENCE_MAX: Span = Span::seconds(2);
-const COMPLAINT_WAIT: Span = Span::seconds(60);
+const WARNING_INTERVAL: Span = Span::seconds(60);
 
-/// What happened on the links.
+/// An event on a peer link.
 #[derive(Debug)]
-pub enum News {
-    /// A link to this process of a node is there.
-    Began(NodeId),
-    Ended(NodeId),
-    /// Nobody listens any more where a node was: its process has surely ended.
-    Gone,
+pub enum LinkEvent {
+    /// A link to the node was established.
+    Connected(NodeId),
+    Disconnected(NodeId),
+    /// A probe has shown that a peer's process has exited.
+    ProcessExited,
     Frame(NodeId, Bytes),
 }
 
 /// The links of one shard.
 pub struct Peers {
-    own: NodeId,
+    local_node: NodeId,
     shard: ShardId,
     config: Arc<ClusterConfig>,
     pool: BlockPool,
-    /// The cluster's name, once this node belongs to one.
+    /// The cluster id, once this node belongs to a cluster.
     pub cluster: String,
     pub has_quorum: bool,
-    /// Of the metadata that this shard has.
+    /// The version of this shard's copy of the metadata.
     version: u64,
-    /// The newest that another node had named at the last tick; None: this one was not current.
+    /// The highest version reported by a peer as of the last tick, or `None` if this node was
+    /// stale.
     due_version: Option<u64>,
     connections: IdMap<ConnectionId, PeerConnection>,
     migrations: Migrations,
@@ -98,24 +99,29 @@ pub struct Peers {
     dial_failures: DialFailures,
     next_ticket: u64,
     ticked: Ticks,
-    /// When it last began to do something after a long pause.
-    woke: Ticks,
+    /// The time at which this shard last resumed after a long pause.
+    resumed_at: Ticks,
     heartbeat_sent: Ticks,
-    /// Since when others send this process away, if they do.
-    pub refused: Option<Refused>,
-    /// For each reason to refuse a connection: when the log last gave it.
-    refusals: BTreeMap<&'static str, Seldom>,
+    /// The ongoing rejection of this process as a duplicate of its node, if any.
+    pub refused: Option<DuplicateRejection>,
+    /// A log throttle for each reason to reject a connection.
+    refusals: BTreeMap<&'static str, LogThrottle>,
     out: Vec<crate::runtime::Send>,
     close: Vec<ConnectionId>,
     dials_out: Vec<Dial>,
-    pub news: Vec<News>,
+    pub events: Vec<LinkEvent>,
 }
 
 impl Peers {
-    pub fn new(own: NodeId, shard: ShardId, config: Arc<ClusterConfig>, pool: BlockPool) -> Self {
-        let others = config.peers.iter().filter(|peer| peer.node != own);
+    pub fn new(
+        local_node: NodeId,
+        shard: ShardId,
+        config: Arc<ClusterConfig>,
+        pool: BlockPool,
+    ) -> Self {
+        let others = config.peers.iter().filter(|peer| peer.node != local_node);
         Self {
-            own,
+            local_node,
             shard,
             contacts: others
                 .map(|peer| (peer.node, Contact::new(REDIAL_WAIT)))
@@ -132,38 +138,38 @@ impl Peers {
             dial_failures: DialFailures::default(),
             next_ticket: 0,
             ticked: Ticks(0),
-            woke: Ticks(0),
+            resumed_at: Ticks(0),
             heartbeat_sent: Ticks(0),
             refused: None,
             refusals: BTreeMap::new(),
             out: Vec::new(),
             close: Vec::new(),
             dials_out: Vec::new(),
-            news: Vec::new(),
+            events: Vec::new(),
         }
     }
 
-    /// This node.
-    pub fn own(&self) -> NodeId {
-        self.own
+    /// Returns this node's id.
+    pub fn local_node(&self) -> NodeId {
+        self.local_node
     }
 
     pub fn config(&self) -> &Arc<ClusterConfig> {
         &self.config
     }
 
-    /// The other nodes, by number.
+    /// Returns the state of each peer, ordered by node id.
     pub fn contacts(&self) -> impl Iterator<Item = (NodeId, &Contact)> + '_ {
         self.contacts.iter().map(|(node, contact)| (*node, contact))
     }
 
-    /// None: there is no such node, or it is this one.
+    /// Returns a peer's state, or `None` for an unknown node or this one.
     pub fn contact(&self, node: NodeId) -> Option<&Contact> {
         self.contacts.get(&node)
     }
 
-    /// True if a connection to this port is another node's.
-    pub fn takes(&self, port: u16) -> bool {
+    /// Returns whether `port` is the port for peer connections.
+    pub fn is_peer_port(&self, port: u16) -> bool {
         self.config.port == port
     }
 
@@ -171,7 +177,7 @@ impl Peers {
         self.connections.contains_key(&connection)
     }
 
-    /// Another node has connected.
+    /// Registers an incoming peer connection.
     pub fn accepted(&mut self, id: ConnectionId, from: SocketAddr, now: Ticks) {
         let connection = PeerConnection::new(Stage::Accepted, Some(from), now);
         self.connections.insert(id, connection);
@@ -188,7 +194,7 @@ impl Peers {
                 Stage::Migrating { .. } => false,
                 _ => true,
             };
-            is_incomplete && now.since(connection.since) >= GREETING_WAIT
+            is_incomplete && now.since(connection.since) >= HANDSHAKE_TIMEOUT
         };
         self.end_where(is_late);
     }
@@ -205,7 +211,7 @@ impl Peers {
         for (node, contact) in &mut self.contacts {
             let is_due = contact.dial_at <= now && contact.link.is_none() && !contact.is_dialled;
             let is_probed = contact.process != 0 && !contact.has_ended;
-            if is_due && (self.own < *node || is_probed) {
+            if is_due && (self.local_node < *node || is_probed) {
                 contact.is_dialled = true;
                 due.push(*node);
             }
@@ -213,7 +219,7 @@ impl Peers {
         due.into_iter().for_each(|node| self.start_dial(node, None));
     }
 
-    /// `control`: the dial is for the records connection of this link.
+    /// Dials a node. If `control` is set, the dial is for that link's records connection.
     fn start_dial(&mut self, node: NodeId, control: Option<ConnectionId>) {
         if let Some(peer) = self.config.peer(node) {
             self.next_ticket += 1;
@@ -236,7 +242,7 @@ impl Peers {
         };
         if let Some(control) = control {
             return match outcome {
-                Ok(id) => self.greet_for_records(id, node, control, turn),
+                Ok(id) => self.send_records_hello(id, node, control, turn),
                 Err(_) => self.end(control),
             };
         }
@@ -250,9 +256,10 @@ impl Peers {
             self.dial_failures.connected(node);
         }
         match outcome {
-            // The other node dials the link. This one only asks which process it is.
-            Ok(id) if self.own > node => self.greet(id, node, Purpose::Legacy, turn),
-            Ok(id) => self.greet(id, node, Purpose::Link, turn),
+            // The peer is responsible for dialling the link. This node only probes its incarnation
+            // id.
+            Ok(id) if self.local_node > node => self.send_hello(id, node, Purpose::Legacy, turn),
+            Ok(id) => self.send_hello(id, node, Purpose::Link, turn),
             Err(refusal) => {
                 contact.is_dialled = false;
                 // All shards dial the same address, and a planned stop closes it.
@@ -264,26 +271,26 @@ impl Peers {
                 if refusal.nobody_listens && !contact.has_ended && contact.link.is_none() {
                     contact.has_ended = true;
                     contact.claim.ended();
-                    self.news.push(News::Gone);
+                    self.events.push(LinkEvent::ProcessExited);
                 }
             }
         }
     }
 
-    fn greet(&mut self, id: ConnectionId, node: NodeId, purpose: Purpose, turn: &mut Turn) {
+    fn send_hello(&mut self, id: ConnectionId, node: NodeId, purpose: Purpose, turn: &mut Turn) {
         let hello = self.hello(node, turn);
         let mut greeting = hello.encode();
         purpose.append_to(&mut greeting);
-        let stage = match self.own > node {
+        let stage = match self.local_node > node {
             true => Stage::Probing(hello),
-            false => Stage::Greeted(hello),
+            false => Stage::HelloSent(hello),
         };
         let connection = PeerConnection::new(stage, None, turn.now.ticks);
         self.connections.insert(id, connection);
         self.send(id, vec![greeting.into()], turn.now.ticks);
     }
 
-    fn greet_for_records(
+    fn send_records_hello(
         &mut self,
         id: ConnectionId,
         node: NodeId,
@@ -296,7 +303,7 @@ impl Peers {
             self.connections.insert(id, connection);
             return self.end(id);
         };
-        self.greet(id, node, Purpose::Records { link }, turn);
+        self.send_hello(id, node, Purpose::Records { link }, turn);
         self.adopt_records(control, id);
     }
 
@@ -310,9 +317,9 @@ impl Peers {
         if count == 0 {
             return self.end(id);
         }
-        connection.heard = now;
+        connection.last_received = now;
         if let Some(contact) = connection.node().and_then(|it| self.contacts.get_mut(&it)) {
-            contact.hear(now);
+            contact.on_receive(now);
         }
         while let Some(connection) = self.connections.get_mut(&id).filter(|it| is_read(it)) {
             match connection.inbound.next_frame() {
@@ -322,7 +329,7 @@ impl Peers {
                     break;
                 }
                 NextFrame::InvalidLength { .. } if matches!(connection.stage, Stage::Accepted) => {
-                    return self.refuse(id, None, why_unknown(&[]), now);
+                    return self.refuse(id, None, invalid_hello_reason(&[]), now);
                 }
                 NextFrame::InvalidLength { .. } => return self.end(id),
             }
@@ -335,20 +342,22 @@ impl Peers {
             return;
         };
         if let Stage::Up(node) = connection.stage {
-            connection.is_busy |= frame.first() != Some(&ALIVE);
+            connection.is_busy |= frame.first() != Some(&HEARTBEAT);
             return match frame.first() {
-                Some(&ALIVE) => self.on_heartbeat(id, node, &frame[1..], now),
-                Some(&SENT_AWAY) => self.sent_away(node, now),
+                Some(&HEARTBEAT) => self.on_heartbeat(id, node, &frame[1..], now),
+                Some(&DUPLICATE_NODE) => self.on_rejected(node, now),
                 Some(&FRAGMENT) => match connection.reassembly.add(&frame) {
-                    Ok(whole) => self.news.extend(whole.map(|it| News::Frame(node, it))),
+                    Ok(whole) => self
+                        .events
+                        .extend(whole.map(|it| LinkEvent::Frame(node, it))),
                     Err(_) => self.end(id),
                 },
-                _ => self.news.push(News::Frame(node, frame)),
+                _ => self.events.push(LinkEvent::Frame(node, frame)),
             };
         }
         let stage = std::mem::replace(&mut connection.stage, Stage::Accepted);
         let dialled = match &stage {
-            Stage::Greeted(own) | Stage::Probing(own) => Some(own.to),
+            Stage::HelloSent(hello) | Stage::Probing(hello) => Some(hello.to),
             _ => None,
         };
         if let Err(why) = self.on_handshake_frame(id, stage, &frame, turn) {
@@ -356,15 +365,14 @@ impl Peers {
         }
     }
 
-    /// Ends a connection to a process that is not one of the nodes. If this node had dialled, it
-    /// dials again later: the other process may have had a wrong secret, and start again with the
-    /// right one.
+    /// Closes a connection that failed the handshake. An outgoing one is redialled later, since the
+    /// peer may restart with the right secret.
     fn refuse(&mut self, id: ConnectionId, dialled: Option<NodeId>, why: &'static str, now: Ticks) {
         match (dialled, self.connections.get(&id).and_then(|it| it.from)) {
-            (Some(node), _) if self.may_complain(node, now) => {
+            (Some(node), _) if self.may_warn(node, now) => {
                 tracing::warn!("there is no link to node {}: {why}", node.0);
             }
-            (None, Some(from)) if self.may_tell_refusal(why, now) => {
+            (None, Some(from)) if self.may_log_refusal(why, now) => {
                 tracing::warn!("{from} is refused at the port for other nodes: {why}");
             }
             _ => {}
@@ -375,11 +383,11 @@ impl Peers {
         }
     }
 
-    fn may_tell_refusal(&mut self, why: &'static str, now: Ticks) -> bool {
+    fn may_log_refusal(&mut self, why: &'static str, now: Ticks) -> bool {
         self.refusals
             .entry(why)
             .or_default()
-            .may(now, COMPLAINT_WAIT)
+            .allow(now, WARNING_INTERVAL)
     }
 
     fn set_stage(&mut self, id: ConnectionId, stage: Stage) {
@@ -388,15 +396,16 @@ impl Peers {
         }
     }
 
-    /// This node has lost a part of the metadata, and the controller must admit it again. Nodes
-    /// learn that from the handshake, and any may become the controller, so all links are closed.
+    /// Resets cluster membership after local metadata loss, so that the controller admits this node
+    /// again. Closes all links, because peers learn this from the handshake and any may become
+    /// controller.
     pub fn forget_cluster(&mut self) {
         self.cluster = String::new();
         self.has_quorum = false;
         self.end_where(|it| !matches!(it.stage, Stage::Accepted | Stage::Migrating { .. }));
     }
 
-    /// The node has the cluster's metadata now.
+    /// Records that a peer now has the cluster's metadata.
     pub fn has_joined(&mut self, node: NodeId) {
         if let Some(contact) = self.contacts.get_mut(&node) {
             contact.has_quorum = true;
@@ -431,7 +440,7 @@ impl Peers {
         connection.send(records.unwrap_or(link), pieces, now, &mut self.out);
     }
 
-    /// The connection that carries records to a node, once its handshake is complete.
+    /// Returns the connection that carries records to a node, once its handshake is complete.
     fn records_connection(&self, node: NodeId) -> Option<ConnectionId> {
         let link = self.contacts.get(&node)?.link?;
         match self.connections.get(&link)?.role {
@@ -454,14 +463,14 @@ impl Peers {
         }
     }
 
-    /// True once a minute: the log may say what is wrong between the two.
-    pub fn may_complain(&mut self, node: NodeId, now: Ticks) -> bool {
+    /// Returns whether a problem with this peer may be logged, at most once a minute.
+    pub fn may_warn(&mut self, node: NodeId, now: Ticks) -> bool {
         let contact = self.contacts.get_mut(&node);
-        contact.is_some_and(|contact| contact.complained.may(now, COMPLAINT_WAIT))
+        contact.is_some_and(|contact| contact.warned.allow(now, WARNING_INTERVAL))
     }
 
     /// Closes the link to a node, if there is one.
-    pub fn break_off(&mut self, node: NodeId) {
+    pub fn disconnect(&mut self, node: NodeId) {
         if let Some(id) = self.contacts.get(&node).and_then(|contact| contact.link) {
             self.end(id);
         }
@@ -475,7 +484,8 @@ impl Peers {
         }
     }
 
-    /// The node's link has ended: it is dialled at once, which shows whether its process has, too.
+    /// Records a lost link and redials immediately, to find out whether the peer's process has
+    /// exited.
     pub fn lost(&mut self, node: NodeId, has_left: bool, now: Ticks) {
         if let Some(contact) = self.contacts.get_mut(&node) {
             (contact.lost, contact.has_left) = (now, has_left);
@@ -484,7 +494,7 @@ impl Peers {
         self.dial(now);
     }
 
-    /// The driver reports that a connection is gone.
+    /// Handles the driver's report that a connection is closed.
     pub fn closed(&mut self, id: ConnectionId) {
         // If this side ended it, it is forgotten already, and the node may have been dialled again.
         if let Some(connection) = self.connections.get_mut(&id).filter(|it| !it.is_closing) {
@@ -509,11 +519,11 @@ impl Peers {
                     if self.ticked.since(connection.since) >= REDIAL_WAIT {
                         contact.dial_wait = REDIAL_WAIT_MIN;
                     }
-                    self.news.push(News::Ended(*node));
+                    self.events.push(LinkEvent::Disconnected(*node));
                 }
             }
-            Stage::Greeted(own) | Stage::Probing(own) if sibling.is_none() => {
-                if let Some(contact) = self.contacts.get_mut(&own.to) {
+            Stage::HelloSent(hello) | Stage::Probing(hello) if sibling.is_none() => {
+                if let Some(contact) = self.contacts.get_mut(&hello.to) {
                     contact.is_dialled = false;
                 }
             }
@@ -545,7 +555,7 @@ impl Peers {
     }
 }
 
-/// True while this shard takes bytes and frames from the connection.
+/// Returns whether this shard takes bytes and frames from the connection.
 fn is_read(connection: &PeerConnection) -> bool {
     !connection.is_closing && !matches!(connection.stage, Stage::Migrating { .. })
 }

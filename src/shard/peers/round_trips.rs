@@ -32,9 +32,9 @@ impl RoundTrips {
         self.answered.retain(|(at, _)| is_recent(*at, horizon));
     }
 
-    /// The time by which the connection may be delaying an acknowledgement: what the records took
-    /// to arrive, and what the acknowledgement has taken so far. A slow ping counts until the
-    /// follower has had its whole timeout for the records that arrived ahead of it.
+    /// Returns how much the connection may be delaying an acknowledgement: the records' transit
+    /// time plus the acknowledgement's so far. A slow ping counts until the follower has had its
+    /// full timeout for the records ahead of it.
     pub fn delay(&self, now: Ticks) -> Span {
         let horizon = self.horizon(now);
         let recent = self.answered.iter().filter(|it| is_recent(it.0, horizon));
@@ -42,7 +42,7 @@ impl RoundTrips {
         Span(slowest.0 + now.since(horizon).0)
     }
 
-    /// Frames that the peer sent after this time may still be in flight.
+    /// Returns the time after which the peer's frames may still be in flight.
     fn horizon(&self, now: Ticks) -> Ticks {
         self.pending.front().copied().unwrap_or(now)
     }

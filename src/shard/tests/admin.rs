@@ -1,4 +1,4 @@
-//! Configurations and partitions: described, changed, in force at once, kept.
+//! Tests of topic configs and CreatePartitions: validation, immediate effect and durability.
 
 use super::configs::{APPEND, BROKER, DELETE, Edits, SET, TOPIC, describe_of, edit_of};
 use super::*;
@@ -15,7 +15,7 @@ use crate::wire::messages::metadata_request::MetadataRequestTopic;
 const GROUP: i8 = 32;
 const SUBTRACT: i8 = 3;
 
-fn growth_of(topic: &str, count: i32) -> CreatePartitionsRequest {
+fn create_partitions_request(topic: &str, count: i32) -> CreatePartitionsRequest {
     let topic = CreatePartitionsTopic::default()
         .with_name(name(topic))
         .with_count(count)
@@ -24,7 +24,7 @@ fn growth_of(topic: &str, count: i32) -> CreatePartitionsRequest {
 }
 
 impl Broker {
-    /// The value of a topic's configuration and its source.
+    /// Returns the value and source of a topic config.
     fn config(&mut self, topic: &str, key: &str) -> (String, i8) {
         let described = self.described(TOPIC, topic);
         let mut configs = described.iter();
@@ -36,17 +36,17 @@ impl Broker {
 
     fn grow(&mut self, topic: &str, count: i32) -> (i16, String) {
         let socket = self.connect();
-        let response = self.ask(socket, &growth_of(topic, count), 3);
+        let response = self.call(socket, &create_partitions_request(topic, count), 3);
         let result = &response.results[0];
-        let words = result.error_message.clone().unwrap_or_default();
-        (result.error_code, words.to_string())
+        let message = result.error_message.clone().unwrap_or_default();
+        (result.error_code, message.to_string())
     }
 
     fn partitions_of(&mut self, topic: &str) -> usize {
         let socket = self.connect();
         let named = MetadataRequestTopic::default().with_name(Some(name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![named]));
-        self.ask(socket, &request, 9).topics[0].partitions.len()
+        self.call(socket, &request, 9).topics[0].partitions.len()
     }
 }
 
@@ -58,7 +58,7 @@ fn describe_configs_shows_every_key_with_its_source_in_every_version() {
     for version in 1..=4 {
         let mut request = describe_of(TOPIC, "t", None);
         request.include_documentation = version >= 3;
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
 
         let result = &response.results[0];
         assert_eq!(result.error_code, 0);
@@ -81,7 +81,7 @@ fn describe_configs_shows_every_key_with_its_source_in_every_version() {
 }
 
 #[test]
-fn describe_configs_of_what_is_not_there_says_what_is_wrong() {
+fn describe_configs_returns_the_right_error_for_each_invalid_resource() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     let cases = [
@@ -98,7 +98,7 @@ fn describe_configs_of_what_is_not_there_says_what_is_wrong() {
         (3, "t", ErrorCode::InvalidRequest),
     ];
     for (kind, resource, expected) in cases {
-        let response = broker.ask(socket, &describe_of(kind, resource, None), 4);
+        let response = broker.call(socket, &describe_of(kind, resource, None), 4);
         assert_eq!(
             response.results[0].error_code,
             expected.code(),
@@ -106,13 +106,13 @@ fn describe_configs_of_what_is_not_there_says_what_is_wrong() {
         );
     }
     let few = describe_of(BROKER, "1000", Some(&["num.partitions", "no.such"]));
-    let response = broker.ask(socket, &few, 4);
+    let response = broker.call(socket, &few, 4);
     assert_eq!(response.results[0].configs.len(), 1);
     assert_eq!(response.results[0].configs[0].value.as_deref(), Some("1"));
 }
 
 #[test]
-fn a_changed_configuration_is_in_force_on_every_shard_before_the_answer() {
+fn a_config_change_applies_on_every_shard_before_the_response() {
     let mut broker = Broker::start(3);
     broker.create_topic("t", 3);
     let socket = broker.connect_to(2);
@@ -120,22 +120,22 @@ fn a_changed_configuration_is_in_force_on_every_shard_before_the_answer() {
     for bytes in ["1000", "9000", "1000"] {
         let admin = broker.connect_to(1);
         let request = edit_of(TOPIC, "t", &[("max.message.bytes", SET, Some(bytes))]);
-        let response = broker.ask(admin, &request, 1);
+        let response = broker.call(admin, &request, 1);
         assert_eq!(response.responses[0].error_code, 0);
 
         for partition in 0..3 {
-            let answer = broker.produce(socket, "t", partition, &large);
+            let produced = broker.produce(socket, "t", partition, &large);
             let expected = match bytes {
                 "1000" => ErrorCode::MessageTooLarge.code(),
                 _ => 0,
             };
-            assert_eq!(answer.error_code, expected, "{bytes} {partition}");
+            assert_eq!(produced.error_code, expected, "{bytes} {partition}");
         }
     }
 }
 
 #[test]
-fn edits_add_up_and_the_old_form_replaces_everything() {
+fn incremental_changes_accumulate_and_alter_configs_replaces_them() {
     let mut broker = Broker::start(2);
     broker.create_topic_with("t", 1, &[("segment.ms", "5000")]);
 
@@ -161,7 +161,7 @@ fn edits_add_up_and_the_old_form_replaces_everything() {
             .with_resource_name(text("t"))
             .with_configs(vec![config]);
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     }
     assert_eq!(broker.config("t", "segment.ms"), ("6002".into(), 1));
@@ -169,7 +169,7 @@ fn edits_add_up_and_the_old_form_replaces_everything() {
 }
 
 #[test]
-fn edits_that_are_wrong_change_nothing_and_say_why() {
+fn invalid_config_changes_are_rejected_with_a_reason() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let config = ErrorCode::InvalidConfig.code();
@@ -193,9 +193,9 @@ fn edits_that_are_wrong_change_nothing_and_say_why() {
         (&[], 0, ""),
     ];
     for (edits, expected, part) in cases {
-        let (code, words) = broker.edit(TOPIC, "t", edits);
-        assert_eq!(code, expected, "{edits:?} {words}");
-        assert!(words.contains(part), "{edits:?} {words}");
+        let (code, message) = broker.edit(TOPIC, "t", edits);
+        assert_eq!(code, expected, "{edits:?} {message}");
+        assert!(message.contains(part), "{edits:?} {message}");
     }
     let unknown = broker.edit(TOPIC, "none", &[("retention.ms", SET, Some("1"))]);
     assert_eq!(unknown.0, ErrorCode::UnknownTopicOrPartition.code());
@@ -211,11 +211,15 @@ fn validate_only_changes_no_configuration_and_adds_no_partition() {
 
     let mut alter = edit_of(TOPIC, "t", &[("retention.ms", SET, Some("5"))]);
     alter.validate_only = true;
-    let altered = broker.ask(socket, &alter, 1);
+    let altered = broker.call(socket, &alter, 1);
     let mut wrong = edit_of(TOPIC, "t", &[("retention.ms", SET, Some("-5"))]);
     wrong.validate_only = true;
-    let refused = broker.ask(socket, &wrong, 1);
-    let grown = broker.ask(socket, &growth_of("t", 5).with_validate_only(true), 3);
+    let refused = broker.call(socket, &wrong, 1);
+    let grown = broker.call(
+        socket,
+        &create_partitions_request("t", 5).with_validate_only(true),
+        3,
+    );
 
     assert_eq!(altered.responses[0].error_code, 0);
     assert_eq!(
@@ -228,17 +232,17 @@ fn validate_only_changes_no_configuration_and_adds_no_partition() {
 }
 
 #[test]
-fn a_topic_grows_by_partitions_that_take_records_at_once() {
+fn added_partitions_accept_records_immediately() {
     let mut broker = Broker::start(3);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     for version in 0..=3 {
         let count = 2 + i32::from(version);
-        let response = broker.ask(socket, &growth_of("t", count), version);
+        let response = broker.call(socket, &create_partitions_request("t", count), version);
         assert_eq!(response.results[0].error_code, 0, "{response:?}");
 
-        let answer = broker.produce(socket, "t", count - 1, b"new");
-        assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+        let produced = broker.produce(socket, "t", count - 1, b"new");
+        assert_eq!((produced.error_code, produced.base_offset), (0, 0));
     }
 }
 
@@ -248,9 +252,9 @@ fn a_topic_does_not_shrink_and_assignments_must_fit() {
     broker.create_topic("t", 3);
     let socket = broker.connect();
     for count in [3, 2, 0, -1, i32::MIN] {
-        let (code, words) = broker.grow("t", count);
+        let (code, message) = broker.grow("t", count);
         assert_eq!(code, ErrorCode::InvalidPartitions.code(), "{count}");
-        assert!(words.contains("has 3 partitions"), "{words}");
+        assert!(message.contains("has 3 partitions"), "{message}");
     }
     assert_eq!(
         broker.grow("t", 1 << 30).0,
@@ -265,7 +269,7 @@ fn a_topic_does_not_shrink_and_assignments_must_fit() {
             let ids = list.iter().map(|id| BrokerId(*id)).collect();
             CreatePartitionsAssignment::default().with_broker_ids(ids)
         };
-        let mut request = growth_of("t", 5);
+        let mut request = create_partitions_request("t", 5);
         request.topics[0].assignments = Some(lists.iter().map(one).collect());
         request
     };
@@ -281,12 +285,12 @@ fn a_topic_does_not_shrink_and_assignments_must_fit() {
         (&[&[1000], &[1001]], ErrorCode::None),
     ];
     for (lists, expected) in cases {
-        let response = broker.ask(socket, &assigned(lists), 3);
+        let response = broker.call(socket, &assigned(lists), 3);
         assert_eq!(response.results[0].error_code, expected.code(), "{lists:?}");
     }
-    let mut twice = growth_of("t", 9);
+    let mut twice = create_partitions_request("t", 9);
     twice.topics.push(twice.topics[0].clone());
-    let response = broker.ask(socket, &twice, 3);
+    let response = broker.call(socket, &twice, 3);
     assert_eq!(response.results.len(), 1);
     assert_eq!(
         response.results[0].error_code,
@@ -314,7 +318,7 @@ fn configurations_and_partitions_survive_a_power_cut() {
 }
 
 #[test]
-fn edits_of_one_topic_that_come_at_once_through_different_shards_all_count() {
+fn concurrent_config_changes_through_different_shards_all_apply() {
     let mut broker = Broker::start(3);
     broker.create_topic("t", 1);
     let keys = ["retention.ms", "segment.ms", "flush.ms"];
@@ -338,20 +342,20 @@ fn edits_of_one_topic_that_come_at_once_through_different_shards_all_count() {
 }
 
 #[test]
-fn what_can_be_configured_is_listed() {
+fn list_config_resources_filters_by_resource_type() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     let listed = |broker: &mut Broker, kinds: &[i8], version: i16| {
         let request = ListConfigResourcesRequest::default().with_resource_types(kinds.to_vec());
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
         let resources = response.config_resources.iter();
         let found = resources.map(|one| (one.resource_name.to_string(), one.resource_type));
         (response.error_code, found.collect::<Vec<_>>())
     };
 
-    let (t, own) = ("t".to_owned(), "1000".to_owned());
-    let all = vec![(t.clone(), 2), (own.clone(), 4), (own, 8)];
+    let (t, broker_id) = ("t".to_owned(), "1000".to_owned());
+    let all = vec![(t.clone(), 2), (broker_id.clone(), 4), (broker_id, 8)];
     assert_eq!(listed(&mut broker, &[], 1), (0, all));
     assert_eq!(listed(&mut broker, &[TOPIC, TOPIC], 1), (0, vec![(t, 2)]));
     assert_eq!(listed(&mut broker, &[3], 1), (35, vec![]));
@@ -363,11 +367,11 @@ fn an_internal_topic_keeps_its_partitions() {
     let mut broker = Broker::start(1);
     let client = broker.connect();
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec!["g".into()]);
-    while broker.ask(client, &request, 4).coordinators[0].error_code != 0 {
-        broker.pass(Span::millis(100));
+    while broker.call(client, &request, 4).coordinators[0].error_code != 0 {
+        broker.advance(Span::millis(100));
     }
 
-    let response = broker.ask(client, &growth_of(OFFSETS_TOPIC, 100), 3);
+    let response = broker.call(client, &create_partitions_request(OFFSETS_TOPIC, 100), 3);
 
     let code = ErrorCode::InvalidRequest.code();
     assert_eq!(response.results[0].error_code, code);

@@ -1,4 +1,4 @@
-//! Configurations of the running broker: in force on every shard, kept, described, refused.
+//! Tests of dynamic broker configs: effect on all shards, durability, description and validation.
 
 use super::configs::{APPEND, BROKER, DELETE, Edits, SET, TOPIC, describe_of, edit_of};
 use super::*;
@@ -7,13 +7,13 @@ use crate::wire::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as Replaced,
 };
 
-/// `DescribeConfigsResponse.ConfigSource`.
+/// The `DescribeConfigsResponse.ConfigSource` of a dynamic per-broker config.
 const DYNAMIC: i8 = 2;
 const DYNAMIC_DEFAULT: i8 = 3;
 const DEFAULT: i8 = 5;
 
 impl Broker {
-    /// Value and source of everything that gives it, the first in force.
+    /// Returns the value and source of each synonym of a config, the effective one first.
     fn layers(&mut self, kind: i8, name: &str, key: &str) -> Vec<(String, i8)> {
         let configs = self.described(kind, name);
         let found = configs.iter().find(|config| config.name.as_str() == key);
@@ -37,7 +37,7 @@ fn layer(value: &str, source: i8) -> (String, i8) {
 }
 
 #[test]
-fn a_change_is_in_force_on_every_shard_before_the_answer() {
+fn a_change_applies_on_every_shard_before_the_response() {
     let mut broker = Broker::start(3);
     broker.create_topic("follows", 3);
     broker.create_topic_with("own", 1, &[("max.message.bytes", "9000")]);
@@ -57,9 +57,9 @@ fn a_change_is_in_force_on_every_shard_before_the_answer() {
         );
 
         for partition in 0..3 {
-            let answer = broker.produce(socket, "follows", partition, &large);
-            let is_refused = answer.error_code == ErrorCode::MessageTooLarge.code();
-            assert_eq!(is_refused, refused, "{id} {value:?}: {answer:?}");
+            let produced = broker.produce(socket, "follows", partition, &large);
+            let is_refused = produced.error_code == ErrorCode::MessageTooLarge.code();
+            assert_eq!(is_refused, refused, "{id} {value:?}: {produced:?}");
         }
         assert_eq!(broker.produce(socket, "own", 0, &large).error_code, 0);
     }
@@ -95,9 +95,9 @@ fn every_layer_is_described_and_survives_a_power_cut() {
     assert_eq!(policy[0], layer("delete,compact", DYNAMIC_DEFAULT));
     let socket = broker.connect();
     let large = vec![b'x'; 2_500];
-    // What was set before the power cut is in force after it: no key on a compacted topic.
-    let answer = broker.produce(socket, "t", 0, &large);
-    assert_eq!(answer.error_code, ErrorCode::InvalidRecord.code());
+    // The policy survived the power cut: a compacted topic rejects a record without a key.
+    let produced = broker.produce(socket, "t", 0, &large);
+    assert_eq!(produced.error_code, ErrorCode::InvalidRecord.code());
 }
 
 #[test]
@@ -110,13 +110,13 @@ fn a_broker_is_described_once_however_its_id_is_written() {
         request.resources.extend(again.resources);
     }
 
-    let response = broker.ask(socket, &request, 4);
+    let response = broker.call(socket, &request, 4);
 
     assert_eq!(response.results.len(), 1);
 }
 
 #[test]
-fn the_old_form_replaces_everything_that_was_set() {
+fn alter_configs_replaces_all_dynamic_values() {
     let mut broker = Broker::start(2);
     broker.edit(BROKER, "1000", &[("log.retention.ms", SET, Some("7000"))]);
     let socket = broker.connect();
@@ -130,7 +130,7 @@ fn the_old_form_replaces_everything_that_was_set() {
             .with_resource_name(text("1000"))
             .with_configs(vec![config]);
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
 
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         let layers = broker.layers(BROKER, "1000", "message.max.bytes");
@@ -143,7 +143,7 @@ fn the_old_form_replaces_everything_that_was_set() {
     assert_eq!(dynamic.count(), 1);
 }
 
-/// The broker, the edits, and a part of the words.
+/// A rejected change: the broker id, the edits, and a substring of the error message.
 type Refused<'a> = (&'a str, Edits<'a>, &'a str);
 
 const REFUSED: &[Refused<'_>] = &[
@@ -232,16 +232,20 @@ const REFUSED: &[Refused<'_>] = &[
 ];
 
 #[test]
-fn what_may_not_change_is_refused_in_kafkas_words_and_changes_nothing() {
+fn invalid_changes_are_rejected_with_kafkas_messages_and_change_nothing() {
     let mut broker = Broker::start(2);
     for (id, edits, part) in REFUSED {
-        let (code, words) = broker.edit(BROKER, id, edits);
-        assert_eq!(code, ErrorCode::InvalidRequest.code(), "{edits:?} {words}");
-        assert!(words.contains(part), "{edits:?} {words}");
+        let (code, message) = broker.edit(BROKER, id, edits);
+        assert_eq!(
+            code,
+            ErrorCode::InvalidRequest.code(),
+            "{edits:?} {message}"
+        );
+        assert!(message.contains(part), "{edits:?} {message}");
     }
     let (code, _) = broker.edit(BROKER, "", &[("message.max.bytes", APPEND, Some("5"))]);
     assert_eq!(code, ErrorCode::InvalidConfig.code());
-    // Nothing is set under these names, so nothing is there to be refused.
+    // Deleting a config that is not set succeeds.
     let gone = [("num.partitions", DELETE, None), ("no.such", DELETE, None)];
     assert_eq!(broker.edit(BROKER, "1000", &gone).0, 0);
 
@@ -251,7 +255,7 @@ fn what_may_not_change_is_refused_in_kafkas_words_and_changes_nothing() {
 }
 
 #[test]
-fn what_a_running_kafka_lets_one_change_is_kept_and_shown_though_it_changes_nothing() {
+fn dynamic_kafka_configs_without_effect_are_stored_and_described() {
     let mut broker = Broker::start(2);
     let key = "log.cleaner.threads";
 
@@ -278,19 +282,19 @@ fn validate_only_changes_nothing() {
     let good =
         edit_of(BROKER, "", &[("log.retention.ms", SET, Some("5"))]).with_validate_only(true);
     let wrong = edit_of(BROKER, "", &[("cores", SET, Some("5"))]).with_validate_only(true);
-    let good = broker.ask(socket, &good, 1).responses[0].error_code;
-    let wrong = broker.ask(socket, &wrong, 1).responses[0].error_code;
+    let good = broker.call(socket, &good, 1).responses[0].error_code;
+    let wrong = broker.call(socket, &wrong, 1).responses[0].error_code;
 
     assert_eq!((good, wrong), (0, ErrorCode::InvalidRequest.code()));
     assert_eq!(broker.described(BROKER, ""), []);
 }
 
 #[test]
-fn a_bound_on_connections_of_one_address_holds_from_the_answer_on() {
+fn a_per_ip_connection_limit_applies_immediately() {
     let mut broker = Broker::start(2);
     let admin = broker.connect();
-    let bounds = |broker: &mut Broker, edits: Edits<'_>| {
-        let response = broker.ask(admin, &edit_of(BROKER, "", edits), 1);
+    let set_limits = |broker: &mut Broker, edits: Edits<'_>| {
+        let response = broker.call(admin, &edit_of(BROKER, "", edits), 1);
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     };
     let is_served = |broker: &mut Broker| {
@@ -299,29 +303,29 @@ fn a_bound_on_connections_of_one_address_holds_from_the_answer_on() {
         broker.frame_within(socket, Span::seconds(1)).is_some()
     };
 
-    bounds(&mut broker, &[("max.connections.per.ip", SET, Some("1"))]);
+    set_limits(&mut broker, &[("max.connections.per.ip", SET, Some("1"))]);
     assert!(!is_served(&mut broker));
     let exceptions = ("max.connections.per.ip.overrides", SET, Some("127.0.0.1:3"));
-    bounds(&mut broker, &[exceptions]);
+    set_limits(&mut broker, &[exceptions]);
     assert!(is_served(&mut broker));
     assert!(is_served(&mut broker));
     assert!(!is_served(&mut broker));
-    bounds(
+    set_limits(
         &mut broker,
         &[("max.connections.per.ip.overrides", DELETE, None)],
     );
     assert!(!is_served(&mut broker));
-    bounds(&mut broker, &[("max.connections.per.ip", DELETE, None)]);
+    set_limits(&mut broker, &[("max.connections.per.ip", DELETE, None)]);
     assert!(is_served(&mut broker));
 }
 
 #[test]
-fn a_bound_of_one_listener_holds_from_the_answer_on_and_is_described() {
+fn a_listener_connection_limit_applies_immediately_and_is_described() {
     let mut broker = Broker::start(2);
     let admin = broker.connect();
     let key = "listener.name.plaintext.max.connections";
     let edit = |broker: &mut Broker, id, what, value| {
-        let response = broker.ask(admin, &edit_of(BROKER, id, &[(key, what, value)]), 1);
+        let response = broker.call(admin, &edit_of(BROKER, id, &[(key, what, value)]), 1);
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     };
     let is_served = |broker: &mut Broker| {
@@ -347,40 +351,40 @@ fn a_bound_of_one_listener_holds_from_the_answer_on_and_is_described() {
     assert_eq!(broker.described(BROKER, ""), []);
 }
 
-/// Connections beyond the rate wait their turn and are served then.
+/// Asserts that connections above the creation rate in `key` are delayed and then served.
 fn check_rate(key: &str) {
     let mut broker = Broker::start(2);
     let admin = broker.connect();
     let rate = |broker: &mut Broker, what, value| {
         let edits = [(key, what, value)];
-        let response = broker.ask(admin, &edit_of(BROKER, "", &edits), 1);
+        let response = broker.call(admin, &edit_of(BROKER, "", &edits), 1);
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     };
-    // Ten seconds' worth of them may come at once.
+    // The burst allowance is ten seconds' worth of connections.
     rate(&mut broker, SET, Some("5"));
-    let crowd: Vec<_> = (0..200).map(|_| broker.connect()).collect();
-    for socket in &crowd {
+    let sockets: Vec<_> = (0..200).map(|_| broker.connect()).collect();
+    for socket in &sockets {
         broker.send(*socket, &ApiVersionsRequest::default(), 0);
     }
     let answered = |broker: &mut Broker| {
         let has_reply = |socket| broker.received.get(socket).is_some_and(|it| !it.is_empty());
-        crowd.iter().filter(|socket| has_reply(socket)).count()
+        sockets.iter().filter(|socket| has_reply(socket)).count()
     };
 
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     assert_eq!(answered(&mut broker), 50, "{key}");
-    // Longer than a first request may take, which is not theirs to answer for.
-    broker.pass(Span::seconds(14));
+    // This exceeds the first-request timeout, which must not count throttled time.
+    broker.advance(Span::seconds(14));
     assert_eq!(answered(&mut broker), 120);
-    assert!(!crowd.iter().any(|socket| broker.closed.contains(socket)));
+    assert!(!sockets.iter().any(|socket| broker.closed.contains(socket)));
 
     rate(&mut broker, DELETE, None);
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     assert_eq!(answered(&mut broker), 200);
 }
 
 #[test]
-fn the_rate_of_the_broker_and_of_a_listener_can_each_be_set_and_taken_away() {
+fn broker_and_listener_connection_rates_can_be_set_and_deleted() {
     check_rate("max.connection.creation.rate");
     check_rate("listener.name.plaintext.max.connection.creation.rate");
 }

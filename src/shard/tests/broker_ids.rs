@@ -1,5 +1,5 @@
-//! What clients are told about brokers: the same whatever they ask, and everything once if they ask
-//! every broker that they are told of.
+//! Tests that all APIs report consistent broker ids, and that a client that queries every listed
+//! broker sees each group and partition once.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,20 @@ use super::metadata_request::MetadataRequestTopic;
 
 use super::*;
 
-/// How a client asks for metadata: for the brokers, for all topics, or for one by its name.
+/// The scope of a Metadata request: brokers only, all topics, or one named topic.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Scope {
     Brokers,
     All,
-    /// `true`: it may create the topic.
+    /// One topic by name; true allows auto-creation.
     Named(bool),
 }
-use Way::{All, Brokers, Named};
+use Scope::{All, Brokers, Named};
 
 /// A kind of client: software name and version, and its Metadata requests, in order.
-type Kind = (&'static str, &'static str, &'static [Way]);
+type ClientKind = (&'static str, &'static str, &'static [Scope]);
 
-const WORKERS: [Kind; 6] = [
+const DATA_CLIENTS: [ClientKind; 6] = [
     ("apache-kafka-java", "4.1.1", &[Brokers, Named(true)]),
     ("librdkafka", "2.12.1", &[Named(true)]),
     ("kgo", "v1.22.4", &[Named(false)]),
@@ -32,7 +32,7 @@ const WORKERS: [Kind; 6] = [
 ];
 
 /// Administrators, exporters of metrics, and clients that identify brokers by host and port.
-const OTHERS: [Kind; 10] = [
+const OTHERS: [ClientKind; 10] = [
     ("apache-kafka-java", "3.4.0", &[Brokers, All, Named(false)]),
     ("librdkafka", "2.12.1", &[Named(false), Brokers, All]),
     ("librdkafka", "2.0.2", &[Named(true)]),
@@ -48,22 +48,22 @@ const OTHERS: [Kind; 10] = [
 fn start(layout: fn(&mut ShardConfig)) -> Broker {
     let mut broker = Broker::start_with(3, layout);
     broker.create_topic("t", 6);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     broker
 }
 
-fn hello(broker: &mut Broker, (name, version, _): Kind) -> SocketId {
+fn connect_as(broker: &mut Broker, (name, version, _): ClientKind) -> SocketId {
     let socket = broker.connect();
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(name))
         .with_client_software_version(text(version));
-    broker.ask(socket, &request, 3);
+    broker.call(socket, &request, 3);
     socket
 }
 
-fn metadata(broker: &mut Broker, socket: SocketId, way: Way) -> MetadataResponse {
+fn metadata(broker: &mut Broker, socket: SocketId, scope: Scope) -> MetadataResponse {
     let named = || vec![MetadataRequestTopic::default().with_name(Some(name("t")))];
-    let (topics, may_create) = match way {
+    let (topics, may_create) = match scope {
         Brokers => (Some(Vec::new()), true),
         All => (None, true),
         Named(may_create) => (Some(named()), may_create),
@@ -71,36 +71,40 @@ fn metadata(broker: &mut Broker, socket: SocketId, way: Way) -> MetadataResponse
     let request = MetadataRequest::default()
         .with_topics(topics)
         .with_allow_auto_topic_creation(may_create);
-    broker.ask(socket, &request, 12)
+    broker.call(socket, &request, 12)
 }
 
-type Place = (i32, String, i32);
+type BrokerAddress = (i32, String, i32);
 
-/// The last reply to all that a client asks before it works, and the brokers in it.
-fn told(broker: &mut Broker, socket: SocketId, ways: &[Way]) -> (MetadataResponse, Vec<Place>) {
-    let replies = ways.iter().map(|way| metadata(broker, socket, *way));
-    let reply = replies.last().expect("it asks");
+/// Sends a client's initial Metadata requests. Returns the last response and its brokers.
+fn bootstrap(
+    broker: &mut Broker,
+    socket: SocketId,
+    scopes: &[Scope],
+) -> (MetadataResponse, Vec<BrokerAddress>) {
+    let replies = scopes.iter().map(|scope| metadata(broker, socket, *scope));
+    let reply = replies.last().expect("at least one request");
     let brokers = reply.brokers.iter();
-    let places = brokers.map(|one| (one.node_id.0, one.host.to_string(), one.port));
-    let places = places.collect();
-    (reply, places)
+    let addresses = brokers.map(|one| (one.node_id.0, one.host.to_string(), one.port));
+    let addresses = addresses.collect();
+    (reply, addresses)
 }
 
 #[test]
 fn producers_and_consumers_see_the_shards_and_everybody_else_the_node() {
     let mut broker = start(|_| {});
 
-    for (kinds, count) in [(&OTHERS[..], 1), (&WORKERS[..], 3)] {
+    for (kinds, count) in [(&OTHERS[..], 1), (&DATA_CLIENTS[..], 3)] {
         for kind in kinds {
-            let socket = hello(&mut broker, *kind);
-            let (_, places) = told(&mut broker, socket, kind.2);
-            assert_eq!(places.len(), count, "{kind:?}");
+            let socket = connect_as(&mut broker, *kind);
+            let (_, addresses) = bootstrap(&mut broker, socket, kind.2);
+            assert_eq!(addresses.len(), count, "{kind:?}");
         }
     }
 }
 
 #[test]
-fn every_reply_names_brokers_that_metadata_lists_and_each_partitions_leader_alike() {
+fn all_responses_agree_with_metadata_on_broker_ids_and_leaders() {
     let layouts: [fn(&mut ShardConfig); 4] = [
         |config| config.layout = Layout::Auto,
         |config| config.layout = Layout::Core,
@@ -109,14 +113,14 @@ fn every_reply_names_brokers_that_metadata_lists_and_each_partitions_leader_alik
     ];
     for layout in layouts {
         let mut broker = start(layout);
-        for kind in WORKERS.iter().chain(&OTHERS) {
-            let socket = hello(&mut broker, *kind);
-            let (reply, places) = told(&mut broker, socket, kind.2);
+        for kind in DATA_CLIENTS.iter().chain(&OTHERS) {
+            let socket = connect_as(&mut broker, *kind);
+            let (reply, addresses) = bootstrap(&mut broker, socket, kind.2);
 
-            let ids: BTreeSet<i32> = places.iter().map(|place| place.0).collect();
+            let ids: BTreeSet<i32> = addresses.iter().map(|address| address.0).collect();
             assert!(ids.contains(&reply.controller_id.0), "{kind:?}");
             check_topic(&mut broker, socket, &reply, &ids);
-            check_coordinators(&mut broker, socket, &places);
+            check_coordinators(&mut broker, socket, &addresses);
             check_quorum(&mut broker, socket, &ids);
             check_configs(&mut broker, socket, &ids);
             check_cluster(&mut broker, socket, kind.2);
@@ -124,7 +128,7 @@ fn every_reply_names_brokers_that_metadata_lists_and_each_partitions_leader_alik
     }
 }
 
-/// The same leader in Metadata and DescribeTopicPartitions.
+/// Asserts that Metadata and DescribeTopicPartitions report the same leaders.
 fn check_topic(
     broker: &mut Broker,
     socket: SocketId,
@@ -135,7 +139,7 @@ fn check_topic(
     let request = DescribeTopicPartitionsRequest::default()
         .with_topics(vec![topic])
         .with_response_partition_limit(100);
-    let described = broker.ask(socket, &request, 0);
+    let described = broker.call(socket, &request, 0);
     let described = described.topics[0].partitions.iter();
     let described: Vec<_> = described
         .map(|one| (one.partition_index, one.leader_id))
@@ -150,13 +154,16 @@ fn check_topic(
     }
 }
 
-fn check_coordinators(broker: &mut Broker, socket: SocketId, places: &[Place]) {
+fn check_coordinators(broker: &mut Broker, socket: SocketId, addresses: &[BrokerAddress]) {
     for number in 0..12 {
         let key = text(&format!("group-{number}"));
         let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![key]);
-        let found = broker.ask(socket, &request, 4).coordinators[0].clone();
-        let place = (found.node_id.0, found.host.to_string(), found.port);
-        assert!(places.contains(&place), "{place:?} is not in {places:?}");
+        let found = broker.call(socket, &request, 4).coordinators[0].clone();
+        let address = (found.node_id.0, found.host.to_string(), found.port);
+        assert!(
+            addresses.contains(&address),
+            "{address:?} is not in {addresses:?}"
+        );
     }
 }
 
@@ -166,7 +173,7 @@ fn check_quorum(broker: &mut Broker, socket: SocketId, ids: &BTreeSet<i32>) {
         .with_topic_name(name("__cluster_metadata"))
         .with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    let reply = broker.ask(socket, &request, 2);
+    let reply = broker.call(socket, &request, 2);
     let partition = &reply.topics[0].partitions[0];
     let voters = partition.current_voters.iter().map(|one| one.replica_id.0);
     let nodes = reply.nodes.iter().map(|one| one.node_id.0);
@@ -174,11 +181,11 @@ fn check_quorum(broker: &mut Broker, socket: SocketId, ids: &BTreeSet<i32>) {
     assert!(all.into_iter().all(|id| ids.contains(&id)), "{reply:?}");
 }
 
-/// Each broker that is told of has configs, by its id.
+/// Asserts that the configs of each listed broker id can be described.
 fn check_configs(broker: &mut Broker, socket: SocketId, ids: &BTreeSet<i32>) {
     const BROKER: i8 = 4;
     let kinds = ListConfigResourcesRequest::default().with_resource_types(vec![BROKER]);
-    let listed = broker.ask(socket, &kinds, 1).config_resources;
+    let listed = broker.call(socket, &kinds, 1).config_resources;
     let listed = listed.iter().map(|one| one.resource_name.to_string());
     let named = listed.chain(ids.iter().map(i32::to_string));
     for id in named {
@@ -187,46 +194,50 @@ fn check_configs(broker: &mut Broker, socket: SocketId, ids: &BTreeSet<i32>) {
             .with_resource_type(BROKER)
             .with_resource_name(text(&id));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        assert_eq!(broker.ask(socket, &request, 4).results[0].error_code, 0);
+        assert_eq!(broker.call(socket, &request, 4).results[0].error_code, 0);
     }
 }
 
-/// Who asks for the cluster goes on with what it is told there.
-fn check_cluster(broker: &mut Broker, socket: SocketId, ways: &[Way]) {
+/// Asserts that Metadata responses after a DescribeCluster agree with it.
+fn check_cluster(broker: &mut Broker, socket: SocketId, scopes: &[Scope]) {
     let request = DescribeClusterRequest::default().with_endpoint_type(1);
-    let cluster = broker.ask(socket, &request, 1);
+    let cluster = broker.call(socket, &request, 1);
     let brokers = cluster.brokers.iter();
     let brokers = brokers.map(|one| (one.broker_id.0, one.host.to_string(), one.port));
-    let (reply, places) = told(broker, socket, ways);
-    assert_eq!(brokers.collect::<Vec<_>>(), places);
+    let (reply, addresses) = bootstrap(broker, socket, scopes);
+    assert_eq!(brokers.collect::<Vec<_>>(), addresses);
     assert_eq!(reply.controller_id, cluster.controller_id);
     assert_eq!(reply.cluster_id, Some(cluster.cluster_id));
 }
 
-/// A client's connection per broker, as it makes them after a Metadata request.
-fn one_each(broker: &mut Broker, kind: Kind, places: &[Place]) -> Vec<SocketId> {
-    places.iter().map(|_| hello(broker, kind)).collect()
+/// Opens one connection per listed broker, as a client does after a Metadata request.
+fn connect_to_each(
+    broker: &mut Broker,
+    kind: ClientKind,
+    addresses: &[BrokerAddress],
+) -> Vec<SocketId> {
+    addresses.iter().map(|_| connect_as(broker, kind)).collect()
 }
 
 #[test]
-fn whoever_asks_every_broker_that_he_is_told_of_gets_each_group_and_partition_once() {
+fn querying_every_listed_broker_returns_each_group_and_partition_once() {
     let mut broker = start(|_| {});
     let socket = broker.connect();
     for number in 0..6 {
         groups::commit(&mut broker, socket, &format!("group-{number}"), "t", 1);
     }
-    // franz-go's producers may ask as well, first for the brokers.
-    let producer: Kind = ("kgo", "v1.22.4", &[Named(true), Brokers]);
+    // franz-go producers may send admin requests too, after requesting the broker list.
+    let producer: ClientKind = ("kgo", "v1.22.4", &[Named(true), Brokers]);
 
     for kind in [producer].iter().chain(&OTHERS) {
-        let socket = hello(&mut broker, *kind);
-        let (_, places) = told(&mut broker, socket, kind.2);
+        let socket = connect_as(&mut broker, *kind);
+        let (_, addresses) = bootstrap(&mut broker, socket, kind.2);
         let (mut groups, mut partitions) = (0, 0);
-        for socket in one_each(&mut broker, *kind, &places) {
+        for socket in connect_to_each(&mut broker, *kind, &addresses) {
             let request = ListGroupsRequest::default();
-            groups += broker.ask(socket, &request, 4).groups.len();
+            groups += broker.call(socket, &request, 4).groups.len();
             let request = DescribeLogDirsRequest::default().with_topics(None);
-            let dirs = broker.ask(socket, &request, 4).results;
+            let dirs = broker.call(socket, &request, 4).results;
             let topics = dirs.iter().flat_map(|dir| &dir.topics);
             let topics = topics.filter(|topic| topic.name == name("t"));
             partitions += topics.map(|topic| topic.partitions.len()).sum::<usize>();

@@ -1,4 +1,4 @@
-//! How tests describe and edit configurations, of topics and of brokers.
+//! Test helpers that describe and alter topic and broker configs.
 
 use super::*;
 use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -13,7 +13,7 @@ pub const SET: i8 = 0;
 pub const DELETE: i8 = 1;
 pub const APPEND: i8 = 2;
 
-/// Key, operation, value.
+/// Config changes as (key, operation, value).
 pub type Edits<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 
 pub fn describe_of(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
@@ -43,17 +43,17 @@ pub fn edit_of(kind: i8, name: &str, edits: Edits<'_>) -> IncrementalAlterConfig
 impl Broker {
     pub fn described(&mut self, kind: i8, name: &str) -> Vec<DescribeConfigsResourceResult> {
         let socket = self.connect();
-        let response = self.ask(socket, &describe_of(kind, name, None), 4);
+        let response = self.call(socket, &describe_of(kind, name, None), 4);
         assert_eq!(response.results[0].error_code, 0, "{response:?}");
         response.results[0].configs.clone()
     }
 
-    /// Its error code and words.
+    /// Sends IncrementalAlterConfigs and returns the error code and message.
     pub fn edit(&mut self, kind: i8, name: &str, edits: Edits<'_>) -> (i16, String) {
         let socket = self.connect();
-        let response = self.ask(socket, &edit_of(kind, name, edits), 1);
+        let response = self.call(socket, &edit_of(kind, name, edits), 1);
         let result = &response.responses[0];
-        let words = result.error_message.clone().unwrap_or_default();
-        (result.error_code, words.to_string())
+        let message = result.error_message.clone().unwrap_or_default();
+        (result.error_code, message.to_string())
     }
 }

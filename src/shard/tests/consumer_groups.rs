@@ -1,4 +1,4 @@
-//! Groups of the newer protocol (KIP-848) as clients see them.
+//! Tests of the consumer group protocol (KIP-848) through the wire API.
 
 use super::*;
 use crate::wire::ErrorCode;
@@ -8,7 +8,7 @@ fn group() -> GroupId {
     GroupId(text("g"))
 }
 
-pub fn joining(member: &str) -> ConsumerGroupHeartbeatRequest {
+pub fn join_request(member: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group())
         .with_member_id(text(member))
@@ -17,23 +17,23 @@ pub fn joining(member: &str) -> ConsumerGroupHeartbeatRequest {
         .with_topic_partitions(Some(Vec::new()))
 }
 
-pub fn beat(
+pub fn heartbeat(
     broker: &mut Broker,
     socket: SocketId,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    patiently(broker, socket, request, 1, |it| it.error_code)
+    call_when_loaded(broker, socket, request, 1, |it| it.error_code)
 }
 
 #[test]
 fn members_share_a_topic_and_the_group_is_the_same_after_a_restart() {
     let mut broker = Broker::start(2);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     let socket = broker.connect();
     broker.create_topic("t", 2);
 
-    let first = beat(&mut broker, socket, &joining("a"));
-    let second = beat(&mut broker, socket, &joining("b"));
+    let first = heartbeat(&mut broker, socket, &join_request("a"));
+    let second = heartbeat(&mut broker, socket, &join_request("b"));
     assert_eq!((first.error_code, first.member_epoch), (0, 1));
     assert_eq!((second.error_code, second.member_epoch), (0, 2));
     let assigned = first.assignment.expect("partitions").topic_partitions;
@@ -41,28 +41,36 @@ fn members_share_a_topic_and_the_group_is_the_same_after_a_restart() {
     let keeps = TopicPartitions::default()
         .with_topic_id(assigned[0].topic_id)
         .with_partitions(vec![0]);
-    let lets_go = joining("a")
+    let revocation = join_request("a")
         .with_member_epoch(1)
         .with_topic_partitions(Some(vec![keeps]));
     for epoch in [1, 2] {
-        let told = beat(
+        let response = heartbeat(
             &mut broker,
             socket,
-            &lets_go.clone().with_member_epoch(epoch),
+            &revocation.clone().with_member_epoch(epoch),
         );
-        assert_eq!((told.error_code, told.member_epoch), (0, 2), "{told:?}");
+        assert_eq!(
+            (response.error_code, response.member_epoch),
+            (0, 2),
+            "{response:?}"
+        );
     }
 
     broker.world.crash(true);
     broker.boot(2);
     let socket = broker.connect();
-    let told = beat(&mut broker, socket, &joining("b").with_member_epoch(2));
-    assert_eq!((told.error_code, told.member_epoch), (0, 2), "{told:?}");
-    let assigned = told.assignment.expect("partitions").topic_partitions;
+    let response = heartbeat(&mut broker, socket, &join_request("b").with_member_epoch(2));
+    assert_eq!(
+        (response.error_code, response.member_epoch),
+        (0, 2),
+        "{response:?}"
+    );
+    let assigned = response.assignment.expect("partitions").topic_partitions;
     assert_eq!(assigned[0].partitions, [1]);
 
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]);
-    let described = broker.ask(socket, &request, 1).groups.remove(0);
+    let described = broker.call(socket, &request, 1).groups.remove(0);
     assert_eq!((described.error_code, described.group_epoch), (0, 2));
     assert_eq!(described.group_state.as_str(), "Stable");
     let topics = described
@@ -74,31 +82,31 @@ fn members_share_a_topic_and_the_group_is_the_same_after_a_restart() {
         topics.map(|topic| topic.partitions[0]).collect::<Vec<_>>(),
         [0, 1]
     );
-    let stranger = GroupId(text("nobody"));
-    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![stranger]);
-    let unknown = broker.ask(socket, &request, 1).groups.remove(0);
-    let words = unknown.error_message.as_deref();
-    assert_eq!(words, Some("Group 'nobody' not found."));
-    let listed = broker.ask(socket, &ListGroupsRequest::default(), 5).groups;
+    let unknown_id = GroupId(text("nobody"));
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![unknown_id]);
+    let unknown = broker.call(socket, &request, 1).groups.remove(0);
+    let message = unknown.error_message.as_deref();
+    assert_eq!(message, Some("Group 'nobody' not found."));
+    let listed = broker.call(socket, &ListGroupsRequest::default(), 5).groups;
     assert_eq!(listed[0].group_type.as_str(), "consumer");
 }
 
 #[test]
-fn a_member_that_is_refused_hears_why() {
+fn a_rejected_heartbeat_has_an_error_message() {
     let mut broker = Broker::start(1);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     let socket = broker.connect();
-    let broken = joining("a").with_subscribed_topic_regex(Some(text("(")));
+    let broken = join_request("a").with_subscribed_topic_regex(Some(text("(")));
 
     for (request, code) in [
         (
-            joining("a").with_member_epoch(4),
+            join_request("a").with_member_epoch(4),
             ErrorCode::GroupIdNotFound,
         ),
-        (joining(""), ErrorCode::InvalidRequest),
+        (join_request(""), ErrorCode::InvalidRequest),
         (broken, ErrorCode::InvalidRegularExpression),
     ] {
-        let refused = beat(&mut broker, socket, &request);
+        let refused = heartbeat(&mut broker, socket, &request);
         assert_eq!(refused.error_code, code.code());
         assert!(refused.error_message.is_some_and(|why| !why.is_empty()));
     }

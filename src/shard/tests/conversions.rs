@@ -1,4 +1,4 @@
-//! `compression.type`: batches that are stored in another codec than they came in.
+//! Tests of batch recompression for `compression.type`.
 
 use super::*;
 use crate::admin::{BrokerConfig, BrokerKey};
@@ -7,18 +7,18 @@ use crate::wire::batch::{BatchHeader, Codec};
 
 const TIME: i64 = 1_760_000_000_000;
 
-/// Kafka's word for it in `compression.type`.
-fn word(codec: Codec) -> &'static str {
+/// Returns the codec's name in `compression.type`.
+fn config_value(codec: Codec) -> &'static str {
     match codec {
         Codec::None => "uncompressed",
         packed => packed.name(),
     }
 }
 
-/// The codecs in which a partition's batches are stored.
+/// Returns the codec of each stored batch of a partition.
 fn stored(broker: &mut Broker, socket: SocketId, topic: &str, partition: i32) -> Vec<Codec> {
     let request = fetch_of(&[(topic, partition, 0)], 0, 0);
-    let response = broker.ask(socket, &request, 11);
+    let response = broker.call(socket, &request, 11);
     let part = &response.responses[0].partitions[0];
     let mut rest = part.records.clone().unwrap_or_default();
     let mut codecs = Vec::new();
@@ -30,11 +30,11 @@ fn stored(broker: &mut Broker, socket: SocketId, topic: &str, partition: i32) ->
     codecs
 }
 
-fn packed(codec: Codec, value: &[u8]) -> Bytes {
+fn compressed(codec: Codec, value: &[u8]) -> Bytes {
     BatchBuilder::new().codec(codec).value(TIME, value).build()
 }
 
-/// One request about several partitions of one topic.
+/// Builds one Produce request for several partitions of a topic.
 fn produce_all(topic: &str, batches: Vec<(i32, Bytes)>) -> ProduceRequest {
     let parts = batches.into_iter().map(|(partition, batch)| {
         PartitionProduceData::default()
@@ -51,17 +51,17 @@ fn produce_all(topic: &str, batches: Vec<(i32, Bytes)>) -> ProduceRequest {
 }
 
 #[test]
-fn a_topic_stores_every_batch_in_its_codec_whichever_it_came_in() {
+fn a_topic_stores_every_batch_in_its_configured_codec() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     for codec in Codec::ALL {
-        let topic = word(codec);
+        let topic = config_value(codec);
         broker.create_topic_with(topic, 5, &[("compression.type", topic)]);
         // Each partition gets a batch of another codec, all in one request.
         let batches = Codec::ALL.into_iter().zip(0..);
-        let batches = batches.map(|(from, partition)| (partition, packed(from, b"a value")));
+        let batches = batches.map(|(from, partition)| (partition, compressed(from, b"a value")));
 
-        let response = broker.ask(socket, &produce_all(topic, batches.collect()), 9);
+        let response = broker.call(socket, &produce_all(topic, batches.collect()), 9);
 
         for part in &response.responses[0].partition_responses {
             assert_eq!((part.error_code, part.base_offset), (0, 0), "{part:?}");
@@ -74,7 +74,7 @@ fn a_topic_stores_every_batch_in_its_codec_whichever_it_came_in() {
 }
 
 #[test]
-fn the_brokers_codec_holds_for_topics_without_one_of_their_own() {
+fn the_brokers_compression_type_is_the_default_for_topics() {
     let mut broker = Broker::start_with(1, |config| {
         let key = BrokerKey::find("compression.type").expect("a key");
         let mut broker = BrokerConfig::default();
@@ -90,8 +90,8 @@ fn the_brokers_codec_holds_for_topics_without_one_of_their_own() {
 
     for (topic, configs, codec) in cases {
         broker.create_topic_with(topic, 1, configs);
-        let request = produce_of(topic, 0, -1, packed(Codec::Gzip, b"x"));
-        broker.ask(socket, &request, 9);
+        let request = produce_of(topic, 0, -1, compressed(Codec::Gzip, b"x"));
+        broker.call(socket, &request, 9);
         assert_eq!(stored(&mut broker, socket, topic, 0), [codec], "{topic}");
     }
 }
@@ -102,7 +102,7 @@ fn an_idempotent_producer_keeps_its_order_and_a_repeated_batch_is_recognised() {
     let mut broker = Broker::start(2);
     broker.create_topic_with("t", 2, &[("compression.type", "zstd")]);
     let socket = broker.connect();
-    // Every third is stored as it comes, and must not overtake the others.
+    // Every third batch needs no conversion, and must not overtake the others.
     let batch = |number: i32| {
         let codec = [Codec::None, Codec::Gzip, Codec::Zstd][number as usize % 3];
         let value = vec![number as u8; 10_000];
@@ -122,8 +122,8 @@ fn an_idempotent_producer_keeps_its_order_and_a_repeated_batch_is_recognised() {
     for number in (0..COUNT).chain(repeated) {
         let (_, response) = broker.reply::<ProduceRequest>(socket, 9);
         for part in &response.responses[0].partition_responses {
-            let answer = (part.error_code, part.base_offset);
-            assert_eq!(answer, (0, i64::from(number)), "{part:?}");
+            let produced = (part.error_code, part.base_offset);
+            assert_eq!(produced, (0, i64::from(number)), "{part:?}");
         }
     }
     assert_eq!(broker.values(socket, "t", 0).len(), COUNT as usize);
@@ -131,13 +131,13 @@ fn an_idempotent_producer_keeps_its_order_and_a_repeated_batch_is_recognised() {
 }
 
 #[test]
-fn who_does_not_know_zstandard_is_told_that_the_topic_is_stored_in_it() {
+fn fetching_a_zstd_topic_before_version_10_fails() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
     for (topic, refused) in [("zstd", true), ("gzip", false)] {
         broker.create_topic_with(topic, 1, &[("compression.type", topic)]);
         for version in [4, 9, 10] {
-            let response = broker.ask(socket, &fetch_of(&[(topic, 0, 0)], 0, 0), version);
+            let response = broker.call(socket, &fetch_of(&[(topic, 0, 0)], 0, 0), version);
             let expected = match refused && version < 10 {
                 true => ErrorCode::UnsupportedCompressionType,
                 false => ErrorCode::None,
@@ -149,21 +149,21 @@ fn who_does_not_know_zstandard_is_told_that_the_topic_is_stored_in_it() {
 }
 
 #[test]
-fn acks_0_is_converted_in_its_order_too() {
+fn acks_0_batches_are_converted_in_order() {
     let mut broker = Broker::start(1);
     broker.create_topic_with("t", 1, &[("compression.type", "gzip")]);
     let socket = broker.connect();
 
     broker.send(socket, &produce_of("t", 0, 0, batch_of(b"quiet")), 9);
-    let answer = broker.produce(socket, "t", 0, b"loud");
+    let produced = broker.produce(socket, "t", 0, b"loud");
 
-    assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+    assert_eq!((produced.error_code, produced.base_offset), (0, 1));
     assert_eq!(broker.values(socket, "t", 0), [&b"quiet"[..], b"loud"]);
     assert_eq!(stored(&mut broker, socket, "t", 0), [Codec::Gzip; 2]);
 }
 
 #[test]
-fn a_batch_must_fit_as_it_came_and_as_it_is_stored() {
+fn the_size_limit_applies_before_and_after_recompression() {
     let mut broker = Broker::start(1);
     let small = ("max.message.bytes", "1000");
     broker.create_topic_with("loose", 1, &[("compression.type", "uncompressed"), small]);
@@ -171,28 +171,28 @@ fn a_batch_must_fit_as_it_came_and_as_it_is_stored() {
     let socket = broker.connect();
     let too_large = ErrorCode::MessageTooLarge.code();
     let cases = [
-        ("loose", packed(Codec::Zstd, &[7; 2_000]), too_large),
-        ("loose", packed(Codec::Zstd, &[7; 900]), 0),
-        ("tight", packed(Codec::None, &[7; 2_000]), too_large),
-        ("tight", packed(Codec::Gzip, &[7; 2_000]), 0),
+        ("loose", compressed(Codec::Zstd, &[7; 2_000]), too_large),
+        ("loose", compressed(Codec::Zstd, &[7; 900]), 0),
+        ("tight", compressed(Codec::None, &[7; 2_000]), too_large),
+        ("tight", compressed(Codec::Gzip, &[7; 2_000]), 0),
     ];
 
     for (topic, batch, expected) in cases {
-        let response = broker.ask(socket, &produce_of(topic, 0, -1, batch), 9);
+        let response = broker.call(socket, &produce_of(topic, 0, -1, batch), 9);
         let part = &response.responses[0].partition_responses[0];
         assert_eq!(part.error_code, expected, "{topic}: {part:?}");
     }
 }
 
 #[test]
-fn bombs_are_refused_and_leave_no_memory_behind_while_others_are_served() {
+fn decompression_bombs_are_rejected_without_leaking_memory_or_blocking_others() {
     let mut broker = Broker::start(1);
     broker.create_topic_with("t", 40, &[("compression.type", "uncompressed")]);
     let (bomber, other) = (broker.connect(), broker.connect());
     // 65 MiB in a few kilobytes, and one that is too large only for the topic.
-    let bomb = packed(Codec::Zstd, &vec![0; 65 << 20]);
-    let large = packed(Codec::Zstd, &vec![0; 2 << 20]);
-    let fits = packed(Codec::Zstd, &vec![0; 1_000_000]);
+    let bomb = compressed(Codec::Zstd, &vec![0; 65 << 20]);
+    let large = compressed(Codec::Zstd, &vec![0; 2 << 20]);
+    let fits = compressed(Codec::Zstd, &vec![0; 1_000_000]);
     let batches = [&bomb, &large, &fits].into_iter().cycle();
     let batches = batches.zip(0..9).map(|(batch, at)| (at, batch.clone()));
 
@@ -210,7 +210,7 @@ fn bombs_are_refused_and_leave_no_memory_behind_while_others_are_served() {
 }
 
 #[test]
-fn records_that_no_consumer_could_read_are_refused_instead_of_packed() {
+fn malformed_records_are_rejected_instead_of_recompressed() {
     let mut broker = Broker::start(1);
     broker.create_topic_with("t", 1, &[("compression.type", "zstd")]);
     let socket = broker.connect();
@@ -223,7 +223,7 @@ fn records_that_no_consumer_could_read_are_refused_instead_of_packed() {
         let crc = crate::base::crc::crc32c(&batch[21..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
 
-        let response = broker.ask(socket, &produce_of("t", 0, -1, batch.into()), 9);
+        let response = broker.call(socket, &produce_of("t", 0, -1, batch.into()), 9);
 
         let part = &response.responses[0].partition_responses[0];
         assert_eq!(part.error_code, ErrorCode::InvalidRecord.code(), "{part:?}");

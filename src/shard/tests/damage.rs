@@ -2,19 +2,18 @@ use super::*;
 use crate::base::limits::LOST_GROUP_INDEXES;
 use crate::wire::ErrorCode;
 
-/// In a page: its group's header, and the batch that follows it.
+/// A byte position in a page's write group header. `IN_BATCH` is one in the batch after it.
 const IN_HEADER: u64 = 20;
 const IN_BATCH: u64 = 64 + 63;
 
-/// A broker whose partition 0 of "t" has had three batches, of which that with `value` was harmed
-/// at a place of its page.
-fn harmed(value: &[u8], at: u64) -> (Broker, SocketId) {
+/// Starts a broker with three batches in "t"-0, and corrupts byte `at` of the page with `value`.
+fn start_corrupted(value: &[u8], at: u64) -> (Broker, SocketId) {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 2);
     let socket = broker.connect();
     for value in [&b"the first"[..], b"the second", b"the third"] {
         assert_eq!(broker.produce(socket, "t", 0, value).error_code, 0);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
     }
     broker.world.crash(false);
     let disk = broker.world.disk(ShardId(0));
@@ -29,7 +28,7 @@ fn fetch(broker: &mut Broker, socket: SocketId, from: i64) -> (i16, Vec<Vec<u8>>
 }
 
 fn fetch_in(broker: &mut Broker, socket: SocketId, place: (&str, i32, i64)) -> (i16, Vec<Vec<u8>>) {
-    let reply = broker.ask(socket, &fetch_of(&[place], 0, 0), 11);
+    let reply = broker.call(socket, &fetch_of(&[place], 0, 0), 11);
     let part = &reply.responses[0].partitions[0];
     (part.error_code, values_in(part.records.as_ref()))
 }
@@ -37,35 +36,35 @@ fn fetch_in(broker: &mut Broker, socket: SocketId, place: (&str, i32, i64)) -> (
 #[test]
 fn a_fetch_at_damage_is_an_error_and_what_is_before_and_after_is_served() {
     for at in [IN_HEADER, IN_BATCH] {
-        let (mut broker, socket) = harmed(b"the second", at);
+        let (mut broker, socket) = start_corrupted(b"the second", at);
 
         let before = fetch(&mut broker, socket, 0);
-        let met = fetch(&mut broker, socket, 1);
+        let damaged = fetch(&mut broker, socket, 1);
         let after = fetch(&mut broker, socket, 2);
 
         assert_eq!(before, (0, vec![b"the first".to_vec()]), "{at}");
-        assert_eq!(met, (ErrorCode::CorruptMessage.code(), vec![]), "{at}");
+        assert_eq!(damaged, (ErrorCode::CorruptMessage.code(), vec![]), "{at}");
         assert_eq!(after, (0, vec![b"the third".to_vec()]), "{at}");
     }
 }
 
 #[test]
-fn offsets_go_on_behind_what_was_acknowledged_and_lost() {
+fn offsets_of_lost_acknowledged_records_are_not_reused() {
     for at in [IN_HEADER, IN_BATCH] {
-        let (mut broker, socket) = harmed(b"the second", at);
+        let (mut broker, socket) = start_corrupted(b"the second", at);
 
         assert_eq!(broker.produce(socket, "t", 0, b"the fourth").base_offset, 3);
     }
 }
 
 #[test]
-fn a_partition_that_may_have_lost_its_last_records_says_so_and_takes_new_ones_behind_them() {
+fn a_possibly_lost_tail_is_reported_and_new_records_are_appended_after_it() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 2);
     let socket = broker.connect();
     for (partition, value) in [(0, &b"stays"[..]), (0, b"gets lost"), (1, b"behind")] {
         assert_eq!(broker.produce(socket, "t", partition, value).error_code, 0);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
     }
     broker.world.crash(false);
     assert!(
@@ -79,7 +78,7 @@ fn a_partition_that_may_have_lost_its_last_records_says_so_and_takes_new_ones_be
 
     let lost = fetch(&mut broker, socket, 1);
     let next = broker.produce(socket, "t", 0, b"new").base_offset;
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
     broker.world.crash(true);
     broker.boot(1);
     let socket = broker.connect();
@@ -94,8 +93,8 @@ fn a_partition_that_may_have_lost_its_last_records_says_so_and_takes_new_ones_be
 }
 
 #[test]
-fn a_partition_that_lost_its_first_records_still_begins_with_them_until_they_are_deleted() {
-    let (mut broker, _) = harmed(b"the first", IN_HEADER);
+fn lost_first_records_keep_the_log_start_offset_until_they_are_deleted() {
+    let (mut broker, _) = start_corrupted(b"the first", IN_HEADER);
     for start in 0..3 {
         let socket = broker.connect();
 
@@ -106,7 +105,7 @@ fn a_partition_that_lost_its_first_records_still_begins_with_them_until_they_are
         let rest = vec![b"the second".to_vec(), b"the third".to_vec()];
         assert_eq!(next, (0, rest), "{start}");
         assert_eq!(broker.earliest("t", 0), 0, "{start}");
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
         broker.world.crash(true);
         broker.boot(1);
     }
@@ -122,15 +121,15 @@ fn a_partition_that_lost_its_first_records_still_begins_with_them_until_they_are
     assert_eq!(fetch(&mut broker, socket, 1).1.len(), 2);
 }
 
-/// A stopped broker of two shards. Partitions 1 and 3 of "t" are shard 1's, whose journal has lost
-/// the only record of partition 1, with all that names it.
+/// Returns a stopped broker with two shards. Shard 1 owns partitions 1 and 3 of "t", and its
+/// journal has lost the only record of partition 1 along with every reference to it.
 fn one_partition_lost_whole() -> Broker {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 4);
     let socket = broker.connect();
     for (partition, value) in [(1, &b"gets lost"[..]), (3, b"behind")] {
         assert_eq!(broker.produce(socket, "t", partition, value).base_offset, 0);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
     }
     broker.world.crash(false);
     let disk = broker.world.disk(ShardId(1));
@@ -139,7 +138,7 @@ fn one_partition_lost_whole() -> Broker {
 }
 
 #[test]
-fn a_partition_that_lost_all_its_records_gives_none_of_their_offsets_again() {
+fn a_partition_that_lost_all_its_records_reuses_none_of_their_offsets() {
     let corrupt = (ErrorCode::CorruptMessage.code(), vec![]);
     for cores in 1..=3 {
         let mut broker = one_partition_lost_whole();
@@ -184,7 +183,7 @@ fn a_partition_created_after_the_start_that_found_the_damage_begins_at_0() {
     broker.boot(2);
     broker.create_topic("later", 4);
     for _ in 0..2 {
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
         broker.world.crash(true);
         broker.boot(2);
     }
@@ -199,21 +198,21 @@ fn a_partition_created_after_the_start_that_found_the_damage_begins_at_0() {
     }
 }
 
-/// The records lie on one of two shards, and all that the metadata says of their topic on shard 0.
-/// The start that fails may have something to register.
+/// The records are on either shard, and their topic's metadata is on shard 0. The failing start may
+/// also have a node registration to write.
 #[test]
-fn records_of_a_topic_that_the_metadata_has_lost_stop_the_start_and_are_there_when_it_is_back() {
+fn lost_topic_metadata_stops_the_start_without_deleting_the_records() {
     let same: fn(&mut ShardConfig) = |_| {};
     let other: fn(&mut ShardConfig) = |config| config.node = NodeId(2);
     for (partition, change) in [(0, same), (1, same), (0, other), (1, other)] {
         let mut broker = Broker::start(2);
         broker.create_topic("before", 1);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
         broker.create_topic("the-newest", 2);
         let socket = broker.connect();
-        let answer = broker.produce(socket, "the-newest", partition, b"kept");
-        assert_eq!(answer.error_code, 0);
-        broker.pass(Span::seconds(1));
+        let produced = broker.produce(socket, "the-newest", partition, b"kept");
+        assert_eq!(produced.error_code, 0);
+        broker.advance(Span::seconds(1));
         let flip = |broker: &mut Broker| {
             let disk = broker.world.disk(ShardId(0));
             assert!(disk.rot_page_of(b"the-newest", IN_HEADER));
@@ -240,9 +239,9 @@ fn a_node_is_registered_though_the_metadata_has_lost_its_last_changes() {
     for shards in 1..=2 {
         let mut broker = Broker::start(shards);
         broker.create_topic("before", 1);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
         broker.create_topic("the-newest", 1);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
         broker.world.crash(false);
         let disk = broker.world.disk(ShardId(0));
         assert!(disk.rot_page_of(b"the-newest", IN_HEADER));
@@ -252,63 +251,63 @@ fn a_node_is_registered_though_the_metadata_has_lost_its_last_changes() {
             broker.boot(usize::from(shards));
             broker.connect();
             let machine = broker.world.machine(ShardId(shards - 1));
-            let known = machine.and_then(Shard::known_metadata).expect("it is up");
-            let is_registered = known.nodes().any(|(node, _)| node == NodeId(2));
+            let metadata = machine.and_then(Shard::known_metadata).expect("it is up");
+            let is_registered = metadata.nodes().any(|(node, _)| node == NodeId(2));
             assert!(is_registered, "start {start}");
-            assert!(known.topic("the-newest").is_none(), "start {start}");
+            assert!(metadata.topic("the-newest").is_none(), "start {start}");
             broker.world.crash(true);
         }
     }
 }
 
 #[test]
-fn an_epoch_of_which_the_metadata_has_lost_the_beginning_is_not_begun_again() {
+fn a_leader_epoch_whose_election_record_was_lost_is_not_reused() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
     broker.world.crash(false);
     broker.boot(2);
     let socket = broker.connect();
     for partition in 0..2 {
-        let answer = broker.produce(socket, "t", partition, b"in epoch 1");
-        assert_eq!(answer.error_code, 0);
+        let produced = broker.produce(socket, "t", partition, b"in epoch 1");
+        assert_eq!(produced.error_code, 0);
     }
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
     broker.world.crash(false);
-    // As the metadata's log writes an election down.
+    // This string marks an election in the metadata log.
     let disk = broker.world.disk(ShardId(0));
     assert!(disk.rot_page_of(b"leaders_elected", IN_HEADER));
 
     broker.boot(2);
 
     let socket = broker.connect();
-    let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 12);
+    let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 12);
     let partitions = all.topics[0].partitions.iter();
     let epochs: Vec<i32> = partitions.map(|one| one.leader_epoch).collect();
     assert_eq!(epochs, [2, 2]);
 }
 
 #[test]
-fn producer_ids_of_which_damage_has_left_no_trace_are_not_given_again() {
+fn producer_ids_whose_allocation_record_was_lost_are_not_reused() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    let ask = |broker: &mut Broker, socket| {
+    let init_producer = |broker: &mut Broker, socket| {
         let request = InitProducerIdRequest::default().with_transactional_id(None);
-        broker.ask(socket, &request, 4).producer_id.0
+        broker.call(socket, &request, 4).producer_id.0
     };
-    let first = ask(&mut broker, socket);
-    broker.pass(Span::seconds(1));
+    let first = init_producer(&mut broker, socket);
+    broker.advance(Span::seconds(1));
     broker.world.crash(false);
-    // As the metadata's log writes the block down.
+    // This string marks a producer id block in the metadata log.
     let disk = broker.world.disk(ShardId(0));
     assert!(disk.rot_page_of(b"producer_ids", IN_HEADER));
 
     for _ in 0..2 {
         broker.boot(1);
         let socket = broker.connect();
-        let next = ask(&mut broker, socket);
+        let next = init_producer(&mut broker, socket);
         assert!(next > first, "{next} after {first}");
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
         broker.world.crash(true);
     }
 }

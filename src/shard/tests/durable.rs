@@ -8,11 +8,11 @@ fn a_produce_is_not_answered_before_its_flush_completes() {
     let socket = broker.connect();
     broker.produce(socket, "t", 0, b"warm");
 
-    broker.answers_after_the_flush(socket, &produce_of("t", 0, -1, batch_of(b"slow")), 9);
+    broker.assert_responds_after_flush(socket, &produce_of("t", 0, -1, batch_of(b"slow")), 9);
 }
 
 #[test]
-fn what_is_not_flushed_is_not_fetched() {
+fn unflushed_records_are_not_fetched() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let (writer, reader) = (broker.connect(), broker.connect());
@@ -24,7 +24,7 @@ fn what_is_not_flushed_is_not_fetched() {
     broker.world.disk(ShardId(0)).set_faults(slow);
 
     broker.send(writer, &produce_of("t", 0, -1, batch_of(b"slow")), 9);
-    let early = broker.ask(reader, &fetch_of(&[("t", 0, 0)], 100, 1), 11);
+    let early = broker.call(reader, &fetch_of(&[("t", 0, 0)], 100, 1), 11);
 
     assert_eq!(early.responses[0].partitions[0].high_watermark, 0);
     assert!(values_in(early.responses[0].partitions[0].records.as_ref()).is_empty());
@@ -40,8 +40,8 @@ fn a_power_cut_loses_nothing_that_was_acknowledged_on_any_number_of_cores() {
         for round in 0..10 {
             for (partition, values) in (0..).zip(&mut expected) {
                 let value = format!("{cores} {partition} {round}").into_bytes();
-                let answer = broker.produce(socket, "t", partition, &value);
-                assert_eq!(answer.error_code, 0);
+                let produced = broker.produce(socket, "t", partition, &value);
+                assert_eq!(produced.error_code, 0);
                 values.push(value);
             }
         }
@@ -60,7 +60,7 @@ fn a_power_cut_loses_nothing_that_was_acknowledged_on_any_number_of_cores() {
 }
 
 #[test]
-fn a_stop_answers_what_is_owed_and_the_next_start_has_it() {
+fn a_shutdown_completes_in_flight_requests_and_keeps_their_records() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
     let (left, right) = (broker.connect_to(0), broker.connect_to(1));
@@ -72,7 +72,7 @@ fn a_stop_answers_what_is_owed_and_the_next_start_has_it() {
         );
     }
     broker.send(left, &fetch_of(&[("t", 0, 0)], 20_000, 1 << 20), 11);
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
 
     broker.world.stop();
     let began = broker.world.now();
@@ -80,10 +80,10 @@ fn a_stop_answers_what_is_owed_and_the_next_start_has_it() {
         let (_, response) = broker.reply::<ProduceRequest>(socket, 9);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
-    assert!(broker.frame_within(left, PATIENCE).is_some());
+    assert!(broker.frame_within(left, TIMEOUT).is_some());
     while broker.stopped.is_none() {
         assert!(broker.world.now().since(began) < Span::seconds(10));
-        broker.pass(Span::millis(10));
+        broker.advance(Span::millis(10));
     }
 
     assert_eq!(broker.stopped, Some(0));
@@ -94,7 +94,7 @@ fn a_stop_answers_what_is_owed_and_the_next_start_has_it() {
 }
 
 #[test]
-fn a_failed_device_answers_its_producers_and_leaves_its_partitions_without_a_leader() {
+fn a_failed_disk_fails_its_producers_and_leaves_its_partitions_leaderless() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
     let socket = broker.connect_to(0);
@@ -109,8 +109,8 @@ fn a_failed_device_answers_its_producers_and_leaves_its_partitions_without_a_lea
         .collect();
     let storage = ErrorCode::KafkaStorageError.code();
     assert!(codes == [0, storage] || codes == [storage, 0], "{codes:?}");
-    broker.pass(Span::millis(10));
-    let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 12);
+    broker.advance(Span::millis(10));
+    let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 12);
 
     let leaders: Vec<i32> = all.topics[0]
         .partitions
@@ -123,8 +123,8 @@ fn a_failed_device_answers_its_producers_and_leaves_its_partitions_without_a_lea
     );
     broker.create_topic("later", 3);
     for partition in 0..3 {
-        let answer = broker.produce(socket, "later", partition, b"x");
-        assert_eq!(answer.error_code, 0, "partition {partition}");
+        let produced = broker.produce(socket, "later", partition, b"x");
+        assert_eq!(produced.error_code, 0, "partition {partition}");
     }
     assert_eq!(broker.stopped, None);
 }
@@ -143,20 +143,20 @@ fn when_shard_0s_device_fails_the_process_ends_with_74() {
     for partition in 0..2 {
         broker.send(socket, &produce_of("t", partition, -1, batch_of(b"x")), 9);
     }
-    broker.pass(Span::seconds(11));
+    broker.advance(Span::seconds(11));
 
     assert_eq!(broker.stopped, Some(74));
 }
 
 #[test]
-fn a_topic_that_asks_for_less_is_acknowledged_when_written() {
+fn a_relaxed_topic_keeps_acknowledged_records_through_a_kill() {
     let mut broker = Broker::start(1);
     broker.create_topic_with("relaxed", 1, &[("flush.messages", "1000000")]);
     let socket = broker.connect();
     for number in 0..20 {
-        let answer = broker.produce(socket, "relaxed", 0, &[number]);
+        let produced = broker.produce(socket, "relaxed", 0, &[number]);
         assert_eq!(
-            (answer.error_code, answer.base_offset),
+            (produced.error_code, produced.base_offset),
             (0, i64::from(number))
         );
     }
@@ -183,17 +183,17 @@ fn a_full_disk_refuses_producers_and_serves_readers() {
     let socket = broker.connect();
     let mut appended = 0;
     let refused = (0..200).find_map(|_| {
-        let answer = broker.produce(socket, "t", 0, &[7; 900_000]);
-        appended += i64::from(answer.error_code == 0);
-        (answer.error_code != 0).then_some(answer.error_code)
+        let produced = broker.produce(socket, "t", 0, &[7; 900_000]);
+        appended += i64::from(produced.error_code == 0);
+        (produced.error_code != 0).then_some(produced.error_code)
     });
 
     assert_eq!(refused, Some(ErrorCode::KafkaStorageError.code()));
     assert_eq!(broker.values(socket, "t", 0).len() as i64, appended);
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
-    let deleted = broker.ask(socket, &request, 5);
+    let deleted = broker.call(socket, &request, 5);
     assert_eq!(deleted.responses[0].error_code, 0);
-    broker.pass(Span::seconds(20));
+    broker.advance(Span::seconds(20));
     broker.create_topic("again", 1);
     assert_eq!(broker.produce(socket, "again", 0, b"x").error_code, 0);
 }
@@ -201,12 +201,12 @@ fn a_full_disk_refuses_producers_and_serves_readers() {
 #[test]
 fn an_idle_broker_stops_at_once() {
     let mut broker = Broker::start(2);
-    broker.pass(Span::seconds(5));
+    broker.advance(Span::seconds(5));
     let began = broker.world.now();
 
     broker.world.stop();
     while broker.stopped.is_none() {
-        broker.pass(Span::millis(1));
+        broker.advance(Span::millis(1));
     }
 
     assert!(broker.world.now().since(began) < Span::millis(100));

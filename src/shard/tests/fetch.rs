@@ -12,7 +12,7 @@ fn a_waiting_fetch_is_woken_by_a_produce_through_another_shard() {
         let parts = [("t", 0, partition), ("t", 1, 0)];
         let began = broker.world.now();
         broker.send(reader, &fetch_of(&parts, 20_000, 1), 11);
-        broker.pass(Span::millis(200));
+        broker.advance(Span::millis(200));
         broker.produce(writer, "t", partition as i32, b"news");
 
         let (_, response) = broker.reply::<FetchRequest>(reader, 11);
@@ -36,7 +36,7 @@ fn a_fetch_with_too_little_data_is_answered_at_its_deadline() {
     let parts = [("t", 0, 0), ("t", 1, 0), ("t", 2, 0), ("t", 3, 0)];
     let began = broker.world.now();
 
-    let response = broker.ask(socket, &fetch_of(&parts, 500, 1_000_000), 11);
+    let response = broker.call(socket, &fetch_of(&parts, 500, 1_000_000), 11);
 
     let waited = broker.world.now().since(began);
     assert!(waited >= Span::millis(500), "{waited:?}");
@@ -46,7 +46,7 @@ fn a_fetch_with_too_little_data_is_answered_at_its_deadline() {
 }
 
 #[test]
-fn of_very_many_small_batches_a_fetch_brings_a_share_at_once() {
+fn a_fetch_that_reaches_the_batch_limit_returns_without_waiting() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
@@ -59,7 +59,7 @@ fn of_very_many_small_batches_a_fetch_brings_a_share_at_once() {
     }
     let began = broker.world.now();
 
-    let response = broker.ask(socket, &fetch_of(&[("t", 0, 0)], 20_000, 1_000_000), 11);
+    let response = broker.call(socket, &fetch_of(&[("t", 0, 0)], 20_000, 1_000_000), 11);
 
     assert!(broker.world.now().since(began) < Span::seconds(1));
     let records = response.responses[0].partitions[0].records.as_ref();
@@ -68,7 +68,7 @@ fn of_very_many_small_batches_a_fetch_brings_a_share_at_once() {
 }
 
 #[test]
-fn of_many_partitions_a_fetch_brings_no_more_batches_and_the_next_begins_with_the_others() {
+fn partitions_left_out_by_the_batch_limit_are_served_by_the_next_fetch() {
     let mut broker = Broker::start(1);
     let count = FETCH_BATCHES_MAX as i32 / 16 + 25;
     broker.create_topic("t", count);
@@ -81,9 +81,9 @@ fn of_many_partitions_a_fetch_brings_no_more_batches_and_the_next_begins_with_th
     let mut produce = produce_of("t", 0, -1, Bytes::new());
     produce.topic_data[0].partition_data = (0..count).map(part).collect();
     for _ in 0..20 {
-        broker.ask(socket, &produce, 9);
+        broker.call(socket, &produce, 9);
     }
-    // Partitions with records, and how many.
+    // Lists the partitions that have records, with their record counts.
     let records = |response: FetchResponse| {
         let topics = response.responses.into_iter();
         let parts = topics.flat_map(|topic| topic.partitions);
@@ -95,11 +95,11 @@ fn of_many_partitions_a_fetch_brings_no_more_batches_and_the_next_begins_with_th
     };
     let all: Vec<_> = (0..count).map(|index| ("t", index, 0)).collect();
 
-    let first = broker.ask(socket, &fetch_of(&all, 0, 1).with_session_epoch(0), 11);
+    let first = broker.call(socket, &fetch_of(&all, 0, 1).with_session_epoch(0), 11);
     let next = fetch_of(&[], 0, 1)
         .with_session_id(first.session_id)
         .with_session_epoch(1);
-    let next = broker.ask(socket, &next, 11);
+    let next = broker.call(socket, &next, 11);
 
     let (first, next) = (records(first), records(next));
     let brought: usize = first.iter().map(|part| part.1).sum();
@@ -112,7 +112,7 @@ fn of_many_partitions_a_fetch_brings_no_more_batches_and_the_next_begins_with_th
 }
 
 #[test]
-fn a_client_that_leaves_ends_its_waiting_fetches() {
+fn a_disconnect_ends_the_clients_delayed_fetches() {
     for leave in [World::finish_sending, World::reset] {
         let mut broker = Broker::start(2);
         broker.create_topic("t", 2);
@@ -120,13 +120,13 @@ fn a_client_that_leaves_ends_its_waiting_fetches() {
         broker.produce(leaving, "t", 0, b"too little to be sent");
         let for_days = fetch_of(&[("t", 0, 0), ("t", 1, 0)], i32::MAX, 1_000_000);
         broker.send(leaving, &for_days, 11);
-        broker.pass(Span::millis(100));
-        // This one may arrive together with the end.
+        broker.advance(Span::millis(100));
+        // This request may arrive together with the disconnect.
         broker.send(leaving, &for_days, 11);
 
         leave(&mut broker.world, leaving);
 
-        broker.pass(Span::millis(100));
+        broker.advance(Span::millis(100));
         let machine = broker.world.machine(ShardId(0)).expect("it is up");
         assert_eq!(machine.requests.calls.fetches(), []);
         let id = crate::runtime::ConnectionId(leaving.0);
@@ -169,12 +169,12 @@ fn a_fetch_over_all_shards_is_woken_whenever_the_records_come() {
     let news = batch_of(b"news");
     let all_bytes = 3 * news.len() as i32;
 
-    // From before the shards have the question until long after.
+    // Vary the produce time from before the shards get the fetch until long after.
     for step in 0..200 {
         let began = broker.world.now();
         let parts = [0, 1, 2].map(|partition| ("t", partition, step));
         broker.send(reader, &fetch_of(&parts, 20_000, all_bytes), 11);
-        broker.pass(Span(step as u64 * 5_000));
+        broker.advance(Span(step as u64 * 5_000));
         for partition in 0..3 {
             let request = produce_of("t", partition, -1, news.clone());
             broker.send(writers[partition as usize % 2], &request, 9);
@@ -205,7 +205,8 @@ fn a_fetch_of_very_many_partitions_is_woken_whenever_the_records_come() {
     let (reader, writer) = (broker.connect_to(0), broker.connect_to(1));
     let both_bytes = 2 * batch_of(b"news").len() as i32;
 
-    // From before it is read until it waits. What came in earlier steps is passed over.
+    // Vary the produce time from before the fetch is parsed until it waits. Skip earlier steps'
+    // records.
     for step in 0..STEPS {
         let first = step * count / STEPS;
         let has_some = |index| index < first && index % (count / STEPS) < 2;
@@ -213,7 +214,7 @@ fn a_fetch_of_very_many_partitions_is_woken_whenever_the_records_come() {
         let parts: Vec<_> = parts.collect();
         let began = broker.world.now();
         broker.send(reader, &fetch_of(&parts, 20_000, both_bytes), 11);
-        broker.pass(Span::micros(step as u64 * 60));
+        broker.advance(Span::micros(step as u64 * 60));
         for partition in [first, first + 1] {
             broker.produce(writer, "t", partition, b"news");
         }
@@ -245,7 +246,7 @@ fn limits_hold_for_the_whole_of_a_fetch_however_many_partitions_it_has() {
     let all: Vec<_> = (0..=far).map(|index| ("t", index as i32, 0)).collect();
     let counts = |broker: &mut Broker, max_bytes| {
         let request = fetch_of(&all, 0, 1).with_max_bytes(max_bytes);
-        let response = broker.ask(socket, &request, 11);
+        let response = broker.call(socket, &request, 11);
         let records = |index: usize| response.responses[index].partitions[0].records.as_ref();
         [0, far].map(|index| values_in(records(index)).len())
     };
@@ -268,7 +269,7 @@ fn the_first_batch_comes_whole_and_limits_hold_for_the_rest() {
     }
     let counts = |broker: &mut Broker, max_bytes| {
         let request = fetch_of(&[("t", 0, 0), ("t", 1, 0)], 0, 1).with_max_bytes(max_bytes);
-        let response = broker.ask(socket, &request, 11);
+        let response = broker.call(socket, &request, 11);
         let parts = response.responses.iter();
         let counts = parts.map(|topic| values_in(topic.partitions[0].records.as_ref()).len());
         counts.collect::<Vec<_>>()
@@ -295,7 +296,7 @@ fn errors_of_a_fetch_are_answered_at_once_and_per_partition() {
     let parts: Vec<_> = cases.iter().map(|(part, _)| *part).collect();
     let began = broker.world.now();
 
-    let response = broker.ask(socket, &fetch_of(&parts, 20_000, 1), 11);
+    let response = broker.call(socket, &fetch_of(&parts, 20_000, 1), 11);
 
     assert!(broker.world.now().since(began) < Span::seconds(1));
     for (topic, (part, expected)) in response.responses.iter().zip(cases) {
@@ -304,19 +305,19 @@ fn errors_of_a_fetch_are_answered_at_once_and_per_partition() {
 }
 
 #[test]
-fn a_fetch_by_topic_id_finds_the_topic_and_says_when_there_is_none() {
+fn a_fetch_by_topic_id_finds_the_topic_or_returns_unknown_topic_id() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     broker.produce(socket, "t", 0, b"by id");
-    let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 12);
+    let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 12);
     let id = all.topics[0].topic_id;
 
     for (id, expected) in [(id, 0), (uuid::Uuid::from_u128(5), 100)] {
         let mut request = fetch_of(&[("t", 0, 0)], 0, 1);
         request.topics[0].topic = TopicName::default();
         request.topics[0].topic_id = id;
-        let response = broker.ask(socket, &request, 13);
+        let response = broker.call(socket, &request, 13);
         assert_eq!(response.responses[0].partitions[0].error_code, expected);
     }
 }
@@ -331,10 +332,10 @@ fn a_deleted_topic_ends_the_fetches_that_wait_for_it() {
         &fetch_of(&[("t", 0, 0), ("t", 1, 0)], 20_000, 1),
         11,
     );
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
 
-    let deleted = broker.ask(admin, &request, 5);
+    let deleted = broker.call(admin, &request, 5);
     let (_, response) = broker.reply::<FetchRequest>(reader, 11);
 
     assert_eq!(deleted.responses[0].error_code, 0);
@@ -347,7 +348,7 @@ fn a_deleted_topic_ends_the_fetches_that_wait_for_it() {
 }
 
 #[test]
-fn list_offsets_knows_both_ends_and_finds_times() {
+fn list_offsets_returns_earliest_latest_and_offsets_by_timestamp() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
     let socket = broker.connect();
@@ -355,7 +356,7 @@ fn list_offsets_knows_both_ends_and_finds_times() {
         let batch = BatchBuilder::new()
             .value(1_760_000_000_000 + time, b"v")
             .build();
-        let response = broker.ask(socket, &produce_of("t", 1, -1, batch), 9);
+        let response = broker.call(socket, &produce_of("t", 1, -1, batch), 9);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
     let cases = [
@@ -379,14 +380,14 @@ fn list_offsets_knows_both_ends_and_finds_times() {
         let request = ListOffsetsRequest::default()
             .with_replica_id((-1).into())
             .with_topics(vec![topic]);
-        let response = broker.ask(socket, &request, 9);
+        let response = broker.call(socket, &request, 9);
         let part = &response.topics[0].partitions[0];
         assert_eq!((part.offset, part.error_code), (offset, code), "{time}");
     }
 }
 
 #[test]
-fn what_the_cache_has_given_up_is_read_from_the_disk() {
+fn records_evicted_from_the_cache_are_read_from_disk() {
     let mut broker = Broker::start_with(2, |config| {
         config.journal.cache_bytes = ByteCount::mib(1);
     });

@@ -1,7 +1,9 @@
-//! Settings of single groups: they hold for running groups at once, and after a restart.
+//! Tests that group configs apply to running groups immediately and survive a restart.
 
 use super::configs::{APPEND, DELETE, SET};
-use super::shares::{ACCEPT, Member, RELEASE, beat_of, one, produce, start, told};
+use super::shares::{
+    ACCEPT, Member, RELEASE, fetched_partition, heartbeat_of, one, produce, start,
+};
 use super::transactions::Producer;
 use super::*;
 use crate::wire::ErrorCode;
@@ -9,8 +11,8 @@ use crate::wire::messages::list_config_resources_request::ListConfigResourcesReq
 use crate::wire::shares::ShareFetchRequest;
 
 const GROUP: i8 = 32;
-/// `DescribeConfigsResponse.ConfigSource`.
-const OF_GROUP: i8 = 8;
+/// The `DescribeConfigsResponse.ConfigSource` of a dynamic group config.
+const DYNAMIC_GROUP: i8 = 8;
 
 fn set(broker: &mut Broker, group: &str, key: &str, value: &str) {
     let edited = broker.edit(GROUP, group, &[(key, SET, Some(value))]);
@@ -20,7 +22,7 @@ fn set(broker: &mut Broker, group: &str, key: &str, value: &str) {
 fn listed(broker: &mut Broker) -> Vec<String> {
     let socket = broker.connect();
     let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
-    let resources = broker.ask(socket, &request, 1).config_resources;
+    let resources = broker.call(socket, &request, 1).config_resources;
     let names = resources.iter().map(|one| one.resource_name.to_string());
     names.collect()
 }
@@ -35,11 +37,11 @@ fn a_running_share_group_follows_its_settings_and_keeps_them() {
         set(&mut broker, "g", "share.heartbeat.interval.ms", "7000");
         produce(&mut broker, &["x"]);
 
-        let request = a.own.fetch(0, &[]);
-        let lent = broker.ask(a.socket, &request, 1);
-        assert_eq!(lent.acquisition_lock_timeout_ms, 15_000);
-        assert!(told(lent).is_some());
-        broker.pass(Span::seconds(16));
+        let request = a.reader.fetch(0, &[]);
+        let acquired = broker.call(a.socket, &request, 1);
+        assert_eq!(acquired.acquisition_lock_timeout_ms, 15_000);
+        assert!(fetched_partition(acquired).is_some());
+        broker.advance(Span::seconds(16));
         assert_eq!(b.values(&mut broker, &[]), [one("x", 2)]);
         assert_eq!(b.acknowledge(&mut broker, &[(0, 0, RELEASE)]), 0);
         assert_eq!(a.values(&mut broker, &[]), [], "it was delivered twice");
@@ -48,53 +50,56 @@ fn a_running_share_group_follows_its_settings_and_keeps_them() {
         broker.boot(usize::from(shards));
         let socket = broker.connect();
         Member::join(&mut broker, "a");
-        let beaten = broker.ask(socket, &beat_of("a"), 1);
-        assert_eq!(beaten.heartbeat_interval_ms, 7_000);
-        let own = broker.described(GROUP, "g").into_iter();
-        let own = own.filter(|one| one.config_source == OF_GROUP);
-        let own: Vec<String> = own.map(|one| one.name.to_string()).collect();
+        let response = broker.call(socket, &heartbeat_of("a"), 1);
+        assert_eq!(response.heartbeat_interval_ms, 7_000);
+        let overrides = broker.described(GROUP, "g").into_iter();
+        let overrides = overrides.filter(|one| one.config_source == DYNAMIC_GROUP);
+        let overrides: Vec<String> = overrides.map(|one| one.name.to_string()).collect();
         let keys = [
             "share.delivery.count.limit",
             "share.heartbeat.interval.ms",
             "share.record.lock.duration.ms",
         ];
-        assert_eq!(own, keys);
+        assert_eq!(overrides, keys);
         assert_eq!(listed(&mut broker), ["g"]);
         for key in keys {
             assert_eq!(broker.edit(GROUP, "g", &[(key, DELETE, None)]).0, 0);
         }
         assert!(listed(&mut broker).is_empty());
-        let beaten = broker.ask(socket, &beat_of("a"), 1);
-        assert_eq!(beaten.heartbeat_interval_ms, 5_000);
+        let response = broker.call(socket, &heartbeat_of("a"), 1);
+        assert_eq!(response.heartbeat_interval_ms, 5_000);
     }
 }
 
 #[test]
 fn a_running_consumer_group_follows_its_settings() {
     let mut broker = Broker::start(2);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    let joining = consumer_groups::joining("a");
-    let first = consumer_groups::beat(&mut broker, socket, &joining);
+    let joining = consumer_groups::join_request("a");
+    let first = consumer_groups::heartbeat(&mut broker, socket, &joining);
     assert_eq!(first.heartbeat_interval_ms, 5_000);
 
     set(&mut broker, "g", "consumer.heartbeat.interval.ms", "9000");
     set(&mut broker, "g", "consumer.session.timeout.ms", "60000");
 
     let again = joining.with_member_epoch(first.member_epoch);
-    let told = broker.ask(socket, &again, 1);
-    assert_eq!((told.error_code, told.heartbeat_interval_ms), (0, 9_000));
-    broker.pass(Span::seconds(55));
-    assert_eq!(broker.ask(socket, &again, 1).error_code, 0);
-    broker.pass(Span::seconds(61));
-    let late = broker.ask(socket, &again, 1).error_code;
+    let response = broker.call(socket, &again, 1);
+    assert_eq!(
+        (response.error_code, response.heartbeat_interval_ms),
+        (0, 9_000)
+    );
+    broker.advance(Span::seconds(55));
+    assert_eq!(broker.call(socket, &again, 1).error_code, 0);
+    broker.advance(Span::seconds(61));
+    let late = broker.call(socket, &again, 1).error_code;
     assert_eq!(late, ErrorCode::UnknownMemberId.code());
 }
 
 #[test]
-fn a_share_group_begins_where_it_is_told_to() {
-    for (begin, expected) in [
+fn a_share_group_starts_at_its_auto_offset_reset() {
+    for (strategy, expected) in [
         ("earliest", &["old", "young"][..]),
         ("by_duration:PT1M", &["young"]),
         ("by_duration:PT1S", &[]),
@@ -103,17 +108,17 @@ fn a_share_group_begins_where_it_is_told_to() {
         let mut broker = Broker::start(2);
         broker.create_topic_with("t", 1, &[("message.timestamp.type", "LogAppendTime")]);
         produce(&mut broker, &["old"]);
-        broker.pass(Span::seconds(90));
+        broker.advance(Span::seconds(90));
         produce(&mut broker, &["young"]);
-        broker.pass(Span::seconds(5));
-        set(&mut broker, "g", "share.auto.offset.reset", begin);
+        broker.advance(Span::seconds(5));
+        set(&mut broker, "g", "share.auto.offset.reset", strategy);
 
         let mut a = Member::join(&mut broker, "a");
         let expected: Vec<_> = expected.iter().map(|value| one(value, 1)).collect();
 
-        assert_eq!(a.values(&mut broker, &[]), expected, "{begin}");
+        assert_eq!(a.values(&mut broker, &[]), expected, "{strategy}");
         produce(&mut broker, &["new"]);
-        assert_eq!(a.values(&mut broker, &[]), [one("new", 1)], "{begin}");
+        assert_eq!(a.values(&mut broker, &[]), [one("new", 1)], "{strategy}");
     }
 }
 
@@ -123,18 +128,18 @@ fn a_group_that_reads_committed_records_gets_no_others() {
     let mut a = Member::join(&mut broker, "a");
     assert_eq!(a.values(&mut broker, &[]), []);
     set(&mut broker, "g", "share.isolation.level", "read_committed");
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
 
     for (value, commits) in [("gone", false), ("stays", true)] {
         assert_eq!(producer.add(&mut broker, &[0]), [0]);
         assert_eq!(producer.send(&mut broker, 0, value.as_bytes()), 0);
         producer.next += 1;
-        let request = a.own.fetch(20_000, &[]);
+        let request = a.reader.fetch(20_000, &[]);
         broker.send(a.socket, &request, 1);
         assert!(broker.frame_within(a.socket, Span::seconds(2)).is_none());
         assert_eq!(producer.end(&mut broker, commits), 0);
         let (_, reply) = broker.reply::<ShareFetchRequest>(a.socket, 1);
-        let values = super::shares::values_of(told(reply));
+        let values = super::shares::values_of(fetched_partition(reply));
         match commits {
             true => assert_eq!(values, [one(value, 1)]),
             false => assert_eq!(values, []),
@@ -154,7 +159,7 @@ fn a_group_that_reads_committed_records_gets_no_others() {
 }
 
 #[test]
-fn what_no_group_may_have_is_refused_and_changes_nothing() {
+fn invalid_group_configs_are_rejected_and_change_nothing() {
     let mut broker = Broker::start(1);
     let invalid = ErrorCode::InvalidConfig.code();
     let key = "consumer.session.timeout.ms";
@@ -166,12 +171,16 @@ fn what_no_group_may_have_is_refused_and_changes_nothing() {
 
     let range = "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive.";
     assert_eq!(low, (invalid, range.to_owned()));
-    let words = "Unknown group config name: 'nonsense'".to_owned();
-    assert_eq!(unknown, (invalid, words));
+    let message = "Unknown group config name: 'nonsense'".to_owned();
+    assert_eq!(unknown, (invalid, message));
     assert_eq!(no_list.0, invalid);
-    let words = "Default group resources are not allowed.".to_owned();
-    assert_eq!(unnamed, (ErrorCode::InvalidRequest.code(), words));
+    let message = "Default group resources are not allowed.".to_owned();
+    assert_eq!(unnamed, (ErrorCode::InvalidRequest.code(), message));
     assert!(listed(&mut broker).is_empty());
     let described = broker.described(GROUP, "g");
-    assert!(described.iter().all(|one| one.config_source != OF_GROUP));
+    assert!(
+        described
+            .iter()
+            .all(|one| one.config_source != DYNAMIC_GROUP)
+    );
 }

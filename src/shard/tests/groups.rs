@@ -17,23 +17,23 @@ fn group(name: &str) -> GroupId {
     GroupId(text(name))
 }
 
-/// A broker that has `__consumer_offsets`.
+/// Starts a broker that has `__consumer_offsets`.
 fn start(shards: u16) -> Broker {
     let mut broker = Broker::start_with(shards, |config| {
         config.groups.initial_rebalance_delay_ms = 0;
     });
-    find(&mut broker);
+    find_coordinator(&mut broker);
     broker
 }
 
-pub fn find(broker: &mut Broker) {
+pub fn find_coordinator(broker: &mut Broker) {
     let socket = broker.connect();
     let request = FindCoordinatorRequest::default().with_key(text("g"));
-    let found = broker.ask(socket, &request, 1);
+    let found = broker.call(socket, &request, 1);
     assert_eq!((found.error_code, found.node_id.0), (0, 1000));
 }
 
-pub fn commit_of(name_of: &str, topic: &str, offsets: &[(i32, i64)]) -> OffsetCommitRequest {
+pub fn commit_of(group_id: &str, topic: &str, offsets: &[(i32, i64)]) -> OffsetCommitRequest {
     let partition = |(index, offset): &(i32, i64)| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(*index)
@@ -44,42 +44,42 @@ pub fn commit_of(name_of: &str, topic: &str, offsets: &[(i32, i64)]) -> OffsetCo
         .with_name(name(topic))
         .with_partitions(offsets.iter().map(partition).collect());
     OffsetCommitRequest::default()
-        .with_group_id(group(name_of))
+        .with_group_id(group(group_id))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic])
 }
 
-pub fn commit(broker: &mut Broker, socket: SocketId, of: &str, topic: &str, offset: i64) {
-    let response = broker.ask(socket, &commit_of(of, topic, &[(0, offset)]), 8);
+pub fn commit(broker: &mut Broker, socket: SocketId, group_id: &str, topic: &str, offset: i64) {
+    let response = broker.call(socket, &commit_of(group_id, topic, &[(0, offset)]), 8);
     assert_eq!(
         response.topics[0].partitions[0].error_code, 0,
         "{response:?}"
     );
 }
 
-/// The group's offset in partition 0; patient while groups are loaded.
-fn fetch(broker: &mut Broker, socket: SocketId, of: &str, topic: &str) -> i64 {
-    let asked = OffsetFetchRequestTopics::default()
+/// Returns the group's committed offset in partition 0, retrying while the coordinator loads.
+fn fetch(broker: &mut Broker, socket: SocketId, group_id: &str, topic: &str) -> i64 {
+    let requested = OffsetFetchRequestTopics::default()
         .with_name(name(topic))
         .with_partition_indexes(vec![0]);
-    let asked = OffsetFetchRequestGroup::default()
-        .with_group_id(group(of))
-        .with_topics(Some(vec![asked]));
-    let request = OffsetFetchRequest::default().with_groups(vec![asked]);
-    let response = patiently(broker, socket, &request, 8, |it| it.groups[0].error_code);
+    let requested = OffsetFetchRequestGroup::default()
+        .with_group_id(group(group_id))
+        .with_topics(Some(vec![requested]));
+    let request = OffsetFetchRequest::default().with_groups(vec![requested]);
+    let response = call_when_loaded(broker, socket, &request, 8, |it| it.groups[0].error_code);
     let found = &response.groups[0];
     assert_eq!(found.error_code, 0, "{response:?}");
     found.topics[0].partitions[0].committed_offset
 }
 
-pub fn join_of(of: &str, member: &StrBytes, version: i16) -> JoinGroupRequest {
+pub fn join_of(group_id: &str, member: &StrBytes, version: i16) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name(text("range"))
         .with_metadata(Bytes::from_static(
             b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff",
         ));
     let mut request = JoinGroupRequest::default()
-        .with_group_id(group(of))
+        .with_group_id(group(group_id))
         .with_session_timeout_ms(10_000)
         .with_member_id(member.clone())
         .with_protocol_type(text("consumer"))
@@ -90,13 +90,17 @@ pub fn join_of(of: &str, member: &StrBytes, version: i16) -> JoinGroupRequest {
     request
 }
 
-/// A member of its own group, through every phase, in the newest version not above `version`.
-fn join(broker: &mut Broker, socket: SocketId, of: &str, version: i16) -> (StrBytes, i32) {
-    let mut joined = broker.ask(socket, &join_of(of, &StrBytes::default(), version), version);
+/// Joins a group as its only member, and returns the member id and generation.
+fn join(broker: &mut Broker, socket: SocketId, group_id: &str, version: i16) -> (StrBytes, i32) {
+    let mut joined = broker.call(
+        socket,
+        &join_of(group_id, &StrBytes::default(), version),
+        version,
+    );
     if version >= 4 {
         assert_eq!(joined.error_code, ErrorCode::MemberIdRequired.code());
-        let again = join_of(of, &joined.member_id, version);
-        joined = broker.ask(socket, &again, version);
+        let again = join_of(group_id, &joined.member_id, version);
+        joined = broker.call(socket, &again, version);
     }
     assert_eq!(joined.error_code, 0, "{joined:?}");
     assert_eq!(joined.leader, joined.member_id);
@@ -105,12 +109,12 @@ fn join(broker: &mut Broker, socket: SocketId, of: &str, version: i16) -> (StrBy
     (joined.member_id, joined.generation_id)
 }
 
-fn sync_of(of: &str, member: &StrBytes, generation: i32, version: i16) -> SyncGroupRequest {
+fn sync_of(group_id: &str, member: &StrBytes, generation: i32, version: i16) -> SyncGroupRequest {
     let given = SyncGroupRequestAssignment::default()
         .with_member_id(member.clone())
         .with_assignment(Bytes::from_static(b"all of it"));
     let mut request = SyncGroupRequest::default()
-        .with_group_id(group(of))
+        .with_group_id(group(group_id))
         .with_member_id(member.clone())
         .with_generation_id(generation)
         .with_assignments(vec![given]);
@@ -121,63 +125,66 @@ fn sync_of(of: &str, member: &StrBytes, generation: i32, version: i16) -> SyncGr
     request
 }
 
-fn describe(broker: &mut Broker, socket: SocketId, of: &str, version: i16) -> DescribedGroup {
-    let request = DescribeGroupsRequest::default().with_groups(vec![group(of)]);
-    broker.ask(socket, &request, version).groups.remove(0)
+fn describe(broker: &mut Broker, socket: SocketId, group_id: &str, version: i16) -> DescribedGroup {
+    let request = DescribeGroupsRequest::default().with_groups(vec![group(group_id)]);
+    broker.call(socket, &request, version).groups.remove(0)
 }
 
 #[test]
-fn a_member_goes_through_its_life_in_every_version() {
+fn a_member_joins_syncs_heartbeats_commits_and_leaves_in_every_version() {
     let mut broker = start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     for version in 0..=9_i16 {
-        let of = format!("group {version}");
-        let (member, generation) = join(&mut broker, socket, &of, version);
+        let group_id = format!("group {version}");
+        let (member, generation) = join(&mut broker, socket, &group_id, version);
 
         let sync = version.min(5);
-        let synced = broker.ask(socket, &sync_of(&of, &member, generation, sync), sync);
+        let synced = broker.call(socket, &sync_of(&group_id, &member, generation, sync), sync);
         assert_eq!(
             (synced.error_code, &synced.assignment[..]),
             (0, &b"all of it"[..])
         );
-        let beat = HeartbeatRequest::default()
-            .with_group_id(group(&of))
+        let heartbeat = HeartbeatRequest::default()
+            .with_group_id(group(&group_id))
             .with_member_id(member.clone())
             .with_generation_id(generation);
-        assert_eq!(broker.ask(socket, &beat, version.min(4)).error_code, 0);
-        let mut offsets = commit_of(&of, "t", &[(0, 7)]);
+        assert_eq!(
+            broker.call(socket, &heartbeat, version.min(4)).error_code,
+            0
+        );
+        let mut offsets = commit_of(&group_id, "t", &[(0, 7)]);
         offsets.generation_id_or_member_epoch = generation;
         offsets.member_id = member.clone();
-        let committed = broker.ask(socket, &offsets, version.max(2));
+        let committed = broker.call(socket, &offsets, version.max(2));
         assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-        let shown = describe(&mut broker, socket, &of, version.min(6));
+        let described = describe(&mut broker, socket, &group_id, version.min(6));
         assert_eq!(
-            (shown.error_code, shown.group_state.as_str()),
+            (described.error_code, described.group_state.as_str()),
             (0, "Stable")
         );
-        assert_eq!(shown.members[0].client_id.as_str(), "test");
-        assert!(shown.members[0].client_host.starts_with('/'));
+        assert_eq!(described.members[0].client_id.as_str(), "test");
+        assert!(described.members[0].client_host.starts_with('/'));
 
-        leave(&mut broker, socket, &of, &member, version.min(5));
-        let shown = describe(&mut broker, socket, &of, version.min(6));
-        assert_eq!(shown.group_state.as_str(), "Empty");
+        leave(&mut broker, socket, &group_id, &member, version.min(5));
+        let described = describe(&mut broker, socket, &group_id, version.min(6));
+        assert_eq!(described.group_state.as_str(), "Empty");
     }
     let request = ListGroupsRequest::default();
     for version in 0..=5 {
-        assert_eq!(broker.ask(socket, &request, version).groups.len(), 10);
+        assert_eq!(broker.call(socket, &request, version).groups.len(), 10);
     }
 }
 
-fn leave(broker: &mut Broker, socket: SocketId, of: &str, member: &StrBytes, version: i16) {
-    let mut request = LeaveGroupRequest::default().with_group_id(group(of));
+fn leave(broker: &mut Broker, socket: SocketId, group_id: &str, member: &StrBytes, version: i16) {
+    let mut request = LeaveGroupRequest::default().with_group_id(group(group_id));
     if version >= 3 {
         let leaver = MemberIdentity::default().with_member_id(member.clone());
         request.members = vec![leaver];
     } else {
         request.member_id = member.clone();
     }
-    let response = broker.ask(socket, &request, version);
+    let response = broker.call(socket, &request, version);
     assert_eq!(response.error_code, 0);
     assert!(response.members.iter().all(|member| member.error_code == 0));
 }
@@ -187,7 +194,7 @@ fn offsets_are_fetched_in_every_version_by_partition_and_all_together() {
     let mut broker = start(2);
     broker.create_topic("t", 3);
     let socket = broker.connect();
-    broker.ask(socket, &commit_of("g", "t", &[(0, 5), (2, 6)]), 8);
+    broker.call(socket, &commit_of("g", "t", &[(0, 5), (2, 6)]), 8);
 
     for version in 1..=9 {
         let old = OffsetFetchRequestTopic::default()
@@ -209,7 +216,7 @@ fn offsets_are_fetched_in_every_version_by_partition_and_all_together() {
                     .with_topics(None),
             ]),
         };
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
         assert_eq!(response.error_code, 0);
         if version < 8 {
             let parts = response.topics[0].partitions.iter();
@@ -225,7 +232,7 @@ fn offsets_are_fetched_in_every_version_by_partition_and_all_together() {
             let counts = response
                 .groups
                 .iter()
-                .map(|own| own.topics[0].partitions.len());
+                .map(|result| result.topics[0].partitions.len());
             assert_eq!(counts.collect::<Vec<_>>(), [2, 2]);
             let all = response.groups[1].topics[0].partitions.iter();
             assert_eq!(
@@ -237,11 +244,11 @@ fn offsets_are_fetched_in_every_version_by_partition_and_all_together() {
 }
 
 #[test]
-fn the_offsets_topic_is_made_on_first_use_and_is_not_the_clients() {
+fn the_offsets_topic_is_created_on_first_use_and_clients_cannot_change_it() {
     let mut broker = start(2);
     let socket = broker.connect();
 
-    let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 12);
+    let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 12);
 
     let topic = &all.topics[0];
     assert_eq!(
@@ -249,10 +256,10 @@ fn the_offsets_topic_is_made_on_first_use_and_is_not_the_clients() {
         Some(OFFSETS_TOPIC)
     );
     assert!(topic.is_internal && topic.partitions.len() == 50);
-    let answer = broker.produce(socket, OFFSETS_TOPIC, 0, b"forged");
-    assert_eq!(answer.error_code, ErrorCode::InvalidTopicException.code());
+    let produced = broker.produce(socket, OFFSETS_TOPIC, 0, b"forged");
+    assert_eq!(produced.error_code, ErrorCode::InvalidTopicException.code());
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name(OFFSETS_TOPIC)]);
-    let response = broker.ask(socket, &request, 5);
+    let response = broker.call(socket, &request, 5);
     assert_eq!(
         response.responses[0].error_code,
         ErrorCode::InvalidRequest.code()
@@ -260,13 +267,13 @@ fn the_offsets_topic_is_made_on_first_use_and_is_not_the_clients() {
 }
 
 #[test]
-fn without_the_offsets_topic_clients_are_sent_to_look_for_it() {
+fn a_commit_without_the_offsets_topic_gets_not_coordinator() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
 
-    let committed = broker.ask(socket, &commit_of("g", "t", &[(0, 1)]), 8);
-    let listed = broker.ask(socket, &ListGroupsRequest::default(), 4);
+    let committed = broker.call(socket, &commit_of("g", "t", &[(0, 1)]), 8);
+    let listed = broker.call(socket, &ListGroupsRequest::default(), 4);
 
     let code = committed.topics[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::NotCoordinator.code());
@@ -283,8 +290,8 @@ fn a_power_cut_loses_no_committed_offset_on_any_number_of_cores() {
         let socket = broker.connect();
         for _ in 0..5 {
             offset += 1;
-            for of in &groups {
-                commit(&mut broker, socket, of, "t", offset);
+            for group_id in &groups {
+                commit(&mut broker, socket, group_id, "t", offset);
             }
         }
         broker.send(socket, &commit_of(&groups[0], "t", &[(0, offset + 1)]), 8);
@@ -298,27 +305,31 @@ fn a_power_cut_loses_no_committed_offset_on_any_number_of_cores() {
             first == offset || first == offset + 1,
             "{first} after {offset}"
         );
-        for of in &groups[1..] {
-            assert_eq!(fetch(&mut broker, socket, of, "t"), offset, "{of}");
+        for group_id in &groups[1..] {
+            assert_eq!(
+                fetch(&mut broker, socket, group_id, "t"),
+                offset,
+                "{group_id}"
+            );
         }
         offset += 1;
     }
 }
 
 #[test]
-fn a_group_that_can_not_be_described_says_why_where_there_is_room() {
-    // Nobody has asked for a coordinator yet.
+fn describe_groups_has_an_error_message_from_version_6() {
+    // No client has sent FindCoordinator yet.
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     for version in 0..=6 {
         let described = describe(&mut broker, socket, "g", version);
 
         assert_eq!(described.error_code, ErrorCode::NotCoordinator.code());
-        let words = described.error_message.unwrap_or_default();
+        let message = described.error_message.unwrap_or_default();
         assert_eq!(
-            words.contains("__consumer_offsets"),
+            message.contains("__consumer_offsets"),
             version >= 6,
-            "{words}"
+            "{message}"
         );
     }
 }
@@ -330,17 +341,17 @@ fn a_commit_is_not_answered_before_its_flush() {
     let socket = broker.connect();
     commit(&mut broker, socket, "g", "t", 1);
 
-    broker.answers_after_the_flush(socket, &commit_of("g", "t", &[(0, 2)]), 8);
+    broker.assert_responds_after_flush(socket, &commit_of("g", "t", &[(0, 2)]), 8);
 }
 
 #[test]
-fn a_stop_sends_members_that_wait_away_at_once() {
+fn a_shutdown_fails_pending_joins_with_not_coordinator() {
     let mut broker = start(2);
     let socket = broker.connect();
     let (member, _) = join(&mut broker, socket, "g", 9);
     let other = broker.connect();
-    let invited = broker.ask(other, &join_of("g", &StrBytes::default(), 9), 9);
-    broker.send(other, &join_of("g", &invited.member_id, 9), 9);
+    let first_join = broker.call(other, &join_of("g", &StrBytes::default(), 9), 9);
+    broker.send(other, &join_of("g", &first_join.member_id, 9), 9);
     assert!(
         broker.frame_within(other, Span::seconds(2)).is_none(),
         "{member} has not rejoined"
@@ -353,7 +364,7 @@ fn a_stop_sends_members_that_wait_away_at_once() {
     let began = broker.world.now();
     while broker.stopped.is_none() {
         assert!(broker.world.now().since(began) < Span::seconds(5));
-        broker.pass(Span::millis(10));
+        broker.advance(Span::millis(10));
     }
     assert_eq!(broker.stopped, Some(0));
 }
@@ -363,33 +374,36 @@ fn unknown_topics_and_deleted_ones_have_no_offsets() {
     let mut broker = start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    let response = broker.ask(socket, &commit_of("g", "t", &[(0, 1), (9, 1)]), 8);
+    let response = broker.call(socket, &commit_of("g", "t", &[(0, 1), (9, 1)]), 8);
     let codes = response.topics[0].partitions.iter();
     let codes: Vec<_> = codes
         .map(|part| (part.partition_index, part.error_code))
         .collect();
     assert_eq!(codes, [(9, 3), (0, 0)]);
-    let response = broker.ask(socket, &commit_of("g", "none", &[(0, 1)]), 8);
+    let response = broker.call(socket, &commit_of("g", "none", &[(0, 1)]), 8);
     assert_eq!(response.topics[0].partitions[0].error_code, 3);
 
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
-    broker.ask(socket, &request, 5);
-    broker.pass(Span::seconds(1));
+    broker.call(socket, &request, 5);
+    broker.advance(Span::seconds(1));
 
     assert_eq!(fetch(&mut broker, socket, "g", "t"), -1);
-    let shown = describe(&mut broker, socket, "g", 6);
-    assert_eq!(shown.group_state.as_str(), "Empty");
-    let shown = describe(&mut broker, socket, "h", 6);
-    assert_eq!(shown.error_code, ErrorCode::GroupIdNotFound.code());
-    assert_eq!(shown.error_message.as_deref(), Some("Group 'h' not found."));
+    let described = describe(&mut broker, socket, "g", 6);
+    assert_eq!(described.group_state.as_str(), "Empty");
+    let described = describe(&mut broker, socket, "h", 6);
+    assert_eq!(described.error_code, ErrorCode::GroupIdNotFound.code());
+    assert_eq!(
+        described.error_message.as_deref(),
+        Some("Group 'h' not found.")
+    );
 }
 
 #[test]
-fn groups_and_offsets_are_deleted_when_nobody_is_in_the_way() {
+fn an_empty_group_and_its_offsets_can_be_deleted() {
     let mut broker = start(2);
     broker.create_topic("t", 2);
     let socket = broker.connect();
-    broker.ask(socket, &commit_of("g", "t", &[(0, 1), (1, 1)]), 8);
+    broker.call(socket, &commit_of("g", "t", &[(0, 1), (1, 1)]), 8);
     let partition = OffsetDeleteRequestPartition::default().with_partition_index(0);
     let topic = OffsetDeleteRequestTopic::default()
         .with_name(name("t"))
@@ -398,36 +412,36 @@ fn groups_and_offsets_are_deleted_when_nobody_is_in_the_way() {
         .with_group_id(group("g"))
         .with_topics(vec![topic]);
 
-    let gone = broker.ask(socket, &one, 0);
+    let gone = broker.call(socket, &one, 0);
 
     assert_eq!(gone.topics[0].partitions[0].error_code, 0);
     assert_eq!(fetch(&mut broker, socket, "g", "t"), -1);
     for version in 0..=2 {
-        broker.ask(socket, &commit_of("g", "t", &[(0, 1)]), 8);
+        broker.call(socket, &commit_of("g", "t", &[(0, 1)]), 8);
         let all = DeleteGroupsRequest::default().with_groups_names(vec![group("g"), group("no")]);
-        let results = broker.ask(socket, &all, version).results;
+        let results = broker.call(socket, &all, version).results;
         let codes: Vec<_> = results.iter().map(|one| one.error_code).collect();
         assert_eq!(codes, [0, ErrorCode::GroupIdNotFound.code()]);
     }
     assert_eq!(fetch(&mut broker, socket, "g", "t"), -1);
-    let gone = broker.ask(socket, &one, 0);
+    let gone = broker.call(socket, &one, 0);
     assert_eq!(gone.error_code, ErrorCode::GroupIdNotFound.code());
 }
 
-/// Partitions of the topic "wide".
+/// The partition count of the topic "wide".
 const WIDE: i32 = 2_000;
 
-/// Group `g` commits all of "wide" six times: 6 is the offset at the end.
+/// Commits offsets 1 to 6 in turn for all partitions of "wide" in group `g`.
 fn commit_wide(broker: &mut Broker, socket: SocketId) {
     for round in 1..=6 {
         let offsets: Vec<(i32, i64)> = (0..WIDE).map(|index| (index, round)).collect();
-        let response = broker.ask(socket, &commit_of("g", "wide", &offsets), 8);
+        let response = broker.call(socket, &commit_of("g", "wide", &offsets), 8);
         let parts = &response.topics[0].partitions;
         assert!(parts.iter().all(|part| part.error_code == 0));
     }
 }
 
-/// The topic's partitions are compacted within a minute, however little is in them.
+/// Configures `__consumer_offsets` to be compacted within a minute, however small it is.
 fn compact_soon(broker: &mut Broker) {
     let soon = [("max.compaction.lag.ms", configs::SET, Some("1000"))];
     let edited = broker.edit(configs::TOPIC, OFFSETS_TOPIC, &soon);
@@ -442,10 +456,10 @@ fn commits_are_compacted_and_the_newest_are_there_after_a_crash() {
     let socket = broker.connect();
     commit_wide(&mut broker, socket);
 
-    broker.pass(Span::seconds(40));
+    broker.advance(Span::seconds(40));
 
     let request = fetch_of(&[(OFFSETS_TOPIC, partition_of("g", 50) as i32, 0)], 0, 0);
-    let response = broker.ask(socket, &request, 11);
+    let response = broker.call(socket, &request, 11);
     let left = values_in(response.responses[0].partitions[0].records.as_ref());
     assert_eq!(left.len(), WIDE as usize);
     broker.world.crash(true);
@@ -456,52 +470,52 @@ fn commits_are_compacted_and_the_newest_are_there_after_a_crash() {
         .with_group_id(group("g"))
         .with_topics(None);
     let request = OffsetFetchRequest::default().with_groups(vec![all]);
-    let response = broker.ask(socket, &request, 8);
+    let response = broker.call(socket, &request, 8);
     let parts = &response.groups[0].topics[0].partitions;
     assert_eq!(parts.len(), WIDE as usize);
     assert!(parts.iter().all(|part| part.committed_offset == 6));
 }
 
-/// A device may refuse a record at one start and read it at the next.
+/// A read may fail at one start and succeed at the next.
 #[test]
 fn a_record_that_could_not_be_read_is_not_compacted_away() {
     let mut broker = start(1);
     broker.create_topic("wide", WIDE);
     let socket = broker.connect();
     let mut names = (0..).map(|number| format!("rests for long {number}"));
-    let rests = names.find(|it| partition_of(it, 50) == partition_of("g", 50));
-    let rests = rests.expect("one of them is beside g");
+    let idle_group = names.find(|it| partition_of(it, 50) == partition_of("g", 50));
+    let idle_group = idle_group.expect("one of them is beside g");
     compact_soon(&mut broker);
-    commit(&mut broker, socket, &rests, "wide", 5);
-    broker.pass(Span::seconds(1));
+    commit(&mut broker, socket, &idle_group, "wide", 5);
+    broker.advance(Span::seconds(1));
     commit_wide(&mut broker, socket);
-    // In the batch that follows the group's header.
-    let turn_a_bit = |broker: &mut Broker| {
+    // The flipped bit is in the batch that follows the write group's header.
+    let flip_a_bit = |broker: &mut Broker| {
         broker.world.crash(false);
         let disk = broker.world.disk(ShardId(0));
-        assert!(disk.rot_page_of(rests.as_bytes(), 64 + 63));
+        assert!(disk.rot_page_of(idle_group.as_bytes(), 64 + 63));
         broker.boot(1);
         broker.connect()
     };
 
-    let socket = turn_a_bit(&mut broker);
-    assert_eq!(fetch(&mut broker, socket, &rests, "wide"), -1);
-    broker.pass(Span::seconds(40));
-    let socket = turn_a_bit(&mut broker);
+    let socket = flip_a_bit(&mut broker);
+    assert_eq!(fetch(&mut broker, socket, &idle_group, "wide"), -1);
+    broker.advance(Span::seconds(40));
+    let socket = flip_a_bit(&mut broker);
 
-    assert_eq!(fetch(&mut broker, socket, &rests, "wide"), 5);
+    assert_eq!(fetch(&mut broker, socket, &idle_group, "wide"), 5);
     assert_eq!(fetch(&mut broker, socket, "g", "wide"), 6);
 }
 
 #[test]
-fn groups_go_on_after_damage_that_may_have_cost_their_partitions_records() {
+fn groups_keep_working_after_damage_that_may_have_hit_the_offsets_topic() {
     let mut broker = start(1);
     broker.create_topic("t", 2);
     let socket = broker.connect();
     commit(&mut broker, socket, "before", "t", 5);
     for (partition, value) in [(0, &b"gets lost"[..]), (1, b"behind")] {
         assert_eq!(broker.produce(socket, "t", partition, value).error_code, 0);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
     }
     broker.world.crash(false);
     assert!(broker.world.disk(ShardId(0)).rot_page_of(b"gets lost", 20));

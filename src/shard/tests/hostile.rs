@@ -3,11 +3,11 @@ use crate::base::random::Random;
 use crate::wire::ErrorCode;
 use crate::wire::messages::elect_leaders_request::TopicPartitions;
 
-/// An honest client is served throughout, whatever `bytes` another one sends.
+/// Asserts that a well-behaved client is served while another one sends `bytes`.
 fn check(broker: &mut Broker, bytes: &[u8], what: &str) {
     let (bad, good) = (broker.connect(), broker.connect());
     broker.world.send(bad, Bytes::copy_from_slice(bytes));
-    let versions = broker.ask(good, &ApiVersionsRequest::default(), 0);
+    let versions = broker.call(good, &ApiVersionsRequest::default(), 0);
     assert_eq!(versions.error_code, 0, "{what}");
     assert!(!broker.closed.contains(&good), "{what}");
 }
@@ -25,7 +25,7 @@ fn frame(api: i16, version: i16, body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_cannot_be_understood_closes_that_connection_and_no_other() {
+fn an_undecodable_frame_closes_only_its_connection() {
     let mut broker = Broker::start(2);
     let cases: [(&str, Vec<u8>); 11] = [
         ("length 0", vec![0; 4]),
@@ -46,7 +46,7 @@ fn what_cannot_be_understood_closes_that_connection_and_no_other() {
     for (what, bytes) in cases {
         check(&mut broker, &bytes, what);
         let bad = *broker.closed.last().unwrap_or(&SocketId(0));
-        broker.pass(Span::millis(10));
+        broker.advance(Span::millis(10));
         assert!(!broker.closed.is_empty(), "{what} is not closed");
         broker.closed.retain(|socket| *socket != bad);
         broker.closed.clear();
@@ -55,23 +55,23 @@ fn what_cannot_be_understood_closes_that_connection_and_no_other() {
 
 /// A request may name one topic of 32 KB with 200,000 partitions.
 #[test]
-fn an_error_repeats_little_of_the_name_that_it_is_about() {
+fn an_error_message_truncates_a_long_topic_name() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
     let long = "a".repeat(32_000);
     let produced = broker.produce(socket, &long, 0, b"x");
-    let asked = TopicPartitions::default()
+    let requested = TopicPartitions::default()
         .with_topic(name(&long))
         .with_partitions(vec![0]);
-    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![asked]));
-    let elected = broker.ask(socket, &request, 2);
+    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![requested]));
+    let elected = broker.call(socket, &request, 2);
 
     let elected = &elected.replica_election_results[0].partition_result[0];
-    for (code, words) in [
+    for (code, message) in [
         (produced.error_code, &produced.error_message),
         (elected.error_code, &elected.error_message),
     ] {
-        let length = words.as_ref().expect("a reason").len();
+        let length = message.as_ref().expect("a reason").len();
         assert!(code == 3 && length < 150, "{length} bytes");
     }
 }
@@ -88,14 +88,14 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
 
     assert_eq!((id, response.error_code), (7, 35));
     assert_eq!(response.api_keys[0].api_key, 18);
-    let again = broker.ask(socket, &ApiVersionsRequest::default(), 0);
+    let again = broker.call(socket, &ApiVersionsRequest::default(), 0);
     assert_eq!(again.error_code, 0);
 }
 
-/// Clients before librdkafka 1.4 end ApiVersions 0 with a list that only a draft of the protocol
-/// had. Kafka overlooks what is left over, in every request.
+/// Before 1.4, librdkafka ends ApiVersions 0 with a list from a protocol draft. Kafka ignores
+/// trailing bytes in every request.
 #[test]
-fn a_request_with_bytes_left_over_is_answered_as_if_it_ended_before_them() {
+fn trailing_bytes_of_a_request_are_ignored() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
     let from_old_librdkafka = frame(18, 0, &[0; 4]);
@@ -115,7 +115,7 @@ fn a_request_with_bytes_left_over_is_answered_as_if_it_ended_before_them() {
 /// franz-go 1.22 and Java 4.4 open with version 5, which names the cluster and the node that they
 /// expect (KIP-1242).
 #[test]
-fn a_client_that_means_another_broker_is_told_to_begin_anew() {
+fn a_client_that_expects_another_broker_gets_rebootstrap_required() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     for (cluster_id, node_id, expected) in [
@@ -135,15 +135,15 @@ fn a_client_that_means_another_broker_is_told_to_begin_anew() {
         // The reply is laid out as that of version 4.
         let (_, response) = broker.reply::<ApiVersionsRequest>(socket, 4);
 
-        let who = format!("{cluster_id} {node_id}");
-        assert_eq!(response.error_code, expected.code(), "{who}");
+        let case = format!("{cluster_id} {node_id}");
+        assert_eq!(response.error_code, expected.code(), "{case}");
         let is_served = expected == ErrorCode::None;
-        assert_eq!(!response.api_keys.is_empty(), is_served, "{who}");
+        assert_eq!(!response.api_keys.is_empty(), is_served, "{case}");
     }
 }
 
 #[test]
-fn what_was_asked_before_a_bad_frame_is_answered_before_the_close() {
+fn requests_before_a_bad_frame_are_answered_before_the_close() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
@@ -159,7 +159,7 @@ fn what_was_asked_before_a_bad_frame_is_answered_before_the_close() {
 }
 
 #[test]
-fn mutated_frames_harm_nobody() {
+fn mutated_frames_do_not_affect_other_clients() {
     let seed = 11;
     println!("seed {seed}");
     let mut random = Random::with_seed(seed);
@@ -169,7 +169,7 @@ fn mutated_frames_harm_nobody() {
         client::encode(&produce_of("t", 0, -1, batch_of(b"x")), 9, 1, "c").unwrap(),
         client::encode(&fetch_of(&[("t", 0, 0)], 0, 1), 11, 2, "c").unwrap(),
         client::encode(&MetadataRequest::default(), 9, 3, "c").unwrap(),
-        client::encode(&creation("u", 1, &[]), 5, 4, "c").unwrap(),
+        client::encode(&create_topic_request("u", 1, &[]), 5, 4, "c").unwrap(),
     ];
     for _ in 0..500 {
         let mut bytes = samples[random.below(4) as usize].to_vec();
@@ -180,7 +180,7 @@ fn mutated_frames_harm_nobody() {
         let bad = broker.connect();
         broker.world.send(bad, Bytes::from(bytes));
         broker.world.finish_sending(bad);
-        broker.pass(Span::millis(2));
+        broker.advance(Span::millis(2));
     }
 
     let good = broker.connect();
@@ -188,7 +188,7 @@ fn mutated_frames_harm_nobody() {
 }
 
 #[test]
-fn a_produce_of_before_version_3_is_told_so_in_its_own_layout() {
+fn a_produce_before_version_3_gets_unsupported_version_in_its_format() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
     let mut body = Vec::new();
@@ -198,39 +198,42 @@ fn a_produce_of_before_version_3_is_told_so_in_its_own_layout() {
     body.extend([0, 0, 0, 0, 0, 0, 0, 0]);
     broker.world.send(socket, Bytes::from(frame(0, 2, &body)));
 
-    let reply = broker.frame_within(socket, PATIENCE).expect("a reply");
+    let reply = broker.frame_within(socket, TIMEOUT).expect("a reply");
 
     assert_eq!(&reply[19..21], 35_i16.to_be_bytes());
-    let again = broker.ask(socket, &ApiVersionsRequest::default(), 0);
+    let again = broker.call(socket, &ApiVersionsRequest::default(), 0);
     assert_eq!(again.error_code, 0);
 }
 
 #[test]
-fn what_old_administration_tools_ask_is_answered_in_their_versions() {
+fn requests_of_old_admin_tools_are_answered_in_their_versions() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
-    let mut ask = |api: i16, version: i16, body: &[u8]| {
+    let mut call = |api: i16, version: i16, body: &[u8]| {
         let request = Bytes::from(frame(api, version, body));
         broker.world.send(socket, request);
-        let reply = broker.frame_within(socket, PATIENCE).expect("a reply");
+        let reply = broker.frame_within(socket, TIMEOUT).expect("a reply");
         assert_eq!(reply[..4], 7_i32.to_be_bytes(), "the correlation id");
         reply.slice(4..)
     };
-    let wanted = |name: &[u8; 1]| {
+    let create_body = |name: &[u8; 1]| {
         let mut body = b"\0\0\0\x01\0\x01".to_vec();
         body.extend(name);
-        // Three partitions, one replica, no assignments, no configs, a time-out.
+        // Three partitions, one replica, no assignments, no configs, a timeout.
         body.extend(b"\0\0\0\x03\0\x01\0\0\0\0\0\0\0\0\0\0\x75\x30");
         body
     };
-    let only_checked = [&wanted(b"u")[..], b"\x01"].concat();
+    let validate_only = [&create_body(b"u")[..], b"\x01"].concat();
 
-    assert_eq!(&ask(19, 0, &wanted(b"t"))[..], b"\0\0\0\x01\0\x01t\0\0");
-    let again = ask(19, 1, &[&wanted(b"t")[..], b"\0"].concat());
+    assert_eq!(
+        &call(19, 0, &create_body(b"t"))[..],
+        b"\0\0\0\x01\0\x01t\0\0"
+    );
+    let again = call(19, 1, &[&create_body(b"t")[..], b"\0"].concat());
     assert!(again.starts_with(b"\0\0\0\x01\0\x01t\0\x24\0"), "{again:?}");
-    let checked = ask(19, 1, &only_checked);
+    let checked = call(19, 1, &validate_only);
     assert_eq!(&checked[..], b"\0\0\0\x01\0\x01u\0\0\xff\xff");
-    let described = ask(
+    let described = call(
         32,
         0,
         b"\0\0\0\x01\x02\0\x01t\0\0\0\x01\0\x0eflush.messages",
@@ -238,8 +241,8 @@ fn what_old_administration_tools_ask_is_answered_in_their_versions() {
     let expected =
         b"\0\0\0\0\0\0\0\x01\0\0\0\0\x02\0\x01t\0\0\0\x01\0\x0eflush.messages\0\x011\0\x01\0";
     assert_eq!(&described[..], expected);
-    let deleted = ask(20, 0, b"\0\0\0\x01\0\x01t\0\0\x75\x30");
+    let deleted = call(20, 0, b"\0\0\0\x01\0\x01t\0\0\x75\x30");
     assert_eq!(&deleted[..], b"\0\0\0\x01\0\x01t\0\0");
-    let again = broker.ask(socket, &ApiVersionsRequest::default(), 0);
+    let again = broker.call(socket, &ApiVersionsRequest::default(), 0);
     assert_eq!(again.error_code, 0);
 }

@@ -6,16 +6,16 @@ use crate::base::limits::{
 };
 
 #[test]
-fn a_connection_that_says_nothing_is_closed_after_the_handshake_time() {
+fn a_silent_connection_is_closed_after_the_handshake_timeout() {
     let mut broker = Broker::start(1);
     let (silent, half) = (broker.connect(), broker.connect());
     broker
         .world
         .send(half, Bytes::from_static(&[0, 0, 0, 50, 0]));
 
-    broker.pass(Span(HANDSHAKE_WAIT.0 - 1_000_000_000));
+    broker.advance(Span(HANDSHAKE_WAIT.0 - 1_000_000_000));
     assert!(broker.closed.is_empty());
-    broker.pass(Span::seconds(2));
+    broker.advance(Span::seconds(2));
 
     assert!(broker.closed.contains(&silent));
     assert!(broker.closed.contains(&half));
@@ -27,11 +27,11 @@ fn an_idle_connection_is_closed_and_a_waiting_fetch_is_not_idle() {
     broker.create_topic("t", 1);
     let (idle, busy) = (broker.connect(), broker.connect());
     for socket in [idle, busy] {
-        broker.ask(socket, &ApiVersionsRequest::default(), 0);
+        broker.call(socket, &ApiVersionsRequest::default(), 0);
     }
 
     for _ in 0..IDLE_WAIT.0 / Span::seconds(30).0 + 5 {
-        let response = broker.ask(busy, &fetch_of(&[("t", 0, 0)], 30_000, 1), 11);
+        let response = broker.call(busy, &fetch_of(&[("t", 0, 0)], 30_000, 1), 11);
         assert_eq!(response.responses[0].partitions[0].error_code, 0);
     }
 
@@ -40,7 +40,7 @@ fn an_idle_connection_is_closed_and_a_waiting_fetch_is_not_idle() {
 }
 
 #[test]
-fn a_client_that_never_reads_is_closed_and_holds_a_bounded_amount() {
+fn a_client_that_never_reads_is_disconnected() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let (reader, writer) = (broker.connect(), broker.connect());
@@ -53,14 +53,14 @@ fn a_client_that_never_reads_is_closed_and_holds_a_bounded_amount() {
         broker.send(reader, &request, 11);
     }
 
-    broker.pass(Span(STALLED_SEND_WAIT.0 * 2 + 5_000_000_000));
+    broker.advance(Span(STALLED_SEND_WAIT.0 * 2 + 5_000_000_000));
 
     assert!(broker.closed.contains(&reader));
     assert_eq!(broker.produce(writer, "t", 0, b"alive").error_code, 0);
 }
 
 #[test]
-fn many_slow_readers_hold_a_bounded_amount_and_others_get_on() {
+fn slow_readers_hold_limited_memory_and_others_are_served() {
     let memory = ByteCount::mib(110);
     let mut broker = Broker::start_with(1, |config| config.request_memory = ByteCount::mib(110));
     broker.create_topic("t", 1);
@@ -83,7 +83,7 @@ fn many_slow_readers_hold_a_bounded_amount_and_others_get_on() {
         broker.send(*socket, &everything(1), 11);
     }
 
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
 
     let first_batches = slow.len() as u64 * 1_000_000;
     assert!(
@@ -96,14 +96,14 @@ fn many_slow_readers_hold_a_bounded_amount_and_others_get_on() {
         "they hold {}",
         reserved(&broker)
     );
-    // It asks for more than there is left: what it is sent is less, and at once.
+    // The fetch wants more than the remaining memory, so it gets less, without waiting.
     let began = broker.world.now();
-    let response = broker.ask(honest, &everything(30_000_000), 11);
+    let response = broker.call(honest, &everything(30_000_000), 11);
     let records = response.responses[0].partitions[0].records.as_ref();
     assert!(!values_in(records).is_empty());
     assert!(broker.world.now().since(began) < Span::seconds(1));
 
-    broker.pass(Span(STALLED_SEND_WAIT.0 * 2 + 5_000_000_000));
+    broker.advance(Span(STALLED_SEND_WAIT.0 * 2 + 5_000_000_000));
     assert!(slow.iter().any(|socket| broker.closed.contains(socket)));
     assert_eq!(reserved(&broker), 0);
 }
@@ -123,19 +123,19 @@ fn a_thousand_pipelined_requests_are_all_answered_in_order() {
     }
 
     for id in ids {
-        let frame = broker.frame_within(socket, PATIENCE).expect("a reply");
+        let frame = broker.frame_within(socket, TIMEOUT).expect("a reply");
         assert_eq!(client::correlation_id(&frame), Some(id));
     }
 }
 
 #[test]
-fn a_frame_that_comes_byte_by_byte_is_understood() {
+fn a_frame_that_arrives_byte_by_byte_is_decoded() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
     let frame = client::encode(&ApiVersionsRequest::default(), 0, 5, "slow").unwrap();
     for at in 0..frame.len() {
         broker.world.send(socket, frame.slice(at..at + 1));
-        broker.pass(Span::millis(1));
+        broker.advance(Span::millis(1));
     }
 
     let (id, _) = broker.reply::<ApiVersionsRequest>(socket, 0);
@@ -171,7 +171,7 @@ fn when_memory_is_short_large_frames_take_turns_and_all_finish() {
     sockets
         .iter()
         .for_each(|socket| broker.world.send(*socket, front.clone()));
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     sockets
         .iter()
         .for_each(|socket| broker.world.send(*socket, back.clone()));
@@ -182,7 +182,8 @@ fn when_memory_is_short_large_frames_take_turns_and_all_finish() {
     }
 }
 
-/// Uploads that together need more memory than there is: all but their last MiB, and then that.
+/// Starts Produce requests that together exceed the request memory, withholding their last MiB.
+/// Returns the sockets and the withheld bytes.
 fn uploads(broker: &mut Broker, topic: &str) -> (Vec<SocketId>, Bytes) {
     let sockets: Vec<_> = (0..60).map(|_| broker.connect()).collect();
     let request = produce_of(topic, 0, -1, batch_of(&vec![7; 6 << 20]));
@@ -194,7 +195,7 @@ fn uploads(broker: &mut Broker, topic: &str) -> (Vec<SocketId>, Bytes) {
 }
 
 #[test]
-fn a_connection_that_may_not_read_on_keeps_nobody_waiting() {
+fn a_connection_at_its_in_flight_limit_does_not_block_others() {
     let mut broker = Broker::start(1);
     broker.create_topic("quiet", 1);
     broker.create_topic_with("t", 1, &[("max.message.bytes", "8388608")]);
@@ -203,14 +204,14 @@ fn a_connection_that_may_not_read_on_keeps_nobody_waiting() {
     for _ in 1..REQUESTS_PER_CONNECTION_MAX {
         broker.world.send(full, waits.clone());
     }
-    // The last that it may have in flight comes in two pieces.
+    // The last request within the in-flight limit arrives in two pieces.
     broker.world.send(full, waits.slice(..20));
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     broker.world.send(full, waits.slice(20..));
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
 
     let (sockets, back) = uploads(&mut broker, "t");
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     for socket in &sockets {
         broker.world.send(*socket, back.clone());
     }
@@ -229,14 +230,14 @@ fn a_client_that_never_pauses_is_not_taken_for_a_slow_one() {
     let request = produce_of("t", 0, -1, batch_of(b"small"));
     let frame = client::encode(&request, 9, 1, "steady").unwrap();
     let (front, back) = (frame.slice(..30), frame.slice(30..));
-    // What comes always ends within the next request.
+    // Every chunk ends in the middle of the next request.
     let chunk = Bytes::from([&back[..], &front[..]].concat());
     broker.world.send(steady, front);
     let step = |broker: &mut Broker| {
         broker.world.send(steady, chunk.clone());
         let (_, response) = broker.reply::<ProduceRequest>(steady, 9);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
     };
     for _ in 0..SHORT_MEMORY_WAIT.0 / 1_000_000_000 + 5 {
         step(&mut broker);
@@ -262,7 +263,7 @@ fn clients_that_stop_in_the_middle_of_a_frame_do_not_stop_the_others() {
         let hostile = broker.connect();
         broker.world.send(hostile, front.clone());
     }
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
 
     let began = broker.world.now();
     for _ in 0..20 {
@@ -278,21 +279,21 @@ fn small_frames_that_never_end_and_hold_all_memory_do_not_stop_small_requests() 
     broker.create_topic("t", 1);
     let honest = broker.connect();
     let mut front = 2_000_000_i32.to_be_bytes().to_vec();
-    // The frame gets a block of 1 MiB for it.
+    // This makes the broker allocate a 1 MiB block for the frame.
     front.resize(70_000, 0);
     let front = Bytes::from(front);
     for _ in 0..110 {
         let hostile = broker.connect();
         broker.world.send(hostile, front.clone());
     }
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
 
     let began = broker.world.now();
     for _ in 0..5 {
         assert_eq!(broker.produce(honest, "t", 0, b"x").error_code, 0);
     }
     let new = broker.connect();
-    broker.ask(new, &ApiVersionsRequest::default(), 0);
+    broker.call(new, &ApiVersionsRequest::default(), 0);
 
     assert!(broker.world.now().since(began) < Span::seconds(1));
     let machine = broker.world.machine(ShardId(0)).expect("it is up");
@@ -300,30 +301,30 @@ fn small_frames_that_never_end_and_hold_all_memory_do_not_stop_small_requests() 
 }
 
 #[test]
-fn ten_thousand_idle_sockets_harm_nobody_and_own_no_memory() {
+fn ten_thousand_idle_sockets_block_nobody_and_hold_no_request_memory() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let honest = broker.connect();
     for _ in 0..10_000 {
         broker.connect();
     }
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
 
     assert_eq!(broker.produce(honest, "t", 0, b"x").error_code, 0);
     for shard in 0..2 {
         let machine = broker.world.machine(ShardId(shard)).expect("it is up");
         assert_eq!(machine.clients.connections.request_memory.reserved(), 0);
     }
-    broker.pass(Span(HANDSHAKE_WAIT.0 + 1_000_000_000));
+    broker.advance(Span(HANDSHAKE_WAIT.0 + 1_000_000_000));
     assert_eq!(broker.closed.len(), 10_000);
 }
 
 #[test]
-fn a_refused_connection_gets_what_it_was_owed_and_is_gone_soon_whatever_it_still_sends() {
+fn a_rejected_connection_gets_its_pending_replies_and_is_closed_soon() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    let id = broker.send(socket, &produce_of("t", 0, -1, batch_of(b"owed")), 9);
+    let id = broker.send(socket, &produce_of("t", 0, -1, batch_of(b"sent")), 9);
     broker.world.send(socket, Bytes::from_static(&[255; 4]));
     broker.world.send(socket, Bytes::from(vec![0; 100_000]));
 
@@ -331,7 +332,7 @@ fn a_refused_connection_gets_what_it_was_owed_and_is_gone_soon_whatever_it_still
     assert_eq!(replied, id);
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     assert!(broker.is_closed(socket));
-    broker.pass(Span(LINGER_WAIT.0 + 1_000_000_000));
+    broker.advance(Span(LINGER_WAIT.0 + 1_000_000_000));
 
     for shard in 0..2 {
         let machine = broker.world.machine(ShardId(shard)).expect("it is up");
@@ -352,7 +353,7 @@ fn one_connection_too_many_is_closed_whichever_shard_it_comes_to() {
     let mut broker = Broker::start_with(3, with_three_connections);
     let mut sockets: Vec<_> = (0..3).map(|_| broker.connect()).collect();
     let serve = |broker: &mut Broker, socket| {
-        let response = broker.ask(socket, &ApiVersionsRequest::default(), 0);
+        let response = broker.call(socket, &ApiVersionsRequest::default(), 0);
         assert_eq!(response.error_code, 0);
     };
     sockets
@@ -364,7 +365,7 @@ fn one_connection_too_many_is_closed_whichever_shard_it_comes_to() {
         assert!(broker.frame_within(refused, Span::seconds(1)).is_none());
         assert!(broker.closed.contains(&refused));
 
-        // Whoever goes makes room.
+        // A closed connection frees a slot.
         let gone = sockets.remove(0);
         broker.world.finish_sending(gone);
         assert!(broker.is_closed(gone));
@@ -381,62 +382,63 @@ fn with(config: &mut ShardConfig, name: &str, value: &str) {
     config.apply(std::sync::Arc::new(broker));
 }
 
-/// A connection that asked once, after so long; and one that never asked.
+/// Returns whether two connections are closed after `span`: one that sent a request, and one that
+/// never did.
 fn idle_for(change: fn(&mut ShardConfig), span: Span) -> (bool, bool) {
     let mut broker = Broker::start_with(1, change);
     let (idle, silent) = (broker.connect(), broker.connect());
-    broker.ask(idle, &ApiVersionsRequest::default(), 0);
-    broker.pass(span);
+    broker.call(idle, &ApiVersionsRequest::default(), 0);
+    broker.advance(span);
     let closed = |socket| broker.closed.contains(&socket);
     (closed(idle), closed(silent))
 }
 
 #[test]
-fn below_none_connections_may_be_idle_for_ever_but_not_without_a_first_request() {
+fn a_negative_idle_timeout_keeps_connections_open_after_their_first_request() {
     let never = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "-1");
-    let least = |config: &mut ShardConfig| {
+    let min = |config: &mut ShardConfig| {
         with(config, "connections.max.idle.ms", "-9223372036854775808");
     };
     let days = Span::seconds(3 * 86_400);
 
     assert_eq!(idle_for(never, days), (false, true));
-    assert_eq!(idle_for(least, days), (false, true));
+    assert_eq!(idle_for(min, days), (false, true));
     assert_eq!(idle_for(|_| {}, days), (true, true));
 }
 
 #[test]
-fn a_short_idle_time_holds_as_well_as_a_long_one() {
+fn short_and_long_idle_timeouts_are_both_enforced() {
     let soon = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "3000");
-    let least = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "101");
+    let min = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "101");
     let longest = |config: &mut ShardConfig| {
         with(config, "connections.max.idle.ms", "9223372036854775807");
     };
 
     assert_eq!(idle_for(soon, Span::millis(2_900)), (false, false));
     assert_eq!(idle_for(soon, Span::millis(3_100)), (true, false));
-    assert_eq!(idle_for(least, Span::seconds(1)), (true, false));
+    assert_eq!(idle_for(min, Span::seconds(1)), (true, false));
     assert_eq!(idle_for(longest, Span::seconds(86_400)), (false, true));
 }
 
 #[test]
-fn a_connection_is_idle_from_its_last_reply_on_however_long_that_took() {
-    let least = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "101");
-    let mut broker = Broker::start_with(1, least);
+fn idle_time_counts_from_the_last_reply() {
+    let min = |config: &mut ShardConfig| with(config, "connections.max.idle.ms", "101");
+    let mut broker = Broker::start_with(1, min);
     broker.create_topic("t", 1);
     let socket = broker.connect();
 
-    let response = broker.ask(socket, &fetch_of(&[("t", 0, 0)], 20_000, 1), 11);
+    let response = broker.call(socket, &fetch_of(&[("t", 0, 0)], 20_000, 1), 11);
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
-    broker.pass(Span::millis(90));
+    broker.advance(Span::millis(90));
     assert!(!broker.closed.contains(&socket), "idle since its request");
-    broker.pass(Span::millis(20));
+    broker.advance(Span::millis(20));
     assert!(broker.closed.contains(&socket));
 }
 
-/// Blocks that were received and decoded are nobody's: connections that waited for memory, each
-/// with one of its own, would wait for ever.
+/// Decoded receive blocks must be released. Connections that each kept one while waiting for memory
+/// would deadlock.
 #[test]
-fn many_that_produce_much_do_not_use_up_memory_for_good() {
+fn many_large_producers_do_not_exhaust_request_memory() {
     let memory = ByteCount::mib(104);
     let mut broker = Broker::start_with(1, |config| config.request_memory = ByteCount::mib(104));
     broker.create_topic_with("t", 1, &[("max.message.bytes", "4000000")]);
@@ -455,22 +457,22 @@ fn many_that_produce_much_do_not_use_up_memory_for_good() {
     }
 
     let other = broker.connect();
-    broker.ask(other, &ApiVersionsRequest::default(), 0);
+    broker.call(other, &ApiVersionsRequest::default(), 0);
     let machine = broker.world.machine(ShardId(0)).expect("it is up");
     let held = machine.clients.connections.request_memory.reserved();
     assert!(held < memory.0 / 10, "{held}");
 }
 
 #[test]
-fn a_client_that_left_after_nonsense_does_not_keep_its_waiting_fetch() {
+fn a_delayed_fetch_does_not_keep_a_connection_open_after_a_bad_frame() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     broker.send(socket, &fetch_of(&[("t", 0, 0)], i32::MAX, 1), 11);
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
 
     broker.world.send(socket, Bytes::from_static(&[0xff; 4]));
-    broker.pass(Span(LINGER_WAIT.0 + 1_000_000_000));
+    broker.advance(Span(LINGER_WAIT.0 + 1_000_000_000));
 
     assert!(broker.closed.contains(&socket));
 }

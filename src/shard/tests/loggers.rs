@@ -1,4 +1,4 @@
-//! Loggers: described and changed by every shard for all of them, and forgotten at a restart.
+//! Tests of log levels: any shard changes them for all, and a restart resets them.
 
 use super::configs::{BROKER, DELETE, SET, describe_of, edit_of};
 use super::*;
@@ -9,17 +9,18 @@ use crate::wire::messages::alter_configs_request::{
 };
 
 const LOGGER: i8 = 8;
-/// `DescribeConfigsResponse.ConfigSource`.
+/// The `DescribeConfigsResponse.ConfigSource` of a log level.
 const DYNAMIC_BROKER_LOGGER: i8 = 6;
 const SHARD: &str = "thalweg.shard";
 const TICK: &str = "thalweg.shard.tick";
 
 impl Broker {
-    /// The levels of the root, of a room and of a module in it, by one shard's word.
+    /// Returns the levels of the root logger, a module and its submodule, as one shard reports
+    /// them.
     fn levels(&mut self, socket: SocketId) -> Vec<String> {
         let names = [ROOT, SHARD, TICK];
         let described = describe_of(LOGGER, "1000", Some(&names));
-        let response = self.ask(socket, &described, 4);
+        let response = self.call(socket, &described, 4);
         let configs = response.results[0].configs.iter();
         let levels = configs.map(|config| {
             assert_eq!(config.config_source, DYNAMIC_BROKER_LOGGER);
@@ -31,7 +32,7 @@ impl Broker {
 }
 
 #[test]
-fn a_level_is_in_force_on_every_shard_before_the_answer_and_forgotten_at_a_restart() {
+fn a_log_level_applies_on_every_shard_and_is_reset_by_a_restart() {
     let mut broker = Broker::start(3);
     let sockets: Vec<SocketId> = (0..3).map(|shard| broker.connect_to(shard)).collect();
     for (at, name, what, value, expected) in [
@@ -41,7 +42,7 @@ fn a_level_is_in_force_on_every_shard_before_the_answer_and_forgotten_at_a_resta
         (0, SHARD, DELETE, None, ["WARN", "WARN", "ERROR"]),
     ] {
         let edit = edit_of(LOGGER, "1001", &[(name, what, value)]);
-        let response = broker.ask(sockets[at], &edit, 1);
+        let response = broker.call(sockets[at], &edit, 1);
 
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         for socket in &sockets {
@@ -62,16 +63,16 @@ fn a_level_is_in_force_on_every_shard_before_the_answer_and_forgotten_at_a_resta
 }
 
 #[test]
-fn trials_repetitions_and_the_old_form_change_no_logger() {
+fn validate_only_duplicates_and_alter_configs_change_no_logger() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     let edit = edit_of(LOGGER, "1000", &[(ROOT, SET, Some("TRACE"))]);
 
-    let trial = edit.clone().with_validate_only(true);
-    assert_eq!(broker.ask(socket, &trial, 1).responses[0].error_code, 0);
+    let dry_run = edit.clone().with_validate_only(true);
+    assert_eq!(broker.call(socket, &dry_run, 1).responses[0].error_code, 0);
     let mut twice = edit.clone();
     twice.resources.extend(edit.resources);
-    for response in broker.ask(socket, &twice, 1).responses {
+    for response in broker.call(socket, &twice, 1).responses {
         assert_eq!(response.error_code, ErrorCode::InvalidRequest.code());
     }
     let config = Replaced::default().with_name(text(ROOT));
@@ -80,13 +81,13 @@ fn trials_repetitions_and_the_old_form_change_no_logger() {
         .with_resource_name(text("1000"))
         .with_configs(vec![config.with_value(Some(text("TRACE")))]);
     let old = AlterConfigsRequest::default().with_resources(vec![old]);
-    let response = broker.ask(socket, &old, 2);
+    let response = broker.call(socket, &old, 2);
     let refused = response.responses[0].error_code;
     assert_eq!(refused, ErrorCode::InvalidRequest.code());
-    // Of two, one that can not be: nothing is done.
+    // If one of two edits is invalid, neither is applied.
     let half = [(SHARD, SET, Some("TRACE")), (TICK, SET, Some("LOUD"))];
-    let (code, words) = broker.edit(LOGGER, "1000", &half);
-    assert_eq!(code, ErrorCode::InvalidConfig.code(), "{words}");
+    let (code, message) = broker.edit(LOGGER, "1000", &half);
+    assert_eq!(code, ErrorCode::InvalidConfig.code(), "{message}");
 
     assert_eq!(broker.levels(socket), ["INFO"; 3]);
 }

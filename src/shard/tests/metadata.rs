@@ -22,7 +22,7 @@ fn metadata_lists_one_broker_with_the_advertised_address_in_every_version() {
         if version < 4 {
             request.allow_auto_topic_creation = true;
         }
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
 
         assert_eq!(response.brokers.len(), 1);
         let listed = &response.brokers[0];
@@ -35,11 +35,11 @@ fn metadata_lists_one_broker_with_the_advertised_address_in_every_version() {
 }
 
 #[test]
-fn metadata_creates_topics_that_are_asked_for_and_may_exist() {
+fn metadata_auto_creates_requested_topics_with_valid_names() {
     let mut broker = Broker::start(2);
     let socket = broker.connect_to(1);
 
-    let response = broker.ask(socket, &named(&["fresh", "..", "a.b", "a_b", "fresh"]), 9);
+    let response = broker.call(socket, &named(&["fresh", "..", "a.b", "a_b", "fresh"]), 9);
 
     let found: Vec<(i16, usize)> = response
         .topics
@@ -47,42 +47,46 @@ fn metadata_creates_topics_that_are_asked_for_and_may_exist() {
         .map(|topic| (topic.error_code, topic.partitions.len()))
         .collect();
     let invalid = ErrorCode::InvalidTopicException.code();
-    // What is asked about twice is answered once.
+    // A topic that is requested twice appears once.
     assert_eq!(found, [(0, 1), (invalid, 0), (0, 1), (invalid, 0)]);
-    let answer = broker.produce(socket, "fresh", 0, b"x");
-    assert_eq!(answer.error_code, 0);
+    let produced = broker.produce(socket, "fresh", 0, b"x");
+    assert_eq!(produced.error_code, 0);
 
     let mut request = named(&["not made"]);
     request.allow_auto_topic_creation = false;
-    let response = broker.ask(socket, &request, 9);
+    let response = broker.call(socket, &request, 9);
     assert_eq!(response.topics[0].error_code, invalid);
 }
 
 #[test]
-fn a_created_topic_is_known_to_every_shard_before_the_answer() {
+fn a_created_topic_is_known_to_every_shard_before_the_response() {
     let mut broker = Broker::start(3);
     let admin = broker.connect_to(2);
     let others: Vec<_> = (0..3).map(|shard| broker.connect_to(shard)).collect();
     for round in 0..20 {
         let topic = format!("t{round}");
-        let response = broker.ask(admin, &creation(&topic, 3, &[]), 7);
+        let response = broker.call(admin, &create_topic_request(&topic, 3, &[]), 7);
         assert_eq!(response.topics[0].error_code, 0);
         for socket in &others {
             for partition in 0..3 {
-                let answer = broker.produce(*socket, &topic, partition, b"x");
-                assert_eq!(answer.error_code, 0);
+                let produced = broker.produce(*socket, &topic, partition, b"x");
+                assert_eq!(produced.error_code, 0);
             }
         }
     }
 }
 
 #[test]
-fn create_topics_says_what_it_made() {
+fn create_topics_describes_the_created_topic() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
 
-    let made = broker.ask(socket, &creation("t", 3, &[("retention.ms", "1000")]), 7);
-    let topic = &made.topics[0];
+    let created = broker.call(
+        socket,
+        &create_topic_request("t", 3, &[("retention.ms", "1000")]),
+        7,
+    );
+    let topic = &created.topics[0];
     assert_eq!((topic.error_code, topic.num_partitions), (0, 3));
     let configs = topic.configs.as_ref().expect("configs are shown");
     let set: Vec<_> = configs
@@ -94,29 +98,41 @@ fn create_topics_says_what_it_made() {
 }
 
 #[test]
-fn create_topics_says_why_it_made_nothing() {
+fn create_topics_rejects_invalid_topics_with_a_message() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     let with = |change: fn(&mut CreatableTopic)| {
-        let mut request = creation("u", 1, &[]);
+        let mut request = create_topic_request("u", 1, &[]);
         change(&mut request.topics[0]);
         request
     };
     let assigned = |brokers: &[i32]| {
-        let mut request = creation("u", -1, &[]);
+        let mut request = create_topic_request("u", -1, &[]);
         let brokers = brokers.iter().map(|id| BrokerId(*id)).collect();
         request.topics[0].assignments =
             vec![CreatableReplicaAssignment::default().with_broker_ids(brokers)];
         request
     };
-    let mut twice = creation("u", 1, &[]);
+    let mut twice = create_topic_request("u", 1, &[]);
     twice.topics.push(twice.topics[0].clone());
     let cases = [
-        (creation("t", 1, &[]), ErrorCode::TopicAlreadyExists),
-        (creation("a b", 1, &[]), ErrorCode::InvalidTopicException),
-        (creation("u", 0, &[]), ErrorCode::InvalidPartitions),
-        (creation("u", 1 << 30, &[]), ErrorCode::InvalidPartitions),
+        (
+            create_topic_request("t", 1, &[]),
+            ErrorCode::TopicAlreadyExists,
+        ),
+        (
+            create_topic_request("a b", 1, &[]),
+            ErrorCode::InvalidTopicException,
+        ),
+        (
+            create_topic_request("u", 0, &[]),
+            ErrorCode::InvalidPartitions,
+        ),
+        (
+            create_topic_request("u", 1 << 30, &[]),
+            ErrorCode::InvalidPartitions,
+        ),
         (
             with(|topic| topic.replication_factor = 3),
             ErrorCode::InvalidReplicationFactor,
@@ -126,11 +142,11 @@ fn create_topics_says_why_it_made_nothing() {
             ErrorCode::InvalidReplicationFactor,
         ),
         (
-            creation("u", 1, &[("no.such", "1")]),
+            create_topic_request("u", 1, &[("no.such", "1")]),
             ErrorCode::InvalidConfig,
         ),
         (
-            creation("u", 1, &[("retention.ms", "soon")]),
+            create_topic_request("u", 1, &[("retention.ms", "soon")]),
             ErrorCode::InvalidConfig,
         ),
         (assigned(&[1000, 1001]), ErrorCode::InvalidReplicaAssignment),
@@ -139,7 +155,7 @@ fn create_topics_says_why_it_made_nothing() {
         (assigned(&[1001]), ErrorCode::None),
     ];
     for (request, expected) in cases {
-        let response = broker.ask(socket, &request, 7);
+        let response = broker.call(socket, &request, 7);
         let topic = &response.topics[0];
         assert_eq!(topic.error_code, expected.code(), "{topic:?}");
         assert_eq!(topic.error_message.is_some(), expected != ErrorCode::None);
@@ -147,15 +163,19 @@ fn create_topics_says_why_it_made_nothing() {
 }
 
 #[test]
-fn validate_only_makes_nothing() {
+fn validate_only_creates_no_topic() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
 
-    let response = broker.ask(socket, &creation("t", 2, &[]).with_validate_only(true), 5);
+    let response = broker.call(
+        socket,
+        &create_topic_request("t", 2, &[]).with_validate_only(true),
+        5,
+    );
 
     let topic = &response.topics[0];
     assert_eq!((topic.error_code, topic.num_partitions), (0, 2));
-    let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 9);
+    let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 9);
     assert!(all.topics.is_empty());
 }
 
@@ -166,32 +186,36 @@ fn topics_are_deleted_by_name_and_by_id_and_come_back_empty() {
     for round in 0..4 {
         broker.create_topic("t", 2);
         for partition in 0..2 {
-            let answer = broker.produce(socket, "t", partition, b"gone soon");
-            assert_eq!((answer.error_code, answer.base_offset), (0, 0), "{round}");
+            let produced = broker.produce(socket, "t", partition, b"gone soon");
+            assert_eq!(
+                (produced.error_code, produced.base_offset),
+                (0, 0),
+                "{round}"
+            );
         }
-        let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 12);
+        let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 12);
         let id = all.topics[0].topic_id;
         let response = if round % 2 == 0 {
             let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
-            broker.ask(socket, &request, 4)
+            broker.call(socket, &request, 4)
         } else {
             let state = DeleteTopicState::default()
                 .with_name(None)
                 .with_topic_id(id);
             let request = DeleteTopicsRequest::default().with_topics(vec![state]);
-            broker.ask(socket, &request, 6)
+            broker.call(socket, &request, 6)
         };
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
-        let answer = broker.produce(socket, "t", 0, b"x");
-        assert_eq!(answer.error_code, 3);
+        let produced = broker.produce(socket, "t", 0, b"x");
+        assert_eq!(produced.error_code, 3);
     }
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
-    let response = broker.ask(socket, &request, 4);
+    let response = broker.call(socket, &request, 4);
     assert_eq!(response.responses[0].error_code, 3);
 }
 
 #[test]
-fn the_small_requests_have_their_answers_in_every_version() {
+fn api_versions_describe_cluster_and_find_coordinator_work_in_every_version() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     for version in 0..=4 {
@@ -200,13 +224,13 @@ fn the_small_requests_have_their_answers_in_every_version() {
             request.client_software_name = StrBytes::from_static_str("test");
             request.client_software_version = StrBytes::from_static_str("1.0");
         }
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
         assert_eq!(response.error_code, 0);
         let served = crate::wire::ApiSet::ENGINE.advertised();
         assert_eq!(response.api_keys, served);
     }
     for version in 0..=2 {
-        let response = broker.ask(socket, &DescribeClusterRequest::default(), version);
+        let response = broker.call(socket, &DescribeClusterRequest::default(), version);
         assert_eq!((response.error_code, response.brokers.len()), (0, 1));
         assert_eq!(response.cluster_id.as_str(), "a-cluster");
     }
@@ -216,7 +240,7 @@ fn the_small_requests_have_their_answers_in_every_version() {
             0..=3 => FindCoordinatorRequest::default().with_key(key),
             _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![key]),
         };
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
         let (code, node) = match version {
             0..=3 => (response.error_code, response.node_id.0),
             _ => {
@@ -229,7 +253,7 @@ fn the_small_requests_have_their_answers_in_every_version() {
 }
 
 #[test]
-fn a_coordinator_that_is_not_to_be_had_is_told_with_the_reason() {
+fn find_coordinator_explains_an_unknown_key_type() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
     for (version, kind) in [(3, 7), (6, -1)] {
@@ -239,26 +263,26 @@ fn a_coordinator_that_is_not_to_be_had_is_told_with_the_reason() {
             0..=3 => request.with_key(key),
             _ => request.with_coordinator_keys(vec![key]),
         };
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
         let found = response.coordinators.first();
-        let said = found.map_or(response.error_message.as_ref(), |one| {
+        let message = found.map_or(response.error_message.as_ref(), |one| {
             one.error_message.as_ref()
         });
-        let words = said.expect("words");
+        let message = message.expect("an error message");
         assert!(
-            words.contains("groups are 0, transactions 1"),
-            "{version}: {words}"
+            message.contains("groups are 0, transactions 1"),
+            "{version}: {message}"
         );
     }
 }
 
 #[test]
-fn a_kept_reply_to_all_topics_is_forgotten_when_a_topic_comes() {
+fn creating_a_topic_invalidates_the_cached_all_topics_response() {
     let mut broker = Broker::start(2);
     let socket = broker.connect();
     for count in 0..4 {
         for _ in 0..2 {
-            let all = broker.ask(socket, &MetadataRequest::default().with_topics(None), 9);
+            let all = broker.call(socket, &MetadataRequest::default().with_topics(None), 9);
             assert_eq!(all.topics.len(), count);
         }
         broker.create_topic(&format!("t{count}"), 1);
@@ -270,17 +294,17 @@ fn a_reply_with_many_partitions_takes_many_turns_and_others_are_answered_between
     let mut broker = Broker::start(2);
     broker.create_topic("large", 9_000);
     broker.create_topic("small", 3);
-    let (asking, again, other) = (broker.connect(), broker.connect(), broker.connect());
+    let (requester, again, other) = (broker.connect(), broker.connect(), broker.connect());
     let all = MetadataRequest::default().with_topics(None);
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
 
-    let first = broker.send(asking, &all, 12);
+    let first = broker.send(requester, &all, 12);
     let second = broker.send(again, &all, 12);
     let little = broker.send(other, &named(&["small"]), 12);
 
     let (id, _) = broker.reply::<MetadataRequest>(other, 12);
     assert_eq!(id, little);
-    for (socket, expected) in [(asking, first), (again, second)] {
+    for (socket, expected) in [(requester, first), (again, second)] {
         let (id, reply) = broker.reply::<MetadataRequest>(socket, 12);
         assert_eq!(id, expected);
         let topics = reply.topics.iter();
@@ -292,25 +316,25 @@ fn a_reply_with_many_partitions_takes_many_turns_and_others_are_answered_between
         let indexes = reply.topics[0]
             .partitions
             .iter()
-            .map(|own| own.partition_index);
+            .map(|partition| partition.partition_index);
         assert!(indexes.eq(0..9_000), "each once, in order");
     }
 }
 
 #[test]
-fn long_replies_to_clients_that_have_left_keep_nobody_waiting() {
+fn large_replies_to_disconnected_clients_do_not_delay_others() {
     let mut broker = Broker::start(1);
     broker.create_topic("large", 9_000);
     let honest = broker.connect();
     let leaving: Vec<SocketId> = (0..20).map(|_| broker.connect()).collect();
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
     for socket in leaving {
         broker.send(socket, &named(&["large"]), 12);
         broker.world.reset(socket);
     }
 
     let before = broker.world.turns;
-    let reply = broker.ask(honest, &named(&["large"]), 12);
+    let reply = broker.call(honest, &named(&["large"]), 12);
 
     assert_eq!(reply.topics[0].partitions.len(), 9_000);
     let turns = broker.world.turns - before;
@@ -318,17 +342,17 @@ fn long_replies_to_clients_that_have_left_keep_nobody_waiting() {
 }
 
 #[test]
-fn a_topic_that_comes_while_a_long_reply_is_made_is_in_the_next_one() {
+fn a_topic_created_while_a_large_reply_is_built_is_in_the_next_one() {
     let mut broker = Broker::start(1);
     broker.create_topic("large", 9_000);
-    let (asking, other) = (broker.connect(), broker.connect());
+    let (requester, other) = (broker.connect(), broker.connect());
     let all = MetadataRequest::default().with_topics(None);
 
-    broker.send(asking, &all, 12);
-    broker.send(other, &creation("late", 1, &[]), 7);
+    broker.send(requester, &all, 12);
+    broker.send(other, &create_topic_request("late", 1, &[]), 7);
     let (_, created) = broker.reply::<CreateTopicsRequest>(other, 7);
-    let (_, during) = broker.reply::<MetadataRequest>(asking, 12);
-    let after = broker.ask(asking, &all, 12);
+    let (_, during) = broker.reply::<MetadataRequest>(requester, 12);
+    let after = broker.call(requester, &all, 12);
 
     assert_eq!(created.topics[0].error_code, 0);
     assert_eq!(during.topics[0].partitions.len(), 9_000);
@@ -336,17 +360,17 @@ fn a_topic_that_comes_while_a_long_reply_is_made_is_in_the_next_one() {
 }
 
 #[test]
-fn a_topic_is_described_once_whatever_names_stand_beside_its_id() {
+fn a_topic_id_requested_under_several_names_is_described_once() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 3);
     let socket = broker.connect();
-    let id = broker.ask(socket, &named(&["t"]), 10).topics[0].topic_id;
+    let id = broker.call(socket, &named(&["t"]), 10).topics[0].topic_id;
     let mut request = named(&["a", "b", "c"]);
     for topic in request.topics.iter_mut().flatten() {
         topic.topic_id = id;
     }
 
-    let response = broker.ask(socket, &request, 10);
+    let response = broker.call(socket, &request, 10);
 
     assert_eq!(response.topics.len(), 1);
     assert_eq!(response.topics[0].partitions.len(), 3);
@@ -362,7 +386,7 @@ fn large_topics_are_described_by_name_as_small_ones_are() {
     for version in [1, 9, 13] {
         let mut request = named(&["large", "..", "t"]);
         request.allow_auto_topic_creation = true;
-        let response = broker.ask(socket, &request, version);
+        let response = broker.call(socket, &request, version);
 
         let found = response.topics.iter().map(|topic| {
             let indexes = topic.partitions.iter().map(|it| it.partition_index);
@@ -375,30 +399,34 @@ fn large_topics_are_described_by_name_as_small_ones_are() {
     }
 }
 
-/// Programs that create what they need pass over this error, and over no other.
+/// Create-if-absent clients ignore this error and no other.
 #[test]
-fn a_topic_that_exists_is_refused_for_that_and_for_nothing_else() {
+fn topic_already_exists_takes_precedence_over_other_errors() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    let mut request = creation("t", 1, &[("no.such", "x")]);
+    let mut request = create_topic_request("t", 1, &[("no.such", "x")]);
     request.topics[0].replication_factor = 3;
 
-    let response = broker.ask(socket, &request, 7);
+    let response = broker.call(socket, &request, 7);
 
     let exists = ErrorCode::TopicAlreadyExists.code();
     assert_eq!(response.topics[0].error_code, exists);
 }
 
 #[test]
-fn no_request_creates_topics_without_end() {
+fn create_topics_rejects_more_than_ten_thousand_topics() {
     let mut broker = Broker::start(1);
     let socket = broker.connect();
-    let mut request = creation("t", 1, &[]);
-    let topics = (0..10_001).map(|n| creation(&format!("t{n}"), 1, &[]).topics.remove(0));
+    let mut request = create_topic_request("t", 1, &[]);
+    let topics = (0..10_001).map(|n| {
+        create_topic_request(&format!("t{n}"), 1, &[])
+            .topics
+            .remove(0)
+    });
     request.topics = topics.collect();
 
-    let response = broker.ask(socket, &request, 7);
+    let response = broker.call(socket, &request, 7);
 
     let refused = ErrorCode::PolicyViolation.code();
     assert_eq!(response.topics.len(), 10_001);

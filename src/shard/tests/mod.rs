@@ -1,11 +1,11 @@
-//! A broker of several shards in a simulated world, and clients that speak real frames to it.
+//! Test harness: a simulated broker with several shards, and clients that send it real frames.
 
 mod admin;
-mod answers;
+mod admin_apis;
 mod broker_configs;
 mod broker_ids;
 mod cluster;
-mod cluster_seen;
+mod cluster_status;
 mod configs;
 mod consumer_groups;
 mod conversions;
@@ -13,12 +13,13 @@ mod damage;
 mod dead_letters;
 mod durable;
 mod epochs;
+mod error_messages;
 mod fetch;
 mod group_configs;
 mod group_kinds;
 mod groups;
 mod hostile;
-mod joining;
+mod join_group;
 mod limits;
 mod listener_updates;
 mod loggers;
@@ -27,7 +28,6 @@ mod operators;
 mod produce;
 mod records;
 mod relaxed;
-mod renewals;
 mod retention;
 mod sessions;
 mod sessions_random;
@@ -37,8 +37,8 @@ mod steering;
 mod streams;
 pub mod transactional_offsets;
 pub mod transactions;
+mod transactions_v2;
 mod turns;
-mod words;
 
 use std::sync::Arc;
 
@@ -64,36 +64,36 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Long enough for anything that is not stuck.
-const PATIENCE: Span = Span::seconds(40);
+/// A timeout long enough for anything that is not stuck.
+const TIMEOUT: Span = Span::seconds(40);
 
 pub struct Broker {
     pub world: World<Shard>,
     shards: u16,
     change: fn(&mut ShardConfig),
     correlation: i32,
-    /// The exit code, once it has stopped.
+    /// The broker's exit code, once it has stopped.
     pub stopped: Option<u8>,
     pub closed: Vec<SocketId>,
     received: std::collections::BTreeMap<SocketId, Vec<u8>>,
 }
 
 impl Broker {
-    /// Up and listening.
+    /// Starts a broker and runs it until it listens.
     pub fn start(shards: u16) -> Self {
         Self::start_on(shards, DiskFaults::NONE)
     }
 
     pub fn start_on(shards: u16, faults: DiskFaults) -> Self {
-        Self::start_so(shards, faults, |_| {})
+        Self::start_custom(shards, faults, |_| {})
     }
 
-    /// With another configuration.
+    /// Starts a broker whose configuration is modified by `change`.
     pub fn start_with(shards: u16, change: fn(&mut ShardConfig)) -> Self {
-        Self::start_so(shards, DiskFaults::NONE, change)
+        Self::start_custom(shards, DiskFaults::NONE, change)
     }
 
-    fn start_so(shards: u16, faults: DiskFaults, change: fn(&mut ShardConfig)) -> Self {
+    fn start_custom(shards: u16, faults: DiskFaults, change: fn(&mut ShardConfig)) -> Self {
         let mut broker = Self {
             world: World::new(7, shards, faults),
             shards,
@@ -107,16 +107,16 @@ impl Broker {
         broker
     }
 
-    /// Starts the process again, on so many cores.
+    /// Boots the broker process on `cores` cores and runs it for a second.
     pub fn boot(&mut self, cores: usize) {
         self.boot_for(cores, Span::seconds(1));
     }
 
-    /// The same, and lets so much time pass.
+    /// Boots the broker process on `cores` cores and runs it for `span`.
     pub fn boot_for(&mut self, cores: usize, span: Span) {
         let (shards, change) = (self.shards, self.change);
         let loggers = Arc::<Watched<Loggers>>::default();
-        let made: Result<(), _> =
+        let booted: Result<(), _> =
             self.world
                 .boot(cores, None, |boot| -> Result<Shard, ShardError> {
                     let mut config = config(shards);
@@ -124,20 +124,20 @@ impl Broker {
                     change(&mut config);
                     Shard::open(boot, config)
                 });
-        made.unwrap_or_else(|_| panic!("the broker does not boot"));
+        booted.unwrap_or_else(|_| panic!("the broker does not boot"));
         self.stopped = None;
-        self.pass(span);
+        self.advance(span);
     }
 
-    /// Lets time pass.
-    pub fn pass(&mut self, span: Span) {
+    /// Advances simulated time by `span`.
+    pub fn advance(&mut self, span: Span) {
         let until = self.world.now() + span;
         while let Some(notice) = self.world.next(until) {
-            self.note(notice);
+            self.on_notice(notice);
         }
     }
 
-    fn note(&mut self, notice: Notice) {
+    fn on_notice(&mut self, notice: Notice) {
         match notice {
             Notice::Readable(socket) => {
                 let bytes = self.world.take(socket);
@@ -153,11 +153,11 @@ impl Broker {
         self.world.connect().expect("the broker listens")
     }
 
-    /// A connection to a given shard.
+    /// Opens a connection that lands on the given shard.
     pub fn connect_to(&mut self, shard: u16) -> SocketId {
         loop {
             let socket = self.connect();
-            self.pass(Span::millis(1));
+            self.advance(Span::millis(1));
             let machine = self.world.machine(ShardId(shard)).expect("it is up");
             let id = crate::runtime::ConnectionId(socket.0);
             if machine.clients.connections.get(id).is_some() {
@@ -166,7 +166,7 @@ impl Broker {
         }
     }
 
-    /// Sends without waiting; returns the correlation id.
+    /// Sends a request without waiting, and returns its correlation id.
     pub fn send<R: Message>(&mut self, socket: SocketId, request: &R, version: i16) -> i32 {
         self.correlation += 1;
         let id = self.correlation;
@@ -175,7 +175,7 @@ impl Broker {
         id
     }
 
-    /// The next frame for a client, if it comes within `span`.
+    /// Returns the next frame on `socket`, if one arrives within `span`.
     pub fn frame_within(&mut self, socket: SocketId, span: Span) -> Option<Bytes> {
         let until = self.world.now() + span;
         loop {
@@ -186,7 +186,7 @@ impl Broker {
                 return None;
             }
             let notice = self.world.next(until)?;
-            self.note(notice);
+            self.on_notice(notice);
         }
     }
 
@@ -201,14 +201,14 @@ impl Broker {
         Some(Bytes::from(frame).slice(4..))
     }
 
-    /// The next reply, which must be to a request of type `R`.
+    /// Waits for the next response, which must be to a request of type `R`.
     pub fn reply<R: Message>(&mut self, socket: SocketId, version: i16) -> (i32, R::Response) {
-        let frame = self.frame_within(socket, PATIENCE).expect("a reply");
+        let frame = self.frame_within(socket, TIMEOUT).expect("a reply");
         client::decode::<R>(version, frame).expect("it decodes")
     }
 
-    /// Sends and waits for the reply.
-    pub fn ask<R: Message>(&mut self, socket: SocketId, request: &R, version: i16) -> R::Response {
+    /// Sends a request and waits for its response.
+    pub fn call<R: Message>(&mut self, socket: SocketId, request: &R, version: i16) -> R::Response {
         let id = self.send(socket, request, version);
         let (replied, response) = self.reply::<R>(socket, version);
         assert_eq!(replied, id, "replies out of order");
@@ -221,11 +221,11 @@ impl Broker {
 
     pub fn create_topic_with(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) {
         let socket = self.connect();
-        let response = self.ask(socket, &creation(name, partitions, configs), 7);
+        let response = self.call(socket, &create_topic_request(name, partitions, configs), 7);
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     }
 
-    /// Produces one value and returns what the partition answered.
+    /// Produces one value and returns the partition's response.
     pub fn produce(
         &mut self,
         socket: SocketId,
@@ -234,17 +234,17 @@ impl Broker {
         value: &[u8],
     ) -> PartitionProduceResponse {
         let request = produce_of(topic, partition, -1, batch_of(value));
-        let response = self.ask(socket, &request, 9);
+        let response = self.call(socket, &request, 9);
         response.responses[0].partition_responses[0].clone()
     }
 
-    /// The values of one partition from an offset on, in one fetch that does not wait.
+    /// Fetches all record values of a partition, without waiting for new ones.
     pub fn values(&mut self, socket: SocketId, topic: &str, partition: i32) -> Vec<Vec<u8>> {
         let mut values = Vec::new();
         loop {
             let from = values.len() as i64;
             let request = fetch_of(&[(topic, partition, from)], 0, 0);
-            let response = self.ask(socket, &request, 11);
+            let response = self.call(socket, &request, 11);
             let part = &response.responses[0].partitions[0];
             assert_eq!(part.error_code, 0, "{part:?}");
             let more = values_in(part.records.as_ref());
@@ -255,15 +255,15 @@ impl Broker {
         }
     }
 
-    /// Asks a broker of one shard at rest, on a disk so slow that it can be seen: the answer does
-    /// not come before everything that was written for it has ended, and comes then.
-    pub fn answers_after_the_flush<R: Message>(
+    /// Asserts that the response arrives only after the request's disk writes have completed. Needs
+    /// an idle broker with one shard, whose disk it slows down.
+    pub fn assert_responds_after_flush<R: Message>(
         &mut self,
         socket: SocketId,
         request: &R,
         version: i16,
     ) {
-        self.pass(Span::seconds(1));
+        self.advance(Span::seconds(1));
         let slow = DiskFaults {
             slow: 1,
             latency_max: Span::millis(100),
@@ -276,14 +276,14 @@ impl Broker {
         }
         let mut answered = None;
         while self.world.disk(ShardId(0)).is_writing() {
-            assert!(answered.is_none(), "answered while the write was under way");
+            assert!(answered.is_none(), "answered while the write was in flight");
             answered = self.frame_within(socket, Span::millis(1));
         }
-        assert!(answered.is_some() || self.frame_within(socket, PATIENCE).is_some());
+        assert!(answered.is_some() || self.frame_within(socket, TIMEOUT).is_some());
     }
 
     pub fn is_closed(&mut self, socket: SocketId) -> bool {
-        self.pass(Span::millis(10));
+        self.advance(Span::millis(10));
         self.closed.contains(&socket)
     }
 }
@@ -307,7 +307,11 @@ pub fn name(text: &str) -> TopicName {
     TopicName(StrBytes::from_string(text.to_owned()))
 }
 
-pub fn creation(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopicsRequest {
+pub fn create_topic_request(
+    topic: &str,
+    partitions: i32,
+    configs: &[(&str, &str)],
+) -> CreateTopicsRequest {
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let config = |(name, value): &(&str, &str)| {
         CreatableTopicConfig::default()
@@ -339,7 +343,7 @@ pub fn produce_of(topic: &str, partition: i32, acks: i16, batch: Bytes) -> Produ
         .with_topic_data(vec![topic])
 }
 
-/// A Fetch of (topic, partition, offset)s.
+/// Builds a Fetch request from (topic, partition, offset) tuples.
 pub fn fetch_of(parts: &[(&str, i32, i64)], wait_ms: i32, min_bytes: i32) -> FetchRequest {
     let topic = |(topic, partition, offset): &(&str, i32, i64)| {
         let part = FetchPartition::default()
@@ -358,7 +362,7 @@ pub fn fetch_of(parts: &[(&str, i32, i64)], wait_ms: i32, min_bytes: i32) -> Fet
         .with_topics(parts.iter().map(topic).collect())
 }
 
-/// The values of the records of a fetched set of batches.
+/// Returns the record values in fetched batches.
 pub fn values_in(set: Option<&Bytes>) -> Vec<Vec<u8>> {
     let mut values = Vec::new();
     let mut rest = set.cloned().unwrap_or_default();
@@ -373,8 +377,8 @@ pub fn values_in(set: Option<&Bytes>) -> Vec<Vec<u8>> {
     values
 }
 
-/// Asks until the coordinator has loaded its partition.
-pub fn patiently<R: Message>(
+/// Retries a request until the coordinator has loaded its partition.
+pub fn call_when_loaded<R: Message>(
     broker: &mut Broker,
     socket: SocketId,
     request: &R,
@@ -382,12 +386,12 @@ pub fn patiently<R: Message>(
     code: fn(&R::Response) -> i16,
 ) -> R::Response {
     for _ in 0..1_000 {
-        let response = broker.ask(socket, request, version);
+        let response = broker.call(socket, request, version);
         let loading = crate::wire::ErrorCode::CoordinatorLoadInProgress.code();
         if code(&response) != loading {
             return response;
         }
-        broker.pass(Span::millis(10));
+        broker.advance(Span::millis(10));
     }
     panic!("the coordinator does not load");
 }

@@ -1,7 +1,7 @@
-//! What the log tells operators of transactions, groups and compaction, and what they may set.
+//! Tests of the log lines and broker configs for transactions, groups and compaction.
 
 use super::configs::{BROKER, SET};
-use super::consumer_groups::{beat, joining};
+use super::consumer_groups::{heartbeat, join_request};
 use super::transactions::{Producer, id, start};
 use super::*;
 use crate::admin::{BrokerConfig, BrokerKey};
@@ -9,76 +9,82 @@ use crate::runtime::sim::{logged, logged_at};
 use crate::wire::ErrorCode;
 use crate::wire::batch::NewRecord;
 
-fn begin(broker: &mut Broker, timeout_ms: i32) -> (SocketId, InitProducerIdResponse) {
+fn init_producer(broker: &mut Broker, timeout_ms: i32) -> (SocketId, InitProducerIdResponse) {
     let socket = broker.connect();
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(id()))
         .with_transaction_timeout_ms(timeout_ms);
-    let begun = patiently(broker, socket, &request, 4, |it| it.error_code);
-    (socket, begun)
+    let initialized = call_when_loaded(broker, socket, &request, 4, |it| it.error_code);
+    (socket, initialized)
 }
 
 #[test]
-fn who_holds_up_consumers_of_committed_records_is_named_once() {
+fn a_long_open_transaction_is_logged_once() {
     let mut broker = start(2);
-    let (socket, begun) = begin(&mut broker, 600_000);
+    let (socket, initialized) = init_producer(&mut broker, 600_000);
     let mut producer = Producer {
         socket,
-        id: begun.producer_id.0,
-        epoch: begun.producer_epoch,
+        id: initialized.producer_id.0,
+        epoch: initialized.producer_epoch,
         next: 0,
     };
 
     let lines = logged(|| {
         assert_eq!(producer.add(&mut broker, &[0, 1]), [0, 0]);
         assert_eq!(producer.send(&mut broker, 0, b"x"), 0);
-        broker.pass(Span::seconds(60));
+        broker.advance(Span::seconds(60));
     });
 
-    let told: Vec<&String> = lines
+    let matching: Vec<&String> = lines
         .iter()
-        .filter(|it| it.contains("is open for"))
+        .filter(|it| it.contains("long-running transaction"))
         .collect();
-    let [told] = told[..] else {
+    let [matching] = matching[..] else {
         panic!("{lines:#?}")
     };
-    for words in [
+    for expected in [
         "id=\"tx\"",
         "client=\"test at",
         "partitions=\"t-0, t-1\"",
         "began=2025-10-09T",
     ] {
-        assert!(told.contains(words), "no {words}: {told}");
+        assert!(matching.contains(expected), "no {expected}: {matching}");
     }
 }
 
 #[test]
-fn a_rebalance_is_told_in_one_line() {
+fn a_rebalance_is_logged_in_one_line() {
     let mut broker = Broker::start(2);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     broker.create_topic("t", 2);
     let socket = broker.connect();
 
     let lines = logged(|| {
-        assert_eq!(beat(&mut broker, socket, &joining("a")).error_code, 0);
+        assert_eq!(
+            heartbeat(&mut broker, socket, &join_request("a")).error_code,
+            0
+        );
     });
 
-    let told: Vec<&String> = lines
+    let matching: Vec<&String> = lines
         .iter()
         .filter(|it| it.contains("rebalanced"))
         .collect();
-    let [told] = told[..] else {
+    let [matching] = matching[..] else {
         panic!("{lines:#?}")
     };
-    assert!(told.contains("member 'a' (client 'test' at "), "{told}");
     assert!(
-        told.contains("joined; it has 1 members in generation 1"),
-        "{told}"
+        matching.contains("member 'a' (client 'test' at "),
+        "{matching}"
+    );
+    assert!(
+        matching.contains("joined; it has 1 members in generation 1"),
+        "{matching}"
     );
 }
 
-/// A broker with `__transaction_state` and short times for it.
-fn start_set() -> Broker {
+/// Starts a broker with `__transaction_state`, a short maximum timeout and a short id expiration.
+fn start_with_short_timeouts() -> Broker {
     let mut broker = Broker::start_with(1, |config| {
         let mut broker = BrokerConfig::default();
         for (name, value) in [
@@ -94,30 +100,30 @@ fn start_set() -> Broker {
     let request = FindCoordinatorRequest::default()
         .with_key_type(1)
         .with_key(text("tx"));
-    assert_eq!(broker.ask(socket, &request, 2).error_code, 0);
+    assert_eq!(broker.call(socket, &request, 2).error_code, 0);
     broker
 }
 
 #[test]
-fn transactions_get_no_more_time_than_is_set() {
-    let mut broker = start_set();
+fn a_transaction_timeout_above_the_maximum_is_rejected() {
+    let mut broker = start_with_short_timeouts();
     let refused = ErrorCode::InvalidTransactionTimeout.code();
 
     for (timeout_ms, code) in [(20_001, refused), (0, refused), (20_000, 0)] {
-        let (_, begun) = begin(&mut broker, timeout_ms);
-        assert_eq!(begun.error_code, code, "{timeout_ms} ms");
+        let (_, initialized) = init_producer(&mut broker, timeout_ms);
+        assert_eq!(initialized.error_code, code, "{timeout_ms} ms");
     }
 }
 
 #[test]
-fn an_idle_transactional_id_is_forgotten_after_the_time_that_is_set() {
-    let mut broker = start_set();
-    let (socket, begun) = begin(&mut broker, 20_000);
-    assert_eq!(begun.error_code, 0);
+fn an_idle_transactional_id_expires_after_the_configured_time() {
+    let mut broker = start_with_short_timeouts();
+    let (socket, initialized) = init_producer(&mut broker, 20_000);
+    assert_eq!(initialized.error_code, 0);
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]);
     let mut found = |span| {
-        broker.pass(span);
-        broker.ask(socket, &request, 0).transaction_states[0].error_code
+        broker.advance(span);
+        broker.call(socket, &request, 0).transaction_states[0].error_code
     };
 
     assert_eq!(found(Span::seconds(50)), 0);
@@ -125,7 +131,7 @@ fn an_idle_transactional_id_is_forgotten_after_the_time_that_is_set() {
     assert_eq!(found(Span::seconds(60)), gone);
 }
 
-/// Up to which offset each round over a partition of 40,000 keys came.
+/// Compacts 40,000 keys with this dedupe buffer size, and returns each round's end offset.
 fn rounds(memory: &str) -> Vec<u64> {
     let mut broker = Broker::start(1);
     let edits = [("log.cleaner.dedupe.buffer.size", SET, Some(memory))];
@@ -146,23 +152,23 @@ fn rounds(memory: &str) -> Vec<u64> {
                 headers: &[],
             });
         }
-        let response = broker.ask(socket, &produce_of("t", 0, -1, batch.build()), 9);
+        let response = broker.call(socket, &produce_of("t", 0, -1, batch.build()), 9);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
-    let lines = logged_at(tracing::Level::DEBUG, || broker.pass(Span::seconds(60)));
+    let lines = logged_at(tracing::Level::DEBUG, || broker.advance(Span::seconds(60)));
 
     assert!(
         lines.iter().all(|it| !it.contains(" INFO ")),
         "routine work: {lines:#?}"
     );
-    let own = lines.iter().filter(|it| it.contains("partition=\"t-0\""));
-    let until = own.filter_map(|it| it.split("until=").nth(1)?.split(' ').next());
+    let of_partition = lines.iter().filter(|it| it.contains("partition=\"t-0\""));
+    let until = of_partition.filter_map(|it| it.split("until=").nth(1)?.split(' ').next());
     until.map(|it| it.parse().expect("an offset")).collect()
 }
 
 #[test]
-fn compaction_remembers_as_many_keys_as_fit_into_the_memory_that_is_set() {
+fn the_dedupe_buffer_size_limits_the_keys_per_compaction_round() {
     assert_eq!(rounds("134217728"), [40_000]);
     assert_eq!(rounds("1048576"), [28_000, 40_000]);
 }
@@ -174,7 +180,7 @@ fn a_request_that_is_too_old_is_logged_with_its_api_its_client_and_the_remedy() 
     // With acks=1 and no topics. It is answered with an error, and the connection stays open.
     let produce_2 = b"\0\0\0\x1a\0\0\0\x02\0\0\0\x07\0\x06sarama\0\x01\0\0\0\0\0\0\0\0";
 
-    for (frame, words, remedy) in [
+    for (frame, expected, remedy) in [
         (fetch_3, "'Telegraf' sent Fetch version 3", "kafka_version"),
         (
             produce_2,
@@ -185,12 +191,12 @@ fn a_request_that_is_too_old_is_logged_with_its_api_its_client_and_the_remedy() 
         let socket = broker.connect();
         let lines = logged(|| {
             broker.world.send(socket, Bytes::from(frame.repeat(3)));
-            broker.pass(Span::seconds(1));
+            broker.advance(Span::seconds(1));
         });
 
         let [line] = &lines[..] else {
             panic!("{lines:#?}")
         };
-        assert!(line.contains(words) && line.contains(remedy), "{line}");
+        assert!(line.contains(expected) && line.contains(remedy), "{line}");
     }
 }

@@ -3,7 +3,7 @@ use crate::wire::ErrorCode;
 use crate::wire::batch::{Codec, NewRecord};
 
 #[test]
-fn what_is_produced_is_fetched_in_order_through_any_shard() {
+fn produced_records_are_fetched_in_order_through_any_shard() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 4);
     let (left, right) = (broker.connect_to(0), broker.connect_to(1));
@@ -12,8 +12,8 @@ fn what_is_produced_is_fetched_in_order_through_any_shard() {
         for partition in 0..4 {
             let socket = if round % 2 == 0 { left } else { right };
             let value = format!("{partition} {round}");
-            let answer = broker.produce(socket, "t", partition, value.as_bytes());
-            assert_eq!((answer.error_code, answer.base_offset), (0, round));
+            let produced = broker.produce(socket, "t", partition, value.as_bytes());
+            assert_eq!((produced.error_code, produced.base_offset), (0, round));
         }
     }
 
@@ -27,7 +27,7 @@ fn what_is_produced_is_fetched_in_order_through_any_shard() {
 }
 
 #[test]
-fn pipelined_requests_are_answered_in_their_order_and_appended_in_it() {
+fn pipelined_requests_are_appended_and_answered_in_order() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
     let socket = broker.connect();
@@ -44,7 +44,7 @@ fn pipelined_requests_are_answered_in_their_order_and_appended_in_it() {
     let mut offsets = [0, 0];
     let mut number = 0;
     for id in sent {
-        let frame = broker.frame_within(socket, PATIENCE).expect("a reply");
+        let frame = broker.frame_within(socket, TIMEOUT).expect("a reply");
         assert_eq!(client::correlation_id(&frame), Some(id));
         if let Ok((_, response)) = client::decode::<ProduceRequest>(9, frame)
             && let Some(topic) = response.responses.first()
@@ -71,9 +71,9 @@ fn acks_0_gets_no_reply_and_is_appended_all_the_same() {
             7,
         );
     }
-    let answer = broker.produce(socket, "t", 0, b"loud");
+    let produced = broker.produce(socket, "t", 0, b"loud");
 
-    assert_eq!(answer.base_offset, 1);
+    assert_eq!(produced.base_offset, 1);
     assert_eq!(broker.values(socket, "t", 1), [b"quiet"]);
     assert!(!broker.is_closed(socket));
 }
@@ -134,7 +134,7 @@ fn each_partition_of_a_request_gets_its_own_error() {
 
     for (topic, partition, acks, batch, expected) in cases {
         let request = produce_of(topic, partition, acks, batch);
-        let response = broker.ask(socket, &request, 9);
+        let response = broker.call(socket, &request, 9);
         let part = &response.responses[0].partition_responses[0];
         assert_eq!(
             part.error_code,
@@ -146,7 +146,7 @@ fn each_partition_of_a_request_gets_its_own_error() {
 }
 
 #[test]
-fn zstandard_needs_produce_7_and_no_more_replicas_are_asked_for_than_there_are() {
+fn zstd_needs_produce_7_and_min_isr_is_capped_at_the_replication_factor() {
     let mut broker = Broker::start(1);
     broker.create_topic_with("t", 1, &[("min.insync.replicas", "2")]);
     let socket = broker.connect();
@@ -161,7 +161,7 @@ fn zstandard_needs_produce_7_and_no_more_replicas_are_asked_for_than_there_are()
     ];
 
     for (version, acks, batch, expected) in cases {
-        let response = broker.ask(socket, &produce_of("t", 0, acks, batch), version);
+        let response = broker.call(socket, &produce_of("t", 0, acks, batch), version);
         let part = &response.responses[0].partition_responses[0];
         assert_eq!(part.error_code, expected.code());
     }
@@ -189,13 +189,16 @@ fn the_record_for_which_a_batch_is_refused_is_named() {
         ),
     ];
 
-    for (topic, batch, code, words) in cases {
+    for (topic, batch, code, substring) in cases {
         for version in [3, 7, 8, 9, 11] {
-            let response = broker.ask(socket, &produce_of(topic, 0, -1, batch.clone()), version);
+            let response = broker.call(socket, &produce_of(topic, 0, -1, batch.clone()), version);
             let part = &response.responses[0].partition_responses[0];
             let blamed = part.record_errors.iter().map(|one| {
-                let said = one.batch_index_error_message.as_ref().expect("words");
-                assert!(said.contains(words), "{said}");
+                let message = one
+                    .batch_index_error_message
+                    .as_ref()
+                    .expect("an error message");
+                assert!(message.contains(substring), "{message}");
                 one.batch_index
             });
             let expected: &[i32] = if version < 8 { &[] } else { &[1] };
@@ -210,7 +213,7 @@ fn an_idempotent_producers_retry_is_answered_with_its_first_offset() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    let granted = broker.ask(socket, &no_transactions(), 4);
+    let granted = broker.call(socket, &no_transactions(), 4);
     assert_eq!((granted.error_code, granted.producer_epoch), (0, 0));
     let id = granted.producer_id.0;
     let batch = |sequence, value: &[u8]| {
@@ -223,18 +226,18 @@ fn an_idempotent_producers_retry_is_answered_with_its_first_offset() {
     let steps = [(0, 0, 0), (1, 0, 1), (0, 0, 0), (3, 45, -1), (2, 0, 2)];
     for (sequence, code, offset) in steps {
         let request = produce_of("t", 0, -1, batch(sequence, b"v"));
-        let response = broker.ask(socket, &request, 9);
+        let response = broker.call(socket, &request, 9);
         let part = &response.responses[0].partition_responses[0];
         assert_eq!((part.error_code, part.base_offset), (code, offset));
     }
     assert_eq!(broker.values(socket, "t", 0).len(), 3);
 }
 
-/// The error code of an idempotent producer's batch with this sequence.
+/// Produces an idempotent batch with this sequence, and returns the error code.
 fn send_numbered(broker: &mut Broker, socket: SocketId, sequence: i32) -> i16 {
     let batch = BatchBuilder::new().producer(9, 0, sequence);
     let batch = batch.value(1_760_000_000_000, &[sequence as u8]).build();
-    let response = broker.ask(socket, &produce_of("t", 0, -1, batch), 10);
+    let response = broker.call(socket, &produce_of("t", 0, -1, batch), 10);
     response.responses[0].partition_responses[0].error_code
 }
 
@@ -256,7 +259,7 @@ fn a_batch_does_not_overtake_one_that_was_refused_before_the_topic_existed() {
 fn a_batch_does_not_overtake_the_first_one_of_a_partition_however_old_that_is() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
-    broker.pass(Span::seconds(11));
+    broker.advance(Span::seconds(11));
     let socket = broker.connect();
 
     let codes = [1, 2, 0, 1, 2].map(|sequence| send_numbered(&mut broker, socket, sequence));
@@ -272,7 +275,7 @@ fn a_new_producer_starts_at_sequence_zero_however_often_it_sends_a_later_batch()
     broker.create_topic("t", 1);
     let socket = broker.connect();
     // `send_numbered` uses an id of the first block.
-    assert_eq!(broker.ask(socket, &no_transactions(), 4).producer_id.0, 0);
+    assert_eq!(broker.call(socket, &no_transactions(), 4).producer_id.0, 0);
 
     let codes = [1, 1, 1, 0, 1].map(|sequence| send_numbered(&mut broker, socket, sequence));
 
@@ -290,9 +293,9 @@ fn a_producer_continues_its_sequence_in_a_topic_that_was_created_again() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    assert_eq!(broker.ask(socket, &no_transactions(), 4).producer_id.0, 0);
+    assert_eq!(broker.call(socket, &no_transactions(), 4).producer_id.0, 0);
     let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
-    assert_eq!(broker.ask(socket, &deletion, 5).responses[0].error_code, 0);
+    assert_eq!(broker.call(socket, &deletion, 5).responses[0].error_code, 0);
     broker.create_topic("t", 1);
 
     let codes = [57, 58, 57, 58].map(|sequence| send_numbered(&mut broker, socket, sequence));
@@ -303,7 +306,7 @@ fn a_producer_continues_its_sequence_in_a_topic_that_was_created_again() {
 }
 
 #[test]
-fn every_shard_hands_out_producer_ids_of_its_own() {
+fn producer_ids_are_unique_across_shards() {
     let mut broker = Broker::start(2);
     let mut seen = std::collections::BTreeSet::new();
 
@@ -325,15 +328,15 @@ fn no_transactions() -> InitProducerIdRequest {
 }
 
 #[test]
-fn batches_that_lie_about_themselves_are_refused_with_kafkas_codes() {
+fn batches_with_invalid_headers_are_rejected_with_kafkas_codes() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
     let changed = |change: fn(&mut Vec<u8>)| {
         let mut bytes = batch_of(b"honest").to_vec();
         change(&mut bytes);
-        let sum = crate::base::crc::crc32c(&bytes[21..]);
-        bytes[17..21].copy_from_slice(&sum.to_be_bytes());
+        let checksum = crate::base::crc::crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
         Bytes::from(bytes)
     };
     let twice = [&batch_of(b"a")[..], &batch_of(b"b")[..]].concat();
@@ -354,7 +357,7 @@ fn batches_that_lie_about_themselves_are_refused_with_kafkas_codes() {
     ];
 
     for (what, batch, expected) in cases {
-        let response = broker.ask(socket, &produce_of("t", 0, -1, batch), 9);
+        let response = broker.call(socket, &produce_of("t", 0, -1, batch), 9);
         let part = &response.responses[0].partition_responses[0];
         assert_eq!(part.error_code, expected.code(), "{what}");
         assert!(part.error_message.is_some(), "{what}");
@@ -372,9 +375,9 @@ fn a_request_of_many_partitions_is_answered_part_by_part_in_its_order() {
     let parts = [3, 99, 0, 7, 3, 5].map(|index| part.clone().with_index(index));
     request.topic_data[0].partition_data = parts.to_vec();
 
-    let response = broker.ask(socket, &request, 13 - 1);
+    let response = broker.call(socket, &request, 13 - 1);
 
-    let answers: Vec<_> = response.responses[0]
+    let results: Vec<_> = response.responses[0]
         .partition_responses
         .iter()
         .map(|part| (part.index, part.error_code, part.base_offset))
@@ -387,10 +390,10 @@ fn a_request_of_many_partitions_is_answered_part_by_part_in_its_order() {
         (3, 0, 1),
         (5, 0, 0),
     ];
-    assert_eq!(answers, expected);
+    assert_eq!(results, expected);
 }
 
-/// One batch of `bytes` for each of the first `partitions` of `topic`.
+/// Builds a Produce request with one batch of `bytes` for each of the first `partitions`.
 fn large(topic: &str, partitions: i32, bytes: usize, mark: u8) -> ProduceRequest {
     let value = vec![mark; bytes];
     let part = |index| {
@@ -408,25 +411,25 @@ fn large(topic: &str, partitions: i32, bytes: usize, mark: u8) -> ProduceRequest
 }
 
 #[test]
-fn a_large_produce_takes_turns_keeps_its_order_and_lets_others_in_between() {
+fn a_large_produce_is_sliced_in_order_and_does_not_block_others() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 6);
     let (large_one, other) = (broker.connect(), broker.connect());
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
 
     let first = broker.send(large_one, &large("t", 6, 900_000, 1), 9);
     let second = broker.send(large_one, &large("t", 6, 10, 2), 9);
-    let mut beside = 0;
+    let mut interleaved = 0;
     while broker.frame_within(large_one, Span::millis(0)).is_none() {
         broker.produce(other, "t", 5, b"beside");
-        beside += 1;
-        assert!(beside < 1_000, "the large one is never answered");
+        interleaved += 1;
+        assert!(interleaved < 1_000, "the large one is never answered");
     }
 
     let (id, reply) = broker.reply::<ProduceRequest>(large_one, 9);
     assert_eq!(id, second, "{first} was answered before");
     assert_eq!(reply.responses[0].partition_responses.len(), 6);
-    assert!(beside > 0);
+    assert!(interleaved > 0);
     for partition in 0..5 {
         let marks: Vec<u8> = (broker.values(other, "t", partition).iter())
             .map(|value| value[0])
@@ -436,14 +439,14 @@ fn a_large_produce_takes_turns_keeps_its_order_and_lets_others_in_between() {
 }
 
 #[test]
-fn a_large_produce_whose_client_goes_away_harms_nobody() {
+fn a_disconnect_during_a_large_produce_does_not_affect_others() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 6);
     let (large_one, other) = (broker.connect(), broker.connect());
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
 
     broker.send(large_one, &large("t", 6, 900_000, 1), 9);
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
     broker.world.reset(large_one);
     broker.produce(other, "t", 0, b"after");
 
@@ -453,8 +456,8 @@ fn a_large_produce_whose_client_goes_away_harms_nobody() {
     );
 }
 
-/// A small batch for a compacted topic, with so many records of a MiB, one of them without a key.
-fn packed(records: usize, keyless: Option<usize>) -> Bytes {
+/// Builds a small gzip batch of 1 MiB records, all with a key except the one at `keyless`.
+fn compressed(records: usize, keyless: Option<usize>) -> Bytes {
     let value = vec![0; 1 << 20];
     let mut batch = BatchBuilder::new().codec(Codec::Gzip);
     for record in 0..records {
@@ -474,20 +477,20 @@ fn records_are_checked_over_many_turns_and_other_connections_do_not_wait() {
     broker.create_topic_with("compacted", 1, &[("cleanup.policy", "compact")]);
     broker.create_topic("t", 1);
     let (slow, other) = (broker.connect(), broker.connect());
-    broker.pass(Span::millis(1));
+    broker.advance(Span::millis(1));
 
     for records in [32, 1] {
-        let request = produce_of("compacted", 0, -1, packed(records, None));
+        let request = produce_of("compacted", 0, -1, compressed(records, None));
         broker.send(slow, &request, 9);
     }
-    let mut beside = 0;
+    let mut interleaved = 0;
     let first = loop {
         if let Some(frame) = broker.take_frame(slow) {
             break frame;
         }
         broker.produce(other, "t", 0, b"beside");
-        beside += 1;
-        assert!(beside < 1_000, "the slow one is never answered");
+        interleaved += 1;
+        assert!(interleaved < 1_000, "the slow one is never answered");
     };
 
     let (_, first) = client::decode::<ProduceRequest>(9, first).expect("it decodes");
@@ -497,7 +500,7 @@ fn records_are_checked_over_many_turns_and_other_connections_do_not_wait() {
         (part.error_code, part.base_offset)
     });
     assert_eq!(offsets, [(0, 0), (0, 32)], "in their order");
-    assert!(beside > 2, "{beside}");
+    assert!(interleaved > 2, "{interleaved}");
 }
 
 #[test]
@@ -506,14 +509,18 @@ fn a_record_without_a_key_is_named_though_many_come_before_it() {
     broker.create_topic_with("compacted", 1, &[("cleanup.policy", "compact")]);
     let socket = broker.connect();
 
-    let refused = produce_of("compacted", 0, -1, packed(6, Some(4)));
-    let refused = broker.ask(socket, &refused, 9);
-    let taken = broker.ask(socket, &produce_of("compacted", 0, -1, packed(6, None)), 9);
+    let refused = produce_of("compacted", 0, -1, compressed(6, Some(4)));
+    let refused = broker.call(socket, &refused, 9);
+    let accepted = broker.call(
+        socket,
+        &produce_of("compacted", 0, -1, compressed(6, None)),
+        9,
+    );
 
     let part = &refused.responses[0].partition_responses[0];
     assert_eq!(part.error_code, ErrorCode::InvalidRecord.code());
     assert_eq!(part.record_errors[0].batch_index, 4);
-    let part = &taken.responses[0].partition_responses[0];
+    let part = &accepted.responses[0].partition_responses[0];
     assert_eq!((part.error_code, part.base_offset), (0, 0));
 }
 
@@ -524,7 +531,11 @@ fn large_batches_of_several_connections_are_all_checked_and_appended() {
     let sockets = [(); 4].map(|()| broker.connect());
 
     for socket in sockets {
-        broker.send(socket, &produce_of("compacted", 0, -1, packed(3, None)), 9);
+        broker.send(
+            socket,
+            &produce_of("compacted", 0, -1, compressed(3, None)),
+            9,
+        );
     }
     let mut offsets = sockets.map(|socket| {
         let (_, reply) = broker.reply::<ProduceRequest>(socket, 9);

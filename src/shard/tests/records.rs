@@ -1,4 +1,4 @@
-//! What a producer says of its records, against what they are.
+//! Tests of batches whose header does not match their records.
 
 use super::*;
 use crate::wire::ErrorCode;
@@ -12,7 +12,7 @@ const YEARS_AGO: i64 = 1_600_000_000_000;
 
 fn produce(broker: &mut Broker, topic: &str, batch: Bytes) -> PartitionProduceResponse {
     let socket = broker.connect();
-    let response = broker.ask(socket, &produce_of(topic, 0, -1, batch), 9);
+    let response = broker.call(socket, &produce_of(topic, 0, -1, batch), 9);
     response.responses[0].partition_responses[0].clone()
 }
 
@@ -23,22 +23,22 @@ fn offset_at(broker: &mut Broker, topic: &str, time: i64) -> i64 {
         .with_partitions(vec![part]);
     let request = ListOffsetsRequest::default().with_topics(vec![topic]);
     let socket = broker.connect();
-    let found = broker.ask(socket, &request, 5);
+    let found = broker.call(socket, &request, 5);
     assert_eq!(found.topics[0].partitions[0].error_code, 0);
     found.topics[0].partitions[0].offset
 }
 
-/// The batch with the checksum that its bytes have.
-fn sealed(mut bytes: Vec<u8>) -> Bytes {
-    let sum = crate::base::crc::crc32c(&bytes[21..]);
-    bytes[17..21].copy_from_slice(&sum.to_be_bytes());
+/// Returns the batch with its checksum recomputed.
+fn with_checksum(mut bytes: Vec<u8>) -> Bytes {
+    let checksum = crate::base::crc::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
     bytes.into()
 }
 
-/// kafkajs states the largest of the times that it was given, though records without one get that
-/// of now; kafka-go states the last record's.
+/// As `max_timestamp`, kafkajs writes the largest explicit timestamp, although records without one
+/// get the current time. kafka-go writes the last record's.
 #[test]
-fn new_records_in_a_batch_that_states_an_old_time_are_kept_and_found_by_time() {
+fn new_records_under_an_old_max_timestamp_are_retained_and_found_by_time() {
     let mut broker = Broker::start(1);
     for codec in [Codec::None, Codec::Gzip, Codec::Zstd] {
         let topic = format!("{codec:?}");
@@ -49,16 +49,20 @@ fn new_records_in_a_batch_that_states_an_old_time_are_kept_and_found_by_time() {
         header.state_time(&batch, YEARS_AGO, TimestampType::CreateTime);
         let stating = [&header.encode()[..], &batch[BATCH_HEADER_BYTES..]].concat();
 
-        let answer = produce(&mut broker, &topic, stating.into());
+        let produced = produce(&mut broker, &topic, stating.into());
 
-        assert_eq!((answer.error_code, answer.base_offset), (0, 0), "{codec:?}");
+        assert_eq!(
+            (produced.error_code, produced.base_offset),
+            (0, 0),
+            "{codec:?}"
+        );
         assert_eq!(offset_at(&mut broker, &topic, TIME), 1, "{codec:?}");
     }
     let old = BatchBuilder::new().value(YEARS_AGO, b"old").build();
     broker.create_topic("old", 1);
     produce(&mut broker, "old", old);
 
-    broker.pass(Span::seconds(1_000));
+    broker.advance(Span::seconds(1_000));
 
     for topic in ["None", "Gzip", "Zstd"] {
         assert_eq!(offset_at(&mut broker, topic, -2), 0, "{topic}");
@@ -67,7 +71,7 @@ fn new_records_in_a_batch_that_states_an_old_time_are_kept_and_found_by_time() {
 }
 
 #[test]
-fn records_that_no_consumer_could_read_are_refused_and_named() {
+fn malformed_records_are_rejected_with_their_index() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let good = BatchBuilder::new()
@@ -79,7 +83,7 @@ fn records_that_no_consumer_could_read_are_refused_and_named() {
     let changed = |changes: &[(usize, u8)]| {
         let mut bytes = good.to_vec();
         changes.iter().for_each(|(at, byte)| bytes[*at] = *byte);
-        sealed(bytes)
+        with_checksum(bytes)
     };
     let mut longer = good.to_vec();
     longer.push(0);
@@ -94,14 +98,18 @@ fn records_that_no_consumer_could_read_are_refused_and_named() {
         ("a key beyond the record", 0, changed(&[(first + 4, 60)])),
         ("a value that ends too soon", 1, changed(&[(second + 5, 4)])),
         ("a header that is not there", 0, changed(&[(first + 9, 2)])),
-        ("a byte behind the records", 2, sealed(longer)),
+        ("a byte behind the records", 2, with_checksum(longer)),
     ];
 
     for (what, record, batch) in cases {
-        let answer = produce(&mut broker, "t", batch);
+        let produced = produce(&mut broker, "t", batch);
 
-        assert_eq!(answer.error_code, ErrorCode::InvalidRecord.code(), "{what}");
-        let blamed = answer.record_errors.iter().map(|error| error.batch_index);
+        assert_eq!(
+            produced.error_code,
+            ErrorCode::InvalidRecord.code(),
+            "{what}"
+        );
+        let blamed = produced.record_errors.iter().map(|error| error.batch_index);
         assert_eq!(blamed.collect::<Vec<_>>(), [record], "{what}");
         assert_eq!(offset_at(&mut broker, "t", -1), 0, "{what}");
     }
@@ -109,7 +117,7 @@ fn records_that_no_consumer_could_read_are_refused_and_named() {
 }
 
 #[test]
-fn a_strict_topic_refuses_compressed_records_that_can_not_be_read() {
+fn compression_validation_rejects_malformed_compressed_records() {
     let mut broker = Broker::start(1);
     broker.create_topic("plain", 1);
     broker.create_topic_with("strict", 1, &[("compression.validation.enable", "true")]);
@@ -120,7 +128,7 @@ fn a_strict_topic_refuses_compressed_records_that_can_not_be_read() {
         let mut count = good.to_vec();
         (count[26], count[60]) = (9, 10);
 
-        for batch in [sealed(garbage), sealed(count)] {
+        for batch in [with_checksum(garbage), with_checksum(count)] {
             let strict = produce(&mut broker, "strict", batch.clone());
             assert_eq!(
                 strict.error_code,

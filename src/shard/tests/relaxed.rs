@@ -13,7 +13,7 @@ fn start(configs: &[(&str, &str)]) -> (Broker, SocketId) {
     broker.create_topic_with("relaxed", 1, configs);
     let socket = broker.connect();
     broker.produce(socket, "relaxed", 0, b"first");
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
     (broker, socket)
 }
 
@@ -95,10 +95,10 @@ fn small_batches_reach_the_disk_in_few_large_groups() {
     let request = produce_of("relaxed", 0, -1, batch_of(&[7; 900]));
     for _ in 0..5_000 {
         broker.send(socket, &request, 9);
-        broker.pass(Span::micros(200));
+        broker.advance(Span::micros(200));
     }
     (0..5_000).for_each(|_| _ = broker.reply::<ProduceRequest>(socket, 9));
-    broker.pass(Span::seconds(1));
+    broker.advance(Span::seconds(1));
 
     let [groups, flushes, staged, written] =
         std::array::from_fn(|it| counter(&mut broker, NAMES[it]) - before[it]);
@@ -107,12 +107,12 @@ fn small_batches_reach_the_disk_in_few_large_groups() {
 }
 
 #[test]
-fn a_power_cut_takes_nothing_that_is_older_than_flush_ms() {
+fn a_power_cut_loses_nothing_older_than_flush_ms() {
     let (mut broker, socket) = start(&[("flush.ms", "30")]);
 
     broker.produce(socket, "relaxed", 0, b"second");
     let flushes = counter(&mut broker, "thalweg_journal_flushes_total");
-    broker.pass(Span::millis(33));
+    broker.advance(Span::millis(33));
 
     assert!(counter(&mut broker, "thalweg_journal_flushes_total") > flushes);
     broker.world.crash(true);

@@ -11,7 +11,7 @@ use crate::base::random::{Random, fuzz_runs};
 use crate::wire::messages::fetch_request::ForgottenTopic;
 
 const TOPICS: [&str; 2] = ["a", "b"];
-/// Far beyond `PATIENCE`: a missed wake-up is a missing response.
+/// A `max_wait_ms` far beyond `TIMEOUT`, so that a missed wakeup shows as a missing response.
 const WAIT_MS: i32 = 3_600_000;
 
 type Partition = (&'static str, i32);
@@ -23,7 +23,7 @@ struct Consumer {
     epoch: i32,
     positions: Offsets,
     high_watermarks: Offsets,
-    /// What the next request names, and what it removes from the session.
+    /// The partitions whose new positions the next request sends.
     moved: BTreeSet<Partition>,
     forgotten: BTreeSet<Partition>,
     is_waiting: bool,
@@ -62,9 +62,9 @@ impl Run {
         }
     }
 
-    /// Sends a record to each of up to `most` partitions, and does not wait for the response.
-    fn produce(&mut self, most: u64) {
-        let count = 1 + self.random.below(most);
+    /// Sends a record to each of up to `max` partitions, without waiting for the response.
+    fn produce(&mut self, max: u64) {
+        let count = 1 + self.random.below(max);
         let partitions: BTreeSet<_> = (0..count).map(|_| self.any_partition()).collect();
         let mut request = produce_of("", 0, -1, Bytes::new()).with_topic_data(Vec::new());
         for partition in partitions {
@@ -156,7 +156,7 @@ impl Run {
                 }
                 return;
             };
-            self.receive(consumer, PATIENCE);
+            self.receive(consumer, TIMEOUT);
             assert!(!consumer.is_waiting, "not woken for {behind:?}");
         }
         panic!("the consumer does not catch up");

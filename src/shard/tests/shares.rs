@@ -1,4 +1,4 @@
-//! Share groups: members in frames, from heartbeat to acknowledgement, through crashes.
+//! End-to-end tests of share groups (KIP-932): heartbeats, fetches, acknowledgements and crashes.
 
 use super::*;
 use crate::wire::ErrorCode;
@@ -13,7 +13,7 @@ pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
 pub const RENEW: i8 = 4;
 
-/// A member that reads partition 0 of topic `t`, and where its session is.
+/// A share consumer's session state for one partition of topic `t`.
 pub struct Reader {
     name: &'static str,
     topic: crate::cluster::Uuid,
@@ -21,15 +21,15 @@ pub struct Reader {
     pub epoch: i32,
 }
 
-/// The same with a connection of its own.
+/// A share consumer with its connection.
 pub struct Member {
     pub socket: SocketId,
-    pub own: Reader,
+    pub reader: Reader,
 }
 
 type Acks<'a> = &'a [(i64, i64, i8)];
 
-pub fn beat_of(member: &str) -> ShareGroupHeartbeatRequest {
+pub fn heartbeat_of(member: &str) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest::default()
         .with_group_id(GroupId(text("g")))
         .with_member_id(text(member))
@@ -37,16 +37,16 @@ pub fn beat_of(member: &str) -> ShareGroupHeartbeatRequest {
 }
 
 impl Reader {
-    /// None: the group is not there yet.
-    pub fn joined(name: &'static str, beaten: &ShareGroupHeartbeatResponse) -> Option<Self> {
-        let passing = [
+    /// Creates a reader from a heartbeat response. Returns `None` if it has no assignment yet.
+    pub fn joined(name: &'static str, response: &ShareGroupHeartbeatResponse) -> Option<Self> {
+        let retriable = [
             0,
             ErrorCode::CoordinatorNotAvailable.code(),
             ErrorCode::CoordinatorLoadInProgress.code(),
             ErrorCode::NotCoordinator.code(),
         ];
-        assert!(passing.contains(&beaten.error_code), "{beaten:?}");
-        let given = beaten.assignment.as_ref()?;
+        assert!(retriable.contains(&response.error_code), "{response:?}");
+        let given = response.assignment.as_ref()?;
         let topic = given.topic_partitions.first()?.topic_id;
         Some(Self {
             name,
@@ -108,45 +108,45 @@ impl Member {
     pub fn join(broker: &mut Broker, name: &'static str) -> Self {
         let socket = broker.connect();
         for _ in 0..1_000 {
-            let beaten = broker.ask(socket, &beat_of(name), 1);
-            if let Some(own) = Reader::joined(name, &beaten) {
-                return Self { socket, own };
+            let response = broker.call(socket, &heartbeat_of(name), 1);
+            if let Some(reader) = Reader::joined(name, &response) {
+                return Self { socket, reader };
             }
-            broker.pass(Span::millis(10));
+            broker.advance(Span::millis(10));
         }
         panic!("the group does not load");
     }
 
-    /// Who has not joined.
-    pub fn stranger(broker: &mut Broker, name: &'static str) -> Self {
+    /// Creates a consumer that has not joined the group.
+    pub fn unjoined(broker: &mut Broker, name: &'static str) -> Self {
         let machine = broker.world.machine(ShardId(0)).expect("it is up");
         let topic = machine.metadata.known().and_then(|known| known.topic("t"));
         let topic = topic.expect("a topic").id;
-        let own = Reader {
+        let reader = Reader {
             name,
             topic,
             partition: 0,
             epoch: 0,
         };
         let socket = broker.connect();
-        Self { socket, own }
+        Self { socket, reader }
     }
 
-    /// The values that the member gets, each with its count of deliveries.
+    /// Sends a ShareFetch, and returns the acquired values with their delivery counts.
     pub fn values(&mut self, broker: &mut Broker, acks: Acks<'_>) -> Vec<(Vec<u8>, i16)> {
-        let request = self.own.fetch(0, acks);
-        values_of(told(broker.ask(self.socket, &request, 1)))
+        let request = self.reader.fetch(0, acks);
+        values_of(fetched_partition(broker.call(self.socket, &request, 1)))
     }
 
     pub fn acknowledge(&mut self, broker: &mut Broker, acks: Acks<'_>) -> i16 {
-        let request = self.own.acknowledge(acks);
-        let reply = broker.ask(self.socket, &request, 2);
+        let request = self.reader.acknowledge(acks);
+        let reply = broker.call(self.socket, &request, 2);
         assert_eq!(reply.error_code, 0, "{reply:?}");
         reply.responses[0].partitions[0].error_code
     }
 }
 
-pub fn told(reply: ShareFetchResponse) -> Option<FetchedPartition> {
+pub fn fetched_partition(reply: ShareFetchResponse) -> Option<FetchedPartition> {
     assert_eq!(reply.error_code, 0, "{reply:?}");
     let mut parts = reply
         .responses
@@ -169,10 +169,10 @@ pub fn values_of(part: Option<FetchedPartition>) -> Vec<(Vec<u8>, i16)> {
         for record in records(&rest.split_to(length), 64 << 20).expect("a whole batch") {
             let record = record.expect("a whole record");
             let mut acquired = part.acquired_records.iter();
-            let own =
-                acquired.find(|own| (own.first_offset..=own.last_offset).contains(&record.offset));
+            let range = acquired
+                .find(|range| (range.first_offset..=range.last_offset).contains(&record.offset));
             let value = record.value.unwrap_or_default().to_vec();
-            values.extend(own.map(|own| (value, own.delivery_count)));
+            values.extend(range.map(|range| (value, range.delivery_count)));
         }
     }
     values
@@ -181,8 +181,8 @@ pub fn values_of(part: Option<FetchedPartition>) -> Vec<(Vec<u8>, i16)> {
 pub fn produce(broker: &mut Broker, values: &[&str]) {
     let socket = broker.connect();
     for value in values {
-        let answer = broker.produce(socket, "t", 0, value.as_bytes());
-        assert_eq!(answer.error_code, 0, "{answer:?}");
+        let produced = broker.produce(socket, "t", 0, value.as_bytes());
+        assert_eq!(produced.error_code, 0, "{produced:?}");
     }
 }
 
@@ -190,7 +190,7 @@ pub fn one(value: &str, deliveries: i16) -> (Vec<u8>, i16) {
     (value.as_bytes().to_vec(), deliveries)
 }
 
-/// A broker with a topic, and a first member, which has begun at its end.
+/// Starts a broker with a topic and one member, which starts at the topic's end.
 pub fn start(shards: u16) -> (Broker, Member) {
     let mut broker = Broker::start(shards);
     broker.create_topic("t", 1);
@@ -200,7 +200,7 @@ pub fn start(shards: u16) -> (Broker, Member) {
 }
 
 #[test]
-fn members_get_each_record_once_and_what_was_released_comes_again() {
+fn each_record_is_delivered_once_unless_it_is_released() {
     for shards in [1, 3] {
         let (mut broker, mut a) = start(shards);
         let mut b = Member::join(&mut broker, "b");
@@ -210,8 +210,8 @@ fn members_get_each_record_once_and_what_was_released_comes_again() {
         assert_eq!(a.values(&mut broker, &[]), all);
         assert_eq!(b.values(&mut broker, &[]), []);
 
-        let verdicts = [(0, 0, ACCEPT), (1, 1, RELEASE), (2, 2, REJECT)];
-        assert_eq!(a.acknowledge(&mut broker, &verdicts), 0);
+        let acks = [(0, 0, ACCEPT), (1, 1, RELEASE), (2, 2, REJECT)];
+        assert_eq!(a.acknowledge(&mut broker, &acks), 0);
         assert_eq!(b.values(&mut broker, &[]), [one("1", 2)]);
         assert_eq!(
             a.acknowledge(&mut broker, &[(1, 1, ACCEPT)]),
@@ -222,83 +222,83 @@ fn members_get_each_record_once_and_what_was_released_comes_again() {
 }
 
 #[test]
-fn a_fetch_waits_for_new_records_and_for_those_that_others_give_back() {
+fn a_share_fetch_waits_for_new_or_released_records() {
     let (mut broker, mut a) = start(2);
     let mut b = Member::join(&mut broker, "b");
 
-    let request = a.own.fetch(30_000, &[]);
+    let request = a.reader.fetch(30_000, &[]);
     broker.send(a.socket, &request, 1);
     assert!(broker.frame_within(a.socket, Span::seconds(5)).is_none());
     produce(&mut broker, &["new"]);
     let (_, reply) = broker.reply::<ShareFetchRequest>(a.socket, 1);
-    assert_eq!(values_of(told(reply)), [one("new", 1)]);
+    assert_eq!(values_of(fetched_partition(reply)), [one("new", 1)]);
 
-    let request = b.own.fetch(60_000, &[]);
+    let request = b.reader.fetch(60_000, &[]);
     broker.send(b.socket, &request, 1);
     assert!(broker.frame_within(b.socket, Span::seconds(5)).is_none());
     assert_eq!(a.acknowledge(&mut broker, &[(0, 0, RELEASE)]), 0);
     let (_, reply) = broker.reply::<ShareFetchRequest>(b.socket, 1);
-    assert_eq!(values_of(told(reply)), [one("new", 2)]);
+    assert_eq!(values_of(fetched_partition(reply)), [one("new", 2)]);
 }
 
 #[test]
-fn a_lock_that_ends_and_a_connection_that_breaks_give_records_to_others() {
+fn lock_expiry_and_disconnects_release_records_to_other_members() {
     let (mut broker, mut a) = start(2);
     let mut b = Member::join(&mut broker, "b");
     produce(&mut broker, &["x"]);
     assert_eq!(a.values(&mut broker, &[]), [one("x", 1)]);
 
-    broker.pass(Span::seconds(29));
+    broker.advance(Span::seconds(29));
     assert_eq!(b.values(&mut broker, &[]), []);
-    broker.pass(Span::seconds(2));
+    broker.advance(Span::seconds(2));
     assert_eq!(b.values(&mut broker, &[]), [one("x", 2)]);
 
     broker.world.reset(b.socket);
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     assert_eq!(a.values(&mut broker, &[]), [one("x", 3)]);
 }
 
 #[test]
-fn a_lock_can_be_renewed_with_an_acknowledgement_or_a_fetch_that_asks_for_nothing() {
+fn a_lock_can_be_renewed_by_share_acknowledge_or_an_empty_share_fetch() {
     let (mut broker, mut a) = start(2);
     let mut b = Member::join(&mut broker, "b");
     produce(&mut broker, &["0", "1"]);
     assert_eq!(a.values(&mut broker, &[]).len(), 2);
 
-    broker.pass(Span::seconds(20));
+    broker.advance(Span::seconds(20));
     assert_eq!(a.acknowledge(&mut broker, &[(0, 0, RENEW)]), 0);
-    broker.pass(Span::seconds(20));
+    broker.advance(Span::seconds(20));
     assert_eq!(b.values(&mut broker, &[]), [one("1", 2)]);
-    let mut renewal = a.own.fetch(0, &[(0, 0, RENEW)]);
+    let mut renewal = a.reader.fetch(0, &[(0, 0, RENEW)]);
     (renewal.min_bytes, renewal.max_bytes, renewal.max_records) = (0, 0, 0);
     renewal.is_renew_ack = true;
-    let reply = broker.ask(a.socket, &renewal, 2);
-    assert_eq!(values_of(told(reply)), []);
-    broker.pass(Span::seconds(20));
+    let reply = broker.call(a.socket, &renewal, 2);
+    assert_eq!(values_of(fetched_partition(reply)), []);
+    broker.advance(Span::seconds(20));
     assert_eq!(b.values(&mut broker, &[(1, 1, ACCEPT)]), []);
-    broker.pass(Span::seconds(11));
+    broker.advance(Span::seconds(11));
     assert_eq!(b.values(&mut broker, &[]), [one("0", 2)]);
 
-    let mut greedy = a.own.fetch(0, &[]);
+    let mut greedy = a.reader.fetch(0, &[]);
     greedy.is_renew_ack = true;
-    let reply = broker.ask(a.socket, &greedy, 2);
+    let reply = broker.call(a.socket, &greedy, 2);
     assert_eq!(reply.error_code, ErrorCode::InvalidRequest.code());
 }
 
 #[test]
-fn who_wants_no_record_beyond_the_limit_gets_a_part_of_a_batch() {
+fn record_limit_mode_acquires_part_of_a_batch() {
     let (mut broker, mut a) = start(1);
     let socket = broker.connect();
     let at = 1_760_000_000_000;
     let batch = (BatchBuilder::new().value(at, b"0")).value(at, b"1");
     let batch = batch.value(at, b"2").value(at, b"3").build();
-    broker.ask(socket, &produce_of("t", 0, -1, batch), 9);
+    broker.call(socket, &produce_of("t", 0, -1, batch), 9);
 
     let mut numbers = Vec::new();
     for _ in 0..2 {
-        let mut request = a.own.fetch(0, &[]);
+        let mut request = a.reader.fetch(0, &[]);
         (request.max_records, request.share_acquire_mode) = (3, 1);
-        let part = told(broker.ask(a.socket, &request, 2));
+        let part = fetched_partition(broker.call(a.socket, &request, 2));
         numbers.push(values_of(part).len());
     }
 
@@ -306,7 +306,7 @@ fn who_wants_no_record_beyond_the_limit_gets_a_part_of_a_batch() {
 }
 
 #[test]
-fn after_a_crash_the_group_goes_on_with_what_was_not_accepted() {
+fn unaccepted_records_are_redelivered_after_a_crash() {
     let (mut broker, mut a) = start(2);
     produce(&mut broker, &["0", "1", "2", "3"]);
     assert_eq!(a.values(&mut broker, &[]).len(), 4);
@@ -324,24 +324,24 @@ fn after_a_crash_the_group_goes_on_with_what_was_not_accepted() {
 }
 
 #[test]
-fn sessions_go_on_in_order_and_bad_requests_are_refused() {
+fn wrong_session_epochs_and_invalid_acknowledgements_are_rejected() {
     let (mut broker, mut a) = start(1);
     let code = |broker: &mut Broker, request: &ShareFetchRequest, socket| {
-        broker.ask(socket, request, 1).error_code
+        broker.call(socket, request, 1).error_code
     };
 
-    a.own.epoch = 7;
-    let late = a.own.fetch(0, &[]);
+    a.reader.epoch = 7;
+    let late = a.reader.fetch(0, &[]);
     let found = code(&mut broker, &late, a.socket);
     assert_eq!(found, ErrorCode::InvalidShareSessionEpoch.code());
     let other = broker.connect();
     let found = code(&mut broker, &late, other);
     assert_eq!(found, ErrorCode::ShareSessionNotFound.code());
-    a.own.epoch = 0;
-    let with_acks = a.own.fetch(0, &[(0, 0, ACCEPT)]);
+    a.reader.epoch = 0;
+    let with_acks = a.reader.fetch(0, &[(0, 0, ACCEPT)]);
     let found = code(&mut broker, &with_acks, a.socket);
     assert_eq!(found, ErrorCode::InvalidRequest.code());
-    a.own.epoch = 1;
+    a.reader.epoch = 1;
     for odd in [
         (5, 3, ACCEPT),
         (0, i64::MAX, ACCEPT),
@@ -369,14 +369,14 @@ fn records_of_an_added_partition_are_delivered_from_its_start() {
         .with_count(3)
         .with_assignments(None);
     let growth = CreatePartitionsRequest::default().with_topics(vec![growth]);
-    assert_eq!(broker.ask(socket, &growth, 3).results[0].error_code, 0);
+    assert_eq!(broker.call(socket, &growth, 3).results[0].error_code, 0);
     assert_eq!(broker.produce(socket, "t", 2, b"new").error_code, 0);
     broker.world.crash(true);
     broker.boot(2);
 
     let mut b = Member::join(&mut broker, "b");
-    b.own.partition = 1;
+    b.reader.partition = 1;
     assert_eq!(b.values(&mut broker, &[]), [], "it starts at the end");
-    b.own.partition = 2;
+    b.reader.partition = 2;
     assert_eq!(b.values(&mut broker, &[]), [one("new", 1)]);
 }

@@ -1,34 +1,34 @@
 use super::*;
 use crate::shard::Layout;
 
-/// A client that says who it is.
-fn hello(name: &str, version: &str) -> ApiVersionsRequest {
+/// Builds an ApiVersions request with this client software name and version.
+fn api_versions(name: &str, version: &str) -> ApiVersionsRequest {
     ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_string(name.to_owned()))
         .with_client_software_version(StrBytes::from_string(version.to_owned()))
 }
 
-/// A connection dealt to `shard`, of a client that keeps a connection per broker id.
+/// Connects to `shard` as the Java client, which keeps one connection per broker id.
 fn java(broker: &mut Broker, shard: u16) -> SocketId {
     let socket = broker.connect_to(shard);
-    broker.ask(socket, &hello("apache-kafka-java", "4.1.1"), 4);
+    broker.call(socket, &api_versions("apache-kafka-java", "4.1.1"), 4);
     socket
 }
 
 fn metadata(broker: &mut Broker, socket: SocketId, topic: &str) -> MetadataResponse {
     let topic = metadata_request::MetadataRequestTopic::default().with_name(Some(name(topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    broker.ask(socket, &request, 12)
+    broker.call(socket, &request, 12)
 }
 
-/// The leader of each partition, by its index.
+/// Returns the leader of each partition, by index.
 fn leaders(broker: &mut Broker, socket: SocketId, topic: &str) -> Vec<i32> {
     let response = metadata(broker, socket, topic);
     let partitions = &response.topics[0].partitions;
     partitions.iter().map(|part| part.leader_id.0).collect()
 }
 
-/// A partition of `topic` that `shard` owns.
+/// Returns a partition of `topic` that `shard` owns.
 fn partition_of(broker: &mut Broker, topic: &str, shard: u16) -> i32 {
     let socket = java(broker, 0);
     let leaders = leaders(broker, socket, topic);
@@ -49,7 +49,7 @@ fn counts(broker: &Broker, shard: u16) -> crate::shard::clients::migration::Rout
 }
 
 #[test]
-fn a_client_that_copes_sees_a_broker_per_shard_and_others_see_one() {
+fn a_compatible_client_sees_a_broker_per_shard_and_others_see_one() {
     let mut broker = Broker::start(3);
     broker.create_topic("t", 6);
     let cases = [
@@ -61,19 +61,19 @@ fn a_client_that_copes_sees_a_broker_per_shard_and_others_see_one() {
 
     for (software, version, sees_shards) in cases {
         let socket = broker.connect();
-        broker.ask(socket, &hello(software, version), 3);
+        broker.call(socket, &api_versions(software, version), 3);
         let response = metadata(&mut broker, socket, "t");
 
         let ids: Vec<i32> = response.brokers.iter().map(|one| one.node_id.0).collect();
-        let places: Vec<_> = response
+        let endpoints: Vec<_> = response
             .brokers
             .iter()
             .map(|one| (one.host.to_string(), one.port))
             .collect();
         assert!(
-            places
+            endpoints
                 .iter()
-                .all(|place| *place == ("localhost".to_owned(), 9092))
+                .all(|endpoint| *endpoint == ("localhost".to_owned(), 9092))
         );
         for part in &response.topics[0].partitions {
             assert!(ids.contains(&part.leader_id.0), "{software}");
@@ -106,23 +106,31 @@ fn a_connection_without_api_versions_is_recognised_by_address_and_client_id() {
     broker.create_topic("t", 2);
     let topic = metadata_request::MetadataRequestTopic::default().with_name(Some(name("t")));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    let brokers = |broker: &mut Broker, socket| broker.ask(socket, &request, 9).brokers.len();
+    let brokers = |broker: &mut Broker, socket| broker.call(socket, &request, 9).brokers.len();
     let before = broker.connect_to(1);
-    assert_eq!(brokers(&mut broker, before), 1, "nobody has said anything");
+    assert_eq!(
+        brokers(&mut broker, before),
+        1,
+        "no client has identified itself"
+    );
 
     let named = broker.connect_to(0);
-    broker.ask(named, &hello("kgo", "1.16.1"), 3);
+    broker.call(named, &api_versions("kgo", "1.16.1"), 3);
     let [silent, old] = [0; 2].map(|_| broker.connect_to(1));
 
     assert_eq!(brokers(&mut broker, silent), 2);
     // Without flexible headers: another client of the same name.
-    assert_eq!(broker.ask(old, &request, 8).brokers.len(), 1);
-    assert_eq!(brokers(&mut broker, old), 1, "nobody is judged twice");
+    assert_eq!(broker.call(old, &request, 8).brokers.len(), 1);
+    assert_eq!(
+        brokers(&mut broker, old),
+        1,
+        "a connection is classified only once"
+    );
     assert_eq!(brokers(&mut broker, before), 1);
 }
 
 #[test]
-fn all_topics_are_answered_from_the_cache_of_ones_own_kind() {
+fn the_all_topics_response_is_cached_separately_for_each_view() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
     let all = MetadataRequest::default().with_topics(None);
@@ -130,8 +138,8 @@ fn all_topics_are_answered_from_the_cache_of_ones_own_kind() {
     for _ in 0..2 {
         for (software, brokers) in [("thalweg-loadgen", 2), ("kafkajs", 1)] {
             let socket = broker.connect_to(0);
-            broker.ask(socket, &hello(software, "3.0.0"), 3);
-            let response = broker.ask(socket, &all, 12);
+            broker.call(socket, &api_versions(software, "3.0.0"), 3);
+            let response = broker.call(socket, &all, 12);
             assert_eq!(response.brokers.len(), brokers, "{software}");
         }
     }
@@ -146,8 +154,8 @@ fn a_connection_moves_to_the_shard_of_its_first_request_and_stays_there() {
     let before = counts(&broker, 1);
 
     for number in 0..50 {
-        let answer = broker.produce(socket, "t", partition, b"x");
-        assert_eq!((answer.error_code, answer.base_offset), (0, number));
+        let produced = broker.produce(socket, "t", partition, b"x");
+        assert_eq!((produced.error_code, produced.base_offset), (0, number));
     }
 
     let after = counts(&broker, 1);
@@ -158,7 +166,7 @@ fn a_connection_moves_to_the_shard_of_its_first_request_and_stays_there() {
 }
 
 #[test]
-fn a_client_that_sees_one_broker_is_served_over_the_mesh_unless_it_uses_one_partition() {
+fn a_client_that_sees_one_broker_migrates_only_if_it_uses_one_shard() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 4);
     let [here, there] = [0, 1].map(|shard| partition_of(&mut broker, "t", shard));
@@ -179,7 +187,7 @@ fn a_client_that_sees_one_broker_is_served_over_the_mesh_unless_it_uses_one_part
 }
 
 #[test]
-fn a_pipelining_client_is_brought_to_rest_and_loses_nothing() {
+fn a_pipelining_connection_is_drained_and_migrated_without_loss() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 4);
     let partition = partition_of(&mut broker, "t", 1);
@@ -206,7 +214,7 @@ fn a_pipelining_client_is_brought_to_rest_and_loses_nothing() {
 }
 
 #[test]
-fn a_fetch_that_would_wait_is_answered_at_once_where_its_connection_is_to_move() {
+fn a_fetch_does_not_wait_if_its_connection_is_about_to_migrate() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 4);
     let partition = partition_of(&mut broker, "t", 1);
@@ -214,13 +222,13 @@ fn a_fetch_that_would_wait_is_answered_at_once_where_its_connection_is_to_move()
 
     let fetch = fetch_of(&[("t", partition, 0)], 5_000, 1);
     broker.send(consumer, &fetch, 11);
-    let answer = broker.frame_within(consumer, Span::millis(100));
-    assert!(answer.is_some(), "it holds up the move no longer");
-    broker.pass(Span::millis(100));
+    let frame = broker.frame_within(consumer, Span::millis(100));
+    assert!(frame.is_some(), "it holds up the move no longer");
+    broker.advance(Span::millis(100));
     assert_eq!(counts(&broker, 1).migrated, 1);
 
     broker.send(consumer, &fetch, 11);
-    broker.pass(Span::millis(100));
+    broker.advance(Span::millis(100));
     broker.produce(producer, "t", partition, b"first");
     let (_, response) = broker.reply::<FetchRequest>(consumer, 11);
     let part = &response.responses[0].partitions[0];
@@ -228,7 +236,7 @@ fn a_fetch_that_would_wait_is_answered_at_once_where_its_connection_is_to_move()
 }
 
 #[test]
-fn a_stop_in_the_middle_of_moves_answers_what_is_owed() {
+fn a_shutdown_during_migrations_completes_in_flight_requests() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 8);
     let partition = partition_of(&mut broker, "t", 1);
@@ -239,15 +247,15 @@ fn a_stop_in_the_middle_of_moves_answers_what_is_owed() {
         let request = produce_of("t", partition, -1, batch_of(b"x"));
         sent.push((*socket, broker.send(*socket, &request, 9)));
     }
-    broker.pass(Span(700_000));
+    broker.advance(Span(700_000));
     broker.world.stop();
-    broker.pass(Span::seconds(12));
+    broker.advance(Span::seconds(12));
 
     assert_eq!(broker.stopped, Some(0));
     let mut offsets = Vec::new();
     for (socket, id) in sent {
-        // Who was asked before the stop is answered; who was still on its way is closed.
-        if let Some(frame) = broker.frame_within(socket, PATIENCE) {
+        // Requests received before the shutdown get a response; the other connections are closed.
+        if let Some(frame) = broker.frame_within(socket, TIMEOUT) {
             assert_eq!(client::correlation_id(&frame), Some(id));
             let (_, response) = client::decode::<ProduceRequest>(9, frame).expect("it decodes");
             let part = &response.responses[0].partition_responses[0];
@@ -299,13 +307,13 @@ fn with_more_shards_than_ids_every_partition_is_reached_by_the_ids_that_are_show
         let (partition, leader) = (part.partition_index, part.leader_id.0);
         let found = by_id.iter().find(|(id, _)| *id == leader);
         let (_, socket) = found.expect("a broker that is shown");
-        let answer = broker.produce(*socket, "t", partition, b"x");
-        assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+        let produced = broker.produce(*socket, "t", partition, b"x");
+        assert_eq!((produced.error_code, produced.base_offset), (0, 0));
         assert_eq!(broker.values(*socket, "t", partition), [b"x"]);
     }
 }
 
-/// Three shards with a port each; otherwise more than have ids.
+/// Starts three shards with a port each. In other layouts, `ids_max` would expose only two.
 fn with_ports() -> Broker {
     let mut broker = Broker::start_with(3, |config| {
         config.layout = Layout::Ports;
@@ -315,40 +323,40 @@ fn with_ports() -> Broker {
     broker
 }
 
-/// The ids of those shards, and their ports.
-const PLACES: [(i32, i32); 3] = [(1000, 9092), (1001, 9093), (1002, 9094)];
+/// The broker id and port of each shard of `with_ports`.
+const ENDPOINTS: [(i32, i32); 3] = [(1000, 9092), (1001, 9093), (1002, 9094)];
 
 #[test]
-fn with_ports_every_client_sees_each_shard_at_its_own_and_the_node_at_the_first() {
+fn with_ports_every_client_sees_each_shard_at_its_port() {
     let mut broker = with_ports();
     let silent = broker.connect();
     let old = broker.connect();
-    broker.ask(old, &hello("librdkafka", "2.0.2"), 3);
+    broker.call(old, &api_versions("librdkafka", "2.0.2"), 3);
 
     for socket in [silent, old] {
         let all = MetadataRequest::default().with_topics(None);
         let one = metadata(&mut broker, socket, "t");
-        for response in [one, broker.ask(socket, &all, 12)] {
+        for response in [one, broker.call(socket, &all, 12)] {
             let brokers = response.brokers.iter();
             let found: Vec<_> = brokers.map(|one| (one.node_id.0, one.port)).collect();
-            assert_eq!(found, PLACES);
+            assert_eq!(found, ENDPOINTS);
             assert_eq!(response.controller_id.0, 1000);
         }
         let mut leaders = leaders(&mut broker, socket, "t");
         leaders.sort_unstable();
         assert_eq!(leaders, [1000, 1000, 1001, 1001, 1002, 1002]);
         let request = DescribeClusterRequest::default().with_endpoint_type(1);
-        let nodes = broker.ask(socket, &request, 1).brokers;
+        let nodes = broker.call(socket, &request, 1).brokers;
         let found: Vec<_> = nodes
             .iter()
             .map(|one| (one.broker_id.0, one.port))
             .collect();
-        assert_eq!(found, PLACES[..1]);
+        assert_eq!(found, ENDPOINTS[..1]);
     }
 }
 
 #[test]
-fn with_ports_a_coordinator_is_told_with_the_port_of_its_shard() {
+fn with_ports_find_coordinator_returns_the_port_of_the_shard() {
     let mut broker = with_ports();
     let socket = broker.connect();
     let mut seen = std::collections::BTreeSet::new();
@@ -356,26 +364,26 @@ fn with_ports_a_coordinator_is_told_with_the_port_of_its_shard() {
     for number in 0..20 {
         let key = text(&format!("group-{number}"));
         let alone = FindCoordinatorRequest::default().with_key(key.clone());
-        let found = broker.ask(socket, &alone, 3);
+        let found = broker.call(socket, &alone, 3);
         let among = FindCoordinatorRequest::default().with_coordinator_keys(vec![key]);
-        let listed = broker.ask(socket, &among, 4).coordinators[0].clone();
+        let listed = broker.call(socket, &among, 4).coordinators[0].clone();
 
-        let place = (found.node_id.0, found.port);
-        assert_eq!((listed.node_id.0, listed.port), place);
-        seen.insert(place);
+        let endpoint = (found.node_id.0, found.port);
+        assert_eq!((listed.node_id.0, listed.port), endpoint);
+        seen.insert(endpoint);
     }
 
-    assert_eq!(seen.into_iter().collect::<Vec<_>>(), PLACES);
+    assert_eq!(seen.into_iter().collect::<Vec<_>>(), ENDPOINTS);
 }
 
 #[test]
-fn with_ports_a_connection_stays_whatever_it_asks_for() {
+fn with_ports_a_connection_never_migrates() {
     let mut broker = with_ports();
     let partition = partition_of(&mut broker, "t", 1);
     let socket = java(&mut broker, 0);
     let mut fetch = fetch_of(&[("t", partition, 0)], 0, 0);
     fetch.session_epoch = 0;
-    let session = broker.ask(socket, &fetch, 11).session_id;
+    let session = broker.call(socket, &fetch, 11).session_id;
     assert_ne!(session, 0, "it will not leave, so it has a session at once");
 
     for _ in 0..200 {
@@ -388,10 +396,10 @@ fn with_ports_a_connection_stays_whatever_it_asks_for() {
 }
 
 #[test]
-fn a_groups_coordinator_is_the_node_and_its_connection_moves_to_the_shard_of_its_offsets() {
+fn a_group_connection_migrates_to_the_shard_of_its_offsets_partition() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     let mut moved = [0, 0];
 
     for number in 0..20 {
@@ -399,7 +407,7 @@ fn a_groups_coordinator_is_the_node_and_its_connection_moves_to_the_shard_of_its
         let socket = java(&mut broker, 0);
         leaders(&mut broker, socket, "t");
         let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![group.clone()]);
-        let found = broker.ask(socket, &request, 4).coordinators[0].clone();
+        let found = broker.call(socket, &request, 4).coordinators[0].clone();
         assert_eq!((found.error_code, found.node_id.0), (0, 1000));
 
         let before = counts(&broker, 1);
@@ -408,7 +416,7 @@ fn a_groups_coordinator_is_the_node_and_its_connection_moves_to_the_shard_of_its
             .with_group_id(GroupId(group))
             .with_member_id(text("nobody"));
         for _ in 0..2 {
-            let code = broker.ask(socket, &heartbeat, 4).error_code;
+            let code = broker.call(socket, &heartbeat, 4).error_code;
             assert_eq!(code, crate::wire::ErrorCode::UnknownMemberId.code());
         }
 
@@ -428,16 +436,16 @@ fn no_fetch_session_begins_on_a_connection_that_is_about_to_move() {
     let mut fetch = fetch_of(&[("t", partition, 0)], 0, 0);
     fetch.session_epoch = 0;
 
-    let first = broker.ask(socket, &fetch, 11);
+    let first = broker.call(socket, &fetch, 11);
     assert_eq!((first.error_code, first.session_id), (0, 0));
-    let second = broker.ask(socket, &fetch, 11);
+    let second = broker.call(socket, &fetch, 11);
     assert_ne!(second.session_id, 0, "it has moved, and has its session");
 
-    let go_on = FetchRequest::default()
+    let incremental = FetchRequest::default()
         .with_replica_id((-1).into())
         .with_session_id(second.session_id)
         .with_session_epoch(1)
         .with_max_bytes(1 << 20);
-    let third = broker.ask(socket, &go_on, 11);
+    let third = broker.call(socket, &incremental, 11);
     assert_eq!((third.error_code, third.session_id), (0, second.session_id));
 }

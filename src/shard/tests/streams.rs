@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071) as clients see them.
+//! Tests of streams groups (KIP-1071) through the wire API.
 
 use super::metadata_request::MetadataRequestTopic;
 use super::*;
@@ -10,7 +10,7 @@ use crate::wire::streams::{
 
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
-/// Counts words: their topic and that of the counts are the broker's to make.
+/// Returns a word count topology, whose repartition and changelog topics the broker must create.
 fn topology(cleanup: &str) -> Topology {
     let words = TopicInfo {
         name: text("words"),
@@ -43,7 +43,7 @@ fn topology(cleanup: &str) -> Topology {
     }
 }
 
-pub fn joining(member: &str) -> StreamsGroupHeartbeatRequest {
+pub fn join_request(member: &str) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         group_id: text("g"),
         member_id: text(member),
@@ -57,23 +57,27 @@ pub fn joining(member: &str) -> StreamsGroupHeartbeatRequest {
     }
 }
 
-/// What the member says later: its epoch, and the tasks that it has.
-pub fn beating(member: &str, epoch: i32, tasks: &[TaskIds]) -> StreamsGroupHeartbeatRequest {
+/// Builds a joined member's heartbeat, with its epoch and active tasks.
+pub fn heartbeat_request(
+    member: &str,
+    epoch: i32,
+    tasks: &[TaskIds],
+) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         member_epoch: epoch,
         rebalance_timeout_ms: -1,
         topology: None,
         active_tasks: Some(tasks.to_vec()),
-        ..joining(member)
+        ..join_request(member)
     }
 }
 
-fn beat(
+fn heartbeat(
     broker: &mut Broker,
     socket: SocketId,
     request: &StreamsGroupHeartbeatRequest,
 ) -> StreamsGroupHeartbeatResponse {
-    patiently(broker, socket, request, 1, |it| it.error_code)
+    call_when_loaded(broker, socket, request, 1, |it| it.error_code)
 }
 
 fn described(broker: &mut Broker, socket: SocketId) -> DescribedGroup {
@@ -81,21 +85,21 @@ fn described(broker: &mut Broker, socket: SocketId) -> DescribedGroup {
         group_ids: vec![text("g")],
         ..StreamsGroupDescribeRequest::default()
     };
-    broker.ask(socket, &request, 1).groups.remove(0)
+    broker.call(socket, &request, 1).groups.remove(0)
 }
 
 pub fn count(tasks: &[TaskIds]) -> usize {
-    tasks.iter().map(|own| own.partitions.len()).sum()
+    tasks.iter().map(|ids| ids.partitions.len()).sum()
 }
 
 #[test]
 fn an_application_gets_its_topics_and_its_tasks_and_keeps_them_over_a_restart() {
     let mut broker = Broker::start(2);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     let socket = broker.connect();
     broker.create_topic("lines", 3);
 
-    let first = beat(&mut broker, socket, &joining("a"));
+    let first = heartbeat(&mut broker, socket, &join_request("a"));
     assert_eq!((first.error_code, first.member_epoch), (0, 1), "{first:?}");
     let statuses = first.status.expect("why it has no tasks");
     let codes = statuses.iter().map(|status| status.status_code);
@@ -104,27 +108,27 @@ fn an_application_gets_its_topics_and_its_tasks_and_keeps_them_over_a_restart() 
             .into_iter()
             .any(|code| code == MISSING_INTERNAL_TOPICS)
     );
-    broker.pass(Span::seconds(4));
-    let told = beat(&mut broker, socket, &beating("a", 1, &[]));
-    let tasks = told.active_tasks.expect("tasks");
-    assert_eq!((told.error_code, count(&tasks)), (0, 6), "{tasks:?}");
+    broker.advance(Span::seconds(4));
+    let response = heartbeat(&mut broker, socket, &heartbeat_request("a", 1, &[]));
+    let tasks = response.active_tasks.expect("tasks");
+    assert_eq!((response.error_code, count(&tasks)), (0, 6), "{tasks:?}");
     let topics = MetadataRequest::default().with_topics(Some(vec![
         MetadataRequestTopic::default().with_name(Some(name("counts"))),
     ]));
-    let topics = broker.ask(socket, &topics, 12).topics;
+    let topics = broker.call(socket, &topics, 12).topics;
     assert_eq!(topics[0].partitions.len(), 3);
 
     broker.world.crash(true);
     broker.boot(2);
     let socket = broker.connect();
-    let again = beat(
+    let again = heartbeat(
         &mut broker,
         socket,
-        &beating("a", told.member_epoch, &tasks),
+        &heartbeat_request("a", response.member_epoch, &tasks),
     );
     assert_eq!(
         (again.error_code, again.member_epoch),
-        (0, told.member_epoch)
+        (0, response.member_epoch)
     );
     assert_eq!(again.active_tasks, None);
     let shown = described(&mut broker, socket);
@@ -136,7 +140,7 @@ fn an_application_gets_its_topics_and_its_tasks_and_keeps_them_over_a_restart() 
     let topology = shown.topology.and_then(|topology| topology.subtopologies);
     let counting = &topology.expect("subtopologies")[1];
     assert_eq!(counting.state_changelog_topics[0].partitions, 3);
-    let listed = broker.ask(socket, &ListGroupsRequest::default(), 5).groups;
+    let listed = broker.call(socket, &ListGroupsRequest::default(), 5).groups;
     let kind = (
         listed[0].group_type.as_str(),
         listed[0].protocol_type.as_str(),
@@ -145,14 +149,14 @@ fn an_application_gets_its_topics_and_its_tasks_and_keeps_them_over_a_restart() 
 }
 
 #[test]
-fn an_application_hears_why_it_is_refused_or_gets_no_tasks() {
+fn a_heartbeat_response_explains_a_rejection_or_missing_tasks() {
     let mut broker = Broker::start(1);
-    groups::find(&mut broker);
+    groups::find_coordinator(&mut broker);
     let socket = broker.connect();
     broker.create_topic("lines", 1);
     let with = |topology: Topology| StreamsGroupHeartbeatRequest {
         topology: Some(topology),
-        ..joining("a")
+        ..join_request("a")
     };
     let mut internal = topology("compact");
     internal.subtopologies[0].source_topics = vec![text("__consumer_offsets")];
@@ -160,19 +164,19 @@ fn an_application_hears_why_it_is_refused_or_gets_no_tasks() {
     by_pattern.subtopologies[0].source_topic_regex = vec![text(".*")];
 
     for (request, code) in [
-        (beating("a", 4, &[]), ErrorCode::GroupIdNotFound),
-        (joining(""), ErrorCode::InvalidRequest),
+        (heartbeat_request("a", 4, &[]), ErrorCode::GroupIdNotFound),
+        (join_request(""), ErrorCode::InvalidRequest),
         (with(internal), ErrorCode::StreamsInvalidTopology),
         (with(by_pattern), ErrorCode::InvalidRequest),
     ] {
-        let refused = beat(&mut broker, socket, &request);
+        let refused = heartbeat(&mut broker, socket, &request);
         assert_eq!(refused.error_code, code.code(), "{request:?}");
         assert!(refused.error_message.is_some_and(|why| !why.is_empty()));
     }
 
-    let told = beat(&mut broker, socket, &with(topology("never")));
-    let statuses = told.status.expect("why it has no tasks");
+    let response = heartbeat(&mut broker, socket, &with(topology("never")));
+    let statuses = response.status.expect("why it has no tasks");
     let mut details = statuses.iter().map(|status| status.status_detail.as_str());
-    let is_told = details.any(|detail| detail.contains("Creation failed: counts ("));
-    assert!(is_told, "{statuses:?}");
+    let is_reported = details.any(|detail| detail.contains("Creation failed: counts ("));
+    assert!(is_reported, "{statuses:?}");
 }

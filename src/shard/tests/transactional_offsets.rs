@@ -1,5 +1,4 @@
-//! Offsets that are committed in transactions: they count when the transaction is committed, and
-//! neither earlier nor otherwise.
+//! Tests that transactional offset commits take effect exactly when their transaction commits.
 
 use super::groups::commit;
 use super::transactions::{Producer, id, offset, start};
@@ -12,17 +11,17 @@ use crate::wire::messages::txn_offset_commit_request::{
 
 const UNSTABLE: i16 = ErrorCode::UnstableOffsetCommit.code();
 
-/// The group `g` joins the producer's transaction.
+/// Adds group `g` to the producer's transaction.
 fn add_group(producer: &Producer, broker: &mut Broker) {
     let request = AddOffsetsToTxnRequest::default()
         .with_transactional_id(id())
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
         .with_group_id(GroupId(text("g")));
-    assert_eq!(broker.ask(producer.socket, &request, 3).error_code, 0);
+    assert_eq!(broker.call(producer.socket, &request, 3).error_code, 0);
 }
 
-/// A producer, by its id and epoch, takes the group `g` to an offset.
+/// Builds a TxnOffsetCommit request for group `g` with the given producer id and epoch.
 pub fn commit_of(
     (producer, epoch): (i64, i16),
     topic: &str,
@@ -44,7 +43,7 @@ pub fn commit_of(
 fn commit_in_transaction(producer: &Producer, broker: &mut Broker, offset: i64) {
     add_group(producer, broker);
     let request = commit_of((producer.id, producer.epoch), "t", offset);
-    let kept = broker.ask(producer.socket, &request, 3);
+    let kept = broker.call(producer.socket, &request, 3);
     assert_eq!(kept.topics[0].partitions[0].error_code, 0, "{kept:?}");
 }
 
@@ -52,13 +51,13 @@ fn commit_in_transaction(producer: &Producer, broker: &mut Broker, offset: i64) 
 fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     for commits in [false, true] {
         let mut broker = start(2);
-        let producer = Producer::begin(&mut broker);
+        let producer = Producer::init(&mut broker);
         commit_in_transaction(&producer, &mut broker, 42);
         commit_in_transaction(&producer, &mut broker, 42);
 
         assert_eq!(offset(&mut broker), (-1, UNSTABLE));
         assert_eq!(producer.end(&mut broker, commits), 0);
-        broker.pass(Span::millis(50));
+        broker.advance(Span::millis(50));
 
         let expected = if commits { 42 } else { -1 };
         assert_eq!(offset(&mut broker), (expected, 0));
@@ -68,16 +67,16 @@ fn offsets_are_committed_with_the_transaction_or_not_at_all() {
     }
 }
 
-/// After a restart the next record in `__consumer_offsets` also makes the partition tell of the
-/// transactions that had ended before.
+/// After a restart, the next append to `__consumer_offsets` also reports transactions that ended
+/// earlier. Those must not complete the pending offsets.
 #[test]
-fn a_transaction_that_is_open_at_a_restart_decides_about_its_offsets_itself() {
+fn pending_offsets_follow_the_transaction_that_was_open_at_a_restart() {
     for commits in [false, true] {
         let mut broker = start(2);
-        let mut producer = Producer::begin(&mut broker);
+        let mut producer = Producer::init(&mut broker);
         commit_in_transaction(&producer, &mut broker, 7);
         assert_eq!(producer.end(&mut broker, !commits), 0);
-        broker.pass(Span::millis(50));
+        broker.advance(Span::millis(50));
         commit_in_transaction(&producer, &mut broker, 42);
         broker.world.crash(true);
         broker.boot(2);
@@ -88,12 +87,12 @@ fn a_transaction_that_is_open_at_a_restart_decides_about_its_offsets_itself() {
         let socket = broker.connect();
         let beside = beside.expect("one of them has the same partition");
         commit(&mut broker, socket, &beside, "t", 3);
-        broker.pass(Span::millis(50));
+        broker.advance(Span::millis(50));
 
         assert_eq!(offset(&mut broker), (-1, UNSTABLE));
         producer.socket = socket;
         assert_eq!(producer.end(&mut broker, commits), 0);
-        broker.pass(Span::millis(50));
+        broker.advance(Span::millis(50));
         let expected = if commits { 42 } else { 7 };
         assert_eq!(offset(&mut broker), (expected, 0));
     }
@@ -101,17 +100,17 @@ fn a_transaction_that_is_open_at_a_restart_decides_about_its_offsets_itself() {
 
 /// The offset and the end of its transaction may reach the disk together.
 #[test]
-fn offsets_of_a_producer_that_was_replaced_do_not_stay_undecided() {
+fn offsets_of_a_fenced_producer_do_not_stay_pending() {
     for micros in (0..3_000).step_by(200) {
         let mut broker = start(3);
-        let producer = Producer::begin(&mut broker);
+        let producer = Producer::init(&mut broker);
         add_group(&producer, &mut broker);
         let request = commit_of((producer.id, producer.epoch), "t", 42);
         broker.send(producer.socket, &request, 3);
-        broker.pass(Span::micros(micros));
+        broker.advance(Span::micros(micros));
 
-        Producer::begin(&mut broker);
-        broker.pass(Span::millis(50));
+        Producer::init(&mut broker);
+        broker.advance(Span::millis(50));
 
         assert_eq!(offset(&mut broker), (-1, 0), "after {micros} us");
     }

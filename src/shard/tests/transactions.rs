@@ -1,4 +1,4 @@
-//! Transactions from a client's side: what consumers of committed records see, and when.
+//! End-to-end tests of transactions: what `read_committed` consumers see, and when.
 
 use super::*;
 use crate::groups::partition_of;
@@ -13,7 +13,7 @@ use crate::wire::messages::txn_offset_commit_request::{
 };
 use crate::wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 
-/// A transactional producer, as librdkafka is one.
+/// A transactional producer that behaves like librdkafka.
 pub struct Producer {
     pub socket: SocketId,
     pub id: i64,
@@ -25,7 +25,7 @@ pub fn id() -> TransactionalId {
     TransactionalId(text("tx"))
 }
 
-/// A broker that has `__transaction_state` and `__consumer_offsets`, and a topic.
+/// Starts a broker with `__transaction_state`, `__consumer_offsets` and one topic.
 pub fn start(shards: u16) -> Broker {
     let mut broker = Broker::start(shards);
     broker.create_topic("t", 2);
@@ -34,24 +34,24 @@ pub fn start(shards: u16) -> Broker {
         let request = FindCoordinatorRequest::default()
             .with_key_type(kind)
             .with_key(text("tx"));
-        let found = broker.ask(socket, &request, 2);
+        let found = broker.call(socket, &request, 2);
         assert_eq!((found.error_code, found.node_id.0), (0, 1000));
     }
     broker
 }
 
 impl Producer {
-    pub fn begin(broker: &mut Broker) -> Self {
+    pub fn init(broker: &mut Broker) -> Self {
         let socket = broker.connect();
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(id()))
             .with_transaction_timeout_ms(10_000);
-        let begun = patiently(broker, socket, &request, 4, |it| it.error_code);
-        assert_eq!(begun.error_code, 0, "{begun:?}");
+        let initialized = call_when_loaded(broker, socket, &request, 4, |it| it.error_code);
+        assert_eq!(initialized.error_code, 0, "{initialized:?}");
         Self {
             socket,
-            id: begun.producer_id.0,
-            epoch: begun.producer_epoch,
+            id: initialized.producer_id.0,
+            epoch: initialized.producer_epoch,
             next: 0,
         }
     }
@@ -65,7 +65,7 @@ impl Producer {
             .with_v3_and_below_producer_id(self.id.into())
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
-        let added = broker.ask(self.socket, &request, 3);
+        let added = broker.call(self.socket, &request, 3);
         let results = &added.results_by_topic_v3_and_below[0].results_by_partition;
         results.iter().map(|it| it.partition_error_code).collect()
     }
@@ -74,7 +74,8 @@ impl Producer {
         self.send_with(broker, partition, value, 9)
     }
 
-    /// From version 12 on, Produce also adds the partition to the transaction (KIP-890).
+    /// Produces one record with this API version. From 12 on, that also adds the partition
+    /// (KIP-890).
     fn send_with(&self, broker: &mut Broker, partition: i32, value: &[u8], version: i16) -> i16 {
         let batch = BatchBuilder::new()
             .producer(self.id, self.epoch, self.next)
@@ -82,7 +83,7 @@ impl Producer {
             .value(1_760_000_000_000, value);
         let request = produce_of("t", partition, -1, batch.build());
         let request = request.with_transactional_id(Some(id()));
-        let response = broker.ask(self.socket, &request, version);
+        let response = broker.call(self.socket, &request, version);
         response.responses[0].partition_responses[0].error_code
     }
 
@@ -90,17 +91,17 @@ impl Producer {
         self.end_with(broker, commits, 3)
     }
 
-    /// From version 5 on, EndTxn bumps the epoch (KIP-890).
+    /// Sends EndTxn with this API version. From 5 on, that bumps the epoch (KIP-890).
     fn end_with(&self, broker: &mut Broker, commits: bool, version: i16) -> i16 {
         let request = EndTxnRequest::default()
             .with_transactional_id(id())
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(commits);
-        broker.ask(self.socket, &request, version).error_code
+        broker.call(self.socket, &request, version).error_code
     }
 
-    /// One record to partition 0, in a transaction of its own.
+    /// Runs a transaction that writes one record to partition 0.
     fn transact(&mut self, broker: &mut Broker, value: &[u8], commits: bool) {
         assert_eq!(self.add(broker, &[0]), [0]);
         assert_eq!(self.send(broker, 0, value), 0);
@@ -109,11 +110,11 @@ impl Producer {
     }
 }
 
-/// What a consumer of committed records gets from an offset on.
+/// Fetches a partition from an offset with `read_committed`.
 pub fn committed(broker: &mut Broker, partition: i32, from: i64) -> PartitionData {
     let socket = broker.connect();
     let request = fetch_of(&[("t", partition, from)], 0, 0).with_isolation_level(1);
-    let mut response = broker.ask(socket, &request, 11);
+    let mut response = broker.call(socket, &request, 11);
     response.responses.remove(0).partitions.remove(0)
 }
 
@@ -123,8 +124,8 @@ pub fn aborted(part: &PartitionData) -> Vec<(i64, i64)> {
         .collect()
 }
 
-/// The values that a consumer of committed records gives to its application, as Java's does:
-/// without markers and what was aborted. And the offset behind all that came, if anything did.
+/// Filters out markers and aborted records as the Java consumer does. Returns the remaining values,
+/// and the next fetch offset if there was any batch.
 pub fn committed_values(part: &PartitionData) -> (Vec<Vec<u8>>, Option<i64>) {
     let mut aborted = part.aborted_transactions.clone().unwrap_or_default();
     let mut skipped = std::collections::BTreeSet::new();
@@ -157,7 +158,7 @@ pub fn first_values(part: &PartitionData) -> Vec<Vec<u8>> {
 fn committed_records_are_seen_once_the_transaction_has_ended_and_not_before() {
     for shards in [1, 3] {
         let mut broker = start(shards);
-        let mut producer = Producer::begin(&mut broker);
+        let mut producer = Producer::init(&mut broker);
         assert_eq!(producer.add(&mut broker, &[0, 1]), [0, 0]);
         assert_eq!(producer.send(&mut broker, 0, b"one"), 0);
         assert_eq!(producer.send(&mut broker, 1, b"two"), 0);
@@ -166,7 +167,7 @@ fn committed_records_are_seen_once_the_transaction_has_ended_and_not_before() {
         assert_eq!((open.high_watermark, open.last_stable_offset), (1, 0));
         assert!(first_values(&open).is_empty());
         assert_eq!(producer.end(&mut broker, true), 0);
-        broker.pass(Span::millis(50));
+        broker.advance(Span::millis(50));
 
         for (partition, value) in [(0, b"one"), (1, b"two")] {
             let ended = committed(&mut broker, partition, 0);
@@ -178,12 +179,12 @@ fn committed_records_are_seen_once_the_transaction_has_ended_and_not_before() {
 }
 
 #[test]
-fn consumers_are_told_of_aborted_records_and_so_they_are_after_a_restart() {
+fn fetches_list_aborted_transactions_before_and_after_a_restart() {
     let mut broker = start(2);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.transact(&mut broker, b"no", false);
     producer.transact(&mut broker, b"yes", true);
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
 
     for _ in 0..2 {
         let part = committed(&mut broker, 0, 0);
@@ -196,11 +197,11 @@ fn consumers_are_told_of_aborted_records_and_so_they_are_after_a_restart() {
 }
 
 #[test]
-fn aborted_records_that_are_deleted_while_the_disk_reads_them_do_not_pass_for_committed() {
+fn aborted_records_deleted_during_a_disk_read_do_not_appear_committed() {
     let mut broker = start(1);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.transact(&mut broker, b"no", false);
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
     // A restart empties the cache.
     broker.world.crash(false);
     broker.boot(1);
@@ -213,8 +214,8 @@ fn aborted_records_that_are_deleted_while_the_disk_reads_them_do_not_pass_for_co
 
     let fetch = fetch_of(&[("t", 0, 0)], 0, 0).with_isolation_level(1);
     broker.send(consumer, &fetch, 11);
-    broker.pass(Span::millis(1));
-    broker.send(operator, &super::answers::deletion_of("t", &[(0, 2)]), 2);
+    broker.advance(Span::millis(1));
+    broker.send(operator, &super::admin_apis::deletion_of("t", &[(0, 2)]), 2);
     let (_, response) = broker.reply::<FetchRequest>(consumer, 11);
 
     let part = &response.responses[0].partitions[0];
@@ -226,10 +227,10 @@ fn aborted_records_that_are_deleted_while_the_disk_reads_them_do_not_pass_for_co
 }
 
 #[test]
-fn a_transaction_that_was_decided_ends_everywhere_though_the_broker_was_killed() {
+fn a_decided_transaction_completes_in_all_partitions_after_a_crash() {
     for micros in (0..3_000).step_by(150) {
         let mut broker = start(2);
-        let mut producer = Producer::begin(&mut broker);
+        let mut producer = Producer::init(&mut broker);
         producer.add(&mut broker, &[0, 1]);
         producer.send(&mut broker, 0, b"one");
         producer.send(&mut broker, 1, b"two");
@@ -242,7 +243,7 @@ fn a_transaction_that_was_decided_ends_everywhere_though_the_broker_was_killed()
         let answered = broker.frame_within(producer.socket, Span::micros(micros));
         broker.world.crash(true);
         broker.boot(2);
-        broker.pass(Span::seconds(1));
+        broker.advance(Span::seconds(1));
 
         let ends: Vec<i64> = [0, 1]
             .map(|partition| committed(&mut broker, partition, 0).last_stable_offset)
@@ -257,13 +258,13 @@ fn a_transaction_that_was_decided_ends_everywhere_though_the_broker_was_killed()
 }
 
 #[test]
-fn a_producer_that_was_replaced_can_write_nothing_more() {
+fn a_fenced_producer_cannot_write_or_commit() {
     let mut broker = start(1);
-    let mut old = Producer::begin(&mut broker);
+    let mut old = Producer::init(&mut broker);
     old.add(&mut broker, &[0]);
     old.send(&mut broker, 0, b"old");
 
-    let mut new = Producer::begin(&mut broker);
+    let mut new = Producer::init(&mut broker);
 
     assert_eq!((new.id, new.epoch), (old.id, old.epoch + 3));
     let fenced = ErrorCode::InvalidProducerEpoch.code();
@@ -271,20 +272,20 @@ fn a_producer_that_was_replaced_can_write_nothing_more() {
     assert_eq!(old.send(&mut broker, 0, b"late"), fenced);
     assert_eq!(old.end(&mut broker, true), ErrorCode::ProducerFenced.code());
     new.transact(&mut broker, b"new", true);
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
     assert_eq!(aborted(&committed(&mut broker, 0, 0)), [(old.id, 0)]);
 }
 
 #[test]
-fn a_transaction_whose_client_is_gone_is_aborted_after_its_time() {
+fn an_abandoned_transaction_is_aborted_after_its_timeout() {
     let mut broker = start(1);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.add(&mut broker, &[0]);
     producer.send(&mut broker, 0, b"left");
 
-    broker.pass(Span::seconds(9));
+    broker.advance(Span::seconds(9));
     assert_eq!(committed(&mut broker, 0, 0).last_stable_offset, 0);
-    broker.pass(Span::seconds(2));
+    broker.advance(Span::seconds(2));
 
     let part = committed(&mut broker, 0, 0);
     assert_eq!(part.last_stable_offset, 2);
@@ -294,10 +295,10 @@ fn a_transaction_whose_client_is_gone_is_aborted_after_its_time() {
 #[test]
 fn a_producer_whose_transaction_timed_out_gets_the_next_epoch_and_commits_again() {
     let mut broker = start(1);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.add(&mut broker, &[0]);
     producer.send(&mut broker, 0, b"slow");
-    broker.pass(Span::seconds(11));
+    broker.advance(Span::seconds(11));
     producer.next += 1;
     let stale = ErrorCode::InvalidProducerEpoch.code();
     assert_eq!(producer.send(&mut broker, 0, b"late"), stale);
@@ -307,11 +308,11 @@ fn a_producer_whose_transaction_timed_out_gets_the_next_epoch_and_commits_again(
         .with_transaction_timeout_ms(10_000)
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch);
-    let begun = broker.ask(producer.socket, &request, 4);
-    assert_eq!(begun.error_code, 0);
-    (producer.epoch, producer.next) = (begun.producer_epoch, 0);
+    let initialized = broker.call(producer.socket, &request, 4);
+    assert_eq!(initialized.error_code, 0);
+    (producer.epoch, producer.next) = (initialized.producer_epoch, 0);
     producer.transact(&mut broker, b"next", true);
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
 
     let (values, _) = committed_values(&committed(&mut broker, 0, 0));
     assert_eq!(values, [b"next"]);
@@ -323,7 +324,7 @@ fn add_offsets(producer: &Producer, broker: &mut Broker) -> i16 {
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
         .with_group_id(GroupId(text("g")));
-    broker.ask(producer.socket, &request, 3).error_code
+    broker.call(producer.socket, &request, 3).error_code
 }
 
 /// Sends TxnOffsetCommit 5, which needs no AddOffsetsToTxn before it (KIP-890).
@@ -338,10 +339,10 @@ fn commit_offsets(producer: &Producer, broker: &mut Broker) -> i16 {
         .with_producer_epoch(producer.epoch)
         .with_generation_id(-1)
         .with_topics(vec![topic]);
-    broker.ask(producer.socket, &request, 5).topics[0].partitions[0].error_code
+    broker.call(producer.socket, &request, 5).topics[0].partitions[0].error_code
 }
 
-/// Clients choose by these codes between aborting and giving up.
+/// Clients use these codes to distinguish abortable from fatal errors.
 #[test]
 fn a_producer_whose_transaction_timed_out_gets_the_error_codes_of_its_protocol() {
     use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, ProducerFenced};
@@ -360,14 +361,14 @@ fn a_producer_whose_transaction_timed_out_gets_the_error_codes_of_its_protocol()
     ];
     for (what, is_kip_890, step, expected) in steps {
         let mut broker = start(1);
-        let mut producer = Producer::begin(&mut broker);
+        let mut producer = Producer::init(&mut broker);
         if !is_kip_890 {
             assert_eq!(producer.add(&mut broker, &[0]), [0]);
         }
         let version = if is_kip_890 { 12 } else { 9 };
         assert_eq!(producer.send_with(&mut broker, 0, b"slow", version), 0);
         producer.next += 1;
-        broker.pass(Span::seconds(11));
+        broker.advance(Span::seconds(11));
 
         let code = step(&producer, &mut broker);
 
@@ -376,11 +377,11 @@ fn a_producer_whose_transaction_timed_out_gets_the_error_codes_of_its_protocol()
 }
 
 #[test]
-fn a_batch_that_comes_after_the_end_opens_no_transaction_that_nobody_would_end() {
+fn a_late_batch_opens_no_hanging_transaction() {
     let mut broker = start(2);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.transact(&mut broker, b"one", true);
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
 
     let state = ErrorCode::InvalidTxnState.code();
     assert_eq!(producer.send(&mut broker, 0, b"late"), state);
@@ -388,14 +389,14 @@ fn a_batch_that_comes_after_the_end_opens_no_transaction_that_nobody_would_end()
 
     assert_eq!(committed(&mut broker, 0, 0).last_stable_offset, 2);
     producer.transact(&mut broker, b"two", true);
-    broker.pass(Span::millis(50));
+    broker.advance(Span::millis(50));
     assert_eq!(committed(&mut broker, 0, 0).last_stable_offset, 4);
 }
 
 #[test]
 fn a_partition_that_does_not_exist_keeps_all_others_out_of_the_transaction() {
     let mut broker = start(1);
-    let producer = Producer::begin(&mut broker);
+    let producer = Producer::init(&mut broker);
 
     let codes = producer.add(&mut broker, &[0, 7]);
 
@@ -407,28 +408,29 @@ fn a_partition_that_does_not_exist_keeps_all_others_out_of_the_transaction() {
     );
 }
 
-/// The group's offset in partition 0 and its code, for who wants decided ones only.
+/// Fetches group `g`'s offset in partition 0 with `require_stable`, and returns it with the error
+/// code.
 pub fn offset(broker: &mut Broker) -> (i64, i16) {
     let socket = broker.connect();
-    let asked = OffsetFetchRequestTopics::default()
+    let requested = OffsetFetchRequestTopics::default()
         .with_name(name("t"))
         .with_partition_indexes(vec![0]);
-    let asked = OffsetFetchRequestGroup::default()
+    let requested = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(text("g")))
-        .with_topics(Some(vec![asked]));
+        .with_topics(Some(vec![requested]));
     let request = OffsetFetchRequest::default()
-        .with_groups(vec![asked])
+        .with_groups(vec![requested])
         .with_require_stable(true);
-    let found = patiently(broker, socket, &request, 8, |it| it.groups[0].error_code);
+    let found = call_when_loaded(broker, socket, &request, 8, |it| it.groups[0].error_code);
     let part = &found.groups[0].topics[0].partitions[0];
     (part.committed_offset, part.error_code)
 }
 
-/// What `kafka-transactions abort` does.
+/// Sends the same request as `kafka-transactions abort`.
 #[test]
 fn an_operator_can_end_a_transaction_in_one_partition() {
     let mut broker = start(2);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.add(&mut broker, &[0]);
     producer.send(&mut broker, 0, b"x");
     let topic = WritableTxnMarkerTopic::default()
@@ -441,7 +443,7 @@ fn an_operator_can_end_a_transaction_in_one_partition() {
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
 
     let socket = broker.connect();
-    let written = broker.ask(socket, &request, 1);
+    let written = broker.call(socket, &request, 1);
 
     let results = &written.markers[0].topics[0].partitions;
     let codes: Vec<i16> = results.iter().map(|it| it.error_code).collect();
@@ -453,70 +455,70 @@ fn an_operator_can_end_a_transaction_in_one_partition() {
 #[test]
 fn operators_see_which_transaction_holds_which_partitions() {
     let mut broker = start(2);
-    let mut producer = Producer::begin(&mut broker);
+    let mut producer = Producer::init(&mut broker);
     producer.add(&mut broker, &[0, 1]);
     producer.send(&mut broker, 0, b"x");
     let socket = broker.connect();
 
-    let listed = broker.ask(socket, &ListTransactionsRequest::default(), 0);
+    let listed = broker.call(socket, &ListTransactionsRequest::default(), 0);
     let ids = vec![id(), TransactionalId(text("other"))];
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
-    let described = broker.ask(socket, &request, 0);
+    let described = broker.call(socket, &request, 0);
 
     let one = &listed.transaction_states[0];
     assert_eq!(one.transaction_state.as_str(), "Ongoing");
     assert_eq!(one.producer_id.0, producer.id);
-    let [own, other] = &described.transaction_states[..] else {
+    let [ongoing, other] = &described.transaction_states[..] else {
         panic!("{described:?}");
     };
-    assert_eq!(own.topics[0].partitions, [0, 1]);
-    assert!(own.transaction_start_time_ms > 0);
+    assert_eq!(ongoing.topics[0].partitions, [0, 1]);
+    assert!(ongoing.transaction_start_time_ms > 0);
     assert_eq!(other.error_code, ErrorCode::TransactionalIdNotFound.code());
 }
 
-/// A device may refuse a record at one start and read it at the next.
+/// A read may fail at one start and succeed at the next.
 #[test]
 fn a_transactional_id_that_could_not_be_read_is_not_compacted_away() {
     let mut broker = start(1);
     let socket = broker.connect();
-    let begin = |broker: &mut Broker, socket: SocketId, id: &str| {
+    let init = |broker: &mut Broker, socket: SocketId, id: &str| {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(text(id))))
             .with_transaction_timeout_ms(10_000);
-        let begun = patiently(broker, socket, &request, 4, |it| it.error_code);
-        assert_eq!(begun.error_code, 0, "{begun:?}");
-        begun.producer_epoch
+        let initialized = call_when_loaded(broker, socket, &request, 4, |it| it.error_code);
+        assert_eq!(initialized.error_code, 0, "{initialized:?}");
+        initialized.producer_epoch
     };
     let mut names = (0..).map(|number| format!("rests for long {number}"));
-    let rests = names.find(|it| partition_of(it, 50) == partition_of("tx", 50));
-    let rests = rests.expect("one of them is beside tx");
-    // The first to begin also gets ids from the metadata, which is to stay whole.
-    begin(&mut broker, socket, "tx");
-    broker.pass(Span::seconds(1));
-    assert_eq!(begin(&mut broker, socket, &rests), 0);
-    broker.pass(Span::seconds(1));
-    let turn_a_bit = |broker: &mut Broker| {
+    let idle_id = names.find(|it| partition_of(it, 50) == partition_of("tx", 50));
+    let idle_id = idle_id.expect("one of them is beside tx");
+    // The first InitProducerId also writes to the metadata log, which must stay undamaged.
+    init(&mut broker, socket, "tx");
+    broker.advance(Span::seconds(1));
+    assert_eq!(init(&mut broker, socket, &idle_id), 0);
+    broker.advance(Span::seconds(1));
+    let flip_a_bit = |broker: &mut Broker| {
         broker.world.crash(false);
         let disk = broker.world.disk(ShardId(0));
-        assert!(disk.rot_page_of(rests.as_bytes(), 64 + 63));
+        assert!(disk.rot_page_of(idle_id.as_bytes(), 64 + 63));
         broker.boot(1);
         broker.connect()
     };
 
-    let socket = turn_a_bit(&mut broker);
+    let socket = flip_a_bit(&mut broker);
     let request = DescribeTransactionsRequest::default()
-        .with_transactional_ids(vec![TransactionalId(text(&rests))]);
+        .with_transactional_ids(vec![TransactionalId(text(&idle_id))]);
     let code = |it: &DescribeTransactionsResponse| it.transaction_states[0].error_code;
-    let described = patiently(&mut broker, socket, &request, 0, code);
+    let described = call_when_loaded(&mut broker, socket, &request, 0, code);
     assert_eq!(code(&described), ErrorCode::TransactionalIdNotFound.code());
     let soon = [("max.compaction.lag.ms", configs::SET, Some("1000"))];
     let edited = broker.edit(configs::TOPIC, TRANSACTIONS_TOPIC, &soon);
     assert_eq!(edited.0, 0, "{edited:?}");
     for _ in 0..50 {
-        begin(&mut broker, socket, "tx");
+        init(&mut broker, socket, "tx");
     }
-    broker.pass(Span::seconds(40));
-    let socket = turn_a_bit(&mut broker);
+    broker.advance(Span::seconds(40));
+    let socket = flip_a_bit(&mut broker);
 
-    assert_eq!(begin(&mut broker, socket, &rests), 1, "its epoch is known");
+    assert_eq!(init(&mut broker, socket, &idle_id), 1, "its epoch is known");
 }

@@ -1,4 +1,4 @@
-//! What one turn does for whom: nobody waits for ever, however many others there are.
+//! Tests of fairness within and between turns: no client starves, whatever the load.
 
 use super::*;
 use crate::base::limits::{
@@ -18,15 +18,15 @@ use crate::wire::messages::offset_for_leader_epoch_request::{
 /// The connection that creates topics.
 const ADMIN: u64 = 0;
 
-/// A shard whose turns are composed by the test, in the order of a core: first what connections
-/// have received, the wake-up last.
-struct Turns {
+/// A shard whose turns the test drives, with events in the runtime's order: received data first,
+/// the wakeup last.
+struct TurnDriver {
     shard: Shard,
     disk: SimDisk,
-    /// Disk operations are not performed.
-    stuck: bool,
-    /// Errands are done only when the test says so.
-    alone: bool,
+    /// Whether disk operations are held back.
+    disk_stalled: bool,
+    /// Whether offloaded jobs run only when the test calls `run_jobs`.
+    manual_jobs: bool,
     pool: BlockPool,
     now: Now,
     actions: Actions<crate::shard::Message>,
@@ -34,8 +34,8 @@ struct Turns {
     sent: Vec<u64>,
 }
 
-impl Turns {
-    /// With so many connections, which have the numbers from 0 on, and a topic "t".
+impl TurnDriver {
+    /// Starts a shard with a topic "t" and `connections` connections, numbered from 0.
     fn start(connections: u64, partitions: i32, configs: &[(&str, &str)]) -> Self {
         let (mut disk, pool) = (SimDisk::new(7, DiskFaults::NONE), BlockPool::default());
         let now = Now {
@@ -58,8 +58,8 @@ impl Turns {
         let mut turns = Self {
             shard,
             disk,
-            stuck: false,
-            alone: false,
+            disk_stalled: false,
+            manual_jobs: false,
             pool,
             now,
             actions: Actions::default(),
@@ -74,7 +74,10 @@ impl Turns {
                 local: ([127, 0, 0, 1], 9_092).into(),
             });
         }
-        turns.turn(&[(ADMIN, frame(&creation("t", partitions, configs), 7))]);
+        turns.turn(&[(
+            ADMIN,
+            frame(&create_topic_request("t", partitions, configs), 7),
+        )]);
         let slices = partitions as usize / PARTITIONS_CHANGED_PER_TURN_MAX;
         (0..50 + slices).for_each(|_| turns.turn(&[]));
         assert_eq!(turns.sent, [ADMIN]);
@@ -86,8 +89,8 @@ impl Turns {
     }
 
     fn turn(&mut self, received: &[(u64, Bytes)]) {
-        if !self.alone {
-            self.do_errands();
+        if !self.manual_jobs {
+            self.run_jobs();
         }
         self.now.ticks = self.now.ticks + Span::millis(1);
         for (connection, bytes) in received {
@@ -104,7 +107,7 @@ impl Turns {
             let connection = send.connection;
             self.handle(Event::Sent { connection });
         }
-        if !self.stuck {
+        if !self.disk_stalled {
             for op in std::mem::take(&mut self.actions.disk) {
                 let ticket = op.ticket();
                 self.disk.submit(self.now.ticks, op);
@@ -116,11 +119,11 @@ impl Turns {
         self.shard.end_turn(self.now, &mut self.actions);
     }
 
-    /// What another thread does; how much it was.
-    fn do_errands(&mut self) -> usize {
-        let errands = std::mem::take(&mut self.actions.errands);
-        let count = errands.len();
-        for Errand(work) in errands {
+    /// Runs the jobs that were offloaded to another thread, and returns their number.
+    fn run_jobs(&mut self) -> usize {
+        let jobs = std::mem::take(&mut self.actions.errands);
+        let count = jobs.len();
+        for Errand(work) in jobs {
             let (from, message) = (ShardId(0), work());
             self.handle(Event::Mesh { from, message });
         }
@@ -132,7 +135,7 @@ fn frame<R: Message>(request: &R, version: i16) -> Bytes {
     client::encode(request, version, 1, "test").expect("it encodes")
 }
 
-/// A question about so many partitions, all of them the same one.
+/// Encodes an OffsetForLeaderEpoch request that repeats one partition `partitions` times.
 fn epochs_of(partitions: usize) -> Bytes {
     let part = OffsetForLeaderPartition::default().with_current_leader_epoch(-1);
     let topic = OffsetForLeaderTopic::default()
@@ -142,19 +145,19 @@ fn epochs_of(partitions: usize) -> Bytes {
     frame(&request, 4)
 }
 
-fn sizes_of_all() -> Bytes {
+fn describe_all_log_dirs() -> Bytes {
     frame(&DescribeLogDirsRequest::default().with_topics(None), 4)
 }
 
 #[test]
-fn who_was_put_off_is_served_though_others_fill_every_turn() {
+fn a_deferred_connection_is_served_although_others_fill_every_turn() {
     let busy = (TURN_REQUESTS_MAX / REQUESTS_PER_TURN_MAX) as u64;
     let last = busy + 1;
-    let mut turns = Turns::start(last + 1, 1, &[]);
-    let hello = frame(&ApiVersionsRequest::default(), 0);
-    let burst = Bytes::from(hello.repeat(REQUESTS_PER_TURN_MAX));
+    let mut turns = TurnDriver::start(last + 1, 1, &[]);
+    let versions = frame(&ApiVersionsRequest::default(), 0);
+    let burst = Bytes::from(versions.repeat(REQUESTS_PER_TURN_MAX));
     let bursts: Vec<(u64, Bytes)> = (1..=busy).map(|id| (id, burst.clone())).collect();
-    let with_last = [&bursts[..], &[(last, hello)]].concat();
+    let with_last = [&bursts[..], &[(last, versions)]].concat();
 
     turns.turn(&with_last);
     (0..3).for_each(|_| turns.turn(&bursts));
@@ -163,16 +166,16 @@ fn who_was_put_off_is_served_though_others_fill_every_turn() {
 }
 
 #[test]
-fn with_as_many_calls_as_there_may_be_nothing_is_read_until_some_end() {
-    // So that no connection is held back for what it has under way itself.
+fn at_the_call_limit_nothing_is_read_until_some_calls_complete() {
+    // Stay below the per-connection limit of in-flight requests.
     const EACH: usize = REQUESTS_PER_TURN_MAX;
     const _: () = assert!(EACH < REQUESTS_PER_CONNECTION_MAX);
     let late = (MESH_CALLS_MAX / EACH) as u64 + 1;
-    let mut turns = Turns::start(late + 1, 1, &[]);
+    let mut turns = TurnDriver::start(late + 1, 1, &[]);
     let produce = frame(&produce_of("t", 0, -1, batch_of(b"x")), 9);
     let burst = Bytes::from(produce.repeat(EACH));
 
-    turns.stuck = true;
+    turns.disk_stalled = true;
     for id in 1..late {
         turns.actions.receive.clear();
         turns.turn(&[(id, burst.clone())]);
@@ -182,76 +185,76 @@ fn with_as_many_calls_as_there_may_be_nothing_is_read_until_some_end() {
     (0..3).for_each(|_| turns.turn(&[]));
 
     assert_eq!(turns.shard.requests.calls.brief(), MESH_CALLS_MAX);
-    turns.stuck = false;
+    turns.disk_stalled = false;
     (0..100).for_each(|_| turns.turn(&[]));
     assert!(turns.sent.contains(&late), "it was forgotten");
 }
 
 #[test]
 fn a_reply_with_all_topics_is_encoded_once_and_used_again() {
-    let mut turns = Turns::start(3, 1, &[]);
+    let mut turns = TurnDriver::start(3, 1, &[]);
     let all = frame(&MetadataRequest::default().with_topics(None), 9);
-    let mut ask = |id| {
+    let mut request_body = |id| {
         turns.turn(&[(id, all.clone())]);
-        // The first piece is the client's own: it has the correlation id.
+        // The first buffer differs per client, because it has the correlation id.
         turns.actions.send[0].pieces[1].clone()
     };
 
-    let (first, second) = (ask(1), ask(2));
+    let (first, second) = (request_body(1), request_body(2));
 
     assert_eq!(first, second);
     assert_eq!(first.as_ptr(), second.as_ptr(), "it was encoded again");
 }
 
 #[test]
-fn a_long_question_is_answered_though_others_ask_anew_in_every_turn() {
+fn a_large_query_completes_although_new_queries_arrive_in_every_turn() {
     const TURNS: u64 = 10;
-    let mut turns = Turns::start(2 + TURNS, 1, &[]);
-    let patient = 1;
+    let mut turns = TurnDriver::start(2 + TURNS, 1, &[]);
+    let large_client = 1;
 
-    turns.turn(&[(patient, epochs_of(QUERIES_PER_TURN_MAX + 500))]);
+    turns.turn(&[(large_client, epochs_of(QUERIES_PER_TURN_MAX + 500))]);
     for other in 2..2 + TURNS {
         turns.turn(&[(other, epochs_of(QUERIES_PER_TURN_MAX))]);
     }
 
-    assert!(turns.sent.contains(&patient), "{:?}", turns.sent);
+    assert!(turns.sent.contains(&large_client), "{:?}", turns.sent);
 }
 
 #[test]
-fn a_client_has_one_request_for_everything_under_way_at_a_time() {
-    let mut turns = Turns::start(2, 1, &[]);
+fn a_client_has_only_one_request_with_a_large_response_in_flight() {
+    let mut turns = TurnDriver::start(2, 1, &[]);
     turns.sent.clear();
 
-    turns.turn(&[(1, Bytes::from(sizes_of_all().repeat(5)))]);
+    turns.turn(&[(1, Bytes::from(describe_all_log_dirs().repeat(5)))]);
     (0..6).for_each(|_| turns.turn(&[]));
 
-    // What is answered in one turn leaves in one send.
+    // The replies of one turn go out in one send.
     assert_eq!(turns.sent, [1; 5]);
 }
 
 #[test]
-fn requests_for_everything_wait_for_each_other_and_all_are_answered() {
+fn queries_of_all_partitions_are_queued_and_all_complete() {
     let partitions = QUERIED_PARTITIONS_MAX / 2;
-    let mut turns = Turns::start(7, partitions as i32, &[]);
+    let mut turns = TurnDriver::start(7, partitions as i32, &[]);
     turns.sent.clear();
-    let all: Vec<(u64, Bytes)> = (1..7).map(|id| (id, sizes_of_all())).collect();
+    let all: Vec<(u64, Bytes)> = (1..7).map(|id| (id, describe_all_log_dirs())).collect();
 
     turns.turn(&all);
-    let mut most = 0;
+    let mut max = 0;
     for _ in 0..6 * partitions / QUERIES_PER_TURN_MAX + 50 {
         turns.turn(&[]);
-        most = most.max(turns.shard.requests.calls.queried_parts());
+        max = max.max(turns.shard.requests.calls.queried_parts());
     }
 
-    assert_eq!(most, QUERIED_PARTITIONS_MAX + partitions);
+    assert_eq!(max, QUERIED_PARTITIONS_MAX + partitions);
     assert!((1..7).all(|id| turns.sent.contains(&id)));
     assert_eq!(turns.shard.requests.calls.queried_parts(), 0);
     assert_eq!(turns.shard.clients.connections.request_memory.reserved(), 0);
 }
 
 #[test]
-fn a_batch_that_waits_for_the_disk_is_looked_into_once() {
-    let mut turns = Turns::start(2, 1, &[]);
+fn a_batch_that_waits_for_the_disk_is_validated_once() {
+    let mut turns = TurnDriver::start(2, 1, &[]);
     let mut batch = BatchBuilder::new();
     for _ in 0..30_000 {
         batch = batch.value(1_760_000_000_000, &[7; 20]);
@@ -259,14 +262,14 @@ fn a_batch_that_waits_for_the_disk_is_looked_into_once() {
     let batch = batch.build();
     let produce = frame(&produce_of("t", 0, -1, batch), 9);
 
-    turns.stuck = true;
+    turns.disk_stalled = true;
     (0..40).for_each(|_| turns.turn(&[(1, produce.clone())]));
     let walked = turns.shard.owner.partitions.walked();
     (0..20).for_each(|_| turns.turn(&[]));
 
     assert!(walked > 200_000, "the journal takes all of it");
     assert_eq!(turns.shard.owner.partitions.walked(), walked);
-    turns.stuck = false;
+    turns.disk_stalled = false;
     (0..100).for_each(|_| turns.turn(&[]));
     assert!(turns.shard.owner.is_idle(), "it was forgotten");
 }
@@ -278,7 +281,7 @@ fn a_short_search_does_not_wait_for_all_long_ones() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", long + 1);
     let (slow, quick) = (broker.connect(), broker.connect());
-    // Little to store, and six turns to look through.
+    // The batch is small when compressed, but takes six turns to scan.
     let mut batch = BatchBuilder::new().codec(Codec::Gzip);
     for record in 0..60 {
         batch = batch.value(TIME + record, &[0; 100_000]);
@@ -286,7 +289,7 @@ fn a_short_search_does_not_wait_for_all_long_ones() {
     let batch = batch.build();
     for partition in 0..long {
         let request = produce_of("t", partition, -1, batch.clone());
-        let response = broker.ask(slow, &request, 9);
+        let response = broker.call(slow, &request, 9);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
     broker.produce(slow, "t", long, b"short");
@@ -303,8 +306,8 @@ fn a_short_search_does_not_wait_for_all_long_ones() {
     };
 
     broker.send(slow, &search(0..long, TIME + 59), 5);
-    broker.pass(Span::micros(150));
-    let found = broker.ask(quick, &search(long..long + 1, TIME), 5);
+    broker.advance(Span::micros(150));
+    let found = broker.call(quick, &search(long..long + 1, TIME), 5);
 
     assert_eq!(found.topics[0].partitions[0].offset, 0);
     assert!(broker.take_frame(slow).is_none(), "it waited for them");
@@ -317,26 +320,26 @@ fn a_short_search_does_not_wait_for_all_long_ones() {
 fn a_fetch_of_very_many_partitions_takes_many_turns_and_others_are_answered_meanwhile() {
     const SLICES: usize = 6;
     let partitions = (SLICES * FETCH_PARTITIONS_PER_TURN_MAX) as i32;
-    let (patient, other) = (1, 2);
-    let mut turns = Turns::start(3, partitions, &[]);
-    let hello = frame(&ApiVersionsRequest::default(), 0);
+    let (large_client, other) = (1, 2);
+    let mut turns = TurnDriver::start(3, partitions, &[]);
+    let versions = frame(&ApiVersionsRequest::default(), 0);
     let mut fetch = fetch_of(&[("t", 0, 0)], 0, 1);
     let part = fetch.topics[0].partitions[0].clone();
     let parts = (0..partitions).map(|index| part.clone().with_partition(index));
     fetch.topics[0].partitions = parts.collect();
 
-    // Without a session, and the first of one.
+    // A sessionless fetch, then a full fetch that creates a session.
     for epoch in [-1, 0] {
         turns.sent.clear();
         let fetch = frame(&fetch.clone().with_session_epoch(epoch), 11);
 
-        turns.turn(&[(patient, fetch)]);
-        (1..SLICES).for_each(|_| turns.turn(&[(other, hello.clone())]));
+        turns.turn(&[(large_client, fetch)]);
+        (1..SLICES).for_each(|_| turns.turn(&[(other, versions.clone())]));
 
         assert!(turns.sent.contains(&other));
-        assert!(!turns.sent.contains(&patient));
+        assert!(!turns.sent.contains(&large_client));
         (0..10 * SLICES).for_each(|_| turns.turn(&[]));
-        assert!(turns.sent.contains(&patient), "it was forgotten");
+        assert!(turns.sent.contains(&large_client), "it was forgotten");
         let connections = &turns.shard.clients.connections;
         assert_eq!(connections.request_memory.reserved(), 0);
         assert_eq!(connections.reply_memory.reserved(), 0);
@@ -344,7 +347,7 @@ fn a_fetch_of_very_many_partitions_takes_many_turns_and_others_are_answered_mean
 }
 
 #[test]
-fn fetches_of_very_many_partitions_wait_up_to_a_bound_and_small_ones_always() {
+fn large_fetches_are_delayed_only_up_to_a_limit_and_small_ones_always() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let small = fetch_of(&[("t", 0, 0)], i32::MAX, 1);
@@ -364,12 +367,12 @@ fn fetches_of_very_many_partitions_wait_up_to_a_bound_and_small_ones_always() {
 }
 
 #[test]
-fn a_topic_of_very_many_partitions_comes_and_goes_in_slices() {
+fn a_topic_of_very_many_partitions_is_created_and_deleted_in_slices() {
     const COUNT: usize = 5 * PARTITIONS_CHANGED_PER_TURN_MAX + 500;
-    let mut turns = Turns::start(1, 1, &[]);
+    let mut turns = TurnDriver::start(1, 1, &[]);
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![text("large").into()]);
     let requests = [
-        frame(&creation("large", COUNT as i32, &[]), 7),
+        frame(&create_topic_request("large", COUNT as i32, &[]), 7),
         frame(&delete, 5),
     ];
 
@@ -388,8 +391,12 @@ fn a_topic_of_very_many_partitions_comes_and_goes_in_slices() {
             slices += usize::from(changed > 0);
 
             let is_whole = turns.shard.owner.partitions.count() == 1 + COUNT;
-            let known = turns.shard.known_metadata().expect("it has started");
-            assert_eq!(known.topic("large").is_some(), is_whole, "only as a whole");
+            let metadata = turns.shard.known_metadata().expect("it has started");
+            assert_eq!(
+                metadata.topic("large").is_some(),
+                is_whole,
+                "only as a whole"
+            );
             let is_over = turns.shard.metadata.changes.is_empty();
             assert!(turns.sent.is_empty() || is_over);
             assert!(is_over || turns.actions.wake_at == Some(turns.now.ticks));
@@ -403,52 +410,51 @@ fn a_topic_of_very_many_partitions_comes_and_goes_in_slices() {
 
 /// Another thread decodes the request, and encodes the reply.
 #[test]
-fn a_question_about_very_many_partitions_is_read_and_answered_elsewhere() {
+fn a_query_of_very_many_partitions_is_decoded_and_encoded_off_thread() {
     const COUNT: usize = 3 * ELEMENTS_PER_TURN_MAX as usize;
-    let mut turns = Turns::start(3, 1, &[]);
+    let mut turns = TurnDriver::start(3, 1, &[]);
     let (one, other) = (1, 2);
-    (turns.alone, turns.sent) = (true, Vec::new());
+    (turns.manual_jobs, turns.sent) = (true, Vec::new());
 
-    // Behind it on its connection, a short one waits; on another it does not.
+    // A small query waits behind the large one only if it is on the same connection.
     let both = [epochs_of(COUNT), epochs_of(1)].concat();
     turns.turn(&[(one, both.into()), (other, epochs_of(1))]);
     (0..5).for_each(|_| turns.turn(&[]));
     assert_eq!(turns.sent, [other]);
-    assert_eq!(turns.do_errands(), 1, "the request");
+    assert_eq!(turns.run_jobs(), 1, "the request");
     (0..10).for_each(|_| turns.turn(&[]));
     assert_eq!(turns.sent, [other]);
-    assert_eq!(turns.do_errands(), 1, "the reply");
+    assert_eq!(turns.run_jobs(), 1, "the reply");
     (0..10).for_each(|_| turns.turn(&[]));
 
-    // Replies of one turn leave together.
+    // The replies of one turn go out in one send.
     assert_eq!(turns.sent, [other, one]);
 }
 
-/// Another thread converts what is stored in another codec.
 #[test]
-fn a_batch_is_converted_elsewhere_and_only_its_own_connection_waits() {
-    let mut turns = Turns::start(3, 1, &[("compression.type", "zstd")]);
+fn a_batch_is_recompressed_off_thread_and_only_its_connection_waits() {
+    let mut turns = TurnDriver::start(3, 1, &[("compression.type", "zstd")]);
     let (one, other) = (1, 2);
-    (turns.alone, turns.sent) = (true, Vec::new());
+    (turns.manual_jobs, turns.sent) = (true, Vec::new());
     let produce = frame(&produce_of("t", 0, -1, batch_of(b"x")), 9);
 
     let both = [&produce[..], &epochs_of(1)].concat();
     turns.turn(&[(one, both.into()), (other, epochs_of(1))]);
     (0..10).for_each(|_| turns.turn(&[]));
     assert_eq!(turns.sent, [other]);
-    assert_eq!(turns.do_errands(), 1, "the batch");
+    assert_eq!(turns.run_jobs(), 1, "the batch");
     (0..10).for_each(|_| turns.turn(&[]));
 
     assert_eq!(turns.sent, [other, one]);
     let stored = BatchBuilder::new().codec(Codec::Zstd);
     let stored = stored.value(1_760_000_000_000, b"x").build();
     turns.turn(&[(other, frame(&produce_of("t", 0, -1, stored), 9))]);
-    assert_eq!(turns.do_errands(), 0, "it came as it is stored");
+    assert_eq!(turns.run_jobs(), 0, "the batch needs no conversion");
 }
 
 #[test]
-fn a_long_request_that_can_not_be_decoded_ends_its_connection_and_no_other() {
-    let mut turns = Turns::start(3, 1, &[]);
+fn an_undecodable_large_request_closes_only_its_connection() {
+    let mut turns = TurnDriver::start(3, 1, &[]);
     let mut broken = epochs_of(3 * ELEMENTS_PER_TURN_MAX as usize).to_vec();
     // The last partition claims tagged fields that are not there.
     let at = broken.len() - 3;
@@ -460,7 +466,7 @@ fn a_long_request_that_can_not_be_decoded_ends_its_connection_and_no_other() {
     turns.turn(&[(2, epochs_of(1))]);
     (0..5).for_each(|_| turns.turn(&[]));
 
-    assert_eq!(turns.sent, [1, 2], "who asked before is answered");
+    assert_eq!(turns.sent, [1, 2], "the earlier request is answered");
     let ended: Vec<u64> = turns.actions.finish.iter().map(|id| id.0).collect();
     assert_eq!(ended, [1]);
 }

@@ -12,7 +12,7 @@
 use super::Workaround;
 use super::disconnect::Activity;
 use crate::base::{NodeId, Span, Ticks};
-use crate::cluster::PartitionPlace;
+use crate::cluster::PartitionLocation;
 use crate::runtime::ConnectionId;
 use crate::shard::config::address::Endpoint;
 use crate::shard::machine::Shard;
@@ -24,7 +24,7 @@ use crate::wire::messages::MetadataResponse;
 const METADATA_WAIT_MAX: Span = Span::millis(200);
 /// How long after a node's death its partitions are reported without a leader. A client that asks
 /// later loses up to a second, as it does with Kafka.
-const HIDING: Span = Span::millis(60);
+const HIDE_LEADERS_FOR: Span = Span::millis(60);
 
 impl Shard {
     /// Schedules the disconnects for a node that is being fenced because it is silent.
@@ -32,7 +32,7 @@ impl Shard {
         let Some(known) = self.metadata.known() else {
             return;
         };
-        let is_ahead = |node| node < self.config.node && node != silent && known.is_there(node);
+        let is_ahead = |node| node < self.config.node && node != silent && known.is_live(node);
         let is_first = !known.nodes().any(|(node, _)| is_ahead(node));
         let connections = &self.clients.connections;
         let mut ids = connections.ids();
@@ -45,7 +45,7 @@ impl Shard {
         self.turn.timers.set(due, Timer::Peers);
     }
 
-    /// Once per turn: closes the scheduled connections that are due.
+    /// Closes the scheduled connections that are due. Runs once per turn.
     pub(in crate::shard) fn disconnect_due_clients(&mut self) {
         let (connections, now) = (&self.clients.connections, self.turn.now.ticks);
         let activity = |id| {
@@ -73,18 +73,22 @@ impl Shard {
 
     fn disconnect(&mut self, id: ConnectionId) {
         if let Some(client) = self.clients.connections.get_mut(id) {
-            client.end_gently();
+            client.close_gracefully();
             self.clients.connections.touch(id);
             self.end_fetches_of(id);
         }
     }
 
-    /// Whether the response to a Metadata request that arrived at `asked_at` still has to wait.
-    pub(in crate::shard) fn must_metadata_wait(&self, id: ConnectionId, asked_at: Ticks) -> bool {
+    /// Returns whether a Metadata request that arrived at `received_at` must still wait.
+    pub(in crate::shard) fn must_metadata_wait(
+        &self,
+        id: ConnectionId,
+        received_at: Ticks,
+    ) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
-        if self.turn.now.ticks >= asked_at + METADATA_WAIT_MAX {
+        if self.turn.now.ticks >= received_at + METADATA_WAIT_MAX {
             return false;
         }
         // The client was told that there is no leader, and would be told the same again.
@@ -92,23 +96,24 @@ impl Shard {
         let leads = |node: NodeId| known.sets().any(|set| set.leader == Some(node));
         let mut contacts = nodes.peers.contacts();
         is_early
-            || contacts.any(|(node, it)| it.link.is_some() && it.lived < asked_at && leads(node))
+            || contacts
+                .any(|(node, it)| it.link.is_some() && it.alive_at < received_at && leads(node))
     }
 
-    /// True while `hides_leader_of` holds for some partitions.
+    /// Returns whether `hides_leader_of` holds for some partitions.
     pub(in crate::shard) fn hides_leaders(&self) -> bool {
         let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
-        contacts.any(|(_, contact)| contact.has_died_within(HIDING, self.turn.now.ticks))
+        contacts.any(|(_, contact)| contact.has_died_within(HIDE_LEADERS_FOR, self.turn.now.ticks))
     }
 
     /// Whether the partition is reported without a leader, as its preferred leader has just died.
-    pub(in crate::shard) fn hides_leader_of(&self, place: PartitionPlace) -> bool {
+    pub(in crate::shard) fn hides_leader_of(&self, place: PartitionLocation) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
         let set = place.set.and_then(|set| known.set(set));
         let preferred = set.and_then(|set| nodes.peers.contact(*set.nodes.first()?));
-        preferred.is_some_and(|it| it.has_died_within(HIDING, self.turn.now.ticks))
+        preferred.is_some_and(|it| it.has_died_within(HIDE_LEADERS_FOR, self.turn.now.ticks))
     }
 
     /// Notes a Metadata response, which makes a scheduled disconnect unnecessary. `is_producer`:

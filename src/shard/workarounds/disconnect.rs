@@ -32,12 +32,12 @@ const PRODUCE_WAIT: Span = Span::millis(500);
 /// How often the scheduled connections are checked. There may be very many.
 const CHECK_INTERVAL: Span = Span::millis(5);
 
-/// What a scheduled connection is doing.
+/// The activity of a connection that is scheduled for a disconnect.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Activity {
-    /// It has a request in flight that is not a waiting fetch.
+    /// Whether a request other than a waiting fetch is in flight.
     pub is_busy: bool,
-    /// When it last sent or received anything. None for a consumer's connection.
+    /// The time of the last send or receive, or `None` for a consumer's connection.
     pub last_active: Option<Ticks>,
 }
 
@@ -86,7 +86,7 @@ impl Disconnects {
         self.due.contains_key(&id)
     }
 
-    /// The client has been sent the current brokers and leaders.
+    /// Cancels a scheduled disconnect, once the client has been sent current metadata.
     pub fn cancel(&mut self, id: ConnectionId) {
         self.due.remove(&id);
     }

@@ -20,8 +20,9 @@ pub enum Workaround {
     /// A Metadata response waits until the leaders are confirmed, and the client learns that a
     /// leader is gone before it learns the next one; see `apply`.
     DelayLeaders,
-    /// A node that the others go on without omits itself from Metadata, as it cannot learn that it
-    /// is fenced. Java would ask it again and again, because it is connected.
+    /// A node that is cut off from a working quorum omits itself from Metadata, since it cannot
+    /// learn that it is fenced. The Java client would otherwise keep querying it over the open
+    /// connection.
     OmitItselfIfLeftOut,
     /// An idle connection is closed by a reset. franz-go reads only while it waits for a response,
     /// so it would write its next request to a closed connection, lose it and pause for 250 ms.

@@ -1,11 +1,11 @@
-//! Acquisition: which of the batches that were read for a member it gets.
+//! Acquisition of share records: locks available records for a member (KIP-932).
 
 use super::throttle::Throttle;
-use super::{Acquired, LogBatch, SharePartition, State, Taker, size};
+use super::{Acquired, Acquirer, LogBatch, SharePartition, State, size};
 
 /// The progress of one call of `SharePartition::acquire`.
 struct Acquisition<'a> {
-    taker: &'a Taker,
+    acquirer: &'a Acquirer,
     ranges: Vec<Acquired>,
     /// The number of records in `ranges`.
     count: usize,
@@ -20,21 +20,28 @@ struct Acquisition<'a> {
 struct InFlightBatch {
     first: i64,
     last: i64,
-    /// One of its available records is throttled, so it is not delivered with other batches.
+    /// Whether an available record is throttled, so that the batch is delivered on its own.
     is_throttled: bool,
 }
 
 impl SharePartition {
-    /// Acquires the available records of these batches for a member. The batches were read from
-    /// `from` on and follow one another in the log: offsets between them have no record. Records
-    /// that approach the delivery count limit are acquired in smaller numbers (KAFKA-17541).
-    pub fn acquire(&mut self, from: i64, batches: &[LogBatch], taker: &Taker) -> Vec<Acquired> {
+    /// Acquires the available share records of these batches for a member: takes their acquisition
+    /// lock and increments their delivery count (KIP-932).
+    ///
+    /// The batches are consecutive in the log, starting at `from`; offsets between them are gaps.
+    /// Records near the delivery count limit are acquired in smaller numbers (KAFKA-17541).
+    pub fn acquire(
+        &mut self,
+        from: i64,
+        batches: &[LogBatch],
+        acquirer: &Acquirer,
+    ) -> Vec<Acquired> {
         if from > self.end {
             // The read began before the share partition's start offset was reset.
             return Vec::new();
         }
         let mut acquisition = Acquisition {
-            taker,
+            acquirer,
             ranges: Vec::new(),
             count: 0,
             created: None,
@@ -66,13 +73,13 @@ impl SharePartition {
         acquisition.ranges
     }
 
-    /// Makes the new records up to `last` available. They join the in-flight batch that this
-    /// acquisition has created, until that has the size which the client asks for.
+    /// Makes the new records up to `last` available. They join the in-flight batch created by this
+    /// acquisition until it reaches the client's batch size.
     fn add_in_flight(&mut self, last: i64, acquisition: &mut Acquisition<'_>) {
-        let taker = acquisition.taker;
-        let has_room =
-            |first: &i64| taker.is_exact || size(*first, self.end - 1) < taker.batch_size;
-        let first = acquisition.created.filter(has_room).unwrap_or(self.end);
+        let acquirer = acquisition.acquirer;
+        let has_capacity =
+            |first: &i64| acquirer.is_exact || size(*first, self.end - 1) < acquirer.batch_size;
+        let first = acquisition.created.filter(has_capacity).unwrap_or(self.end);
         acquisition.created = Some(first);
         self.in_flight_batches.insert(first, last);
         self.extend(last + 1, State::Available);
@@ -87,22 +94,22 @@ impl SharePartition {
             let current = acquisition.current.filter(|it| range.first <= it.last);
             let in_flight =
                 current.unwrap_or_else(|| self.in_flight_batch(&range, &acquisition.throttle));
-            let room = acquisition.room(in_flight, range.deliveries);
-            if room == 0 {
+            let allowance = acquisition.allowance(in_flight, range.deliveries);
+            if allowance == 0 {
                 return false;
             }
             range.last = range.last.min(in_flight.last);
-            if size(range.first, range.last) > room {
-                range.last = range.first + room as i64 - 1;
+            if size(range.first, range.last) > allowance {
+                range.last = range.first + allowance as i64 - 1;
             }
             range.deliveries += 1;
             next = range.last + 1;
             self.split(next);
             if let Some(run) = self.runs.get_mut(&range.first) {
                 run.deliveries = range.deliveries;
-                run.state = State::Lent {
-                    to: acquisition.taker.member.clone(),
-                    until: acquisition.taker.until,
+                run.state = State::Acquired {
+                    to: acquisition.acquirer.member.clone(),
+                    until: acquisition.acquirer.until,
                 };
             }
             acquisition.add(range);
@@ -110,8 +117,7 @@ impl SharePartition {
         true
     }
 
-    /// The first available run that begins in `from ..= last`, cut at `last`, with its delivery
-    /// count so far.
+    /// Returns the first available run that starts in `from..=last`, clamped to `last`.
     fn first_available(&self, from: i64, last: i64) -> Option<Acquired> {
         let mut runs = self.runs.range(from..).take_while(|run| *run.0 <= last);
         let (first, run) = runs.find(|(_, run)| run.state == State::Available)?;
@@ -122,7 +128,7 @@ impl SharePartition {
         })
     }
 
-    /// The in-flight batch in which an available range begins.
+    /// Returns the in-flight batch in which an available range starts.
     fn in_flight_batch(&self, range: &Acquired, throttle: &Throttle) -> InFlightBatch {
         let batch = self.in_flight_batches.range(..=range.first).next_back();
         let (first, last) = batch.map_or((range.first, -1), |(first, last)| (*first, *last));
@@ -138,15 +144,15 @@ impl SharePartition {
 }
 
 impl Acquisition<'_> {
-    /// Whether nothing may be acquired from this batch of the log on.
+    /// Returns true if the acquisition must stop before this log batch.
     fn ends_before(&self, batch: &LogBatch) -> bool {
         let is_past = |current: InFlightBatch| current.is_throttled && current.last < batch.first;
-        self.count >= self.taker.records_max || self.current.is_some_and(is_past)
+        self.count >= self.acquirer.records_max || self.current.is_some_and(is_past)
     }
 
     /// Moves on to records of `batch` that were delivered `deliveries` times, and returns how many
     /// of them may be acquired.
-    fn room(&mut self, batch: InFlightBatch, deliveries: i16) -> usize {
+    fn allowance(&mut self, batch: InFlightBatch, deliveries: i16) -> usize {
         if let Some(previous) = self.current.replace(batch)
             && previous.first != batch.first
             && (previous.is_throttled || batch.is_throttled)
@@ -156,8 +162,8 @@ impl Acquisition<'_> {
         let mut limit = self
             .throttle
             .limit(deliveries, size(batch.first, batch.last));
-        if self.taker.is_exact {
-            limit = limit.min(self.taker.records_max);
+        if self.acquirer.is_exact {
+            limit = limit.min(self.acquirer.records_max);
         }
         limit.saturating_sub(self.count)
     }
@@ -168,7 +174,7 @@ impl Acquisition<'_> {
             Some(previous)
                 if previous.last + 1 == range.first
                     && previous.deliveries == range.deliveries
-                    && size(previous.first, previous.last) < self.taker.batch_size =>
+                    && size(previous.first, previous.last) < self.acquirer.batch_size =>
             {
                 previous.last = range.last;
             }

@@ -1,5 +1,4 @@
-//! What a group has done with the records of one partition: which are lent to whom, and which are
-//! done with.
+//! The delivery state of one partition's records for one share group (KIP-932).
 
 mod acquire;
 mod throttle;
@@ -14,16 +13,17 @@ use crate::base::Ticks;
 
 pub type MemberId = Arc<str>;
 
-/// A group's way through one partition. The leader of the partition has it.
+/// A group's in-flight records in one partition, held by the partition leader.
 ///
-/// Always: `runs` covers `start..end` without gaps, and its first run is not done with.
+/// Invariant: `runs` covers `start..end` without gaps, and the first run is neither accepted nor
+/// archived.
 #[derive(Clone, Debug)]
 pub struct SharePartition {
-    /// Everything before it is done with.
+    /// The share-partition start offset (SPSO). All earlier records are accepted or archived.
     start: i64,
-    /// Nobody has had anything from here on.
+    /// The exclusive end of the in-flight records. No later record has been acquired.
     end: i64,
-    /// By first offset.
+    /// The in-flight records, keyed by each run's first offset.
     runs: BTreeMap<i64, Run>,
     /// The last offset of each in-flight batch, by first offset. As in Kafka, an in-flight batch is
     /// a range of records that were first acquired together. Every available run lies in them.
@@ -34,26 +34,26 @@ pub struct SharePartition {
     may_renew: bool,
 }
 
-/// Neighbouring records of the same fate.
+/// Consecutive records with the same state and delivery count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Run {
     last: i64,
     state: State,
-    /// How often they were lent. 0 for what is done with, so that neighbours become one.
+    /// The delivery count. Reset to 0 once delivery is complete, so that adjacent runs merge.
     deliveries: i16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
     Available,
-    Lent {
+    Acquired {
         to: MemberId,
         until: Ticks,
     },
     Accepted,
-    /// Given up: a dead letter is to say so first.
-    Dying(Cause),
-    /// Rejected, delivered too often, or no record at all.
+    /// Waiting for a dead letter to be written before being archived.
+    Archiving(Cause),
+    /// Rejected, over the delivery count limit, or a gap in the log.
     Archived,
 }
 
@@ -63,105 +63,105 @@ impl State {
     }
 }
 
-/// Why a record is given up.
+/// The reason that a record is dead-lettered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     Rejected,
-    /// Delivered as often as it may be.
+    /// The delivery count limit was reached.
     Exhausted,
 }
 
-/// Neighbouring records that are given up for the same reason.
+/// Consecutive records that await a dead letter for the same cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dying {
+pub struct ArchivingRange {
     pub first: i64,
     pub last: i64,
     pub deliveries: i16,
     pub cause: Cause,
 }
 
-/// A batch of the log.
+/// The offset range of a record batch in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     pub first: i64,
     pub last: i64,
-    /// False: it is a transaction's marker, which nobody reads.
+    /// Whether the batch is deliverable. False for transaction markers and aborted records.
     pub is_shown: bool,
 }
 
-/// Who wants records.
+/// The member that acquires records, and its limits.
 #[derive(Clone, Debug)]
-pub struct Taker {
+pub struct Acquirer {
     pub member: MemberId,
-    /// The lock ends then.
+    /// The time at which the acquisition lock expires.
     pub until: Ticks,
-    /// No more batches are begun once there are so many records.
+    /// The record count after which no further batch is started.
     pub records_max: usize,
-    /// There are never more records than that: the rest of a batch stays for others.
+    /// Whether `records_max` is strict, even if that splits a batch.
     pub is_exact: bool,
-    /// The client wants ranges of about this size.
+    /// The client's preferred number of records per acquired range.
     pub batch_size: usize,
 }
 
-/// Records that are lent now.
+/// A range of records acquired for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
     pub first: i64,
     pub last: i64,
-    /// This delivery included.
+    /// The delivery count, including this delivery.
     pub deliveries: i16,
 }
 
-/// What a member says of records that it has.
+/// A member's acknowledgement of a range of acquired records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     pub first: i64,
     pub last: i64,
-    pub verdict: Verdict,
+    pub verdict: AckType,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AckType {
     Accept,
-    /// Somebody else may try.
+    /// Makes the record available for redelivery.
     Release,
-    /// Nobody is to try again.
+    /// Marks the record as unprocessable, so that it is not redelivered.
     Reject,
     /// There is no record at this offset.
-    Pass,
-    /// The member keeps it until then.
+    Gap,
+    /// Extends the acquisition lock until the given time.
     Renew(Ticks),
 }
 
-impl Verdict {
+impl AckType {
     pub fn is_renewal(self) -> bool {
         matches!(self, Self::Renew(_))
     }
 }
 
-/// The member does not have all of the records that it acknowledges.
+/// The error for acknowledging records that the member has not acquired (INVALID_RECORD_STATE).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotHeld;
 
-/// What is kept of a share partition, for its next leader.
+/// The persistent state of a share partition, from which the next leader resumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
-    /// -1: nobody has decided yet where the group begins.
+    /// The start offset, or -1 if it is not initialized yet.
     pub start: i64,
-    /// In order.
+    /// The state batches, in offset order.
     pub runs: Vec<SavedRun>,
 }
 
-/// First and last offset, Kafka's number for the state, deliveries.
+/// A state batch: first offset, last offset, Kafka's delivery state code, and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedRun(pub i64, pub i64, pub i8, pub i16);
 
 impl Saved {
-    /// How many offsets from `start` on are done with, before others that are not: Kafka's delivery
-    /// complete count (KIP-1226).
+    /// Returns the delivery complete count: the accepted or archived offsets from `start` on
+    /// (KIP-1226).
     pub fn done(&self) -> i64 {
         let done = (self.runs.iter()).filter(|run| matches!(run.2, ACCEPTED | ARCHIVED));
-        // A record of the log may say anything.
+        // Saturate, because values read from the log are untrusted.
         let count = |run: &SavedRun| run.1.saturating_sub(run.0).saturating_add(1).max(0);
         done.map(count).fold(0, i64::saturating_add)
     }
@@ -169,14 +169,13 @@ impl Saved {
 
 const AVAILABLE: i8 = 0;
 const ACCEPTED: i8 = 2;
-/// Kafka's ARCHIVING.
-const DYING: i8 = 3;
+const ARCHIVING: i8 = 3;
 const ARCHIVED: i8 = 4;
 
 impl SharePartition {
-    /// Goes on from what was kept, which says where the group begins.
+    /// Restores a share partition from persisted state, whose start offset must be initialized.
     pub fn new(saved: &Saved, config: &ShareConfig) -> Self {
-        let mut own = Self {
+        let mut partition = Self {
             start: saved.start,
             end: saved.start,
             runs: BTreeMap::new(),
@@ -187,33 +186,33 @@ impl SharePartition {
             may_renew: config.may_renew,
         };
         for SavedRun(first, last, state, deliveries) in &saved.runs {
-            let (first, last) = ((*first).max(own.end), *last);
+            let (first, last) = ((*first).max(partition.end), *last);
             if last < first {
                 continue;
             }
-            own.extend(first, State::Available);
+            partition.extend(first, State::Available);
             let (state, deliveries) = match *state {
                 ACCEPTED => (State::Accepted, 0),
                 ARCHIVED => (State::Archived, 0),
-                DYING if *deliveries >= own.deliveries_max => {
-                    (State::Dying(Cause::Exhausted), *deliveries)
+                ARCHIVING if *deliveries >= partition.deliveries_max => {
+                    (State::Archiving(Cause::Exhausted), *deliveries)
                 }
-                DYING => (State::Dying(Cause::Rejected), *deliveries),
+                ARCHIVING => (State::Archiving(Cause::Rejected), *deliveries),
                 _ => (State::Available, *deliveries),
             };
-            own.extend(last + 1, state);
-            if let Some(run) = own.runs.get_mut(&first) {
+            partition.extend(last + 1, state);
+            if let Some(run) = partition.runs.get_mut(&first) {
                 run.deliveries = deliveries;
             }
         }
         // The original in-flight batches are not persisted. The runs take their place, as in Kafka.
-        let runs = own.runs.iter();
-        own.in_flight_batches = runs.map(|(first, run)| (*first, run.last)).collect();
-        own.advance();
-        own
+        let runs = partition.runs.iter();
+        partition.in_flight_batches = runs.map(|(first, run)| (*first, run.last)).collect();
+        partition.advance();
+        partition
     }
 
-    /// The group's settings are others now. What was lent stays lent for as long as was said.
+    /// Applies new settings. Existing acquisition locks keep their deadlines.
     pub fn configure(&mut self, config: &ShareConfig) {
         self.deliveries_max = config.deliveries_max;
         self.in_flight_max = config.in_flight_max;
@@ -221,15 +220,15 @@ impl SharePartition {
         self.may_renew = config.may_renew;
     }
 
-    /// The state to persist.
+    /// Returns the state to persist.
     pub fn saved(&self) -> Saved {
         self.assert_contiguous();
         let run = |(first, run): (&i64, &Run)| {
             let state = match run.state {
-                // The next leader does not know who has it.
-                State::Available | State::Lent { .. } => AVAILABLE,
+                // Acquisition locks do not survive a leader change.
+                State::Available | State::Acquired { .. } => AVAILABLE,
                 State::Accepted => ACCEPTED,
-                State::Dying(_) => DYING,
+                State::Archiving(_) => ARCHIVING,
                 State::Archived => ARCHIVED,
             };
             SavedRun(*first, run.last, state, run.deliveries)
@@ -240,57 +239,56 @@ impl SharePartition {
         }
     }
 
-    /// The first offset that is not done with.
+    /// Returns the share-partition start offset.
     pub fn start(&self) -> i64 {
         self.start
     }
 
-    /// Where the next records for a member are to be read. None: too many are in flight, and none
-    /// of them has come back.
+    /// Returns the next fetch offset, or `None` if the in-flight limit is reached and no record is
+    /// available for redelivery.
     pub fn next(&self) -> Option<i64> {
         let mut runs = self.runs.iter();
         let free = runs.find(|(_, run)| run.state == State::Available);
-        let has_room = self.end - self.start < self.in_flight_max;
+        let has_capacity = self.end - self.start < self.in_flight_max;
         free.map(|(first, _)| *first)
-            .or_else(|| has_room.then_some(self.end))
+            .or_else(|| has_capacity.then_some(self.end))
     }
 
-    /// Takes note of what a member says of records that it has: of all, or of none if it does not
-    /// have one of them.
+    /// Applies a member's acknowledgements atomically: all or none.
     ///
     /// # Errors
-    /// The lock has ended, or another member has the record, or nobody; or the group's members may
-    /// not renew locks.
+    /// The member does not hold the acquisition lock of every record, or it renews a lock although
+    /// the group forbids that.
     pub fn acknowledge(&mut self, member: &str, acks: &[Ack]) -> Result<(), NotHeld> {
         let is_allowed = |ack: &Ack| self.may_renew || !ack.verdict.is_renewal();
         if !(acks.iter()).all(|ack| self.holds(member, ack) && is_allowed(ack)) {
             return Err(NotHeld);
         }
         for ack in acks {
-            for first in self.cut_out(ack.first, ack.last) {
+            for first in self.split_range(ack.first, ack.last) {
                 match ack.verdict {
-                    Verdict::Accept => self.end_lock(first, State::Accepted),
-                    Verdict::Release => self.end_lock(first, State::Available),
-                    Verdict::Reject => self.end_lock(first, State::Dying(Cause::Rejected)),
-                    Verdict::Pass => self.end_lock(first, State::Archived),
-                    Verdict::Renew(until) => self.renew(first, until),
+                    AckType::Accept => self.end_lock(first, State::Accepted),
+                    AckType::Release => self.end_lock(first, State::Available),
+                    AckType::Reject => self.end_lock(first, State::Archiving(Cause::Rejected)),
+                    AckType::Gap => self.end_lock(first, State::Archived),
+                    AckType::Renew(until) => self.renew(first, until),
                 }
             }
         }
-        self.join_neighbours();
+        self.merge_adjacent();
         self.advance();
         Ok(())
     }
 
     fn renew(&mut self, first: i64, end: Ticks) {
         let state = self.runs.get_mut(&first).map(|run| &mut run.state);
-        if let Some(State::Lent { until, .. }) = state {
+        if let Some(State::Acquired { until, .. }) = state {
             *until = end;
         }
     }
 
     fn holds(&self, member: &str, ack: &Ack) -> bool {
-        // A client may say again what was taken already, or speak of what the log has deleted.
+        // Ignore offsets below the start offset, which are already acknowledged or deleted.
         let first = ack.first.max(self.start);
         if ack.last < first {
             return ack.first <= ack.last;
@@ -299,39 +297,40 @@ impl SharePartition {
         let begins = self.runs.range(..=first).next_back();
         let begins = begins.map_or(first, |(begins, _)| *begins);
         let mut runs = self.runs.range(begins..=ack.last);
-        let is_lent = |run: &Run| matches!(&run.state, State::Lent { to, .. } if **to == *member);
-        is_inside && runs.all(|(_, run)| is_lent(run))
+        let is_held =
+            |run: &Run| matches!(&run.state, State::Acquired { to, .. } if **to == *member);
+        is_inside && runs.all(|(_, run)| is_held(run))
     }
 
-    /// Takes back what a member has, for it is gone. True: it had something.
-    pub fn give_back(&mut self, member: &str) -> bool {
-        self.take_back(|to, _| **to == *member)
+    /// Releases all records acquired by a member. Returns true if there were any.
+    pub fn release_member(&mut self, member: &str) -> bool {
+        self.release_if(|to, _| **to == *member)
     }
 
-    /// Takes back what was lent for long enough. True: there was something.
+    /// Releases records whose acquisition locks have expired. Returns true if there were any.
     pub fn expire(&mut self, now: Ticks) -> bool {
-        self.take_back(|_, until| until <= now)
+        self.release_if(|_, until| until <= now)
     }
 
-    fn take_back(&mut self, is_due: impl Fn(&MemberId, Ticks) -> bool) -> bool {
+    fn release_if(&mut self, is_due: impl Fn(&MemberId, Ticks) -> bool) -> bool {
         let is_due =
-            |run: &Run| matches!(&run.state, State::Lent { to, until } if is_due(to, *until));
+            |run: &Run| matches!(&run.state, State::Acquired { to, until } if is_due(to, *until));
         let due = self.runs.iter().filter(|(_, run)| is_due(run));
         let due: Vec<i64> = due.map(|(first, _)| *first).collect();
         for first in &due {
             self.end_lock(*first, State::Available);
         }
         if !due.is_empty() {
-            self.join_neighbours();
+            self.merge_adjacent();
             self.advance();
         }
         !due.is_empty()
     }
 
-    /// The next records of which a dead letter is to tell.
-    pub fn dying(&self) -> Option<Dying> {
+    /// Returns the first range of records that awaits a dead letter.
+    pub fn next_archiving(&self) -> Option<ArchivingRange> {
         self.runs.iter().find_map(|(first, run)| match run.state {
-            State::Dying(cause) => Some(Dying {
+            State::Archiving(cause) => Some(ArchivingRange {
                 first: *first,
                 last: run.last,
                 deliveries: run.deliveries,
@@ -341,29 +340,29 @@ impl SharePartition {
         })
     }
 
-    /// Dead letters tell of these records, or never will: they are done with.
-    pub fn bury(&mut self, first: i64, last: i64) {
-        for first in self.cut_out(first.max(self.start), last) {
+    /// Archives records whose dead letters were written or dropped.
+    pub fn finish_archiving(&mut self, first: i64, last: i64) {
+        for first in self.split_range(first.max(self.start), last) {
             if let Some(run) = self.runs.get_mut(&first)
-                && matches!(run.state, State::Dying(_))
+                && matches!(run.state, State::Archiving(_))
             {
                 (run.state, run.deliveries) = (State::Archived, 0);
             }
         }
-        self.join_neighbours();
+        self.merge_adjacent();
         self.advance();
     }
 
-    /// When the next lock ends.
+    /// Returns the earliest acquisition lock deadline.
     pub fn next_expiry(&self) -> Option<Ticks> {
         let locks = self.runs.values().filter_map(|run| match run.state {
-            State::Lent { until, .. } => Some(until),
+            State::Acquired { until, .. } => Some(until),
             _ => None,
         });
         locks.min()
     }
 
-    /// The log begins here now: what was before is gone.
+    /// Advances the start offset to the log start offset. Returns true if it moved.
     pub fn trim(&mut self, log_start: i64) -> bool {
         if log_start <= self.start {
             return false;
@@ -376,20 +375,21 @@ impl SharePartition {
         true
     }
 
-    /// A lent run comes back. Nobody gets what was delivered too often.
+    /// Moves an acquired run to state `to`. A run at the delivery count limit is not made
+    /// available.
     fn end_lock(&mut self, first: i64, to: State) {
-        let most = self.deliveries_max;
+        let limit = self.deliveries_max;
         let Some(run) = self.runs.get_mut(&first) else {
             return;
         };
-        if !matches!(run.state, State::Lent { .. }) {
+        if !matches!(run.state, State::Acquired { .. }) {
             return;
         }
         run.state = match to {
-            State::Available if run.deliveries >= most => State::Dying(Cause::Exhausted),
+            State::Available if run.deliveries >= limit => State::Archiving(Cause::Exhausted),
             to => to,
         };
-        if !self.has_dead_letters && matches!(run.state, State::Dying(_)) {
+        if !self.has_dead_letters && matches!(run.state, State::Archiving(_)) {
             run.state = State::Archived;
         }
         if run.state.is_done() {
@@ -397,13 +397,13 @@ impl SharePartition {
         }
     }
 
-    /// Offsets `from .. until` have no record for anybody. Those that are lent are acknowledged by
-    /// who has them.
+    /// Archives `from..until`, which has no deliverable records. Acquired offsets are left for
+    /// their holder to acknowledge.
     fn archive(&mut self, from: i64, until: i64) {
         if until <= from.max(self.start) {
             return;
         }
-        for first in self.cut_out(from, until - 1) {
+        for first in self.split_range(from, until - 1) {
             if let Some(run) = self.runs.get_mut(&first)
                 && run.state == State::Available
             {
@@ -413,7 +413,7 @@ impl SharePartition {
         self.extend(until, State::Archived);
     }
 
-    /// Runs reach up to `end` now.
+    /// Extends the in-flight range to `end` with a run in `state`.
     fn extend(&mut self, end: i64, state: State) {
         if end > self.end {
             let run = Run {
@@ -426,8 +426,8 @@ impl SharePartition {
         }
     }
 
-    /// The runs that lie in `first ..= last`, after those at its ends were cut there.
-    fn cut_out(&mut self, first: i64, last: i64) -> Vec<i64> {
+    /// Splits runs at the bounds of `first..=last`, and returns the first offsets of those inside.
+    fn split_range(&mut self, first: i64, last: i64) -> Vec<i64> {
         if last < first {
             return Vec::new();
         }
@@ -440,13 +440,13 @@ impl SharePartition {
         if let Some((_, run)) = self.runs.range_mut(..at).next_back()
             && run.last >= at
         {
-            let behind = run.clone();
+            let tail = run.clone();
             run.last = at - 1;
-            self.runs.insert(at, behind);
+            self.runs.insert(at, tail);
         }
     }
 
-    fn join_neighbours(&mut self) {
+    fn merge_adjacent(&mut self) {
         let mut joined: Option<(i64, Run)> = None;
         for (first, run) in std::mem::take(&mut self.runs) {
             match &mut joined {
@@ -464,7 +464,7 @@ impl SharePartition {
         self.runs.extend(joined);
     }
 
-    /// Forgets what is done with at the front.
+    /// Advances the start offset past accepted and archived runs.
     fn advance(&mut self) {
         while let Some(first) = self
             .runs

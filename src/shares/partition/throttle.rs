@@ -14,7 +14,7 @@ const THRESHOLD_MIN: i16 = 2;
 pub(super) struct Throttle {
     /// `share.delivery.count.limit`.
     deliveries_max: i16,
-    /// The most records of the acquisition, set by its first throttled record.
+    /// The acquisition's record limit, set by its first throttled record.
     records_max: Option<usize>,
 }
 
@@ -26,13 +26,13 @@ impl Throttle {
         }
     }
 
-    /// Whether a record that was delivered `deliveries` times is throttled.
+    /// Returns true if a record with this delivery count is throttled.
     pub fn applies_to(&self, deliveries: i16) -> bool {
         deliveries >= self.threshold()
     }
 
-    /// Returns the most records that the acquisition may have in all if it goes on with records
-    /// that were delivered `deliveries` times, from an in-flight batch of `batch_records`.
+    /// Returns the acquisition's total record limit if it continues with records delivered
+    /// `deliveries` times, from an in-flight batch of `batch_records`.
     pub fn limit(&mut self, deliveries: i16, batch_records: usize) -> usize {
         if !self.applies_to(deliveries) {
             return self.records_max.unwrap_or(usize::MAX);
@@ -45,7 +45,7 @@ impl Throttle {
         *self.records_max.get_or_insert(part.max(1))
     }
 
-    /// Half the delivery count limit, rounded up.
+    /// Returns half the delivery count limit, rounded up.
     fn threshold(&self) -> i16 {
         (self.deliveries_max - self.deliveries_max / 2).max(THRESHOLD_MIN)
     }

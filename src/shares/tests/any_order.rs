@@ -1,4 +1,4 @@
-//! Members that fetch, acknowledge, hesitate and die, and leaders that do, in any order.
+//! Randomized test of fetches, acknowledgements, lock expiry, and member and leader failures.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,25 @@ use crate::base::random::Random;
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const RECORDS: i64 = 120;
 
-/// What the test itself knows of the records.
+/// The test's reference model of the record states.
 #[derive(Default)]
-struct Truth {
-    /// Who has a record, and until when.
+struct Model {
+    /// The holder and lock deadline of each acquired record.
     held: BTreeMap<i64, (&'static str, Ticks)>,
     accepted: Vec<i64>,
     rejected: Vec<i64>,
     deliveries: BTreeMap<i64, i16>,
 }
 
-impl Truth {
-    /// A record may be lent only if nobody has it and nobody is done with it.
-    fn lent(&mut self, member: &'static str, until: Ticks, now: Ticks, acquired: &[Acquired]) {
+impl Model {
+    /// Records an acquisition, asserting that no record was locked, accepted or rejected.
+    fn on_acquired(
+        &mut self,
+        member: &'static str,
+        until: Ticks,
+        now: Ticks,
+        acquired: &[Acquired],
+    ) {
         let offsets = || acquired.iter().flat_map(|one| one.first..=one.last);
         let is_last_attempt = |one: &Acquired| one.deliveries >= config().deliveries_max;
         assert!(
@@ -33,31 +39,39 @@ impl Truth {
                 owner.is_none_or(|(_, until)| until <= now),
                 "{offset} has two owners"
             );
-            assert!(!self.accepted.contains(&offset), "{offset} came back");
-            assert!(!self.rejected.contains(&offset), "{offset} came back");
+            assert!(!self.accepted.contains(&offset), "{offset} was redelivered");
+            assert!(!self.rejected.contains(&offset), "{offset} was redelivered");
             *self.deliveries.entry(offset).or_default() += 1;
         }
     }
 
-    /// A member says something of one of its records, if it has any.
-    fn judge(&mut self, own: &mut SharePartition, member: &str, random: &mut Random) -> bool {
-        let mine = self.held.iter().filter(|(_, (who, _))| *who == member);
+    /// Acknowledges a random record of the member. Returns false if it holds none.
+    fn acknowledge_one(
+        &mut self,
+        share: &mut SharePartition,
+        member: &str,
+        random: &mut Random,
+    ) -> bool {
+        let mine = self
+            .held
+            .iter()
+            .filter(|(_, (holder, _))| *holder == member);
         let mine: Vec<i64> = mine.map(|(offset, _)| *offset).collect();
         let Some(offset) = mine.get(random.below(mine.len().max(1) as u64) as usize) else {
             return false;
         };
         let verdict = match random.below(4) {
-            0 => Verdict::Release,
-            1 => Verdict::Reject,
-            _ => Verdict::Accept,
+            0 => AckType::Release,
+            1 => AckType::Reject,
+            _ => AckType::Accept,
         };
-        let taken = own.acknowledge(member, &[ack(*offset, *offset, verdict)]);
-        assert_eq!(taken, Ok(()), "{offset} was lent to {member}");
+        let taken = share.acknowledge(member, &[ack(*offset, *offset, verdict)]);
+        assert_eq!(taken, Ok(()), "{offset} was acquired by {member}");
         self.held.remove(offset);
         match verdict {
-            Verdict::Accept => self.accepted.push(*offset),
-            Verdict::Reject | Verdict::Pass => self.rejected.push(*offset),
-            Verdict::Release | Verdict::Renew(_) => {}
+            AckType::Accept => self.accepted.push(*offset),
+            AckType::Reject | AckType::Gap => self.rejected.push(*offset),
+            AckType::Release | AckType::Renew(_) => {}
         }
         true
     }
@@ -85,57 +99,57 @@ fn batches(random: &mut Random) -> Vec<LogBatch> {
 }
 
 #[test]
-fn every_record_is_done_with_at_last_and_never_has_two_owners() {
+fn every_record_eventually_completes_and_never_has_two_holders() {
     for seed in 0..300 {
         let mut random = Random::with_seed(seed);
         let log = batches(&mut random);
         let start = Saved::default();
-        let mut own = SharePartition::new(&start, &config());
-        let mut kept = own.saved();
-        let mut truth = Truth::default();
+        let mut share = SharePartition::new(&start, &config());
+        let mut persisted = share.saved();
+        let mut model = Model::default();
         let mut now = Ticks(0);
         let end = log.last().map_or(0, |last| last.last + 1);
         for turn in 0.. {
-            assert!(turn < 100_000, "{seed}: no progress: {own:?}");
-            if own.start() == end {
+            assert!(turn < 100_000, "{seed}: no progress: {share:?}");
+            if share.start() == end {
                 break;
             }
             let member = MEMBERS[random.below(3) as usize];
             match random.below(12) {
                 0..5 => {
-                    let Some(from) = own.next() else { continue };
+                    let Some(from) = share.next() else { continue };
                     let rest = log.iter().filter(|batch| batch.last >= from);
                     let rest: Vec<LogBatch> = rest.copied().take(4).collect();
                     let until = Ticks(now.0 + 50);
-                    let mut taker = taker(member, 1 + random.below(12) as usize);
+                    let mut taker = acquirer(member, 1 + random.below(12) as usize);
                     taker.until = until;
-                    truth.lent(member, until, now, &own.acquire(from, &rest, &taker));
+                    model.on_acquired(member, until, now, &share.acquire(from, &rest, &taker));
                 }
                 5..10 => {
-                    if truth.judge(&mut own, member, &mut random) {
-                        // It is answered once this is kept.
-                        kept = own.saved();
+                    if model.acknowledge_one(&mut share, member, &mut random) {
+                        // An acknowledgement is persisted before its response.
+                        persisted = share.saved();
                     }
                 }
                 10 => {
                     now = Ticks(now.0 + random.below(60));
-                    own.expire(now);
-                    truth.held.retain(|_, (_, until)| *until > now);
+                    share.expire(now);
+                    model.held.retain(|_, (_, until)| *until > now);
                 }
                 _ if random.one_in(4) => {
-                    // Another leader: nobody has anything.
-                    own = SharePartition::new(&kept, &config());
-                    truth.held.clear();
+                    // A leader change drops all locks.
+                    share = SharePartition::new(&persisted, &config());
+                    model.held.clear();
                 }
                 _ => {
-                    own.give_back(member);
-                    truth.held.retain(|_, (who, _)| *who != member);
+                    share.release_member(member);
+                    model.held.retain(|_, (holder, _)| *holder != member);
                 }
             }
         }
         for offset in log.iter().flat_map(|batch| batch.first..=batch.last) {
-            let is_done = truth.accepted.contains(&offset) || truth.rejected.contains(&offset);
-            let deliveries = truth.deliveries.get(&offset).copied().unwrap_or(0);
+            let is_done = model.accepted.contains(&offset) || model.rejected.contains(&offset);
+            let deliveries = model.deliveries.get(&offset).copied().unwrap_or(0);
             assert!(is_done || deliveries >= 5, "{seed}: {offset} was lost");
         }
     }

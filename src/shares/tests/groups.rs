@@ -1,4 +1,4 @@
-//! The coordinator: members, and what is kept of share partitions.
+//! Tests of the share coordinator: membership and persisted state.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -6,11 +6,11 @@ use uuid::Uuid;
 use super::*;
 use crate::base::limits::GROUP_BATCH_BYTES;
 use crate::base::{Now, ShardId, Span, WallMs};
-use crate::shares::ask::{Beat, Beaten, GroupState};
+use crate::shares::request::{GroupState, HeartbeatResult, ShareHeartbeat};
 
 const TOPIC: Uuid = Uuid::from_u128(7);
 
-struct Seat {
+struct Fixture {
     groups: ShareGroups,
     now: Now,
     /// The partition count of topic `t`.
@@ -19,7 +19,7 @@ struct Seat {
     log: Vec<super::super::records::Record>,
 }
 
-impl Seat {
+impl Fixture {
     fn new() -> Self {
         let mut groups = ShareGroups::new(ShareConfig::default());
         groups.open(3);
@@ -35,7 +35,7 @@ impl Seat {
         }
     }
 
-    fn ask(&mut self, ask: Ask) -> Answer {
+    fn send(&mut self, request: ShareRequest) -> ShareResponse {
         let caller = Caller {
             shard: ShardId(0),
             token: 1,
@@ -44,7 +44,8 @@ impl Seat {
         let partitions = self.partitions;
         let topics = |name: &str| (name == "t").then_some((TOPIC, partitions));
         let mut out = Effects::default();
-        self.groups.ask(caller, 3, ask, &topics, self.now, &mut out);
+        self.groups
+            .handle(caller, 3, request, &topics, self.now, &mut out);
         for write in std::mem::take(&mut out.writes) {
             assert!(out.answers.is_empty(), "answered before it was durable");
             let sizes = write.records.iter();
@@ -56,8 +57,8 @@ impl Seat {
         out.answers.pop().expect("an answer").1
     }
 
-    fn beat(&mut self, member: &str, epoch: i32) -> Result<Beaten, ShareError> {
-        let answer = self.ask(Ask::Beat(Beat {
+    fn heartbeat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatResult, ShareError> {
+        let response = self.send(ShareRequest::Beat(ShareHeartbeat {
             group: "g".into(),
             member: member.into(),
             epoch,
@@ -66,26 +67,26 @@ impl Seat {
             client_id: "c".into(),
             client_host: "/h".into(),
         }));
-        match answer {
-            Answer::Beaten(beaten) => beaten,
+        match response {
+            ShareResponse::Beaten(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
     fn read(&mut self, leader_epoch: i32) -> Result<(i32, Saved), ShareError> {
-        let answer = self.ask(Ask::Read {
+        let response = self.send(ShareRequest::Read {
             group: "g".into(),
             place: (TOPIC, 1),
             leader_epoch,
         });
-        match answer {
-            Answer::Read(read) => read,
+        match response {
+            ShareResponse::Read(read) => read,
             other => panic!("{other:?}"),
         }
     }
 
-    fn write(&mut self, leader_epoch: i32, state_epoch: i32, start: i64) -> Answer {
-        self.ask(Ask::Write {
+    fn write(&mut self, leader_epoch: i32, state_epoch: i32, start: i64) -> ShareResponse {
+        self.send(ShareRequest::Write {
             group: "g".into(),
             place: (TOPIC, 1),
             leader_epoch,
@@ -94,20 +95,20 @@ impl Seat {
         })
     }
 
-    /// The start offset of each share partition of the group.
+    /// Returns the start offset of each share partition of the group.
     fn start_offsets(&mut self) -> Vec<i64> {
-        let answer = self.ask(Ask::Offsets {
+        let response = self.send(ShareRequest::Offsets {
             group: "g".into(),
             counts: false,
         });
-        match answer {
-            Answer::Offsets(Ok(reached)) => reached.iter().map(|it| it.1).collect(),
+        match response {
+            ShareResponse::Offsets(Ok(reached)) => reached.iter().map(|it| it.1).collect(),
             other => panic!("{other:?}"),
         }
     }
 
-    /// Another coordinator, which reads what this one wrote.
-    fn successor(self) -> Self {
+    /// Returns a new coordinator that has replayed this one's log.
+    fn fail_over(self) -> Self {
         let mut next = Self::new();
         next.groups.open(3);
         for record in self.log {
@@ -126,16 +127,19 @@ fn saved(start: i64) -> Saved {
     }
 }
 
-fn given(beaten: &Beaten) -> Vec<i32> {
-    let assignment = beaten.assignment.clone().expect("told");
-    assignment.into_iter().flat_map(|(_, own)| own).collect()
+fn assigned(result: &HeartbeatResult) -> Vec<i32> {
+    let assignment = result.assignment.clone().expect("an assignment");
+    assignment
+        .into_iter()
+        .flat_map(|(_, partitions)| partitions)
+        .collect()
 }
 
-/// Nodes of older versions ask and answer without counts.
+/// Older nodes send requests and responses without the count.
 #[test]
-fn a_coordinator_counts_what_is_done_with_for_who_knows_of_that() {
-    let mut seat = Seat::new();
-    assert_eq!(seat.read(5).expect("it may begin").0, 0);
+fn the_delivery_complete_count_is_returned_only_on_request() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.read(5).expect("it may begin").0, 0);
     let saved = Saved {
         start: 10,
         runs: vec![
@@ -145,22 +149,23 @@ fn a_coordinator_counts_what_is_done_with_for_who_knows_of_that() {
             SavedRun(15, 15, 4, 0),
         ],
     };
-    seat.ask(Ask::Write {
+    fixture.send(ShareRequest::Write {
         group: "g".into(),
         place: (TOPIC, 1),
         leader_epoch: 5,
         state_epoch: 0,
         saved,
     });
-    let older: Ask = serde_json::from_str(r#"{"Offsets":{"group":"g"}}"#).expect("it is known");
+    let older: ShareRequest =
+        serde_json::from_str(r#"{"Offsets":{"group":"g"}}"#).expect("it is known");
 
-    let plain = seat.ask(older);
-    let counted = seat.ask(Ask::Offsets {
+    let plain = fixture.send(older);
+    let counted = fixture.send(ShareRequest::Offsets {
         group: "g".into(),
         counts: true,
     });
 
-    let reached = |done| Answer::Offsets(Ok(vec![Reached((TOPIC, 1), 10, 5, done)]));
+    let reached = |done| ShareResponse::Offsets(Ok(vec![ShareProgress((TOPIC, 1), 10, 5, done)]));
     assert_eq!((&plain, &counted), (&reached(None), &reached(Some(4))));
     let wire = serde_json::to_string(&plain).expect("it is plain data");
     let topic = TOPIC.to_string();
@@ -169,14 +174,14 @@ fn a_coordinator_counts_what_is_done_with_for_who_knows_of_that() {
         format!(r#"{{"Offsets":{{"Ok":[[["{topic}",1],10,5]]}}}}"#)
     );
     assert_eq!(
-        serde_json::from_str::<Answer>(&wire).expect("its own"),
+        serde_json::from_str::<ShareResponse>(&wire).expect("its own"),
         plain
     );
 }
 
 #[test]
-fn the_lag_is_known_where_a_group_has_begun_and_never_below_0() {
-    let lag = |start, done, end| Reached((TOPIC, 0), start, 1, done).lag(end);
+fn lag_requires_a_start_offset_and_is_never_negative() {
+    let lag = |start, done, end| ShareProgress((TOPIC, 0), start, 1, done).lag(end);
 
     assert_eq!(lag(10, Some(4), 20), Some(6));
     assert_eq!(lag(10, Some(4), 12), Some(0));
@@ -185,167 +190,176 @@ fn the_lag_is_known_where_a_group_has_begun_and_never_below_0() {
 }
 
 #[test]
-fn members_divide_a_topic_and_take_over_from_who_falls_silent() {
-    let mut seat = Seat::new();
+fn members_divide_a_topic_and_take_over_after_a_session_expires() {
+    let mut fixture = Fixture::new();
 
-    let first = seat.beat("a", 0).expect("it joins");
-    assert_eq!((given(&first), first.epoch), (vec![0, 1, 2, 3], 1));
-    let second = seat.beat("b", 0).expect("it joins");
-    let again = seat.beat("a", 1).expect("it is known");
-    let mut all = [given(&second), given(&again)].concat();
+    let first = fixture.heartbeat("a", 0).expect("it joins");
+    assert_eq!((assigned(&first), first.epoch), (vec![0, 1, 2, 3], 1));
+    let second = fixture.heartbeat("b", 0).expect("it joins");
+    let again = fixture.heartbeat("a", 1).expect("it is known");
+    let mut all = [assigned(&second), assigned(&again)].concat();
     all.sort_unstable();
 
     assert_eq!(all, [0, 1, 2, 3]);
-    assert_eq!((given(&second).len(), again.epoch), (2, 3));
-    assert_eq!(seat.beat("a", 3).expect("known").assignment, None);
+    assert_eq!((assigned(&second).len(), again.epoch), (2, 3));
+    assert_eq!(fixture.heartbeat("a", 3).expect("known").assignment, None);
 
-    seat.now.ticks = Ticks(0) + Span::seconds(44);
-    seat.beat("a", 3).expect("known");
-    seat.now.ticks = Ticks(0) + Span::seconds(46);
-    seat.groups.wake(seat.now.ticks);
-    let alone = seat.beat("a", 3).expect("known");
-    assert_eq!(given(&alone), [0, 1, 2, 3]);
-    assert_eq!(seat.beat("b", 2), Err(ShareError::UnknownMember));
+    fixture.now.ticks = Ticks(0) + Span::seconds(44);
+    fixture.heartbeat("a", 3).expect("known");
+    fixture.now.ticks = Ticks(0) + Span::seconds(46);
+    fixture.groups.wake(fixture.now.ticks);
+    let alone = fixture.heartbeat("a", 3).expect("known");
+    assert_eq!(assigned(&alone), [0, 1, 2, 3]);
+    assert_eq!(fixture.heartbeat("b", 2), Err(ShareError::UnknownMember));
 }
 
 #[test]
 fn a_member_of_another_epoch_is_fenced_unless_the_last_reply_was_lost() {
-    let mut seat = Seat::new();
-    seat.beat("a", 0).expect("it joins");
-    seat.beat("b", 0).expect("it joins");
-    let told = seat.beat("a", 1).expect("known");
+    let mut fixture = Fixture::new();
+    fixture.heartbeat("a", 0).expect("it joins");
+    fixture.heartbeat("b", 0).expect("it joins");
+    let first = fixture.heartbeat("a", 1).expect("known");
 
-    assert_eq!(seat.beat("a", 9), Err(ShareError::FencedMember));
-    let again = seat.beat("a", 1).expect("the reply was lost");
-    assert_eq!(again, told);
-    assert_eq!(seat.beat("a", -1).expect("it leaves").epoch, -1);
-    assert_eq!(seat.beat("a", -1), Err(ShareError::UnknownMember));
+    assert_eq!(fixture.heartbeat("a", 9), Err(ShareError::FencedMember));
+    let again = fixture.heartbeat("a", 1).expect("the reply was lost");
+    assert_eq!(again, first);
+    assert_eq!(fixture.heartbeat("a", -1).expect("it leaves").epoch, -1);
+    assert_eq!(fixture.heartbeat("a", -1), Err(ShareError::UnknownMember));
 }
 
 #[test]
-fn what_a_leader_has_written_is_there_for_the_next_and_shuts_out_the_last() {
-    let mut seat = Seat::new();
-    assert_eq!(seat.read(5), Ok((0, saved(-1))));
-    assert_eq!(seat.write(5, 0, 40), Answer::Done(Ok(())));
+fn a_new_leader_reads_the_persisted_state_and_fences_the_old_one() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.read(5), Ok((0, saved(-1))));
+    assert_eq!(fixture.write(5, 0, 40), ShareResponse::Done(Ok(())));
 
-    let mut seat = seat.successor();
-    assert_eq!(seat.read(4), Err(ShareError::Fenced));
-    assert_eq!(seat.read(6), Ok((0, saved(40))));
+    let mut fixture = fixture.fail_over();
+    assert_eq!(fixture.read(4), Err(ShareError::Fenced));
+    assert_eq!(fixture.read(6), Ok((0, saved(40))));
 
-    let mut seat = seat.successor();
-    assert_eq!(seat.write(5, 0, 50), Answer::Done(Err(ShareError::Fenced)));
-    assert_eq!(seat.write(6, 0, 60), Answer::Done(Ok(())));
+    let mut fixture = fixture.fail_over();
+    assert_eq!(
+        fixture.write(5, 0, 50),
+        ShareResponse::Done(Err(ShareError::Fenced))
+    );
+    assert_eq!(fixture.write(6, 0, 60), ShareResponse::Done(Ok(())));
 }
 
 #[test]
-fn a_group_without_members_may_begin_elsewhere_or_be_deleted() {
-    let mut seat = Seat::new();
-    seat.beat("a", 0).expect("it joins");
-    seat.read(5).expect("new");
-    let reset = Ask::Reset {
+fn an_empty_group_can_be_reset_or_deleted() {
+    let mut fixture = Fixture::new();
+    fixture.heartbeat("a", 0).expect("it joins");
+    fixture.read(5).expect("new");
+    let reset = ShareRequest::Reset {
         group: "g".into(),
         offsets: vec![((TOPIC, 1), 3)],
     };
 
     assert_eq!(
-        seat.ask(reset.clone()),
-        Answer::Done(Err(ShareError::NotEmpty))
+        fixture.send(reset.clone()),
+        ShareResponse::Done(Err(ShareError::NotEmpty))
     );
-    seat.beat("a", -1).expect("it leaves");
-    assert_eq!(seat.ask(reset), Answer::Done(Ok(())));
+    fixture.heartbeat("a", -1).expect("it leaves");
+    assert_eq!(fixture.send(reset), ShareResponse::Done(Ok(())));
 
-    assert_eq!(seat.write(5, 0, 50), Answer::Done(Err(ShareError::Fenced)));
-    assert_eq!(seat.read(5), Ok((1, saved(3))));
-    let delete = Ask::Delete {
+    assert_eq!(
+        fixture.write(5, 0, 50),
+        ShareResponse::Done(Err(ShareError::Fenced))
+    );
+    assert_eq!(fixture.read(5), Ok((1, saved(3))));
+    let delete = ShareRequest::Delete {
         group: "g".into(),
         topics: None,
     };
-    assert_eq!(seat.ask(delete.clone()), Answer::Done(Ok(())));
-    let mut seat = seat.successor();
+    assert_eq!(fixture.send(delete.clone()), ShareResponse::Done(Ok(())));
+    let mut fixture = fixture.fail_over();
     assert_eq!(
-        seat.ask(delete),
-        Answer::Done(Err(ShareError::GroupNotFound))
+        fixture.send(delete),
+        ShareResponse::Done(Err(ShareError::GroupNotFound))
     );
-    assert_eq!(seat.ask(Ask::List), Answer::Listed(Ok(Vec::new())));
-    seat.beat("a", 0).expect("it joins");
-    let Answer::Listed(Ok(listed)) = seat.ask(Ask::List) else {
+    assert_eq!(
+        fixture.send(ShareRequest::List),
+        ShareResponse::Listed(Ok(Vec::new()))
+    );
+    fixture.heartbeat("a", 0).expect("it joins");
+    let ShareResponse::Listed(Ok(listed)) = fixture.send(ShareRequest::List) else {
         panic!("not listed");
     };
     assert_eq!(listed[0].state, GroupState::Stable);
 }
 
 #[test]
-fn added_partitions_start_at_offset_0_and_those_of_a_new_topic_are_undecided() {
-    let mut seat = Seat::new();
-    seat.partitions = 2;
-    let joined = seat.beat("a", 0).expect("it joins");
-    assert_eq!(seat.start_offsets(), [-1, -1]);
+fn added_partitions_start_at_0_and_those_of_a_new_topic_are_uninitialized() {
+    let mut fixture = Fixture::new();
+    fixture.partitions = 2;
+    let joined = fixture.heartbeat("a", 0).expect("it joins");
+    assert_eq!(fixture.start_offsets(), [-1, -1]);
 
-    seat.partitions = 3;
-    seat.beat("a", joined.epoch).expect("known");
-    assert_eq!(seat.start_offsets(), [-1, -1, 0]);
+    fixture.partitions = 3;
+    fixture.heartbeat("a", joined.epoch).expect("known");
+    assert_eq!(fixture.start_offsets(), [-1, -1, 0]);
 
     // The topic grows while the group has neither a member nor a coordinator.
-    let mut seat = seat.successor();
-    seat.partitions = 5;
-    seat.beat("b", 0).expect("it joins");
-    assert_eq!(seat.start_offsets(), [-1, -1, 0, 0, 0]);
+    let mut fixture = fixture.fail_over();
+    fixture.partitions = 5;
+    fixture.heartbeat("b", 0).expect("it joins");
+    assert_eq!(fixture.start_offsets(), [-1, -1, 0, 0, 0]);
 }
 
 #[test]
-fn an_added_partition_starts_at_offset_0_if_its_leader_asks_before_any_heartbeat() {
-    let mut seat = Seat::new();
-    seat.partitions = 1;
-    seat.beat("a", 0).expect("it joins");
+fn an_added_partition_starts_at_0_if_read_before_any_heartbeat() {
+    let mut fixture = Fixture::new();
+    fixture.partitions = 1;
+    fixture.heartbeat("a", 0).expect("it joins");
 
-    let mut seat = seat.successor();
+    let mut fixture = fixture.fail_over();
 
-    assert_eq!(seat.read(0), Ok((0, saved(0))));
-    assert_eq!(seat.successor().start_offsets(), [-1, 0]);
+    assert_eq!(fixture.read(0), Ok((0, saved(0))));
+    assert_eq!(fixture.fail_over().start_offsets(), [-1, 0]);
 }
 
 #[test]
 fn a_group_that_a_reset_created_outlives_its_topic() {
-    let mut seat = Seat::new();
-    seat.ask(Ask::Reset {
+    let mut fixture = Fixture::new();
+    fixture.send(ShareRequest::Reset {
         group: "g".into(),
         offsets: vec![((TOPIC, 1), 3)],
     });
 
-    seat.groups.topic_deleted(TOPIC, &mut Effects::default());
+    fixture.groups.topic_deleted(TOPIC, &mut Effects::default());
 
-    assert_eq!(seat.log.len(), 2, "the group and its offset are stored");
-    let delete = Ask::Delete {
+    assert_eq!(fixture.log.len(), 2, "the group and its offset are stored");
+    let delete = ShareRequest::Delete {
         group: "g".into(),
         topics: None,
     };
-    assert_eq!(seat.ask(delete), Answer::Done(Ok(())));
+    assert_eq!(fixture.send(delete), ShareResponse::Done(Ok(())));
 }
 
 #[test]
 fn a_topic_is_new_to_a_group_again_after_its_offsets_were_deleted() {
-    let mut seat = Seat::new();
-    seat.beat("a", 0).expect("it joins");
-    seat.beat("a", -1).expect("it leaves");
-    seat.ask(Ask::Delete {
+    let mut fixture = Fixture::new();
+    fixture.heartbeat("a", 0).expect("it joins");
+    fixture.heartbeat("a", -1).expect("it leaves");
+    fixture.send(ShareRequest::Delete {
         group: "g".into(),
         topics: Some(vec![TOPIC]),
     });
 
-    seat.partitions = 5;
-    seat.beat("a", 0).expect("it joins");
+    fixture.partitions = 5;
+    fixture.heartbeat("a", 0).expect("it joins");
 
-    assert_eq!(seat.start_offsets(), [-1; 5]);
+    assert_eq!(fixture.start_offsets(), [-1; 5]);
 }
 
 #[test]
 fn a_topic_with_many_partitions_is_initialized_in_several_batches_and_only_once() {
-    let mut seat = Seat::new();
-    seat.partitions = 5_000;
+    let mut fixture = Fixture::new();
+    fixture.partitions = 5_000;
 
-    let joined = seat.beat("a", 0).expect("it joins");
-    seat.beat("a", joined.epoch).expect("known");
+    let joined = fixture.heartbeat("a", 0).expect("it joins");
+    fixture.heartbeat("a", joined.epoch).expect("known");
 
-    assert_eq!(seat.log.len(), 1 + 5_000);
-    assert_eq!(seat.successor().start_offsets(), vec![-1; 5_000]);
+    assert_eq!(fixture.log.len(), 1 + 5_000);
+    assert_eq!(fixture.fail_over().start_offsets(), vec![-1; 5_000]);
 }

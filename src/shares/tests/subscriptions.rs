@@ -7,12 +7,12 @@ use uuid::Uuid;
 
 use super::*;
 use crate::base::random::Random;
-use crate::shares::ask::{Assignment, Beat, JOINS, LEAVES};
 use crate::shares::members::Members;
+use crate::shares::request::{Assignment, JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeat};
 
 const TOPICS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// What a client knows of its own membership.
+/// The client-side state of a member.
 #[derive(Default)]
 struct Client {
     epoch: i32,
@@ -24,14 +24,14 @@ struct Client {
 struct Group {
     members: Members,
     clients: BTreeMap<u64, Client>,
-    /// The partition count of each of `TOPICS`; 0: the topic does not exist.
+    /// The partition count of each of `TOPICS`, or 0 if the topic does not exist.
     partitions: [u32; TOPICS.len()],
 }
 
 impl Group {
     fn heartbeat(&mut self, member: u64, topics: Option<Vec<Arc<str>>>) {
         let client = self.clients.entry(member).or_default();
-        let beat = Beat {
+        let heartbeat = ShareHeartbeat {
             group: "g".into(),
             member: member.to_string().into(),
             epoch: client.epoch,
@@ -46,7 +46,9 @@ impl Group {
             (partitions > 0).then_some((Uuid::from_u128(index as u128), partitions))
         };
         let config = ShareConfig::default();
-        let response = self.members.beat(beat, &metadata, &config, Ticks(0));
+        let response = self
+            .members
+            .heartbeat(heartbeat, &metadata, &config, Ticks(0));
         let response = response.expect("a valid heartbeat");
         client.epoch = response.epoch;
         if let Some(topics) = topics {
@@ -62,8 +64,8 @@ impl Group {
         match (random.below(4), self.clients.get_mut(&member)) {
             (0, _) => self.partitions[random.below(5) as usize] += 1 + random.below(4) as u32,
             (1, Some(client)) => {
-                assert_ne!(client.epoch, JOINS);
-                client.epoch = LEAVES;
+                assert_ne!(client.epoch, JOIN_EPOCH);
+                client.epoch = LEAVE_EPOCH;
                 self.heartbeat(member, None);
                 self.clients.remove(&member);
             }
@@ -79,13 +81,19 @@ impl Group {
         let mut readers = vec![0; self.partitions[topic] as usize];
         let mut sizes = Vec::new();
         for client in self.clients.values() {
-            let own = client.assignment.iter();
-            let own = own.filter(|(id, _)| id.as_u128() == topic as u128);
-            let own: Vec<i32> = own.flat_map(|(_, partitions)| partitions.clone()).collect();
+            let assigned = client.assignment.iter();
+            let assigned = assigned.filter(|(id, _)| id.as_u128() == topic as u128);
+            let assigned: Vec<i32> = assigned
+                .flat_map(|(_, partitions)| partitions.clone())
+                .collect();
             let subscribes = client.topics.contains(&TOPICS[topic].into());
-            assert_eq!(own.is_empty(), !subscribes || readers.is_empty(), "{seed}");
-            sizes.extend(subscribes.then_some(own.len()));
-            for partition in own {
+            assert_eq!(
+                assigned.is_empty(),
+                !subscribes || readers.is_empty(),
+                "{seed}"
+            );
+            sizes.extend(subscribes.then_some(assigned.len()));
+            for partition in assigned {
                 readers[partition as usize] += 1;
             }
         }
@@ -94,8 +102,8 @@ impl Group {
             "seed {seed}: a partition is not assigned: {readers:?}"
         );
         for counts in [readers, sizes] {
-            let least = counts.iter().min().unwrap_or(&0);
-            let is_even = counts.iter().all(|count| *count <= least + 1);
+            let min = counts.iter().min().unwrap_or(&0);
+            let is_even = counts.iter().all(|count| *count <= min + 1);
             assert!(is_even, "seed {seed}: {counts:?}");
         }
     }

@@ -10,13 +10,13 @@ struct Consumer {
     partition: SharePartition,
     config: ShareConfig,
     log: Vec<LogBatch>,
-    taker: Taker,
+    taker: Acquirer,
     bad: BTreeSet<i64>,
     accepted: BTreeSet<i64>,
 }
 
 impl Consumer {
-    /// The log starts at offset 0 and has batches of these sizes.
+    /// Creates a consumer of a log that starts at offset 0 and has batches of these sizes.
     fn new(deliveries_max: i16, sizes: &[i64], bad: impl IntoIterator<Item = i64>) -> Self {
         let config = ShareConfig {
             deliveries_max,
@@ -30,7 +30,7 @@ impl Consumer {
             partition: SharePartition::new(&Saved::default(), &config),
             config,
             log: log.collect(),
-            taker: taker("a", 500),
+            taker: acquirer("a", 500),
             bad: bad.into_iter().collect(),
             accepted: BTreeSet::new(),
         }
@@ -43,10 +43,10 @@ impl Consumer {
         let acquired = self.partition.acquire(from, rest, &self.taker);
         let offsets = || acquired.iter().flat_map(|range| range.first..=range.last);
         let verdict = if offsets().any(|offset| self.bad.contains(&offset)) {
-            Verdict::Release
+            AckType::Release
         } else {
             self.accepted.extend(offsets());
-            Verdict::Accept
+            AckType::Accept
         };
         let acks = acquired.iter().map(|it| ack(it.first, it.last, verdict));
         let acks: Vec<Ack> = acks.collect();

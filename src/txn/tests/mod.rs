@@ -1,24 +1,24 @@
-//! The coordinator alone: what it writes, marks and answers, and in which order.
+//! Unit tests of the transaction coordinator: its writes, markers and responses, and their order.
 
-mod renewals;
+mod epoch_bumps;
 mod timeouts;
 
-use super::ask::BeginAsk;
+use super::request::InitProducerId;
 use super::transaction::State;
 use super::*;
 use crate::base::{Now, ShardId, Span, Ticks, WallMs};
 
 const START: WallMs = WallMs(1_000_000);
 
-/// A coordinator whose log keeps what is written, and may lose power.
+/// A coordinator with an in-memory log, which can be crashed and restarted.
 struct World {
     transactions: Transactions,
     log: Vec<records::Record>,
     out: Effects,
     now: Now,
     token: u64,
-    answers: Vec<(u64, Answer)>,
-    marks: Vec<Mark>,
+    responses: Vec<(u64, TxnResponse)>,
+    markers: Vec<TxnMarker>,
 }
 
 impl World {
@@ -32,18 +32,18 @@ impl World {
                 wall: START,
             },
             token: 0,
-            answers: Vec::new(),
-            marks: Vec::new(),
+            responses: Vec::new(),
+            markers: Vec::new(),
         };
         world.boot();
         world
     }
 
-    /// The process starts, with the log as it is.
+    /// Starts a new coordinator and replays the log.
     fn boot(&mut self) {
         self.transactions = Transactions::new(TxnConfig::default());
         self.out = Effects::default();
-        self.marks.clear();
+        self.markers.clear();
         self.transactions.open(0);
         for record in &self.log {
             assert!(
@@ -56,13 +56,13 @@ impl World {
     }
 
     fn take(&mut self) {
-        let answers = self.out.answers.drain(..);
-        self.answers
-            .extend(answers.map(|(caller, answer)| (caller.token, answer)));
-        self.marks.append(&mut self.out.marks);
+        let responses = self.out.answers.drain(..);
+        self.responses
+            .extend(responses.map(|(caller, response)| (caller.token, response)));
+        self.markers.append(&mut self.out.marks);
     }
 
-    fn send(&mut self, ask: Ask) -> u64 {
+    fn send(&mut self, request: TxnRequest) -> u64 {
         self.token += 1;
         let caller = Caller {
             shard: ShardId(0),
@@ -70,12 +70,12 @@ impl World {
             part: 0,
         };
         self.transactions
-            .ask(caller, 0, ask, self.now, &mut self.out);
+            .handle(caller, 0, request, self.now, &mut self.out);
         self.take();
         self.token
     }
 
-    /// Everything written becomes durable, and what follows from it.
+    /// Completes all pending writes successfully, including those that they trigger.
     fn flush(&mut self) {
         while !self.out.writes.is_empty() {
             for write in std::mem::take(&mut self.out.writes) {
@@ -87,80 +87,81 @@ impl World {
         }
     }
 
-    /// All partitions confirm their markers.
-    fn mark(&mut self) {
-        for mark in std::mem::take(&mut self.marks) {
-            self.transactions.marked(&mark, self.now, &mut self.out);
+    /// Confirms all markers that were sent.
+    fn confirm_markers(&mut self) {
+        for marker in std::mem::take(&mut self.markers) {
+            self.transactions
+                .on_marker_written(&marker, self.now, &mut self.out);
         }
         self.take();
         self.flush();
     }
 
-    fn pass(&mut self, span: Span) {
+    fn advance(&mut self, span: Span) {
         self.now.ticks = self.now.ticks + span;
         self.now.wall.0 += (span.0 / 1_000_000) as i64;
         self.transactions.wake(self.now, &mut self.out);
         self.take();
     }
 
-    fn answer(&self, token: u64) -> Option<&Answer> {
-        let mut answers = self.answers.iter();
-        answers
+    fn response(&self, token: u64) -> Option<&TxnResponse> {
+        let mut responses = self.responses.iter();
+        responses
             .find(|(of, _)| *of == token)
-            .map(|(_, answer)| answer)
+            .map(|(_, response)| response)
     }
 
-    fn ask(&mut self, ask: Ask) -> Answer {
-        let token = self.send(ask);
+    fn call(&mut self, request: TxnRequest) -> TxnResponse {
+        let token = self.send(request);
         self.flush();
-        self.answer(token).expect("an answer").clone()
+        self.response(token).expect("an answer").clone()
     }
 
-    fn begin(&mut self, known: Option<Producer>) -> Result<Producer, TxnError> {
-        match self.ask(begin_of(known, 100 + self.token as i64)) {
-            Answer::Begun(result) => result,
+    fn init(&mut self, known: Option<Producer>) -> Result<Producer, TxnError> {
+        match self.call(init_request(known, 100 + self.token as i64)) {
+            TxnResponse::Begun(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
-    fn add(&mut self, producer: Producer, partitions: &[i32]) -> Answer {
-        self.ask(add_of(producer, partitions))
+    fn add(&mut self, producer: Producer, partitions: &[i32]) -> TxnResponse {
+        self.call(add_request(producer, partitions))
     }
 
     fn end(&mut self, producer: Producer, commits: bool) -> Result<Producer, TxnError> {
-        self.ended(end_of(producer, commits))
+        self.ended(end_request(producer, commits))
     }
 
-    /// As a client ends that goes on with the next epoch.
-    fn renew(&mut self, producer: Producer, commits: bool) -> Result<Producer, TxnError> {
-        self.ended(renewal_of(producer, commits))
+    /// Sends EndTxn with an epoch bump (KIP-890).
+    fn end_and_bump(&mut self, producer: Producer, commits: bool) -> Result<Producer, TxnError> {
+        self.ended(end_v2_request(producer, commits))
     }
 
-    fn ended(&mut self, ask: Ask) -> Result<Producer, TxnError> {
-        match self.ask(ask) {
-            Answer::Ended(result) => result,
+    fn ended(&mut self, request: TxnRequest) -> Result<Producer, TxnError> {
+        match self.call(request) {
+            TxnResponse::Ended(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
     fn state(&mut self) -> State {
-        match self.ask(Ask::Describe { id: "tx".into() }) {
-            Answer::Described(Ok(described)) => described.state,
+        match self.call(TxnRequest::Describe { id: "tx".into() }) {
+            TxnResponse::Described(Ok(described)) => described.state,
             other => panic!("{other:?}"),
         }
     }
 
-    /// The partitions that were told of an end, and which.
-    fn told(&self) -> Vec<(i32, i16, bool)> {
-        let marks = self.marks.iter();
-        marks
-            .map(|mark| (mark.place.1, mark.producer.epoch, mark.commits))
+    /// Returns the partition, producer epoch and commit flag of each unconfirmed marker.
+    fn sent_markers(&self) -> Vec<(i32, i16, bool)> {
+        let markers = self.markers.iter();
+        markers
+            .map(|marker| (marker.place.1, marker.producer.epoch, marker.commits))
             .collect()
     }
 }
 
-fn begin_of(known: Option<Producer>, fresh: i64) -> Ask {
-    Ask::Begin(BeginAsk {
+fn init_request(known: Option<Producer>, fresh: i64) -> TxnRequest {
+    TxnRequest::Begin(InitProducerId {
         id: "tx".into(),
         timeout_ms: 10_000,
         known,
@@ -169,68 +170,68 @@ fn begin_of(known: Option<Producer>, fresh: i64) -> Ask {
     })
 }
 
-fn add_of(producer: Producer, partitions: &[i32]) -> Ask {
+fn add_request(producer: Producer, partitions: &[i32]) -> TxnRequest {
     let places = partitions.iter().map(|partition| ("t".into(), *partition));
-    Ask::Add {
+    TxnRequest::Add {
         id: "tx".into(),
         producer,
         places: places.collect(),
     }
 }
 
-fn end_of(producer: Producer, commits: bool) -> Ask {
-    Ask::End {
+fn end_request(producer: Producer, commits: bool) -> TxnRequest {
+    TxnRequest::End {
         id: "tx".into(),
         producer,
         commits,
-        then: Then::SameEpoch,
+        then: EpochPolicy::SameEpoch,
     }
 }
 
-/// The id that a producer gets when its epochs are used up.
-const FRESH: i64 = 777;
+/// The producer id assigned when the epoch is exhausted.
+const NEW_ID: i64 = 777;
 
-fn renewal_of(producer: Producer, commits: bool) -> Ask {
-    Ask::End {
+fn end_v2_request(producer: Producer, commits: bool) -> TxnRequest {
+    TxnRequest::End {
         id: "tx".into(),
         producer,
         commits,
-        then: Then::NextEpoch { fresh: FRESH },
+        then: EpochPolicy::NextEpoch { fresh: NEW_ID },
     }
 }
 
-fn later(producer: Producer, steps: i16) -> Producer {
+fn bumped(producer: Producer, steps: i16) -> Producer {
     let epoch = producer.epoch + steps;
     Producer { epoch, ..producer }
 }
 
-const DONE: Answer = Answer::Done(Ok(()));
+const DONE: TxnResponse = TxnResponse::Done(Ok(()));
 
-fn refused(error: TxnError) -> Answer {
-    Answer::Done(Err(error))
+fn refused(error: TxnError) -> TxnResponse {
+    TxnResponse::Done(Err(error))
 }
 
 #[test]
-fn a_transaction_is_answered_after_its_decision_is_durable_and_complete_after_all_markers() {
+fn end_txn_responds_once_the_decision_is_durable_and_completes_after_all_markers() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     assert_eq!(world.add(producer, &[0, 1]), DONE);
 
-    let end = world.send(end_of(producer, true));
-    assert_eq!(world.answer(end), None, "nothing is durable yet");
+    let end = world.send(end_request(producer, true));
+    assert_eq!(world.response(end), None, "nothing is durable yet");
     assert!(
-        world.marks.is_empty(),
+        world.markers.is_empty(),
         "marked before the decision was durable"
     );
     world.flush();
 
-    assert_eq!(world.answer(end), Some(&Answer::Ended(Ok(producer))));
-    assert_eq!(world.told(), [(0, 0, true), (1, 0, true)]);
-    let last = world.marks.pop().expect("two");
-    world.mark();
+    assert_eq!(world.response(end), Some(&TxnResponse::Ended(Ok(producer))));
+    assert_eq!(world.sent_markers(), [(0, 0, true), (1, 0, true)]);
+    let last = world.markers.pop().expect("two");
+    world.confirm_markers();
     assert_eq!(world.state(), State::PrepareCommit);
-    world.marks.push(last);
-    world.mark();
+    world.markers.push(last);
+    world.confirm_markers();
     assert_eq!(world.state(), State::CompleteCommit);
 }
 
@@ -238,16 +239,16 @@ fn a_transaction_is_answered_after_its_decision_is_durable_and_complete_after_al
 fn a_crash_between_decision_and_markers_is_followed_by_the_same_markers() {
     for commits in [false, true] {
         let mut world = World::start();
-        let producer = world.begin(None).expect("it is new");
+        let producer = world.init(None).expect("it is new");
         world.add(producer, &[3, 4]);
         world.end(producer, commits).expect("it ends");
-        world.marks.pop();
-        world.mark();
+        world.markers.pop();
+        world.confirm_markers();
 
         world.boot();
 
-        assert_eq!(world.told(), [(3, 0, commits), (4, 0, commits)]);
-        world.mark();
+        assert_eq!(world.sent_markers(), [(3, 0, commits), (4, 0, commits)]);
+        world.confirm_markers();
         let complete = [State::CompleteAbort, State::CompleteCommit];
         assert_eq!(world.state(), complete[usize::from(commits)]);
     }
@@ -256,154 +257,157 @@ fn a_crash_between_decision_and_markers_is_followed_by_the_same_markers() {
 #[test]
 fn the_next_transaction_waits_for_the_markers_of_the_last() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     world.add(producer, &[0]);
     world.end(producer, true).expect("it ends");
 
-    let next = world.send(add_of(producer, &[5]));
+    let next = world.send(add_request(producer, &[5]));
     world.flush();
-    assert_eq!(world.answer(next), None);
-    world.mark();
-    assert_eq!(world.answer(next), Some(&DONE));
+    assert_eq!(world.response(next), None);
+    world.confirm_markers();
+    assert_eq!(world.response(next), Some(&DONE));
 
     world.end(producer, false).expect("it ends");
-    assert_eq!(world.told(), [(5, 0, false)]);
+    assert_eq!(world.sent_markers(), [(5, 0, false)]);
 }
 
 #[test]
-fn who_waits_for_a_partition_without_a_leader_is_told_to_try_again_and_markers_are_sent_again() {
+fn unconfirmed_markers_are_resent_and_waiting_requests_get_a_retriable_error() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     world.add(producer, &[0]);
     world.end(producer, true).expect("it ends");
-    let next = world.send(add_of(producer, &[5]));
-    world.marks.clear();
+    let next = world.send(add_request(producer, &[5]));
+    world.markers.clear();
 
-    world.pass(Span::seconds(1));
+    world.advance(Span::seconds(1));
 
-    assert_eq!(world.answer(next), Some(&refused(TxnError::Concurrent)));
-    assert_eq!(world.told(), [(0, 0, true)]);
+    assert_eq!(world.response(next), Some(&refused(TxnError::Concurrent)));
+    assert_eq!(world.sent_markers(), [(0, 0, true)]);
 }
 
 #[test]
-fn operators_are_told_once_of_a_transaction_that_is_open_for_ten_seconds_and_of_no_other() {
+fn only_a_transaction_open_for_ten_seconds_is_logged_and_only_once() {
     let mut world = World::start();
-    let Ask::Begin(mut ask) = begin_of(None, 100) else {
+    let TxnRequest::Begin(mut request) = init_request(None, 100) else {
         unreachable!()
     };
-    ask.timeout_ms = 60_000;
-    let Answer::Begun(Ok(producer)) = world.ask(Ask::Begin(ask)) else {
+    request.timeout_ms = 60_000;
+    let TxnResponse::Begun(Ok(producer)) = world.call(TxnRequest::Begin(request)) else {
         panic!("it is new")
     };
     world.add(producer, &[0]);
-    world.pass(Span::seconds(9));
+    world.advance(Span::seconds(9));
     world.end(producer, true).expect("it ends");
-    world.mark();
-    world.pass(Span::seconds(5));
+    world.confirm_markers();
+    world.advance(Span::seconds(5));
     assert_eq!(world.transactions.oldest(), None);
 
     let began = world.now.wall;
     world.add(producer, &[1]);
-    world.pass(Span::seconds(9));
+    world.advance(Span::seconds(9));
     assert_eq!(world.out.held_up, [], "not yet");
     world.add(producer, &[2]);
     assert_eq!(world.transactions.oldest(), Some(began));
-    world.pass(Span::seconds(1));
-    world.pass(Span::seconds(30));
+    world.advance(Span::seconds(1));
+    world.advance(Span::seconds(30));
     world.add(producer, &[3]);
 
-    let [told] = &world.out.held_up[..] else {
+    let [warning] = &world.out.held_up[..] else {
         panic!("{:?}", world.out.held_up)
     };
-    assert_eq!((&*told.id, &*told.client), ("tx", "a-client"));
-    assert_eq!((told.since, told.seconds), (began, 10));
-    assert_eq!((&*told.partitions, told.is_over), ("t-1, t-2", false));
-    world.pass(Span::seconds(20));
+    assert_eq!((&*warning.id, &*warning.client), ("tx", "a-client"));
+    assert_eq!((warning.since, warning.seconds), (began, 10));
+    assert_eq!((&*warning.partitions, warning.is_over), ("t-1, t-2", false));
+    world.advance(Span::seconds(20));
     let last = world.out.held_up.last().expect("its time is over");
     assert!(last.is_over && world.out.held_up.len() == 2);
 }
 
 #[test]
-fn a_new_producer_aborts_the_transaction_of_the_last_and_shuts_it_out() {
+fn a_new_producer_aborts_the_open_transaction_and_fences_the_old_producer() {
     let mut world = World::start();
-    let old = world.begin(None).expect("it is new");
+    let old = world.init(None).expect("it is new");
     world.add(old, &[0]);
 
-    let begun = world.send(begin_of(None, 999));
+    let begun = world.send(init_request(None, 999));
     world.flush();
     assert_eq!(
-        world.told(),
+        world.sent_markers(),
         [(0, 2, false)],
-        "the marker shuts out epoch 0"
+        "the marker fences epoch 0"
     );
-    assert_eq!(world.answer(begun), None);
-    world.mark();
+    assert_eq!(world.response(begun), None);
+    world.confirm_markers();
 
-    let new = later(old, 3);
-    assert_eq!(world.answer(begun), Some(&Answer::Begun(Ok(new))));
+    let new = bumped(old, 3);
+    assert_eq!(world.response(begun), Some(&TxnResponse::Begun(Ok(new))));
     assert_eq!(world.add(old, &[0]), refused(TxnError::Fenced));
     assert_eq!(world.end(old, true), Err(TxnError::Fenced));
     assert_eq!(world.add(new, &[0]), DONE);
 }
 
 #[test]
-fn a_transaction_over_its_time_is_aborted_also_after_a_restart() {
+fn a_timed_out_transaction_is_aborted_even_after_a_restart() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     world.add(producer, &[0]);
 
-    world.pass(Span::seconds(9));
+    world.advance(Span::seconds(9));
     world.flush();
     assert_eq!(world.state(), State::Ongoing);
     world.boot();
-    world.pass(Span::seconds(2));
+    world.advance(Span::seconds(2));
     world.flush();
 
-    assert_eq!(world.told(), [(0, 1, false)]);
-    world.mark();
+    assert_eq!(world.sent_markers(), [(0, 1, false)]);
+    world.confirm_markers();
     assert_eq!(world.state(), State::CompleteAbort);
 }
 
 #[test]
-fn only_partitions_of_the_transaction_under_way_are_verified() {
+fn only_partitions_of_the_ongoing_transaction_pass_verification() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
-    let verify = |producer, partition| Ask::Verify {
+    let producer = world.init(None).expect("it is new");
+    let verify = |producer, partition| TxnRequest::Verify {
         id: "tx".into(),
         producer,
         place: ("t".into(), partition),
     };
     world.add(producer, &[0]);
 
-    assert_eq!(world.ask(verify(producer, 0)), DONE);
+    assert_eq!(world.call(verify(producer, 0)), DONE);
     assert_eq!(
-        world.ask(verify(producer, 1)),
+        world.call(verify(producer, 1)),
         refused(TxnError::InvalidState)
     );
     let old = Producer {
         epoch: -1,
         ..producer
     };
-    assert_eq!(world.ask(verify(old, 0)), refused(TxnError::Fenced));
+    assert_eq!(world.call(verify(old, 0)), refused(TxnError::Fenced));
     world.end(producer, true).expect("it ends");
     assert_eq!(
-        world.ask(verify(producer, 0)),
+        world.call(verify(producer, 0)),
         refused(TxnError::InvalidState)
     );
 }
 
 #[test]
-fn an_end_may_be_asked_for_again_but_not_turned_round() {
+fn end_txn_can_be_retried_but_not_reversed() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     assert_eq!(world.end(producer, true), Err(TxnError::InvalidState));
     world.add(producer, &[0]);
     world.end(producer, true).expect("it ends");
     assert_eq!(world.end(producer, false), Err(TxnError::InvalidState));
-    let again = world.send(end_of(producer, true));
-    world.mark();
+    let again = world.send(end_request(producer, true));
+    world.confirm_markers();
 
-    assert_eq!(world.answer(again), Some(&Answer::Ended(Ok(producer))));
+    assert_eq!(
+        world.response(again),
+        Some(&TxnResponse::Ended(Ok(producer)))
+    );
     assert_eq!(world.end(producer, true), Ok(producer));
     assert_eq!(world.end(producer, false), Err(TxnError::InvalidState));
     let other = Producer {
@@ -414,31 +418,29 @@ fn an_end_may_be_asked_for_again_but_not_turned_round() {
 }
 
 #[test]
-fn a_client_that_goes_on_gets_the_next_epoch_once_and_an_older_one_is_refused() {
+fn reinitializing_bumps_the_epoch_once_and_an_older_epoch_is_fenced() {
     let mut world = World::start();
-    let first = world.begin(None).expect("it is new");
+    let first = world.init(None).expect("it is new");
 
-    let second = world.begin(Some(first)).expect("it goes on");
-    let again = world
-        .begin(Some(first))
-        .expect("it did not hear the answer");
+    let second = world.init(Some(first)).expect("it goes on");
+    let again = world.init(Some(first)).expect("a retry");
 
     assert_eq!((second.epoch, again), (1, second));
-    let third = world.begin(None).expect("another client");
+    let third = world.init(None).expect("another client");
     assert_eq!(third.epoch, 2);
-    assert_eq!(world.begin(Some(second)), Err(TxnError::Fenced));
+    assert_eq!(world.init(Some(second)), Err(TxnError::Fenced));
 }
 
 #[test]
-fn a_producer_whose_epochs_are_used_up_gets_another_id() {
+fn a_producer_with_an_exhausted_epoch_gets_a_new_id() {
     let mut world = World::start();
-    let mut producer = world.begin(None).expect("it is new");
+    let mut producer = world.init(None).expect("it is new");
     for _ in 0..i16::MAX - 1 {
-        producer = world.begin(None).expect("the next");
+        producer = world.init(None).expect("the next");
     }
     assert_eq!(producer.epoch, i16::MAX - 1);
 
-    let next = world.begin(None).expect("with another id");
+    let next = world.init(None).expect("with another id");
 
     assert_ne!(next.id, producer.id);
     assert_eq!(next.epoch, 0);
@@ -446,48 +448,48 @@ fn a_producer_whose_epochs_are_used_up_gets_another_id() {
 }
 
 #[test]
-fn a_decision_that_can_not_be_written_is_no_decision() {
+fn a_failed_decision_write_leaves_the_transaction_ongoing() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     world.add(producer, &[0]);
 
-    let end = world.send(end_of(producer, true));
+    let end = world.send(end_request(producer, true));
     let write = world.out.writes.pop().expect("the decision");
     let failed = Err(TxnError::NotAvailable);
     (world.transactions).written(write.id, failed, world.now, &mut world.out);
     world.take();
 
-    let failed = Answer::Ended(Err(TxnError::NotAvailable));
-    assert_eq!(world.answer(end), Some(&failed));
-    assert!(world.marks.is_empty());
-    world.pass(Span::seconds(2));
+    let failed = TxnResponse::Ended(Err(TxnError::NotAvailable));
+    assert_eq!(world.response(end), Some(&failed));
+    assert!(world.markers.is_empty());
+    world.advance(Span::seconds(2));
     assert_eq!(world.state(), State::Ongoing, "its time is not over");
     assert_eq!(world.end(producer, false), Ok(producer));
 }
 
-/// Without an answer the client would wait for its own time-out, and a node that stops for it.
+/// Without a response, the client would wait for its timeout and delay a node's shutdown.
 #[test]
-fn a_client_whose_decision_is_being_written_is_answered_when_another_node_takes_over() {
+fn an_end_txn_in_flight_gets_a_response_when_the_coordinator_moves() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     world.add(producer, &[0]);
 
-    let end = world.send(end_of(producer, true));
+    let end = world.send(end_request(producer, true));
     let write = world.out.writes.pop().expect("the decision");
     world.transactions.close(0, &mut world.out);
     let deposed = Err(TxnError::NotCoordinator);
     (world.transactions).written(write.id, deposed, world.now, &mut world.out);
     world.take();
 
-    let sent_away = Answer::Ended(Err(TxnError::NotCoordinator));
-    assert_eq!(world.answer(end), Some(&sent_away));
-    assert!(world.marks.is_empty());
+    let expected = TxnResponse::Ended(Err(TxnError::NotCoordinator));
+    assert_eq!(world.response(end), Some(&expected));
+    assert!(world.markers.is_empty());
 }
 
 #[test]
-fn ids_that_nobody_uses_are_forgotten_and_those_under_way_are_not() {
+fn unused_ids_expire_but_those_with_an_ongoing_transaction_do_not() {
     let mut world = World::start();
-    let producer = world.begin(None).expect("it is new");
+    let producer = world.init(None).expect("it is new");
     world.add(producer, &[0]);
     let week = WallMs(START.0 + TxnConfig::default().expiration_ms);
 
@@ -495,31 +497,31 @@ fn ids_that_nobody_uses_are_forgotten_and_those_under_way_are_not() {
     world.flush();
     assert_eq!(world.state(), State::Ongoing);
     world.end(producer, true).expect("it ends");
-    world.mark();
+    world.confirm_markers();
     world.transactions.tick(week, &mut world.out);
     world.flush();
 
-    let described = world.ask(Ask::Describe { id: "tx".into() });
-    assert_eq!(described, Answer::Described(Err(TxnError::NotFound)));
+    let described = world.call(TxnRequest::Describe { id: "tx".into() });
+    assert_eq!(described, TxnResponse::Described(Err(TxnError::NotFound)));
     world.boot();
     assert_eq!(world.end(producer, true), Err(TxnError::InvalidMapping));
 }
 
 #[test]
-fn a_client_that_makes_ever_new_ids_does_not_take_all_memory() {
+fn new_transactional_ids_are_rejected_at_the_memory_limit() {
     let mut world = World::start();
     let long = "x".repeat(30_000);
     let mut refused = None;
     for number in 0..10_000 {
-        let Ask::Begin(mut ask) = begin_of(None, number) else {
+        let TxnRequest::Begin(mut request) = init_request(None, number) else {
             unreachable!()
         };
-        ask.id = format!("{number}{long}").into();
-        if let Answer::Begun(Err(error)) = world.ask(Ask::Begin(ask)) {
+        request.id = format!("{number}{long}").into();
+        if let TxnResponse::Begun(Err(error)) = world.call(TxnRequest::Begin(request)) {
             refused = Some(error);
             break;
         }
-        // What is on disk is no memory.
+        // Keep the test's in-memory log small.
         world.log.clear();
     }
 

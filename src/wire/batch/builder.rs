@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::compress::{Compression, compress};
-use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, LENGTH_END, sum_batch};
+use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, LENGTH_END, batch_crc};
 
 /// A record to be written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,7 @@ pub struct NewRecord<'a> {
 pub struct BatchBuilder {
     header: BatchHeader,
     codec: Codec,
-    /// Uncompressed, as they will stand in the batch.
+    /// The encoded records, before compression.
     records: Vec<u8>,
     scratch: Vec<u8>,
 }
@@ -61,8 +61,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes the batch an idempotent producer's: its id, its epoch and the first record's
-    /// sequence.
+    /// Sets the producer id, epoch and base sequence of an idempotent producer.
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = id;
         self.header.producer_epoch = epoch;
@@ -75,13 +74,13 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes it a control batch, as only brokers may write.
+    /// Marks the batch as a control batch, which only brokers may write.
     pub fn control(mut self) -> Self {
         self.header.attributes |= 0x20;
         self
     }
 
-    /// For batches as a log holds them; producers leave it 0.
+    /// Sets the base offset, as in a stored batch. Producers leave it 0.
     pub fn base_offset(mut self, offset: i64) -> Self {
         self.header.base_offset = offset;
         self
@@ -101,7 +100,7 @@ impl BatchBuilder {
         self
     }
 
-    /// As `record`, by reference.
+    /// Appends a record in place.
     pub fn push(&mut self, record: NewRecord<'_>) {
         let header = &mut self.header;
         if header.count == 0 {
@@ -125,7 +124,7 @@ impl BatchBuilder {
         self.header.count
     }
 
-    /// Bytes that the batch would have without compression.
+    /// Returns the uncompressed size of the batch.
     pub fn size(&self) -> usize {
         self.records.len().saturating_add(BATCH_HEADER_BYTES)
     }
@@ -136,7 +135,7 @@ impl BatchBuilder {
     }
 }
 
-/// As `seal`, with these records packed. None: there is no memory for it.
+/// Compresses the records and builds the batch with `seal`. Returns `None` if allocation fails.
 pub(super) fn pack(
     mut header: BatchHeader,
     to: Compression,
@@ -149,7 +148,7 @@ pub(super) fn pack(
     }
 }
 
-/// The batch of this header and these records, and the header with its length and its sum.
+/// Builds a batch from a header and encoded records, filling in the length and CRC.
 pub(super) fn seal(mut header: BatchHeader, records: &[u8]) -> (BatchHeader, Bytes) {
     let size = records.len().saturating_add(BATCH_HEADER_BYTES);
     header.batch_length = i32::try_from(size.saturating_sub(LENGTH_END)).unwrap_or(-1);
@@ -157,20 +156,20 @@ pub(super) fn seal(mut header: BatchHeader, records: &[u8]) -> (BatchHeader, Byt
     let mut batch = BytesMut::with_capacity(size);
     batch.put_slice(&header.encode());
     batch.put_slice(records);
-    header.crc = sum_batch(&batch);
+    header.crc = batch_crc(&batch);
     if let Some(place) = batch.get_mut(17..21) {
         place.copy_from_slice(&header.crc.to_be_bytes());
     }
     (header, batch.freeze())
 }
 
-/// A record's time and offset, less those of its batch.
+/// A record's timestamp and offset deltas.
 pub(super) struct Deltas {
     pub time: i64,
     pub offset: i64,
 }
 
-/// Writes a record of this key, value and headers. `scratch` is any memory.
+/// Encodes one record, using `scratch` as a temporary buffer.
 pub(super) fn put_record<'a>(
     out: &mut Vec<u8>,
     scratch: &mut Vec<u8>,
@@ -196,7 +195,7 @@ pub(super) fn put_record<'a>(
     out.put_slice(scratch);
 }
 
-/// Kafka's varints are zigzag: small numbers of either sign are short.
+/// Writes a zigzag varint, in which small numbers of either sign are short.
 pub(super) fn put_varlong(out: &mut Vec<u8>, value: i64) {
     let mut rest = (value.wrapping_shl(1) ^ (value >> 63)) as u64;
     while rest >= 0x80 {

@@ -1,43 +1,43 @@
-//! What a producer's batch must be before the log takes it.
+//! Stateless validation of produced batches.
 
 use bytes::Bytes;
 
 use crate::base::limits::BATCH_BYTES_MAX;
 
-use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, sum_batch};
+use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, batch_crc};
 
-/// A record without key, value and headers: seven lengths and deltas of a byte each.
+/// The minimum record size: seven one-byte fields, without key, value or headers.
 const RECORD_BYTES_MIN: usize = 7;
 
-/// What is wrong with a record batch.
+/// The reason a record batch is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchError {
     /// No records at all.
     Empty,
     /// Fewer bytes than a batch header has.
     TooShort { found: usize },
-    /// The length field disagrees with the bytes that there are.
+    /// The length field does not match the actual size.
     LengthMismatch { claimed: i32, found: usize },
     /// Exactly one batch per partition may be produced; something follows the first.
     MoreThanOne,
     /// Magic 0 or 1: message formats of before Kafka 0.11.
     OldMagic { found: i8 },
-    /// A magic that never was.
+    /// An unknown magic byte.
     UnknownMagic { found: i8 },
     /// Attributes name a codec that Kafka does not have.
     UnknownCodec { bits: i16 },
-    /// The sum of the bytes is not the one in the header.
+    /// The CRC does not match the contents.
     Crc { claimed: u32, found: u32 },
-    /// The count is not positive, not the last offset delta plus one, or more than there is room
-    /// for.
+    /// The record count is not positive, is not the last offset delta plus one, or cannot fit in
+    /// the batch.
     CountMismatch { count: i32, last_offset_delta: i32 },
     /// Only brokers write control batches.
     ControlFromClient,
     /// A producer id without epoch and sequence, or a transaction without a producer id.
     BadProducerFields,
-    /// A record inside does not follow its layout.
+    /// A record in the batch is malformed.
     RecordMalformed,
-    /// The compressed records are not what their codec writes.
+    /// The compressed data is invalid.
     Decompression,
     /// The records are larger than the caller allows.
     TooLarge { limit: usize },
@@ -97,12 +97,12 @@ impl std::error::Error for BatchError {}
 pub struct CheckedBatch {
     pub header: BatchHeader,
     pub codec: Codec,
-    /// The batch as it came: exactly `header.size()` bytes.
+    /// The original batch, exactly `header.size()` bytes.
     pub bytes: Bytes,
 }
 
 impl CheckedBatch {
-    /// A batch that the broker made itself. It may be one that no client may write.
+    /// Wraps a batch built by the broker, without the checks that apply to clients.
     pub fn of_broker(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
         let codec = header.codec().ok_or(BatchError::UnknownCodec {
@@ -116,13 +116,11 @@ impl CheckedBatch {
     }
 }
 
-/// Checks the record set of one partition of a Produce request: one whole batch of magic 2
-/// that says the truth about itself. The records are summed, not parsed. A null record set is
-/// an empty one.
+/// Validates one partition's records in a Produce request: exactly one batch of magic 2 with a
+/// consistent header and CRC. Individual records are not parsed. Null records count as empty.
 ///
-/// Left to the caller, which knows the topic and the request: size against
-/// `max.message.bytes`, timestamps, keys of compacted topics, producer state, and that zstd
-/// needs Produce 7 (KIP-110).
+/// The caller checks what depends on the topic and request: `max.message.bytes`, timestamps, keys
+/// of compacted topics, producer state, and that zstd needs Produce 7 (KIP-110).
 pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
     if records.is_empty() {
         return Err(BatchError::Empty);
@@ -138,7 +136,7 @@ pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
         return Err(BatchError::ControlFromClient);
     }
     check_producer(&header)?;
-    let found = sum_batch(records);
+    let found = batch_crc(records);
     if found != header.crc {
         return Err(BatchError::Crc {
             claimed: header.crc,
@@ -152,7 +150,8 @@ pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
     })
 }
 
-/// Old formats have shorter headers: their magic, at the same place, is looked at first.
+/// Checks the magic byte first, since older formats have it at the same position but shorter
+/// headers.
 fn check_magic(records: &[u8]) -> Result<(), BatchError> {
     match records.get(16) {
         Some(2) => Ok(()),
@@ -181,16 +180,16 @@ fn check_length(header: &BatchHeader, found: usize) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// The records are not counted, but no more can be claimed than there is room for: offsets that no
-/// record has would be passed over by every reader.
+/// Checks that the claimed record count could fit in the batch, without counting the records. An
+/// inflated count would leave a gap in the offsets.
 fn check_counts(header: &BatchHeader, codec: Codec) -> Result<(), BatchError> {
     let last_offset_delta = header.last_offset_delta;
-    let room = match codec {
+    let capacity = match codec {
         Codec::None => header.size().unwrap_or(0),
         Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => BATCH_BYTES_MAX.as_usize(),
     };
-    let most = i32::try_from(room.saturating_sub(BATCH_HEADER_BYTES) / RECORD_BYTES_MIN);
-    let fits = header.count > 0 && most.is_ok_and(|most| header.count <= most);
+    let max = i32::try_from(capacity.saturating_sub(BATCH_HEADER_BYTES) / RECORD_BYTES_MIN);
+    let fits = header.count > 0 && max.is_ok_and(|max| header.count <= max);
     if !fits || last_offset_delta != header.count.wrapping_sub(1) {
         return Err(BatchError::CountMismatch {
             count: header.count,

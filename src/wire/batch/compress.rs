@@ -11,22 +11,23 @@ use super::header::Codec;
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
 /// The default of Kafka's `compression.zstd.level`.
 const ZSTD_LEVEL: i32 = 3;
-/// Higher levels want windows of up to 128 MiB, and several times as much memory to search them.
+/// The highest zstd level that keeps its default window. Higher levels use windows of up to 128
+/// MiB, and several times that in memory.
 const ZSTD_PLAIN_LEVEL_MAX: i32 = 19;
-/// They get one of 8 MiB, which every reader allows.
+/// The window for higher zstd levels: 8 MiB, which every decoder accepts.
 const ZSTD_WINDOW_LOG: u32 = 23;
 
-/// A codec, and how hard it tries (KIP-390).
+/// A compression codec and level (KIP-390).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compression {
     pub codec: Codec,
-    /// Gzip: 1 to 9, or -1 for its default. Zstandard: up to 22; those below 0 are faster than 1.
-    /// Without meaning for snappy, which has no levels, and lz4, whose library has one.
+    /// The compression level: 1 to 9 or -1 (the default) for gzip; up to 22 for zstd, where
+    /// negative levels are fastest. Ignored for snappy and lz4.
     pub level: i32,
 }
 
 impl From<Codec> for Compression {
-    /// With Kafka's default level.
+    /// Uses Kafka's default level for the codec.
     fn from(codec: Codec) -> Self {
         let level = match codec {
             Codec::Zstd => ZSTD_LEVEL,
@@ -36,7 +37,7 @@ impl From<Codec> for Compression {
     }
 }
 
-/// None: there is no memory for it. Nothing else fails, as all of it is in memory.
+/// Compresses encoded records. Returns `None` only if allocation fails.
 pub(super) fn compress(by: Compression, records: &[u8]) -> Option<Vec<u8>> {
     match by.codec {
         Codec::None => Some(records.to_vec()),

@@ -1,10 +1,10 @@
-//! Kafka's four codecs as bounded streams.
+//! Streaming decompression for Kafka's four codecs, with limits on memory and work.
 //!
-//! Nothing here trusts a length that the compressed bytes claim: output is made as it is asked
-//! for, and windows and blocks are refused when they pass their bound. One read may decompress a
-//! whole block: 4 MiB of lz4, 128 KiB of zstd, of snappy all that the caller allows. A zstd block
-//! that goes on beyond its bound is refused at the latest when the window is full. Empty blocks,
-//! of which a batch could hold millions, are passed over for a bounded length only.
+//! Lengths in the input are never trusted: output is produced on demand, and oversized windows and
+//! blocks are rejected. One read may decompress a whole block: 4 MiB for lz4, 128 KiB for zstd, and
+//! up to the caller's limit for snappy. An oversized zstd block is rejected no later than when the
+//! window fills. A batch could hold millions of empty blocks, so only a limited run of them is
+//! skipped.
 
 use std::io::{BufReader, Error, ErrorKind, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,30 +17,30 @@ use zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer};
 use super::check::BatchError;
 use super::header::Codec;
 
-/// What is read from a decoder at a time.
+/// The size of each read from a decoder.
 const READ_BYTES: usize = 16 << 10;
-/// How a frame of lz4 begins. Legacy ones, which Kafka does not take, have blocks of 8 MiB.
+/// The lz4 frame magic. Legacy frames, which Kafka rejects too, have 8 MiB blocks.
 const LZ4_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
 const ZSTD_MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
 /// A zstd window that is always allowed; levels up to 19 need no more.
 const ZSTD_WINDOW_BYTES: usize = 8 << 20;
-/// What one read takes of zstd's input: more than a block, the least that yields something.
+/// The maximum zstd input per read. It exceeds one block, the smallest unit that yields output.
 const ZSTD_INPUT_BYTES: usize = 256 << 10;
-/// The same of gzip's, which yields something every few hundred bytes. To pass over its empty
-/// blocks takes a microsecond for every other byte.
+/// The maximum gzip input per read. Gzip yields output every few hundred bytes, and skipping empty
+/// blocks costs a microsecond per two bytes.
 const GZIP_INPUT_BYTES: usize = 8 << 10;
 const GZIP_READ_BYTES: usize = 4 << 10;
-/// What snappy's format can reach: 64 bytes from a copy of three.
+/// Snappy's maximum expansion ratio: 64 bytes from a three-byte copy.
 const SNAPPY_GROWTH_MAX: usize = 22;
 /// The framing of Java's snappy streams: magic, then two versions of four bytes.
 const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const XERIAL_HEADER_BYTES: usize = 16;
 
 /// Decompressed records.
-pub(super) type Stream = BufReader<Fenced>;
+pub(super) type Stream = BufReader<PanicGuard>;
 
-/// Opens the records of a compressed batch. `bytes_max` bounds blocks and windows; how much is
-/// read in all is the reader's affair.
+/// Opens a decompression stream. `bytes_max` limits blocks and windows; the caller must limit the
+/// total output.
 pub(super) fn open(codec: Codec, body: Bytes, bytes_max: usize) -> Result<Stream, BatchError> {
     let inner: Box<dyn Read + Send> = match codec {
         Codec::None => Box::new(body.reader()),
@@ -52,32 +52,35 @@ pub(super) fn open(codec: Codec, body: Bytes, bytes_max: usize) -> Result<Stream
         Codec::Lz4 => Box::new(std::io::empty()),
         Codec::Zstd => Box::new(Zstd::new(body, bytes_max).ok_or(BatchError::Decompression)?),
     };
-    Ok(BufReader::with_capacity(READ_BYTES, Fenced(Some(inner))))
+    Ok(BufReader::with_capacity(
+        READ_BYTES,
+        PanicGuard(Some(inner)),
+    ))
 }
 
-/// A decoder whose panics are errors: these crates are not ours, and their input is hostile.
-pub(super) struct Fenced(Option<Box<dyn Read + Send>>);
+/// A wrapper that turns panics of a third-party decoder on untrusted input into errors.
+pub(super) struct PanicGuard(Option<Box<dyn Read + Send>>);
 
-impl Read for Fenced {
+impl Read for PanicGuard {
     fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
         let Some(mut inner) = self.0.take() else {
-            return Err(bad());
+            return Err(invalid_data());
         };
         let (inner, read) = catch_unwind(AssertUnwindSafe(move || {
             let read = inner.read(out);
             (inner, read)
         }))
-        .map_err(|_| bad())?;
+        .map_err(|_| invalid_data())?;
         self.0 = Some(inner);
         read
     }
 }
 
-fn bad() -> Error {
+fn invalid_data() -> Error {
     Error::from(ErrorKind::InvalidData)
 }
 
-/// Gzip members, one behind the other.
+/// A decoder for concatenated gzip members.
 struct Gzip(MultiGzDecoder<BufReader<Metered>>);
 
 impl Gzip {
@@ -98,7 +101,7 @@ impl Read for Gzip {
     }
 }
 
-/// Gives no more than `GZIP_INPUT_BYTES` before `taken` is set back.
+/// A reader that fails after `GZIP_INPUT_BYTES`, until `taken` is reset.
 struct Metered {
     rest: Reader<Bytes>,
     taken: usize,
@@ -107,7 +110,7 @@ struct Metered {
 impl Read for Metered {
     fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
         if self.taken >= GZIP_INPUT_BYTES {
-            return Err(bad());
+            return Err(invalid_data());
         }
         let read = self.rest.read(out)?;
         self.taken = self.taken.saturating_add(read);
@@ -115,7 +118,7 @@ impl Read for Metered {
     }
 }
 
-/// Snappy, bare or in Java's framing; a block at a time.
+/// A block-by-block decoder for raw or xerial-framed snappy.
 struct Snappy {
     rest: Bytes,
     framed: bool,
@@ -141,22 +144,22 @@ impl Snappy {
 
     fn next_block(&mut self) -> std::io::Result<()> {
         let input = if self.framed {
-            let length = self.rest.try_get_u32().map_err(|_| bad())? as usize;
+            let length = self.rest.try_get_u32().map_err(|_| invalid_data())? as usize;
             if length > self.rest.len() {
-                return Err(bad());
+                return Err(invalid_data());
             }
             self.rest.split_to(length)
         } else {
             std::mem::take(&mut self.rest)
         };
-        let claimed = snap::raw::decompress_len(&input).map_err(|_| bad())?;
+        let claimed = snap::raw::decompress_len(&input).map_err(|_| invalid_data())?;
         let possible = input.len().saturating_mul(SNAPPY_GROWTH_MAX);
         if claimed > self.bytes_max.min(possible) {
-            return Err(bad());
+            return Err(invalid_data());
         }
         self.block = snap::raw::Decoder::new()
             .decompress_vec(&input)
-            .map_err(|_| bad())?;
+            .map_err(|_| invalid_data())?;
         self.taken = 0;
         Ok(())
     }
@@ -168,7 +171,7 @@ impl Read for Snappy {
             if self.rest.is_empty() {
                 return Ok(0);
             }
-            // An empty block reads as the end: a million of them would be passed over in one read.
+            // An empty block ends the stream. Otherwise one read could skip millions of them.
             self.next_block()?;
         }
         let mut left = self.block.get(self.taken..).unwrap_or_default();
@@ -181,10 +184,10 @@ impl Read for Snappy {
 /// The largest window that libzstd accepts as a limit on every platform.
 const ZSTD_WINDOW_LOG_MAX: u32 = 30;
 
-/// Zstandard frames, one behind the other. One without content reads as the end.
+/// A decoder for concatenated zstd frames. An empty frame ends the stream.
 struct Zstd {
     decoder: DCtx<'static>,
-    /// What the decoder has not taken.
+    /// The input that the decoder has not consumed.
     rest: Bytes,
     is_in_frame: bool,
 }
@@ -212,14 +215,14 @@ impl Read for Zstd {
         if !self.is_in_frame && !self.rest.starts_with(ZSTD_MAGIC) {
             return Ok(0);
         }
-        let most = self.rest.len().min(ZSTD_INPUT_BYTES);
-        let mut input = InBuffer::around(self.rest.get(..most).unwrap_or_default());
+        let max = self.rest.len().min(ZSTD_INPUT_BYTES);
+        let mut input = InBuffer::around(self.rest.get(..max).unwrap_or_default());
         let mut output = OutBuffer::around(out);
         let decoded = self.decoder.decompress_stream(&mut output, &mut input);
-        let (taken, made) = (input.pos(), output.pos());
-        // Zero: the frame has ended, and all of it was handed out.
-        self.is_in_frame = decoded.map_err(|_| bad())? != 0;
+        let (taken, produced) = (input.pos(), output.pos());
+        // Zero means that the frame is complete and fully flushed.
+        self.is_in_frame = decoded.map_err(|_| invalid_data())? != 0;
         self.rest.advance(taken);
-        Ok(made)
+        Ok(produced)
     }
 }

@@ -36,7 +36,7 @@ const JAVA: [(Codec, &str); 4] = [
          4802010000",
     ),
 ];
-/// The sum of the same batch without compression: everything but base offset and leader epoch.
+/// The CRC of the uncompressed Java batch. It does not cover the base offset and leader epoch.
 const JAVA_PLAIN_CRC: u32 = 0x8425a03f;
 
 fn bytes_of(hex: &str) -> Bytes {
@@ -45,7 +45,7 @@ fn bytes_of(hex: &str) -> Bytes {
     digits.map(byte).collect()
 }
 
-/// The three records as the builder takes them.
+/// Builds the same three records with `BatchBuilder`.
 fn same_batch(codec: Codec) -> Bytes {
     let start = 1_700_000_000_000;
     let long = [b'x'; 300];

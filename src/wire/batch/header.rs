@@ -6,11 +6,11 @@ use super::check::BatchError;
 use crate::base::crc;
 use crate::wire::cursor::{Cursor, ReadError};
 
-/// The whole header, and so the least that a batch can be.
+/// The size of the batch header, which is also the minimum batch size.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// The part up to and with the CRC: all that a broker may have to write anew.
+/// The size of the prefix through the CRC, which the broker rewrites on append.
 pub const BATCH_HEAD_BYTES: usize = 21;
-/// Base offset and length: what `batch_length` does not count.
+/// The size of the base offset and length fields, which `batch_length` excludes.
 pub(super) const LENGTH_END: usize = 12;
 const CRC_START: usize = 21;
 
@@ -25,21 +25,21 @@ const REMOVAL_BIT: i16 = 0x40;
 pub struct BatchHeader {
     /// The first record's offset.
     pub base_offset: i64,
-    /// Bytes behind the length field itself: the batch's size less 12.
+    /// The number of bytes after this field: the batch size minus 12.
     pub batch_length: i32,
-    /// The epoch of the leader that appended it; -1 from producers.
+    /// The partition leader epoch at the time of the append; producers send -1.
     pub leader_epoch: i32,
-    /// 2, or this header means nothing.
+    /// The format version. The other fields are valid only if it is 2.
     pub magic: i8,
     /// CRC-32C of every byte from 21 on.
     pub crc: u32,
     pub attributes: i16,
     /// The last record's offset, less `base_offset`. Survives compaction of that record.
     pub last_offset_delta: i32,
-    /// What the records' times are counted from; see also `removal_ms`.
+    /// The base of the records' timestamp deltas; see also `removal_ms`.
     pub base_timestamp: i64,
     pub max_timestamp: i64,
-    /// -1 without idempotence, and then so are the epoch and the sequence.
+    /// The producer id. Without idempotence it is -1, as are the epoch and sequence.
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
@@ -57,7 +57,7 @@ pub enum Codec {
     Zstd,
 }
 
-/// Whose clock a batch's timestamps are from: `message.timestamp.type`, `attributes` bit 3.
+/// The timestamp type of a batch: `message.timestamp.type`, bit 3 of `attributes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     CreateTime,
@@ -65,7 +65,7 @@ pub enum TimestampType {
 }
 
 impl Codec {
-    /// In the order of their bits.
+    /// All codecs, ordered by id.
     pub const ALL: [Codec; 5] = [
         Codec::None,
         Codec::Gzip,
@@ -95,7 +95,7 @@ impl Codec {
         }
     }
 
-    /// Kafka's name for it, as `compression.type` has it.
+    /// Returns the codec's name as used in `compression.type`.
     pub const fn name(self) -> &'static str {
         match self {
             Codec::None => "none",
@@ -108,8 +108,8 @@ impl Codec {
 }
 
 impl BatchHeader {
-    /// Reads the header at the start of `bytes`. Looks at nothing but the length of `bytes`:
-    /// what a header says is for `check_produced` (from clients) or its keeper to judge.
+    /// Parses the header at the start of `bytes`, checking only that it is long enough. Use
+    /// `check_produced` to validate client input.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let found = bytes.len();
         Self::read(&mut Cursor::new(bytes)).map_err(|_| BatchError::TooShort { found })
@@ -133,7 +133,7 @@ impl BatchHeader {
         })
     }
 
-    /// The header as bytes.
+    /// Encodes the header.
     pub fn encode(&self) -> [u8; BATCH_HEADER_BYTES] {
         let mut bytes = [0; BATCH_HEADER_BYTES];
         let mut out = &mut bytes[..];
@@ -149,20 +149,20 @@ impl BatchHeader {
         bytes
     }
 
-    /// The batch's size in bytes, header and records; `None` if the length is negative.
+    /// Returns the total batch size in bytes, or `None` if the length is negative.
     pub fn size(&self) -> Option<usize> {
         usize::try_from(self.batch_length)
             .ok()?
             .checked_add(LENGTH_END)
     }
 
-    /// The last record's offset.
+    /// Returns the last record's offset.
     pub fn last_offset(&self) -> i64 {
         self.base_offset
             .saturating_add(i64::from(self.last_offset_delta))
     }
 
-    /// `None` for a codec that Kafka does not have.
+    /// Returns the compression codec, or `None` if it is unknown.
     pub fn codec(&self) -> Option<Codec> {
         Codec::from_bits(self.attributes)
     }
@@ -179,18 +179,20 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
 
-    /// A control batch holds transaction markers; only brokers write them.
+    /// Returns whether this is a control batch, which holds a transaction marker written by a
+    /// broker.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL_BIT != 0
     }
 
-    /// When compaction may take out the tombstones in it, or the marker that it is (KIP-534).
+    /// Returns the delete horizon, after which compaction may remove the batch's tombstones or
+    /// marker (KIP-534).
     pub fn removal_ms(&self) -> Option<i64> {
         (self.attributes & REMOVAL_BIT != 0).then_some(self.base_timestamp)
     }
 
-    /// Sets that time. The records' times are to be counted from it, too.
-    pub(super) fn remove_at(&mut self, time_ms: i64) {
+    /// Sets the delete horizon. The caller must rebase the records' timestamp deltas on it.
+    pub(super) fn set_delete_horizon(&mut self, time_ms: i64) {
         self.attributes |= REMOVAL_BIT;
         self.base_timestamp = time_ms;
     }
@@ -199,22 +201,21 @@ impl BatchHeader {
         self.producer_id >= 0
     }
 
-    /// The sequence of the last record; it wraps from `i32::MAX` to 0 (KIP-98).
+    /// Returns the last record's sequence, which wraps from `i32::MAX` to 0 (KIP-98).
     pub fn last_sequence(&self) -> i32 {
         self.base_sequence.wrapping_add(self.last_offset_delta) & i32::MAX
     }
 
-    /// Turns the header into that of the same batch under `message.timestamp.type=
-    /// LogAppendTime`: type bit, both timestamps' meaning, and the CRC that follows.
+    /// Applies `LogAppendTime` to the header, updating the type bit, max timestamp and CRC.
     ///
-    /// `batch` is the batch as it came, header included. Records need no change: readers take
-    /// `max_timestamp` for every record of such a batch. The records are not summed again.
+    /// `batch` is the original batch, including its header. The records are neither changed nor
+    /// checksummed again, since readers use `max_timestamp` for all of them.
     pub fn stamp_append_time(&mut self, batch: &[u8], now_ms: i64) {
         self.state_time(batch, now_ms, TimestampType::LogAppendTime);
     }
 
-    /// Writes the batch's largest time and whose clock it is from, and the CRC that follows;
-    /// `batch` as above.
+    /// Sets the max timestamp and timestamp type, and updates the CRC. `batch` is the original
+    /// batch.
     pub fn state_time(&mut self, batch: &[u8], time_ms: i64, kind: TimestampType) {
         let old = self.encode();
         match kind {
@@ -224,24 +225,24 @@ impl BatchHeader {
         self.max_timestamp = time_ms;
         let new = self.encode();
         let records_bytes = batch.len().saturating_sub(BATCH_HEADER_BYTES);
-        // CRC is linear: sum(a ++ b) = shift(sum(a), len b) ^ sum(b). What the old sum holds
-        // of the records stays; only the header's share is exchanged.
-        let records_share = crc::crc32c_combine(sum_header(&old), 0, records_bytes) ^ self.crc;
-        self.crc = crc::crc32c_combine(sum_header(&new), records_share, records_bytes);
+        // CRC is linear: crc(a ++ b) = shift(crc(a), len b) ^ crc(b). Keep the records'
+        // contribution and replace only the header's.
+        let records_share = crc::crc32c_combine(header_crc(&old), 0, records_bytes) ^ self.crc;
+        self.crc = crc::crc32c_combine(header_crc(&new), records_share, records_bytes);
     }
 }
 
-fn sum_header(header: &[u8; BATCH_HEADER_BYTES]) -> u32 {
+fn header_crc(header: &[u8; BATCH_HEADER_BYTES]) -> u32 {
     crc::crc32c(header.get(CRC_START..).unwrap_or_default())
 }
 
-/// The CRC-32C that a batch's bytes should carry.
-pub(super) fn sum_batch(batch: &[u8]) -> u32 {
+/// Computes the CRC-32C of a batch.
+pub(super) fn batch_crc(batch: &[u8]) -> u32 {
     crc::crc32c(batch.get(CRC_START..).unwrap_or_default())
 }
 
-/// The first 21 bytes of a batch once the broker has given it its place. They lie outside the
-/// CRC, but for the CRC itself, which is repeated from the header.
+/// Returns the first 21 bytes of a batch with the assigned base offset and leader epoch. The CRC
+/// does not cover them, so it is copied unchanged.
 pub fn patched_head(
     header: &BatchHeader,
     base_offset: i64,

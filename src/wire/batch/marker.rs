@@ -1,7 +1,7 @@
-//! Transaction markers (KIP-98): how a producer's transaction ended in one partition.
+//! Transaction markers (KIP-98), which commit or abort a transaction in one partition.
 //!
-//! A control batch of one record. Its key is a version and a kind (0 aborts, 1 commits), two
-//! bytes each; its value a version, two bytes, and the coordinator's epoch, four.
+//! A marker is a control batch with one record. The key is an i16 version and an i16 type (0 abort,
+//! 1 commit). The value is an i16 version and the i32 coordinator epoch.
 
 use bytes::{BufMut, Bytes};
 
@@ -10,21 +10,21 @@ use super::check::{BatchError, CheckedBatch};
 use super::header::BatchHeader;
 use super::records::records;
 
-/// Larger than any marker.
+/// The read limit for a marker batch, larger than any valid marker.
 const MARKER_BYTES_MAX: usize = 1 << 10;
 
-/// The end of a transaction.
+/// A commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub commits: bool,
-    /// Of the coordinator that decided. An earlier one must not end a later transaction.
+    /// The transaction coordinator's epoch, used to fence markers from an earlier coordinator.
     pub coordinator_epoch: i32,
 }
 
 impl Marker {
-    /// The marker as the log takes it.
+    /// Encodes the marker as a control batch.
     pub fn batch(&self, time_ms: i64) -> Result<CheckedBatch, BatchError> {
         let key = [0, 0, 0, u8::from(self.commits)];
         let mut value = Vec::with_capacity(6);
@@ -43,7 +43,7 @@ impl Marker {
         CheckedBatch::of_broker(batch.build())
     }
 
-    /// None: the batch is no marker.
+    /// Decodes a marker, or returns `None` if the batch is not one.
     pub fn read(batch: &Bytes) -> Option<Self> {
         let header = BatchHeader::parse(batch).ok()?;
         if !header.is_control() {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_is_a_control_batch_that_no_client_may_write_and_reads_as_it_was() {
+    fn a_marker_round_trips_as_a_control_batch_that_clients_cannot_produce() {
         for commits in [false, true] {
             let marker = Marker {
                 producer_id: 7,

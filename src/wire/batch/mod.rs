@@ -1,15 +1,14 @@
-//! Record batches, magic 2: the unit that producers send, the log keeps and consumers read.
+//! Record batches (magic 2): the unit that producers send, the log stores and consumers read.
 //!
 //! Layout, big-endian: base offset 0..8, batch length 8..12 (all that follows it), leader epoch
 //! 12..16, magic 16, CRC-32C 17..21 (of everything from 21 on), attributes 21..23, last offset
-//! delta 23..27, base and max timestamp 27..43, producer id, epoch, base sequence 43..57,
-//! count 57..61, then records, possibly compressed as one. Source: KIP-98, Kafka's
-//! `DefaultRecordBatch`.
+//! delta 23..27, base and max timestamp 27..43, producer id, epoch, base sequence 43..57, count
+//! 57..61, then the records, possibly compressed. Source: KIP-98, Kafka's `DefaultRecordBatch`.
 //!
-//! Begin at `check_produced`, then `Walk` and `recode`; consumers of records at `records`. How a
-//! transaction ends: `marker`. Compaction looks at records by `views`, and takes some out: `thin`.
+//! Start reading at `check_produced`, then `Walk` and `recode`. `records` iterates over records,
+//! and `marker` has the transaction markers. Compaction inspects records with `views` and removes
+//! them with `thin`.
 
-mod alike;
 mod builder;
 mod check;
 mod compress;
@@ -20,6 +19,7 @@ mod recode;
 mod record_stream;
 mod records;
 mod thin;
+mod uniform;
 mod views;
 mod walk;
 

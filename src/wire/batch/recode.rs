@@ -1,4 +1,4 @@
-//! Batches in another codec, for topics that store all of theirs in one.
+//! Recompression of batches for topics with a fixed `compression.type`.
 
 use std::io::BufRead;
 
@@ -11,12 +11,12 @@ use super::decompress;
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec};
 use super::walk::{Flaw, Walk, Wanted};
 
-/// The same batch with its records as `to` has them. Length, sum and codec are new, and the largest
-/// time is what the records say; the rest of the header stays, and so does each record.
+/// Recompresses a batch with `to`. Updates the length, CRC, codec and max timestamp; the other
+/// header fields and the records are unchanged.
 ///
-/// The records are checked: packed, nobody would look at them again before a consumer does.
-/// Decompressed, they may be `bytes_max`, which is the memory that this takes besides the result.
-/// Adds to `cost` the bytes of records that it went through, also for a batch that is refused.
+/// Also validates the records, since the broker will not decompress them again. `bytes_max` limits
+/// their decompressed size, and so the temporary memory. Adds the bytes processed to `cost`, even
+/// on failure.
 pub fn recode(
     batch: &CheckedBatch,
     to: Compression,
@@ -38,7 +38,7 @@ pub fn recode(
     })
 }
 
-/// The batch without compression. Its header's length and sum are still those of `batch`.
+/// Decompresses a batch. The header keeps the original length and CRC.
 fn plain(batch: &CheckedBatch, bytes_max: usize, cost: &mut usize) -> Result<CheckedBatch, Flaw> {
     if batch.codec == Codec::None {
         *cost = cost.saturating_add(batch.bytes.len());
@@ -70,7 +70,7 @@ fn plain(batch: &CheckedBatch, bytes_max: usize, cost: &mut usize) -> Result<Che
     })
 }
 
-/// The largest time of the records, if every one of them is whole.
+/// Validates the records and returns their max timestamp.
 fn latest(plain: &CheckedBatch) -> Result<i64, Flaw> {
     let walk = Walk::new(plain, Wanted::ANYTHING, usize::MAX);
     let mut walk = walk.map_err(|_| Flaw::Decompression)?;

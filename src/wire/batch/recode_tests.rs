@@ -4,7 +4,7 @@ use super::*;
 
 const BYTES_MAX: usize = 4 << 20;
 
-/// A producer's batch of keys, headers and nulls, with times that are not in their order.
+/// Builds a batch with keys, headers, nulls and out-of-order timestamps.
 fn sample(codec: Codec) -> BatchBuilder {
     let mut builder = BatchBuilder::new().codec(codec).producer(77, 3, 4_000);
     let headers: [(&str, Option<&[u8]>); 2] = [("a", Some(b"1")), ("b", None)];
@@ -34,11 +34,11 @@ fn all(batch: &CheckedBatch) -> Vec<Record> {
 }
 
 #[test]
-fn from_each_codec_to_each_other_everything_but_codec_length_and_sum_stays() {
+fn recompression_changes_only_codec_length_and_crc() {
     for from in Codec::ALL {
-        let came = checked(&sample(from).build());
+        let original = checked(&sample(from).build());
         for to in Codec::ALL {
-            let stored = recoded(&came, to).expect("it can be converted");
+            let stored = recoded(&original, to).expect("it can be converted");
 
             let again = checked(&stored.bytes);
             assert_eq!((again.header, again.codec), (stored.header, to), "{from:?}");
@@ -46,19 +46,19 @@ fn from_each_codec_to_each_other_everything_but_codec_length_and_sum_stays() {
                 batch_length: stored.header.batch_length,
                 crc: stored.header.crc,
                 attributes: to.bits(),
-                ..came.header
+                ..original.header
             };
             assert_eq!(stored.header, expected, "{from:?} to {to:?}");
-            assert_eq!(all(&stored), all(&came), "{from:?} to {to:?}");
+            assert_eq!(all(&stored), all(&original), "{from:?} to {to:?}");
         }
     }
 }
 
 #[test]
 fn a_higher_level_makes_a_smaller_batch() {
-    let came = checked(&sample(Codec::None).build());
+    let original = checked(&sample(Codec::None).build());
     let size = |codec, level| {
-        let stored = recoded(&came, Compression { codec, level }).expect("a level");
+        let stored = recoded(&original, Compression { codec, level }).expect("a level");
         assert_eq!(all(&stored).len(), 2_000, "{codec:?} {level}");
         stored.bytes.len()
     };
@@ -72,16 +72,16 @@ fn a_higher_level_makes_a_smaller_batch() {
 
 #[test]
 fn the_attributes_besides_the_codec_stay() {
-    let came = checked(&sample(Codec::Gzip).transactional().build());
+    let original = checked(&sample(Codec::Gzip).transactional().build());
 
-    let stored = recoded(&came, Codec::Zstd).expect("it can be converted");
+    let stored = recoded(&original, Codec::Zstd).expect("it can be converted");
 
     assert!(stored.header.is_transactional());
     assert_eq!(stored.header.codec(), Some(Codec::Zstd));
 }
 
 #[test]
-fn the_largest_time_is_what_the_records_say() {
+fn the_max_timestamp_is_recomputed_from_the_records() {
     let mut wrong = checked(&sample(Codec::Lz4).build());
     let right = wrong.header.max_timestamp;
     wrong.header.max_timestamp = 5;
@@ -92,7 +92,7 @@ fn the_largest_time_is_what_the_records_say() {
 }
 
 #[test]
-fn records_that_nobody_could_read_are_not_packed() {
+fn malformed_records_are_not_recompressed() {
     for codec in Codec::ALL {
         let good = checked(&sample(codec).build());
         let mut more = good.clone();
@@ -114,7 +114,7 @@ fn records_that_nobody_could_read_are_not_packed() {
 }
 
 #[test]
-fn what_decompresses_to_too_much_is_given_up_at_the_bound() {
+fn decompression_stops_at_the_size_limit() {
     let zeros = vec![0; 3 * BYTES_MAX];
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let bomb = BatchBuilder::new().codec(codec).value(0, &zeros).build();

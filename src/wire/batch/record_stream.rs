@@ -1,50 +1,51 @@
-//! The walk over records as they are decompressed: it needs no more memory than the codec's window,
-//! however large a record is, and may pause anywhere.
+//! Streaming record validation. It needs only the codec's window in memory, regardless of record
+//! size, and can pause at any point.
 
 use std::io::BufRead;
 
 use super::check::{BatchError, CheckedBatch};
 use super::decompress::{self, Stream};
-use super::walk::{Flaw, NULL, Tally, half, unzigzag};
+use super::walk::{Flaw, NULL, Tally, decode_length, unzigzag};
 use crate::wire::cursor::Cursor;
 
 /// The longest varint.
 const NUMBER_BYTES_MAX: usize = 10;
-/// What a byte costs that is read alone.
-const LONE_BYTE_COST: usize = 8;
+/// The cost of reading a single byte.
+const SINGLE_BYTE_COST: usize = 8;
 
-/// The records of a batch from the place on that the walk has reached.
+/// The records of a batch that remain to be validated.
 ///
-/// Those that the decoder's buffer holds whole are walked at once, others field by field.
+/// Records that are complete in the decoder's buffer take the fast path; others are read field by
+/// field.
 pub(super) struct RecordStream {
     stream: Stream,
-    /// Decompressed bytes that may still come.
+    /// The remaining allowance of decompressed bytes.
     bytes_left: usize,
     cost: usize,
     next: Next,
-    /// The record that was begun, counted from 0.
+    /// The zero-based index of the current record.
     record: u32,
     time: i64,
     has_key: bool,
-    /// Its bytes that were not read yet.
+    /// The unread bytes of the current record.
     left: usize,
-    /// Those of a key or a value, which are passed over.
-    passing: usize,
+    /// The bytes of the current key or value that remain to be skipped.
+    to_skip: usize,
 }
 
-/// What comes next.
+/// The next field to parse.
 #[derive(Clone, Copy)]
 enum Next {
     Record,
     Value,
     HeaderCount,
-    /// Headers that are left, this one included.
+    /// A header key, with the number of remaining headers including this one.
     HeaderKey(u64),
     HeaderValue(u64),
 }
 
 impl RecordStream {
-    /// Of the batch's bytes from `start` on; decompressed, they may be `bytes_max`.
+    /// Opens the batch at byte `start`, allowing up to `bytes_max` decompressed bytes.
     pub fn open(batch: &CheckedBatch, start: usize, bytes_max: usize) -> Result<Self, BatchError> {
         let body = batch.bytes.slice(start..);
         Ok(Self {
@@ -56,24 +57,24 @@ impl RecordStream {
             time: 0,
             has_key: false,
             left: 0,
-            passing: 0,
+            to_skip: 0,
         })
     }
 
-    /// Besides that of the records and headers in the tally.
+    /// Returns the cost of the bytes read, excluding the per-record and per-header cost in `Tally`.
     pub fn cost(&self) -> usize {
         self.cost
     }
 
-    /// As `Walk::walk_until`.
+    /// Validates records until `cost` is reached; see `Walk::walk_until`.
     pub fn walk_until(&mut self, tally: &mut Tally, cost: usize) -> Result<bool, Flaw> {
         loop {
             let affordable = cost.saturating_sub(self.cost.saturating_add(tally.cost()));
             if affordable == 0 {
                 return Ok(false);
             }
-            if self.passing > 0 {
-                self.pass(affordable)?;
+            if self.to_skip > 0 {
+                self.skip(affordable)?;
                 continue;
             }
             self.next = match self.next {
@@ -101,24 +102,25 @@ impl RecordStream {
         }
     }
 
-    /// Walks the records that the buffer holds whole. If it holds none, begins the next one.
+    /// Validates the complete records in the buffer or, if there are none, starts parsing the next
+    /// one.
     fn records(&mut self, tally: &mut Tally) -> Result<Next, Flaw> {
         self.record = tally.count;
         let whole = tally.walk(self.buffer()?, tally.claimed);
         if whole > 0 {
-            self.took(whole)?;
+            self.consume(whole)?;
             return Ok(Next::Record);
         }
         self.left = NUMBER_BYTES_MAX;
         let length = self.number(false)?;
-        self.left = half(length);
+        self.left = decode_length(length);
         if length & 1 != 0 {
             return Err(self.malformed());
         }
         if self.left > self.bytes_left {
             return Err(Flaw::TooLarge);
         }
-        self.byte()?; // attributes, which mean nothing
+        self.byte()?; // unused attributes
         self.time = unzigzag(self.number(true)?);
         if self.number(false)? != u64::from(self.record) << 1 {
             return Err(self.malformed());
@@ -127,43 +129,43 @@ impl RecordStream {
         Ok(Next::Value)
     }
 
-    /// Goes on to the next of `left` headers, or ends the record.
+    /// Advances to the next of `left` headers, or finishes the record.
     fn header(&mut self, left: u64, tally: &mut Tally) -> Result<Next, Flaw> {
         if left > 0 {
             return Ok(Next::HeaderKey(left));
         }
-        // The last value is still to be passed.
-        if self.left != self.passing {
+        // Only the last value may remain to be skipped.
+        if self.left != self.to_skip {
             return Err(self.malformed());
         }
         tally.take(self.time, self.has_key)?;
         Ok(Next::Record)
     }
 
-    /// Begins to pass over a key or a value. False: it is null.
+    /// Reads a key or value length and schedules its bytes for skipping. Returns false for null.
     fn field(&mut self) -> Result<bool, Flaw> {
         let length = self.number(false)?;
         if length == NULL {
             return Ok(false);
         }
-        self.passing = half(length);
-        match length & 1 == 0 && self.passing <= self.left {
+        self.to_skip = decode_length(length);
+        match length & 1 == 0 && self.to_skip <= self.left {
             true => Ok(true),
             false => Err(self.malformed()),
         }
     }
 
-    fn pass(&mut self, most: usize) -> Result<(), Flaw> {
-        let passed = self.buffer()?.len().min(self.passing).min(most);
-        if passed == 0 {
+    fn skip(&mut self, max: usize) -> Result<(), Flaw> {
+        let skipped = self.buffer()?.len().min(self.to_skip).min(max);
+        if skipped == 0 {
             return Err(self.malformed());
         }
-        self.passing = self.passing.saturating_sub(passed);
-        self.left = self.left.saturating_sub(passed);
-        self.took(passed)
+        self.to_skip = self.to_skip.saturating_sub(skipped);
+        self.left = self.left.saturating_sub(skipped);
+        self.consume(skipped)
     }
 
-    /// A varint, still zigzag, of up to 64 bits or 32.
+    /// Reads a 32-bit or 64-bit varint without zigzag decoding.
     fn number(&mut self, is_long: bool) -> Result<u64, Flaw> {
         let mut bytes = [0; NUMBER_BYTES_MAX];
         for byte in &mut bytes {
@@ -185,17 +187,17 @@ impl RecordStream {
         self.left = self.left.checked_sub(1).ok_or(malformed)?;
         let byte = *self.buffer()?.first().ok_or(malformed)?;
         self.stream.consume(1);
-        self.cost = self.cost.saturating_add(LONE_BYTE_COST);
+        self.cost = self.cost.saturating_add(SINGLE_BYTE_COST);
         self.count(1)?;
         Ok(byte)
     }
 
-    /// What is decompressed next; empty at the end.
+    /// Returns the next decompressed bytes, or an empty slice at the end.
     fn buffer(&mut self) -> Result<&[u8], Flaw> {
         self.stream.fill_buf().map_err(|_| Flaw::Decompression)
     }
 
-    fn took(&mut self, bytes: usize) -> Result<(), Flaw> {
+    fn consume(&mut self, bytes: usize) -> Result<(), Flaw> {
         self.stream.consume(bytes);
         self.cost = self.cost.saturating_add(bytes);
         self.count(bytes)

@@ -1,8 +1,8 @@
-//! The records inside a batch, one by one, in bounded memory.
+//! Iteration over the records of a batch, in bounded memory.
 //!
-//! Used where a single record matters: a search by timestamp, compacted topics, the console
-//! consumer. Produce and Fetch never look inside. Who needs no more than offset, time and whether
-//! there is a key takes `marks`, for which a record's size makes no difference.
+//! Used for timestamp searches, compacted topics and the console consumer, but not by Produce or
+//! Fetch. `marks` yields only the offset, timestamp and key presence, in memory independent of
+//! record size.
 
 use std::io::Read;
 
@@ -13,28 +13,30 @@ use super::decompress::{self, Stream};
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, TimestampType};
 use crate::wire::cursor::{Cursor, ReadError};
 
-/// One record. Slices of the batch where that was not compressed, else of its own copy.
+/// A decoded record. Its fields are slices of the batch, or of a copy if the batch is compressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub offset: i64,
-    /// Milliseconds since 1970; -1 for none. The batch's own time under LogAppendTime.
+    /// The timestamp in Unix milliseconds, or -1. Under `LogAppendTime` it is the batch's
+    /// timestamp.
     pub timestamp: i64,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
-    /// In order; keys are meant to be UTF-8, and are not checked here.
+    /// The record headers, in order. Keys are not validated as UTF-8.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// What a search needs to know of a record.
+/// A record summary for searches: offset, timestamp and key presence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub offset: i64,
-    /// As of `Record`.
+    /// The timestamp, as in `Record::timestamp`.
     pub timestamp: i64,
     pub has_key: bool,
 }
 
-/// Attributes, time, offset and the key's length take no more.
+/// The maximum combined size of a record's attributes, timestamp delta, offset delta and key
+/// length.
 const MARK_BYTES: usize = 1 + 10 + 5 + 5;
 
 /// The records of one batch, in order. Ends after the first error.
@@ -102,28 +104,28 @@ impl Iterator for Records {
     }
 }
 
-/// The marks of a batch's records, in order. Ends after the first error.
+/// An iterator over the record summaries of a batch. Ends after the first error.
 pub struct Marks {
     records: Records,
-    /// Bytes of the last record that were not walked yet.
+    /// The bytes of the last record that remain to be skipped.
     rest: usize,
 }
 
-/// As `records`, in the memory of the codec's window, however large a record is.
+/// Like `records`, but yields summaries and needs only the codec's window in memory.
 pub fn marks(batch: &Bytes, bytes_max: usize) -> Result<Marks, BatchError> {
     let records = records(batch, bytes_max)?;
     Ok(Marks { records, rest: 0 })
 }
 
 impl Marks {
-    /// Bytes of records, decompressed, that were walked so far.
+    /// Returns the number of decompressed bytes consumed so far.
     pub fn walked(&self) -> usize {
         let begun = self.records.limit.saturating_sub(self.records.budget);
         begun.saturating_sub(self.rest)
     }
 
-    /// Walks to the end of the last record, but not beyond `until` bytes in all. False: that many
-    /// were walked, and `next` would pass over the rest of the record, however large it is.
+    /// Skips the rest of the last record, up to `until` bytes in total. Returns false if that limit
+    /// was reached; `next` would then skip the rest regardless of its size.
     pub fn walk_until(&mut self, until: usize) -> Result<bool, BatchError> {
         let passed = self.rest.min(until.saturating_sub(self.walked()));
         self.records.source.skip(passed)?;
@@ -171,7 +173,7 @@ impl Records {
         Ok(())
     }
 
-    /// The bytes of the next record, its own length aside, which are counted.
+    /// Reads the next record's length and charges it to the budget.
     pub(super) fn begin_one(&mut self) -> Result<usize, BatchError> {
         let length = self.source.length()?;
         let length = usize::try_from(length).map_err(|_| BatchError::RecordMalformed)?;
@@ -183,13 +185,13 @@ impl Records {
         let length = self.begin_one()?;
         let bytes = self.source.take(length)?;
         let (record, headers) = parse(&self.header, &bytes).ok_or(BatchError::RecordMalformed)?;
-        // Of two bytes each, they would take many times the memory of the record.
+        // A header can be two bytes on the wire but many times that in memory.
         self.spend(headers.count.saturating_mul(HEADER_MEMORY))?;
         let headers = headers.read(&bytes).ok_or(BatchError::RecordMalformed)?;
         Ok(Record { headers, ..record })
     }
 
-    /// The mark, and how many bytes of the record follow it.
+    /// Reads the next record's summary, and returns it with the record's unread byte count.
     fn mark_one(&mut self) -> Result<(Mark, usize), BatchError> {
         let length = self.begin_one()?;
         let mut head = [0; MARK_BYTES];
@@ -245,7 +247,7 @@ impl Source {
 
     fn skip(&mut self, length: usize) -> Result<(), BatchError> {
         match self {
-            // Small records end with their mark.
+            // A small record is fully consumed by its summary.
             _ if length == 0 => Ok(()),
             Source::Plain(rest) if length <= rest.len() => {
                 bytes::Buf::advance(rest, length);
@@ -267,7 +269,7 @@ impl Source {
             Source::Plain(rest) if length <= rest.len() => Ok(rest.split_to(length)),
             Source::Plain(_) => Err(BatchError::RecordMalformed),
             Source::Compressed(stream) => {
-                // Grows with what arrives, not with what the record claims.
+                // The buffer grows with the actual data, not with the claimed length.
                 let mut bytes = Vec::with_capacity(length.min(64 << 10));
                 let read = stream.by_ref().take(length as u64).read_to_end(&mut bytes);
                 if read.ok() != Some(length) {
@@ -279,7 +281,7 @@ impl Source {
     }
 }
 
-/// What one header takes in memory.
+/// The in-memory size of one decoded header.
 const HEADER_MEMORY: usize = size_of::<(Bytes, Option<Bytes>)>();
 
 /// The headers of a record, not read yet.
@@ -289,7 +291,7 @@ struct Headers<'a> {
 }
 
 impl Headers<'_> {
-    /// `whole` is the record that they are in.
+    /// Decodes the headers as slices of the record `whole`.
     fn read(mut self, whole: &Bytes) -> Option<Vec<(Bytes, Option<Bytes>)>> {
         let at = &mut self.at;
         let mut headers = Vec::with_capacity(self.count);
@@ -300,10 +302,10 @@ impl Headers<'_> {
     }
 }
 
-/// The record without its headers.
+/// Decodes a record, leaving its headers unread.
 fn parse<'a>(header: &BatchHeader, bytes: &'a Bytes) -> Option<(Record, Headers<'a>)> {
     let mut at = Cursor::new(bytes);
-    let (offset, timestamp) = place(header, &mut at)?;
+    let (offset, timestamp) = offset_and_timestamp(header, &mut at)?;
     let key = nullable(&mut at, bytes)?;
     let value = nullable(&mut at, bytes)?;
     let count = usize::try_from(at.varint().ok()?).ok()?;
@@ -321,13 +323,13 @@ fn parse<'a>(header: &BatchHeader, bytes: &'a Bytes) -> Option<(Record, Headers<
     Some((record, Headers { count, at }))
 }
 
-/// What a record of `length` bytes that begins with `head` says of itself.
+/// Decodes the summary of a record of `length` bytes from its first bytes, `head`.
 fn mark(header: &BatchHeader, head: &[u8], length: usize) -> Option<Mark> {
     let mut at = Cursor::new(head);
-    let (offset, timestamp) = place(header, &mut at)?;
+    let (offset, timestamp) = offset_and_timestamp(header, &mut at)?;
     let key = at.varint().ok()?;
     let before = head.len().checked_sub(at.remaining())?;
-    // No key is -1.
+    // A null key has length -1.
     let key_bytes = usize::try_from(key.max(0)).ok()?;
     let fits = key >= -1 && key_bytes <= length.checked_sub(before)?;
     fits.then_some(Mark {
@@ -337,8 +339,8 @@ fn mark(header: &BatchHeader, head: &[u8], length: usize) -> Option<Mark> {
     })
 }
 
-/// A record's offset and time, with which it begins, behind its attributes.
-fn place(header: &BatchHeader, at: &mut Cursor<'_>) -> Option<(i64, i64)> {
+/// Skips a record's attributes, and reads its offset and timestamp.
+fn offset_and_timestamp(header: &BatchHeader, at: &mut Cursor<'_>) -> Option<(i64, i64)> {
     at.u8().ok()?;
     let timestamp_delta = at.varlong().ok()?;
     let offset_delta = at.varint().ok()?;
@@ -350,7 +352,7 @@ fn place(header: &BatchHeader, at: &mut Cursor<'_>) -> Option<(i64, i64)> {
     Some((offset, timestamp))
 }
 
-/// A byte string behind a varint length. The outer `None` is an error, the inner one a null.
+/// Reads varint-prefixed bytes. The outer `None` is an error, the inner one a null.
 fn nullable(at: &mut Cursor<'_>, whole: &Bytes) -> Option<Option<Bytes>> {
     let read = |at: &mut Cursor<'_>| -> Result<Option<Bytes>, ReadError> {
         let length = at.varint()?;

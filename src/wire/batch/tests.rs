@@ -9,7 +9,7 @@ fn batch_of(count: usize) -> Bytes {
     builder.build()
 }
 
-/// Changes a batch and makes its CRC true again.
+/// Modifies a batch and recomputes its CRC.
 fn resealed(batch: &Bytes, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut bytes = batch.to_vec();
     change(&mut bytes);
@@ -18,7 +18,7 @@ fn resealed(batch: &Bytes, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     bytes.into()
 }
 
-/// The batch with other records, which a codec has packed.
+/// Replaces a batch's records with data that is already compressed with `codec`.
 fn repacked(batch: &Bytes, codec: Codec, packed: &[u8]) -> Bytes {
     resealed(batch, |bytes| {
         bytes.truncate(61);
@@ -117,7 +117,7 @@ fn snappy_without_framing_is_read_too() {
 }
 
 #[test]
-fn zstd_frames_one_behind_the_other_are_read_as_one() {
+fn concatenated_zstd_frames_are_read_as_one_stream() {
     let plain = batch_of(3);
     let mut packed = Vec::new();
     for part in plain[61..].chunks(10) {
@@ -133,7 +133,7 @@ fn zstd_frames_one_behind_the_other_are_read_as_one() {
 }
 
 #[test]
-fn what_no_client_of_kafka_writes_is_not_decompressed() {
+fn empty_blocks_and_legacy_frames_are_rejected() {
     let batch = batch_of(1);
     let packed = |codec| {
         let batch = BatchBuilder::new().codec(codec).value(1_000, b"value");
@@ -159,7 +159,7 @@ fn what_no_client_of_kafka_writes_is_not_decompressed() {
 }
 
 #[test]
-fn a_decompression_bomb_ends_at_the_bound() {
+fn a_decompression_bomb_stops_at_the_limit() {
     for codec in Codec::ALL {
         let value = vec![0; 32 << 20];
         let batch = BatchBuilder::new().codec(codec).value(0, &value).build();
@@ -172,7 +172,7 @@ fn a_decompression_bomb_ends_at_the_bound() {
 }
 
 #[test]
-fn a_zstd_window_beyond_the_bound_is_refused_before_it_is_filled() {
+fn an_oversized_zstd_window_is_rejected_before_it_is_filled() {
     // Frames of one run-length block, whose headers ask for windows of 2 TiB, 2 GiB and 16 MiB
     // or for a single segment of 4 GiB.
     let headers: [&[u8]; 4] = [
@@ -216,7 +216,7 @@ fn broken_compressed_records_are_an_error_and_never_a_panic() {
 }
 
 #[test]
-fn a_produced_batch_must_tell_the_truth_about_itself() {
+fn a_produced_batch_with_an_inconsistent_header_is_rejected() {
     let good = batch_of(3);
     let size = good.len();
     let length = (size - 12) as i32;
@@ -277,7 +277,7 @@ fn the_count_is_the_last_delta_plus_one_and_positive() {
 }
 
 #[test]
-fn every_flipped_bit_behind_the_crc_is_noticed() {
+fn every_bit_flip_from_the_crc_on_is_detected() {
     let good = batch_of(2);
     for bit in 17 * 8..good.len() * 8 {
         let mut bytes = good.to_vec();
@@ -288,7 +288,7 @@ fn every_flipped_bit_behind_the_crc_is_noticed() {
 }
 
 #[test]
-fn the_patched_head_leaves_the_crc_true() {
+fn patching_the_head_keeps_the_crc_valid() {
     let batch = batch_of(2);
     let header = BatchHeader::parse(&batch).unwrap();
 
@@ -304,7 +304,7 @@ fn the_patched_head_leaves_the_crc_true() {
 }
 
 #[test]
-fn stamping_the_append_time_keeps_the_crc_true_without_summing_the_records() {
+fn stamping_the_append_time_keeps_the_crc_valid() {
     for count in [1, 2, 1_000] {
         let batch = batch_of(count);
         let mut header = BatchHeader::parse(&batch).unwrap();
@@ -334,7 +334,7 @@ fn sequences_wrap_to_zero() {
 }
 
 #[test]
-fn marks_tell_what_records_tell_and_pass_over_the_rest() {
+fn record_summaries_match_the_decoded_records() {
     for codec in Codec::ALL {
         let value = vec![7; 100_000];
         let header = [("h", Some(&b"x"[..]))];
@@ -391,7 +391,7 @@ fn marks_are_walked_in_steps_however_large_a_record_is() {
 }
 
 #[test]
-fn a_batch_can_not_claim_more_records_than_there_is_room_for() {
+fn a_batch_cannot_claim_more_records_than_fit_in_it() {
     let claiming = |count: i32, codec: u8| {
         resealed(&batch_of(1), |bytes| {
             bytes[22] |= codec;

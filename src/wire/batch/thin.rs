@@ -1,8 +1,8 @@
-//! Batches with fewer records, for topics that are compacted.
+//! Removes records from batches during compaction.
 //!
-//! A batch keeps its offsets, its producer and its codec, and a record that stays keeps its offset
-//! and its time. Tombstones go later than what they delete: the batch carries when (KIP-534), in
-//! the place of the time that its records' times are counted from.
+//! A batch keeps its offsets, producer and codec, and retained records keep their offsets and
+//! timestamps. Tombstones outlive the records they delete, until the delete horizon stored in the
+//! base timestamp (KIP-534).
 
 use bytes::{BufMut, Bytes};
 
@@ -12,37 +12,36 @@ use super::header::{BatchHeader, CODEC_MASK, TimestampType};
 use super::views::{RecordView, look_at_records, view};
 use crate::wire::cursor::Cursor;
 
-/// A batch without the records that do not stay.
+/// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Thinned {
-    /// It is the same.
+    /// The batch is unchanged.
     Same,
     Fewer(Bytes),
-    /// None of its records stays.
+    /// No record is retained.
     Empty,
 }
 
-/// Takes records out of a batch. If a tombstone stays, or a marker, it goes at `removal_ms`, unless
-/// the batch has a time for that already. `stays` is asked once about each record, in their order.
+/// Filters a batch, calling `retain` once per record in order. If a tombstone or marker is
+/// retained, sets the delete horizon to `removal_ms` unless the batch already has one.
 ///
-/// Decompressed, the records may be `bytes_max`, which is the memory that this takes, and that of
-/// the result.
+/// `bytes_max` limits the decompressed size, and so the working memory and the result.
 pub fn thin(
     batch: &Bytes,
     bytes_max: usize,
     removal_ms: i64,
-    mut stays: impl FnMut(&RecordView<'_>) -> bool,
+    mut retain: impl FnMut(&RecordView<'_>) -> bool,
 ) -> Result<Thinned, BatchError> {
     let mut header = BatchHeader::parse(batch)?;
     let (mut count, mut latest) = (0_i32, -1);
-    let mut is_brief = header.is_control();
-    // What stays is copied as it is: nothing in a record says which others there are.
+    let mut needs_horizon = header.is_control();
+    // Retained records are copied verbatim, since records do not refer to each other.
     let mut kept = Vec::new();
     look_at_records(batch, bytes_max, |record| {
-        if stays(record) {
+        if retain(record) {
             count = count.saturating_add(1);
             latest = record.timestamp.max(latest);
-            is_brief |= !record.has_value;
+            needs_horizon |= !record.has_value;
             put_varlong(&mut kept, record.bytes.len() as i64);
             kept.put_slice(record.bytes);
         }
@@ -50,14 +49,14 @@ pub fn thin(
     if count == 0 {
         return Ok(Thinned::Empty);
     }
-    let is_new = is_brief && header.removal_ms().is_none();
+    let is_new = needs_horizon && header.removal_ms().is_none();
     if header.count == count && !is_new {
         return Ok(Thinned::Same);
     }
     if is_new {
         let before = header;
-        header.remove_at(removal_ms);
-        kept = count_times_anew(&kept, &before, &header)?;
+        header.set_delete_horizon(removal_ms);
+        kept = rebase_timestamps(&kept, &before, &header)?;
     }
     header.count = count;
     if header.timestamp_type() == TimestampType::CreateTime {
@@ -71,7 +70,7 @@ pub fn thin(
     Ok(Thinned::Fewer(batch))
 }
 
-/// The batch's header alone: it still tells of its producer, and where the log went on.
+/// Returns the batch without records. The header preserves the producer state and offset range.
 pub fn bare(batch: &Bytes) -> Result<Bytes, BatchError> {
     let mut header = BatchHeader::parse(batch)?;
     header.attributes &= !CODEC_MASK;
@@ -79,14 +78,14 @@ pub fn bare(batch: &Bytes) -> Result<Bytes, BatchError> {
     Ok(seal(header, &[]).1)
 }
 
-/// The same records for a batch that counts their times from another one.
-fn count_times_anew(
+/// Re-encodes the records' timestamp deltas relative to the base timestamp of `header`.
+fn rebase_timestamps(
     records: &[u8],
     before: &BatchHeader,
     header: &BatchHeader,
 ) -> Result<Vec<u8>, BatchError> {
     let mut rest = Cursor::new(records);
-    let mut anew = Vec::with_capacity(records.len());
+    let mut rebased = Vec::with_capacity(records.len());
     let mut start = Vec::new();
     while rest.remaining() > 0 {
         let record = next(&mut rest, before).ok_or(BatchError::RecordMalformed)?;
@@ -96,12 +95,12 @@ fn count_times_anew(
             &mut start,
             record.timestamp.wrapping_sub(header.base_timestamp),
         );
-        let length = start.len().saturating_add(record.behind_time.len());
-        put_varlong(&mut anew, length as i64);
-        anew.put_slice(&start);
-        anew.put_slice(record.behind_time);
+        let length = start.len().saturating_add(record.after_timestamp.len());
+        put_varlong(&mut rebased, length as i64);
+        rebased.put_slice(&start);
+        rebased.put_slice(record.after_timestamp);
     }
-    Ok(anew)
+    Ok(rebased)
 }
 
 fn next<'a>(rest: &mut Cursor<'a>, header: &BatchHeader) -> Option<RecordView<'a>> {

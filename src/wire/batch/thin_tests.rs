@@ -1,4 +1,4 @@
-//! Batches with fewer records than they had.
+//! Tests of record filtering for compaction.
 
 use bytes::Bytes;
 
@@ -29,7 +29,7 @@ fn all(batch: &Bytes) -> Vec<Record> {
 }
 
 #[test]
-fn a_record_that_stays_is_as_it_was_under_every_codec() {
+fn retained_records_are_unchanged_under_every_codec() {
     for codec in Codec::ALL {
         let batch = batch(codec);
         let is_odd = |offset: i64| offset % 2 == 1;
@@ -52,12 +52,12 @@ fn a_record_that_stays_is_as_it_was_under_every_codec() {
         assert_eq!((after.count, after.max_timestamp), (5, 5_063));
         assert_eq!(after.last_sequence(), before.last_sequence());
         assert_eq!(after.removal_ms(), Some(9_000), "a tombstone is left");
-        assert_eq!(after.crc, super::header::sum_batch(&fewer));
+        assert_eq!(after.crc, super::header::batch_crc(&fewer));
     }
 }
 
 #[test]
-fn a_tombstone_gets_its_time_once_and_nothing_else_changes_what_stays_whole() {
+fn the_delete_horizon_is_set_only_once() {
     let batch = batch(Codec::None);
     let marked = match thin(&batch, MAX, 9_000, |_| true) {
         Ok(Thinned::Fewer(marked)) => marked,
@@ -76,7 +76,7 @@ fn a_tombstone_gets_its_time_once_and_nothing_else_changes_what_stays_whole() {
 }
 
 #[test]
-fn a_batch_that_has_lost_all_is_its_header() {
+fn an_emptied_batch_keeps_its_header() {
     let batch = batch(Codec::Zstd);
 
     assert_eq!(thin(&batch, MAX, 9_000, |_| false), Ok(Thinned::Empty));
@@ -89,7 +89,7 @@ fn a_batch_that_has_lost_all_is_its_header() {
 }
 
 #[test]
-fn a_record_looked_at_says_what_its_copy_says() {
+fn a_record_view_matches_the_decoded_record() {
     let seen = |record: &RecordView<'_>| {
         let key = record.key.map(Bytes::copy_from_slice);
         (record.offset, record.timestamp, key, record.has_value)
@@ -116,13 +116,13 @@ fn a_malformed_record_is_an_error_and_those_before_it_are_seen() {
         (count, outcome)
     };
     // The last record's number of headers, 2, becomes 1.
-    let mut harmed = whole.to_vec();
-    let at = harmed.len() - b"\x04\x08from\x08here\x0aempty\x01".len();
-    assert_eq!(harmed[at], 4);
-    harmed[at] = 2;
+    let mut corrupt = whole.to_vec();
+    let at = corrupt.len() - b"\x04\x08from\x08here\x0aempty\x01".len();
+    assert_eq!(corrupt[at], 4);
+    corrupt[at] = 2;
 
     assert_eq!(
-        walk(&harmed.into(), MAX),
+        walk(&corrupt.into(), MAX),
         (9, Err(BatchError::RecordMalformed))
     );
     assert_eq!(walk(&whole, MAX), (10, Ok(())));

@@ -1,6 +1,6 @@
-//! The records of a batch where they lie: for compaction, which looks at all and keeps few.
+//! Borrowed views of a batch's records, for compaction, which inspects all and keeps few.
 //!
-//! A `Record` holds counted slices, which cost several times as much as to find its fields.
+//! The reference-counted slices of a `Record` cost several times as much as parsing its fields.
 
 use std::io::Read;
 
@@ -9,28 +9,28 @@ use bytes::{Buf, Bytes};
 use super::check::BatchError;
 use super::header::{BatchHeader, TimestampType};
 use super::records::{Source, records};
-use super::walk::{NULL, half, headers_end, pass, unzigzag, varint};
+use super::walk::{NULL, decode_length, headers_end, skip_field, unzigzag, varint};
 
-/// A record, for as long as it is looked at.
+/// A borrowed view of one record.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordView<'a> {
     pub offset: i64,
-    /// As of `Record`.
+    /// The timestamp, as in `Record::timestamp`.
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub has_value: bool,
-    /// As it stands in the batch, without its length.
+    /// The encoded record, without its length prefix.
     pub(super) bytes: &'a [u8],
-    /// The part of `bytes` that follows its time.
-    pub(super) behind_time: &'a [u8],
+    /// The part of `bytes` after the timestamp delta.
+    pub(super) after_timestamp: &'a [u8],
 }
 
-/// Shows every record of a batch to `look`, in order. Bounds and errors are those of `records`, but
-/// that headers take no memory. What lies before a malformed record is shown.
+/// Calls `visit` for each record in order, up to the first malformed one. Limits and errors are as
+/// for `records`, except that headers use no memory.
 pub fn look_at_records(
     batch: &Bytes,
     bytes_max: usize,
-    mut look: impl FnMut(&RecordView<'_>),
+    mut visit: impl FnMut(&RecordView<'_>),
 ) -> Result<(), BatchError> {
     let mut records = records(batch, bytes_max)?;
     let mut copy = Vec::new();
@@ -40,7 +40,7 @@ pub fn look_at_records(
             Source::Plain(rest) => rest.get(..length).ok_or(BatchError::RecordMalformed)?,
             Source::Compressed(stream) => {
                 copy.clear();
-                // Grows with what arrives, not with what the record claims.
+                // The buffer grows with the actual data, not with the claimed length.
                 let read = stream.by_ref().take(length as u64).read_to_end(&mut copy);
                 if read.ok() != Some(length) {
                     return Err(BatchError::Decompression);
@@ -49,7 +49,7 @@ pub fn look_at_records(
             }
         };
         let seen = view(&records.header, bytes).ok_or(BatchError::RecordMalformed)?;
-        look(&seen);
+        visit(&seen);
         if let Source::Plain(rest) = &mut records.source {
             rest.advance(length);
         }
@@ -57,9 +57,9 @@ pub fn look_at_records(
     Ok(())
 }
 
-/// What the bytes say; None: they do not follow the layout.
+/// Parses an encoded record, or returns `None` if it is malformed.
 pub(super) fn view<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Option<RecordView<'a>> {
-    // Its attributes mean nothing.
+    // Skip the unused attributes byte.
     let mut at = 1;
     let time = unzigzag(varint(bytes, &mut at, true)?);
     let behind_time = bytes.get(at..)?;
@@ -81,17 +81,17 @@ pub(super) fn view<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Option<RecordVi
         key,
         has_value: value.is_some(),
         bytes,
-        behind_time,
+        after_timestamp: behind_time,
     })
 }
 
-/// A key or a value. The outer `None` is an error, the inner one a null.
+/// Reads a key or value. The outer `None` is an error, the inner one a null.
 #[inline(always)]
 fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Option<Option<&'a [u8]>> {
-    let length = pass(bytes, at)?;
+    let length = skip_field(bytes, at)?;
     if length == NULL {
         return Some(None);
     }
-    let start = at.checked_sub(half(length))?;
+    let start = at.checked_sub(decode_length(length))?;
     bytes.get(start..*at).map(Some)
 }

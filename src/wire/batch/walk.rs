@@ -1,30 +1,30 @@
-//! The walk over all records of a produced batch: whether consumers can read them, whether they are
-//! what the topic asks for, and the largest time among them.
+//! Record validation for produced batches: checks the encoding and the topic's constraints, and
+//! finds the max timestamp.
 //!
-//! A record is its length and as many bytes: attributes, time and offset as distances from the
-//! batch's first, key, value, the number of headers, and each header's key and value. Lengths and
-//! distances are zigzag varints; a length of -1 is null.
+//! A record consists of its length, attributes, timestamp delta, offset delta, key, value, header
+//! count, and each header's key and value. Lengths and deltas are zigzag varints; a length of -1 is
+//! null.
 
-use super::alike::Pattern;
 use super::check::{BatchError, CheckedBatch};
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec};
 use super::record_stream::RecordStream;
+use super::uniform::Pattern;
 use crate::wire::cursor::Cursor;
 
-/// A length of -1, as it is encoded.
+/// The zigzag encoding of the null length, -1.
 pub(super) const NULL: u64 = 1;
-/// The headers that one call walks as fast as the records around them. They may be of two bytes.
+/// The maximum number of headers per fast-path call. A header can be as small as two bytes.
 const QUICK_HEADERS_MAX: u64 = 1 << 16;
 
-/// What a record costs, and a header, next to a byte that is decompressed. So the 130,000 records
-/// that a MiB may hold take two steps of half a millisecond.
+/// The cost of a record or header, relative to one decompressed byte. The 130,000 records that fit
+/// in a MiB thus take two steps of half a millisecond.
 const RECORD_COST: usize = 14;
 
-/// What every record must have.
+/// The topic's constraints on every record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub key: bool,
-    /// The earliest and the latest time. -1, no time, is always good.
+    /// The inclusive range of valid timestamps. A timestamp of -1 (none) is always accepted.
     pub times: [i64; 2],
 }
 
@@ -35,44 +35,45 @@ impl Wanted {
     };
 }
 
-/// Why a batch is refused. Records are counted from 0.
+/// The reason a batch's records are rejected. Record indexes are zero-based.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// The record is missing, one too many, or does not follow its layout.
+    /// The record is missing, surplus or malformed.
     Malformed {
         record: u32,
     },
     NoKey {
         record: u32,
     },
-    /// Its time is outside of `Wanted::times`.
+    /// The record's timestamp is outside `Wanted::times`.
     Time {
         record: u32,
         time: i64,
     },
-    /// The records can not be decompressed.
+    /// The records cannot be decompressed.
     Decompression,
-    /// There is no memory to compress them again.
+    /// Recompression failed to allocate memory.
     Compression,
-    /// Decompressed, the records have more bytes than the caller allows.
+    /// The decompressed records exceed the caller's limit.
     TooLarge,
 }
 
-/// A walk in steps: a few kilobytes may hold millions of records.
+/// A resumable validation of a batch's records. A few compressed kilobytes can hold millions of
+/// them.
 pub struct Walk {
     tally: Tally,
     source: Source,
 }
 
 enum Source {
-    /// Bytes of the batch that were walked.
+    /// An uncompressed batch, with the position reached.
     Whole(usize),
-    /// What is decompressed as it is walked, or is too odd for the quick way.
+    /// A compressed batch, or one that the fast path cannot handle.
     Stream(Box<RecordStream>),
 }
 
 impl Walk {
-    /// Begins a walk. `bytes_max` bounds the records' decompressed size.
+    /// Starts validating a batch. `bytes_max` limits the decompressed size of its records.
     pub fn new(batch: &CheckedBatch, wanted: Wanted, bytes_max: usize) -> Result<Self, BatchError> {
         let source = match batch.codec {
             Codec::None => Source::Whole(BATCH_HEADER_BYTES),
@@ -85,8 +86,8 @@ impl Walk {
         Ok(Self { tally, source })
     }
 
-    /// Walks on through the same batch until `cost` is reached. True: it has ended, and every
-    /// record is good.
+    /// Continues validating the same batch until `cost` is reached. Returns true once all records
+    /// are validated.
     pub fn walk_until(&mut self, batch: &CheckedBatch, cost: usize) -> Result<bool, Flaw> {
         let at = match &mut self.source {
             Source::Whole(at) => at,
@@ -111,7 +112,7 @@ impl Walk {
         self.walk_until(batch, cost)
     }
 
-    /// What the walk has cost so far, in bytes to be decompressed in the same time.
+    /// Returns the cost so far, in units of the time to decompress one byte.
     pub fn cost(&self) -> usize {
         let decompressed = match &self.source {
             Source::Whole(_) => 0,
@@ -120,50 +121,49 @@ impl Walk {
         self.tally.cost().saturating_add(decompressed)
     }
 
-    /// The largest time of the records walked; -1 if none has one.
+    /// Returns the max timestamp of the validated records, or -1 if none has one.
     pub fn latest(&self) -> i64 {
         self.tally.time(self.tally.latest).max(-1)
     }
 }
 
-/// What a walk knows of the records behind it, and asks of those ahead. Times are distances from
-/// the batch's first, as in the records.
+/// The running totals and constraints of a validation. Timestamps are deltas, as in the records.
 pub(super) struct Tally {
     pub count: u32,
-    /// The records that the batch's header claims.
+    /// The record count in the batch header.
     pub claimed: u32,
     headers: u64,
     latest: i64,
     wants_key: bool,
     times_wanted: [i64; 2],
     base_time: i64,
-    /// A record is perhaps not as it should be: the next ones are judged one by one.
-    has_doubts: bool,
+    /// Whether a record may violate a constraint, so that the rest must be checked one by one.
+    needs_slow_path: bool,
 }
 
-/// What the quick loop gathers. Few enough to stay in registers.
-struct Sight {
+/// The state of the fast loop, small enough to stay in registers.
+struct Scan {
     /// Where the last record ended.
     end: usize,
     count: u32,
     earliest: i64,
     latest: i64,
-    /// `NULL` if a key is.
+    /// `NULL` if any key was null.
     nulls: u64,
 }
 
-impl Sight {
-    /// Passes over the records that are as the last one, which begins at `begin`. By value, and
-    /// apart, so that the loop keeps its registers.
+impl Scan {
+    /// Skips the records that match the pattern of the last one, which starts at `begin`. Passed by
+    /// value and not inlined, so that the hot loop keeps its registers.
     #[inline(never)]
-    fn behind_alike(mut self, bytes: &[u8], begin: usize, until: u32) -> Self {
+    fn skip_uniform(mut self, bytes: &[u8], begin: usize, until: u32) -> Self {
         let last = bytes.get(begin..self.end);
         let Some(pattern) = last.and_then(Pattern::of) else {
             return self;
         };
         let rest = bytes.get(self.end..).unwrap_or_default();
         let mut times = [self.earliest, self.latest];
-        let count = pattern.follow(rest, until.wrapping_sub(self.count), &mut times);
+        let count = pattern.count_matches(rest, until.wrapping_sub(self.count), &mut times);
         [self.earliest, self.latest] = times;
         self.count = self.count.wrapping_add(count);
         self.end = self.end.wrapping_add(pattern.bytes(count));
@@ -182,56 +182,55 @@ impl Tally {
             wants_key: wanted.key,
             times_wanted: wanted.times.map(|time| time.saturating_sub(base_time)),
             base_time,
-            has_doubts: false,
+            needs_slow_path: false,
         }
     }
 
-    /// Walks the records at the start of `bytes` until `until` of the batch are behind it, and
-    /// returns how many bytes they take. Ends before one that goes on behind `bytes`, is malformed
-    /// or has very many headers, and takes none if one is not as wanted: those are for
-    /// `RecordStream`.
+    /// Validates records from the start of `bytes` until the count reaches `until`, and returns the
+    /// bytes consumed. Stops before a record that is incomplete, malformed or has too many headers,
+    /// and consumes nothing if one violates a constraint. `RecordStream` handles those cases.
     ///
-    /// The hot path of Produce: 5 ns a record, because the next one waits for `end`, and less for
-    /// those that are alike. Each instruction more in the loop is a percent.
+    /// This is the hot path of Produce: 5 ns per record, because each depends on the previous
+    /// `end`, and less for uniform records. Each extra instruction in the loop costs one percent.
     pub fn walk(&mut self, bytes: &[u8], until: u32) -> usize {
-        if self.has_doubts {
+        if self.needs_slow_path {
             return 0;
         }
         let mut headers = QUICK_HEADERS_MAX;
-        let mut sight = Sight {
+        let mut scan = Scan {
             end: 0,
             count: self.count,
             earliest: i64::MAX,
             latest: i64::MIN,
             nulls: 0,
         };
-        while sight.count < until {
-            let Some((end, time, key)) = record(bytes, sight.end, sight.count, &mut headers) else {
+        while scan.count < until {
+            let Some((end, time, key)) = record(bytes, scan.end, scan.count, &mut headers) else {
                 break;
             };
-            sight.earliest = sight.earliest.min(time);
-            sight.latest = sight.latest.max(time);
-            sight.nulls |= key & NULL;
-            sight.count = sight.count.wrapping_add(1);
-            let begin = std::mem::replace(&mut sight.end, end);
-            if seems_alike(bytes, begin, end) {
-                sight = sight.behind_alike(bytes, begin, until);
+            scan.earliest = scan.earliest.min(time);
+            scan.latest = scan.latest.max(time);
+            scan.nulls |= key & NULL;
+            scan.count = scan.count.wrapping_add(1);
+            let begin = std::mem::replace(&mut scan.end, end);
+            if same_length(bytes, begin, end) {
+                scan = scan.skip_uniform(bytes, begin, until);
             }
         }
         let [earliest, latest] = self.times_wanted;
-        let in_time = sight.earliest >= earliest && sight.latest <= latest;
-        if !in_time || (self.wants_key && sight.nulls == NULL) {
-            self.has_doubts = true;
+        let in_time = scan.earliest >= earliest && scan.latest <= latest;
+        if !in_time || (self.wants_key && scan.nulls == NULL) {
+            self.needs_slow_path = true;
             return 0;
         }
         let headers = QUICK_HEADERS_MAX.saturating_sub(headers);
         self.headers = self.headers.saturating_add(headers);
-        self.latest = self.latest.max(sight.latest);
-        self.count = sight.count;
-        sight.end
+        self.latest = self.latest.max(scan.latest);
+        self.count = scan.count;
+        scan.end
     }
 
-    /// Judges the next record.
+    /// Checks the next record's key and timestamp against the constraints, and counts it.
     pub fn take(&mut self, time: i64, has_key: bool) -> Result<(), Flaw> {
         let record = self.count;
         if self.wants_key && !has_key {
@@ -250,11 +249,11 @@ impl Tally {
         Ok(())
     }
 
-    fn time(&self, distance: i64) -> i64 {
-        self.base_time.saturating_add(distance)
+    fn time(&self, delta: i64) -> i64 {
+        self.base_time.saturating_add(delta)
     }
 
-    /// True: that were all records, and nothing is behind them.
+    /// Returns whether all claimed records were read. Fails if data follows the last one.
     pub fn has_ended(&self, is_at_end: bool) -> Result<bool, Flaw> {
         match self.count == self.claimed {
             true if !is_at_end => Err(Flaw::Malformed { record: self.count }),
@@ -268,30 +267,30 @@ impl Tally {
     }
 }
 
-/// Whether the records at `one` and `other` are of one length, as far as two bytes tell.
+/// Returns whether the records at `one` and `other` start with the same two bytes, which suggests
+/// equal length.
 #[inline(always)]
-fn seems_alike(bytes: &[u8], one: usize, other: usize) -> bool {
+fn same_length(bytes: &[u8], one: usize, other: usize) -> bool {
     let length = |at| bytes.get(at..).and_then(<[u8]>::first_chunk::<2>);
     length(one) == length(other)
 }
 
-/// The record at `at`, which has this number in its batch: where it ends, its time, and its key's
-/// length as it is encoded. None: it does not follow the layout, is not whole, or has more headers
-/// than are left of `headers`.
+/// Parses record `number` at `at`, and returns its end, timestamp delta and encoded key length.
+/// Returns `None` if it is malformed, incomplete or exceeds the `headers` budget.
 #[inline(always)]
 fn record(bytes: &[u8], at: usize, number: u32, headers: &mut u64) -> Option<(usize, i64, u64)> {
     let mut at = at;
     let length = varint(bytes, &mut at, false)?;
-    let end = at.checked_add(half(length))?;
-    // Its attributes mean nothing.
+    let end = at.checked_add(decode_length(length))?;
+    // Skip the unused attributes byte.
     at = at.wrapping_add(1);
     let time = varint(bytes, &mut at, true)?;
     let offset = varint(bytes, &mut at, false)?;
     if offset != u64::from(number) << 1 || length & 1 != 0 {
         return None;
     }
-    let key = pass(bytes, &mut at)?;
-    pass(bytes, &mut at)?;
+    let key = skip_field(bytes, &mut at)?;
+    skip_field(bytes, &mut at)?;
     match bytes.get(at)? {
         0 => at = at.wrapping_add(1),
         _ => at = headers_end(bytes, at, headers)?,
@@ -299,7 +298,7 @@ fn record(bytes: &[u8], at: usize, number: u32, headers: &mut u64) -> Option<(us
     (at == end).then_some((end, unzigzag(time), key))
 }
 
-/// Where the headers end whose number is at `at`. Takes it from `left`.
+/// Returns the end of the headers whose count is at `at`, and deducts the count from `left`.
 #[inline(never)]
 pub(super) fn headers_end(bytes: &[u8], mut at: usize, left: &mut u64) -> Option<usize> {
     let count = varint(bytes, &mut at, false)?;
@@ -308,29 +307,29 @@ pub(super) fn headers_end(bytes: &[u8], mut at: usize, left: &mut u64) -> Option
     }
     *left = left.checked_sub(count >> 1)?;
     for _ in 0..count >> 1 {
-        if pass(bytes, &mut at)? == NULL {
+        if skip_field(bytes, &mut at)? == NULL {
             return None;
         }
-        pass(bytes, &mut at)?;
+        skip_field(bytes, &mut at)?;
     }
     (at <= bytes.len()).then_some(at)
 }
 
-/// Passes over a key or a value, which may end beyond `bytes`. Returns its length as it is encoded.
+/// Skips a key or value, which may end beyond `bytes`, and returns its encoded length.
 #[inline(always)]
-pub(super) fn pass(bytes: &[u8], at: &mut usize) -> Option<u64> {
+pub(super) fn skip_field(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let length = varint(bytes, at, false)?;
     if length & 1 == 0 {
-        *at = at.checked_add(half(length))?;
+        *at = at.checked_add(decode_length(length))?;
     } else if length != NULL {
         return None;
     }
     Some(length)
 }
 
-/// The length whose zigzag varint is `encoded`.
+/// Decodes a non-negative zigzag length.
 #[inline(always)]
-pub(super) fn half(encoded: u64) -> usize {
+pub(super) fn decode_length(encoded: u64) -> usize {
     (encoded >> 1) as usize
 }
 
@@ -338,7 +337,7 @@ pub(super) fn unzigzag(encoded: u64) -> i64 {
     ((encoded >> 1) as i64) ^ 0i64.wrapping_sub((encoded & 1) as i64)
 }
 
-/// The varint at `at`, still zigzag, of up to 64 bits or 32; moves `at` behind it.
+/// Reads a 32-bit or 64-bit varint without zigzag decoding, and advances `at`.
 #[inline(always)]
 pub(super) fn varint(bytes: &[u8], at: &mut usize, is_long: bool) -> Option<u64> {
     let low = u64::from(*bytes.get(*at)?);
@@ -349,18 +348,19 @@ pub(super) fn varint(bytes: &[u8], at: &mut usize, is_long: bool) -> Option<u64>
     let high = u64::from(*bytes.get(at.wrapping_add(1))?);
     if high < 0x80 {
         *at = at.wrapping_add(2);
-        // The first byte's highest bit only says that there is a second.
+        // Subtract the first byte's continuation bit.
         return Some((high << 7).wrapping_add(low).wrapping_sub(0x80));
     }
-    let (number, behind) = long_varint(bytes, *at, is_long)?;
-    *at = behind;
+    let (number, end) = long_varint(bytes, *at, is_long)?;
+    *at = end;
     Some(number)
 }
 
-/// One of more than two bytes. By value, and apart, so that the loop keeps its registers.
+/// Reads a varint of more than two bytes. Passed by value and not inlined, so that the hot loop
+/// keeps its registers.
 #[inline(never)]
 fn long_varint(bytes: &[u8], at: usize, is_long: bool) -> Option<(u64, usize)> {
-    // Of three: the offsets from the 8,192nd record on.
+    // Three bytes are common: offset deltas from 8,192 on.
     if let Some(&[low, middle, high]) = bytes.get(at..)?.first_chunk()
         && high < 0x80
     {

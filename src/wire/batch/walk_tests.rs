@@ -7,10 +7,10 @@ use crate::base::random::Random;
 use crate::wire::cursor::Cursor;
 
 const BYTES_MAX: usize = 8 << 20;
-/// Far from where times wrap, which the reader of single records refuses.
+/// A timestamp range that avoids overflow, which `records` rejects.
 const TIMES: [i64; 2] = [i64::MIN / 2, i64::MAX / 2];
 
-/// The largest time, after as many calls as it takes at `cost` each.
+/// Validates a batch in steps of `cost`, and returns its max timestamp.
 fn walk(batch: &CheckedBatch, wanted: Wanted, cost: usize) -> Result<i64, Flaw> {
     let mut walk = Walk::new(batch, wanted, BYTES_MAX).expect("a codec that there is");
     for _ in 0..10_000_000 {
@@ -21,7 +21,7 @@ fn walk(batch: &CheckedBatch, wanted: Wanted, cost: usize) -> Result<i64, Flaw> 
     panic!("it does not end");
 }
 
-/// The same header over other records, packed by `codec`.
+/// Replaces a batch's records with `body`, compressed with `codec`.
 fn with_body(batch: &CheckedBatch, codec: Codec, body: &[u8]) -> CheckedBatch {
     let mut header = batch.header;
     header.attributes = codec.bits();
@@ -36,7 +36,8 @@ fn with_body(batch: &CheckedBatch, codec: Codec, body: &[u8]) -> CheckedBatch {
     }
 }
 
-/// What a consumer makes of them: the largest time, if it can read all and nothing is left.
+/// Reads a batch like a consumer. Returns the max timestamp if all records are valid and no data
+/// trails.
 fn read(batch: &CheckedBatch) -> Option<i64> {
     let all: Result<Vec<Record>, _> = records(&batch.bytes, BYTES_MAX).ok()?.collect();
     let all = all.ok()?;
@@ -63,14 +64,14 @@ fn random_batch(random: &mut Random) -> CheckedBatch {
     let mut last = None;
     for _ in 0..=random.below(few_or_many) {
         let mut piece =
-            |most: u64| (!random.one_in(4)).then(|| &bytes[..random.below(most) as usize]);
+            |max: u64| (!random.one_in(4)).then(|| &bytes[..random.below(max) as usize]);
         let (mut key, mut value) = (
             piece(70),
             piece(if few_or_many == 3 { 20_000 } else { 150 }),
         );
         let headers = [("header", piece(9)), ("", piece(90)), ("h", None)];
         let mut count = random.below(8).saturating_sub(4) as usize;
-        // Most are as the one before.
+        // Most records have the same shape as the previous one.
         if let Some(last) = last.filter(|_| !random.one_in(30)) {
             (key, value, count) = last;
         }
@@ -86,7 +87,7 @@ fn random_batch(random: &mut Random) -> CheckedBatch {
 }
 
 #[test]
-fn the_walk_takes_what_a_consumer_can_read_and_nothing_else_under_every_codec() {
+fn validation_accepts_exactly_what_a_consumer_can_read_under_every_codec() {
     let mut random = Random::for_fuzz("walk");
     let (mut taken, mut refused) = (0, 0);
     let wanted = Wanted {
@@ -101,7 +102,7 @@ fn the_walk_takes_what_a_consumer_can_read_and_nothing_else_under_every_codec() 
             let at = random.below(body.len() as u64) as usize;
             let until = (at + 300).min(body.len());
             let mut piece = body[at..until].to_vec();
-            random.spoil(&mut piece);
+            random.corrupt(&mut piece);
             body.splice(at..until, piece);
         }
         let plain = with_body(&batch, Codec::None, &body);
@@ -123,7 +124,7 @@ fn the_walk_takes_what_a_consumer_can_read_and_nothing_else_under_every_codec() 
 }
 
 #[test]
-fn a_record_is_refused_for_its_key_or_its_time_and_named() {
+fn a_missing_key_or_invalid_timestamp_is_reported_with_the_record_index() {
     let keyed = |timestamp| NewRecord {
         timestamp,
         key: Some(b"key"),
@@ -168,7 +169,7 @@ fn times_at_the_ends_of_their_range_are_compared_and_not_wrapped() {
 }
 
 #[test]
-fn a_count_that_the_records_do_not_bear_out_is_noticed_under_every_codec() {
+fn a_wrong_record_count_is_detected_under_every_codec() {
     for codec in Codec::ALL {
         let batch = BatchBuilder::new()
             .codec(codec)
@@ -186,12 +187,12 @@ fn a_count_that_the_records_do_not_bear_out_is_noticed_under_every_codec() {
     }
 }
 
-/// The first record is sound. The key's length takes two bytes in both, of which the second record
-/// has another second one.
+/// Both records have a two-byte key length. The first is valid, and the second differs only in the
+/// length's second byte.
 #[test]
-fn the_length_of_a_long_key_is_read_whole_though_the_record_before_looks_alike() {
+fn the_fast_path_checks_both_bytes_of_a_long_key_length() {
     let mut key = [0; 65];
-    // Taken for the length of a value that reaches to the record's end.
+    // These bytes could be misread as the length of a value that fills the record.
     key[..2].copy_from_slice(&[0x80, 0x01]);
     let record = NewRecord {
         timestamp: 1,
@@ -204,14 +205,14 @@ fn the_length_of_a_long_key_is_read_whole_though_the_record_before_looks_alike()
     let second = body.len() / 2;
     body[second + 6] = 3;
 
-    let spoilt = with_body(&batch, Codec::None, &body);
+    let corrupt = with_body(&batch, Codec::None, &body);
 
     assert_eq!(walk(&batch, Wanted::ANYTHING, 1 << 20), Ok(1));
     let malformed = Err(Flaw::Malformed { record: 1 });
-    assert_eq!(walk(&spoilt, Wanted::ANYTHING, 1 << 20), malformed);
+    assert_eq!(walk(&corrupt, Wanted::ANYTHING, 1 << 20), malformed);
 }
 
-/// Of two bytes each, they take longer than the bytes of values.
+/// Two-byte headers cost more per byte than values do.
 #[test]
 fn a_record_of_very_many_headers_is_walked_in_steps() {
     let headers = vec![("", Some(&b""[..])); 300_000];

@@ -1,9 +1,9 @@
-//! The layout of every request that this room decodes, in every version.
+//! The layouts of all decoded requests, in every version.
 //!
-//! Source: Kafka 4.1's message definitions, as kafka-protocol 0.18 decodes them. Strings,
-//! byte strings and arrays are compact, and every struct ends with tagged fields, from the
-//! version on that `versions::Api::flexible_since` names. A test writes every message in every
-//! version with the crate and walks it along these.
+//! Source: Kafka 4.1's message definitions, as decoded by kafka-protocol 0.18. From
+//! `versions::Api::flexible_since` on, lengths are compact and every struct ends with tagged
+//! fields. A test encodes every message in every version with that crate and checks it against
+//! these layouts.
 
 use super::shape::*;
 use crate::wire::ApiKey;
@@ -65,7 +65,7 @@ pub(super) fn of(key: ApiKey) -> Option<&'static Shape> {
     })
 }
 
-/// Those of share groups and streams groups.
+/// Returns the layout of a share group or streams group request.
 fn of_newer_groups(key: ApiKey) -> Option<&'static Shape> {
     Some(match key {
         ApiKey::ShareGroupHeartbeat => &SHARE_GROUP_HEARTBEAT,
@@ -110,7 +110,7 @@ static REPLICA_STATE: Shape = shape(&[I32, I64]);
 
 static LIST_OFFSETS: Shape = shape(&[I32, I8.since(2), list(&LIST_OFFSETS_TOPIC), I32.since(10)]);
 static LIST_OFFSETS_TOPIC: Shape = shape(&[TEXT, list(&LIST_OFFSETS_PARTITION)]);
-// Version 0 alone had a maximum number of offsets; it is gone.
+// Only version 0, which is no longer supported, had `max_num_offsets`.
 static LIST_OFFSETS_PARTITION: Shape = shape(&[I32, I32.since(4), I64]);
 
 static METADATA: Shape = shape(&[
@@ -350,7 +350,7 @@ static DESCRIBE_TOPIC_PARTITIONS: Shape =
 static NAMED: Shape = shape(&[TEXT]);
 static PARTITION_CURSOR: Shape = shape(&[TEXT, I32]);
 
-/// A topic and numbers of its partitions.
+/// A topic name with a list of partition indexes.
 static PARTITIONS_OF_TOPIC: Shape = shape(&[TEXT, LIST_I32]);
 
 static DESCRIBE_PRODUCERS: Shape = shape(&[list(&PARTITIONS_OF_TOPIC)]);

@@ -1,10 +1,10 @@
-//! The walk that protects the decoder.
+//! Request validation that protects the decoder from memory exhaustion.
 //!
-//! The decoder reserves memory for whatever length an array claims, and small elements grow
-//! many-fold when decoded. So every body is first walked along its API's layout, allocating
-//! nothing: what passes is whole and decodes into bounded memory.
+//! The decoder allocates for whatever length an array claims, and small elements grow many times
+//! when decoded. So each body is first checked against its API's layout without allocating. A body
+//! that passes is complete and decodes into bounded memory.
 //!
-//! Begin at `check`; the layouts are in `layouts`.
+//! Start reading at `check`; the layouts are in `layouts`.
 
 mod layouts;
 mod sample;
@@ -16,22 +16,22 @@ use crate::base::limits;
 pub use sample::sample;
 use shape::{Element, Field, Kind, Shape};
 
-/// Elements that all arrays and tagged fields of one request may hold together.
+/// The maximum total number of array elements and tagged fields in one request.
 pub const ELEMENTS_MAX: u32 = limits::DECODED_ELEMENTS_MAX;
-/// Decoded memory per byte received.
+/// The maximum decoded memory per byte received.
 pub const MEMORY_PER_BYTE_MAX: usize = 64;
-/// Decoded memory that any request may use, however short: one map node and some change.
+/// The decoded memory allowed for even the shortest request: one map node plus a margin.
 pub const MEMORY_FLOOR_BYTES: usize = 4 << 10;
 
-/// As Kafka's own parser has it: a group id of 40 KB ends the connection.
+/// The maximum string length, as in Kafka's parser. A 40 KB group id closes the connection.
 const TEXT_BYTES_MAX: u32 = i16::MAX as u32;
 
-/// The first unknown tagged field of a struct makes the decoder allocate a map node.
+/// The memory cost of a struct's first unknown tagged field, which allocates a map node.
 const FIRST_TAG_BYTES: usize = 512;
-/// What each further one costs, at the worst fill of such a node.
+/// The memory cost of each further unknown tagged field, at worst-case node occupancy.
 const NEXT_TAG_BYTES: usize = 96;
 
-/// Which rule of its layout a request breaks.
+/// The layout rule that a request violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardError {
     /// A value reaches past the end of the frame.
@@ -40,26 +40,26 @@ pub enum GuardError {
     VarintTooLong,
     /// A length is negative where only -1, or nothing below zero, is allowed.
     NegativeLength,
-    /// A null stands where the layout wants a value.
+    /// A non-nullable field is null.
     NullNotAllowed,
     /// An array claims more elements than the rest of the frame could hold.
     ArrayTooLong,
     /// More than `ELEMENTS_MAX` elements in all.
     TooManyElements,
-    /// It would decode into more than `MEMORY_PER_BYTE_MAX` times its size.
+    /// The request would decode into more than `MEMORY_PER_BYTE_MAX` times its size.
     TooMuchMemory,
-    /// A struct that may be null is marked neither as there (1) nor as null (-1).
+    /// A nullable struct's marker is neither 1 (present) nor -1 (null).
     BadMarker,
-    /// Tags must rise; a tag twice or backwards is one of two readings too many.
+    /// Tags are not strictly increasing, which would make the request ambiguous.
     TagsOutOfOrder,
     /// A tagged field's content is shorter or longer than its size says, or the tag does not
     /// exist in this version.
     TagMismatch,
-    /// A compact string is longer than 32,767 bytes, which no other form could repeat.
+    /// A compact string exceeds 32,767 bytes, so that a non-flexible version could not encode it.
     TextTooLong,
     /// A string is not UTF-8.
     InvalidUtf8,
-    /// No layout is known: the caller's table and ours disagree.
+    /// The API has no layout, because `versions` and `layouts` disagree.
     NoLayout,
 }
 
@@ -92,13 +92,13 @@ impl From<ReadError> for GuardError {
     }
 }
 
-/// Walks a request's body. `Ok` means: it follows the layout of this API and version, and decoding
-/// it allocates at most `MEMORY_PER_BYTE_MAX` times its length, or `MEMORY_FLOOR_BYTES`. It has at
-/// most `elements_max` elements, in all its arrays and tagged fields.
+/// Validates a request body against the layout of this API and version. On success, it has at most
+/// `elements_max` array elements and tagged fields, and decoding allocates at most
+/// `MEMORY_PER_BYTE_MAX` times its length, or `MEMORY_FLOOR_BYTES`.
 ///
-/// Returns how many bytes are left behind the last field. Kafka overlooks them, and clients rely on
-/// it: librdkafka before 1.4 ends ApiVersions 0 with a list that only a draft of the protocol had,
-/// and 2.16 asks for all topics with three bytes too many.
+/// Returns the number of trailing bytes. Kafka ignores them, and clients rely on that: librdkafka
+/// before 1.4 appends a list from a protocol draft to ApiVersions 0, and 2.16 requests all topics
+/// with three extra bytes.
 pub fn check(api: &Api, version: i16, body: &[u8], elements_max: u32) -> Result<usize, GuardError> {
     let shape = layouts::of(api.key).ok_or(GuardError::NoLayout)?;
     let budget = body
@@ -116,7 +116,7 @@ pub fn check(api: &Api, version: i16, body: &[u8], elements_max: u32) -> Result<
     Ok(walk.at.remaining())
 }
 
-/// A string of the old form, as request headers carry it in every version.
+/// Reads a non-compact nullable string, as used in every request header.
 pub(super) fn nullable_text<'a>(at: &mut Cursor<'a>) -> Result<Option<&'a [u8]>, GuardError> {
     match at.i16()? {
         -1 => Ok(None),
@@ -127,7 +127,7 @@ pub(super) fn nullable_text<'a>(at: &mut Cursor<'a>) -> Result<Option<&'a [u8]>,
     }
 }
 
-/// Walks tagged fields of which none is known.
+/// Validates and skips tagged fields, treating all as unknown.
 pub(super) fn skip_tags(at: &mut Cursor<'_>) -> Result<(), GuardError> {
     let mut walk = Walk {
         at: *at,
@@ -227,7 +227,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Arrays and byte strings write their lengths alike.
+    /// Reads an array length, which is encoded like the length of a byte string.
     fn list_length(&mut self) -> Result<Option<usize>, GuardError> {
         self.bytes_length()
     }

@@ -1,17 +1,17 @@
-//! Random bodies that follow the layouts: where fuzzing starts from.
+//! Generates random valid request bodies as fuzzing seeds.
 
 use super::layouts;
 use super::shape::{Element, Field, Kind, Shape};
 use crate::base::random::Random;
 use crate::wire::versions::Api;
 
-/// Text of one to four bytes per character.
+/// Sample characters of one to four UTF-8 bytes.
 const LETTERS: [&str; 6] = ["a", "Z", "7", "é", "→", "𝄞"];
-/// No layout knows a tag this high.
+/// A tag that no layout defines.
 const UNKNOWN_TAG: u32 = 40;
 
-/// A body that `check` accepts for this API and version, small and varied; empty for an API
-/// without a layout. For tests and hostile clients, which spoil it.
+/// Generates a small random body that `check` accepts, or an empty one for an API without a layout.
+/// Tests and fuzzing clients mutate it.
 pub fn sample(api: &Api, version: i16, random: &mut Random) -> Vec<u8> {
     let mut sampler = Sampler {
         out: Vec::new(),
@@ -82,7 +82,7 @@ impl Sampler<'_> {
         }
     }
 
-    /// Bytes and booleans become 0 or 1, so that both read back as they were.
+    /// Writes a random fixed-size field. One-byte fields are 0 or 1, so that booleans round-trip.
     fn number(&mut self, size: u8) {
         if size == 1 {
             let bit = self.random.below(2) as u8;
@@ -122,11 +122,14 @@ impl Sampler<'_> {
         let mut chosen = Vec::new();
         for (tag, field) in known.iter().enumerate() {
             if field.exists_in(self.version) && self.random.one_in(2) {
-                chosen.push((tag as u32, self.apart(|inside| inside.field(field, false))));
+                chosen.push((
+                    tag as u32,
+                    self.capture(|inside| inside.field(field, false)),
+                ));
             }
         }
         if self.random.one_in(6) {
-            chosen.push((UNKNOWN_TAG, self.apart(|inside| inside.noise(30))));
+            chosen.push((UNKNOWN_TAG, self.capture(|inside| inside.noise(30))));
         }
         self.uvarint(chosen.len() as u32);
         for (tag, content) in chosen {
@@ -136,8 +139,8 @@ impl Sampler<'_> {
         }
     }
 
-    /// What `write` would append, by itself.
-    fn apart(&mut self, write: impl FnOnce(&mut Self)) -> Vec<u8> {
+    /// Runs `write` on an empty buffer and returns its output.
+    fn capture(&mut self, write: impl FnOnce(&mut Self)) -> Vec<u8> {
         let before = std::mem::take(&mut self.out);
         write(self);
         std::mem::replace(&mut self.out, before)

@@ -1,11 +1,11 @@
-//! The words in which layouts are written.
+//! The building blocks of request layouts.
 
 /// One struct of a message: its fields in order, its known tagged fields by tag.
 pub(super) struct Shape {
     pub fields: &'static [Field],
     /// The field at index n is the one with tag n.
     pub tags: &'static [Field],
-    /// At least what one of these takes in memory once decoded, without what it points to.
+    /// An upper limit on the decoded struct's inline size, excluding heap data.
     memory: usize,
 }
 
@@ -23,7 +23,7 @@ pub(super) enum Kind {
     /// Byte strings and record sets.
     Bytes,
     List(Element),
-    /// If it may be null, a byte before it says whether it is: 1, or -1 for null.
+    /// A nested struct. If nullable, it is preceded by a byte: 1 if present, -1 if null.
     Struct(&'static Shape),
 }
 
@@ -33,9 +33,9 @@ pub(super) enum Element {
     Struct(&'static Shape),
 }
 
-/// Strings and byte strings are counted slices of the frame.
+/// The decoded size of a string or byte string, which is a reference-counted slice of the frame.
 const SLICE_BYTES: usize = size_of::<bytes::Bytes>();
-/// A `Vec`, and the map of unknown tagged fields that every struct has.
+/// The inline size of a `Vec`, and of the map of unknown tagged fields in every struct.
 const POINTERS_BYTES: usize = 24;
 const _: () = assert!(size_of::<Vec<u8>>() == POINTERS_BYTES);
 const _: () = assert!(size_of::<std::collections::BTreeMap<i32, u8>>() == POINTERS_BYTES);
@@ -57,7 +57,7 @@ const fn fields_memory(mut fields: &[Field]) -> usize {
     let mut sum = 0usize;
     while let [field, rest @ ..] = fields {
         sum = sum.saturating_add(match &field.kind {
-            // Room for the padding behind it.
+            // Allow for padding.
             Kind::Fixed(size) => {
                 if *size > 8 {
                     *size as usize
@@ -111,7 +111,7 @@ impl Field {
         self
     }
 
-    /// The last version that has it.
+    /// Sets the last version that has this field.
     pub(super) const fn until(mut self, version: i16) -> Field {
         self.until = version;
         self
@@ -128,7 +128,7 @@ impl Field {
 }
 
 impl Element {
-    /// The fewest bytes that one of these takes on the wire; never zero.
+    /// Returns the element's minimum encoded size, which is never zero.
     pub(super) fn wire_min(&self, flexible: bool) -> usize {
         match self {
             Element::Fixed(size) => usize::from(*size),

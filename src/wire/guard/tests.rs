@@ -10,7 +10,7 @@ fn check_metadata(version: i16, body: &[u8], expected: Result<usize, GuardError>
     assert_eq!(check(api, version, body, ELEMENTS_MAX), expected);
 }
 
-/// A flexible Metadata body with these bytes between the topics and the end.
+/// Builds a flexible Metadata body from encoded topics and tagged fields.
 fn flexible(topics: &[u8], tags: &[u8]) -> Vec<u8> {
     [topics, &[0, 0, 0], tags].concat()
 }
@@ -90,11 +90,11 @@ fn tags_out_of_order_and_twice_are_refused() {
 }
 
 #[test]
-fn bytes_behind_the_last_field_are_counted_and_overlooked() {
+fn trailing_bytes_are_counted_and_ignored() {
     check_metadata(METADATA_OLD, b"\xff\xff\xff\xffx", Ok(1));
     check_metadata(METADATA_FLEXIBLE, &flexible(b"\x00", b"\x00xxxx"), Ok(4));
-    // librdkafka 2.16 asks for all topics with a null of four bytes, where one belongs. Two of the
-    // three that are left over read as an empty tagged field.
+    // librdkafka 2.16 requests all topics with a four-byte null instead of a one-byte null. Two of
+    // the three extra bytes parse as an empty tagged field.
     check_metadata(METADATA_FLEXIBLE, b"\0\0\0\0\x01\0\0\0", Ok(1));
 }
 

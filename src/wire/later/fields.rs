@@ -19,7 +19,7 @@ pub(super) enum Field {
     Int32s,
     /// A list of structs, each of which ends with tagged fields. It may be null.
     List(&'static [Field]),
-    /// In the older version this is a name: the id, as `id_as_name` writes it.
+    /// A topic id. The older version has a name here, which holds the output of `id_as_name`.
     TopicId,
     /// One byte that the older version lacks. It is dropped from a request, and is zero in a
     /// response: false, or a null string.
@@ -44,7 +44,7 @@ const MARKER: &[Field] = &[Fixed(11), List(&[Text, Int32s]), Fixed(4), NewByte];
 const LOG_DIR_TOPICS: Field = List(&[Text, List(&[Fixed(21)])]);
 const LOG_DIR: &[Field] = &[Fixed(2), Text, LOG_DIR_TOPICS, Fixed(16), NewByte];
 
-/// How the newest version of an API differs from the one before.
+/// Returns the differences between an API's newest version and the previous one.
 pub(super) fn changes(api: ApiKey) -> Changes {
     let (request, response): (&[Field], &[Field]) = match api {
         // The name and the version of the client. `take_meant` reads what follows.
@@ -63,7 +63,7 @@ pub(super) fn changes(api: ApiKey) -> Changes {
     Changes { request, response }
 }
 
-/// What stands for a topic id in the name field of a converted message.
+/// Encodes a topic id for the name field of a converted message.
 pub fn id_as_name(id: Uuid) -> String {
     id.simple().to_string()
 }
@@ -83,7 +83,7 @@ pub(super) struct Converter<'a, 'b> {
     at: &'b mut Cursor<'a>,
     out: &'b mut BytesMut,
     direction: Direction,
-    /// Bounds the time that one request takes.
+    /// The remaining element budget, which limits the time spent on one request.
     elements_left: u32,
 }
 

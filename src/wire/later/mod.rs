@@ -20,23 +20,23 @@ use super::{ApiKey, WireError, reply, versions};
 use fields::{Converter, Direction, Field};
 pub use fields::{id_as_name, id_in_name};
 
-/// `node_id`: none is meant.
+/// The `node_id` of a client that expects no particular broker.
 const NO_NODE: i32 = -1;
 
-/// Is this the header of such a request?
+/// Returns whether this API version is served by conversion to the previous version.
 pub fn is_served(key: i16, version: i16) -> bool {
     versions::find(key)
         .is_some_and(|api| version > api.accepted.max && api.advertised.contains(version))
 }
 
-/// A request in the version before, and whom it is meant for.
+/// A request converted to the previous version, with the broker that the client expects.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Earlier {
     pub frame: Bytes,
     pub meant: Meant,
 }
 
-/// The broker that a client believes to be connected to.
+/// The broker that a client expects to be connected to (KIP-1242).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub enum Meant {
     #[default]
@@ -45,7 +45,7 @@ pub enum Meant {
         cluster_id: Bytes,
         node_id: i32,
     },
-    /// A cluster without a node or a node without a cluster, which is not allowed.
+    /// Only one of the cluster id and the node id is set, which is invalid.
     Half,
 }
 
@@ -118,7 +118,7 @@ fn take_meant(frame: &Bytes, at: &mut Cursor<'_>) -> Result<Meant, GuardError> {
     })
 }
 
-/// A text whose length is one more than it says; 0 for null.
+/// Reads a compact nullable string, whose length prefix is the length plus one, or 0 for null.
 fn compact<'a>(at: &mut Cursor<'a>) -> Result<Option<&'a [u8]>, GuardError> {
     match at.uvarint()?.checked_sub(1) {
         Some(length) => Ok(Some(at.take(length as usize)?)),
@@ -131,15 +131,15 @@ mod tests {
     use super::*;
 
     /// Client "me", an unknown tagged field, software "a" of version "1".
-    const ASKED: &[u8] = b"\0\0\0\x09\0\x02me\x01\x07\x01x\x02a\x021";
+    const REQUEST: &[u8] = b"\0\0\0\x09\0\x02me\x01\x07\x01x\x02a\x021";
 
     fn api_versions(meant: &[u8]) -> Result<Earlier, WireError> {
-        let frame = [&b"\0\x12\0\x05"[..], ASKED, meant, b"\0"].concat();
+        let frame = [&b"\0\x12\0\x05"[..], REQUEST, meant, b"\0"].concat();
         earlier(&Bytes::from(frame))
     }
 
     #[test]
-    fn they_are_advertised_and_follow_the_last_that_is_decoded() {
+    fn converted_versions_are_advertised_and_follow_the_last_decoded_one() {
         let all = (0..128).flat_map(|key| (0..32).map(move |version| (key, version)));
         let served: Vec<_> = all.filter(|(key, at)| is_served(*key, *at)).collect();
 
@@ -155,39 +155,42 @@ mod tests {
 
     #[test]
     fn a_request_is_the_same_in_the_version_before() {
-        let asked = earlier(&Bytes::from_static(b"\0\x02\0\x0b\0\0\0\x09\0\0\0rest")).unwrap();
+        let converted = earlier(&Bytes::from_static(b"\0\x02\0\x0b\0\0\0\x09\0\0\0rest")).unwrap();
 
-        assert_eq!(&asked.frame[..], b"\0\x02\0\x0a\0\0\0\x09\0\0\0rest");
-        assert_eq!(asked.meant, Meant::Any);
+        assert_eq!(&converted.frame[..], b"\0\x02\0\x0a\0\0\0\x09\0\0\0rest");
+        assert_eq!(converted.meant, Meant::Any);
     }
 
     #[test]
-    fn who_is_meant_is_taken_out_of_api_versions() {
+    fn the_expected_broker_is_extracted_from_api_versions() {
         let cluster_id = Bytes::from_static(b"abc");
         let one = Meant::One {
             cluster_id,
             node_id: 7,
         };
-        for (said, meant) in [
+        for (encoded, meant) in [
             (&b"\0\xff\xff\xff\xff"[..], Meant::Any),
             (b"\x04abc\0\0\0\x07", one),
             (b"\0\0\0\0\x07", Meant::Half),
             (b"\x04abc\xff\xff\xff\xff", Meant::Half),
         ] {
-            let asked = api_versions(said).unwrap();
+            let converted = api_versions(encoded).unwrap();
 
-            assert_eq!(asked.meant, meant, "{said:?}");
-            assert_eq!(asked.frame, [&b"\0\x12\0\x04"[..], ASKED, b"\0"].concat());
+            assert_eq!(converted.meant, meant, "{encoded:?}");
+            assert_eq!(
+                converted.frame,
+                [&b"\0\x12\0\x04"[..], REQUEST, b"\0"].concat()
+            );
         }
     }
 
     #[test]
-    fn what_is_cut_short_is_refused() {
-        let whole = [&b"\0\x12\0\x05"[..], ASKED, b"\x04abc\0\0\0\x07"].concat();
+    fn a_truncated_request_is_rejected() {
+        let whole = [&b"\0\x12\0\x05"[..], REQUEST, b"\x04abc\0\0\0\x07"].concat();
         for end in 0..whole.len() {
-            let cut = Bytes::copy_from_slice(&whole[..end]);
+            let truncated = Bytes::copy_from_slice(&whole[..end]);
 
-            assert!(earlier(&cut).is_err(), "{end}");
+            assert!(earlier(&truncated).is_err(), "{end}");
         }
     }
 
@@ -201,10 +204,14 @@ mod tests {
     fn a_topic_id_becomes_a_name_and_tagged_fields_stay() {
         let rest = b"\x02\0\0\0\x07\x01\x05\x02xy";
 
-        let asked = offset_fetch(&[&b"\x02"[..], &[0xab; 16], rest].concat()).unwrap();
+        let converted = offset_fetch(&[&b"\x02"[..], &[0xab; 16], rest].concat()).unwrap();
 
         let expected = [&b"\x02\x21"[..], &b"ab".repeat(16), rest, b"\0\x01\0"].concat();
-        assert!(asked.frame.ends_with(&expected), "{:?}", asked.frame);
+        assert!(
+            converted.frame.ends_with(&expected),
+            "{:?}",
+            converted.frame
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Both sides as processes, none of which outlives us: a broker each, or as many nodes.
+//! Runs Kafka and Thalweg, as single brokers or clusters, in child processes that exit with this
+//! one.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -12,13 +13,13 @@ use thalweg::runtime::probe::free_ports;
 
 use crate::connection::{Connection, Received};
 
-const READY: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Thalweg's nodes call themselves 1000, 2000 and so on. Kafka's get the same ids, so that ids need
-/// no excuse.
+/// The spacing of broker ids. Thalweg uses 1000, 2000 and so on; Kafka gets the same ids so that
+/// responses match.
 const ID_STEP: usize = 1000;
 
-/// Which of the two.
+/// One of the two implementations being compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Kafka,
@@ -40,7 +41,7 @@ struct Node {
     _input: ChildStdin,
 }
 
-/// What both are started with, under Kafka's names; Thalweg's are flags where they exist.
+/// Kafka settings that match Thalweg's behaviour or flags.
 const KAFKA_SETTINGS: &[&str] = &[
     "message.max.bytes=1048588",
     "group.initial.rebalance.delay.ms=0",
@@ -48,18 +49,19 @@ const KAFKA_SETTINGS: &[&str] = &[
     "transaction.state.log.num.partitions=4",
     "share.coordinator.state.topic.replication.factor=1",
     "share.coordinator.state.topic.min.isr=1",
-    // As soon as members change, as here: one of a second makes answers depend on the time.
+    // Reassign immediately, as Thalweg does. A one-second interval makes responses
+    // timing-dependent.
     "group.consumer.assignment.interval.ms=0",
     "group.share.assignment.interval.ms=0",
-    // A transaction that has timed out is aborted soon, as here.
+    // Abort timed-out transactions promptly, as Thalweg does.
     "transaction.abort.timed.out.transaction.cleanup.interval.ms=200",
 ];
 
-/// What the random sequences need of both.
+/// Settings that the random sequences need on both brokers.
 const SHARED_SETTINGS: &[&str] = &[
-    // This check deletes empty groups, at a moment that no sequence knows.
+    // This check would delete empty groups at an unpredictable time.
     "offsets.retention.check.interval.ms=86400000",
-    // Single groups may have short timeouts.
+    // Allow individual groups to configure short timeouts.
     "group.consumer.min.session.timeout.ms=1000",
     "group.consumer.min.heartbeat.interval.ms=500",
     "group.share.min.session.timeout.ms=1000",
@@ -69,8 +71,8 @@ const SHARED_SETTINGS: &[&str] = &[
     "group.streams.min.heartbeat.interval.ms=500",
 ];
 
-/// Of several nodes, as Thalweg has it by itself.
-const KAFKA_SETTINGS_OF_SEVERAL: &[&str] = &[
+/// Kafka settings that match Thalweg's defaults in a cluster.
+const KAFKA_CLUSTER_SETTINGS: &[&str] = &[
     "default.replication.factor=3",
     "min.insync.replicas=2",
     "offsets.topic.replication.factor=3",
@@ -78,35 +80,35 @@ const KAFKA_SETTINGS_OF_SEVERAL: &[&str] = &[
     "transaction.state.log.min.isr=2",
 ];
 
-/// Where a node listens.
+/// A node's id and listen addresses.
 #[derive(Clone, Copy)]
-struct Seat {
+struct NodeSpec {
     id: usize,
     clients: SocketAddr,
-    /// Where the other nodes find it.
+    /// The address for connections from other nodes.
     peers: SocketAddr,
 }
 
 impl Brokers {
-    /// Kafka by way of the load generator, which fetches its jars and knows its settings.
+    /// Starts Kafka through the load generator, which downloads and configures it.
     pub fn kafka(
         loadgen: &Path,
-        folder: &Path,
+        dir: &Path,
         count: usize,
         extra: &[String],
     ) -> Result<Self, String> {
-        let seats = seats(count)?;
-        let voters = seats.iter().map(|it| format!("{}@{}", it.id, it.peers));
+        let specs = allocate_nodes(count)?;
+        let voters = specs.iter().map(|it| format!("{}@{}", it.id, it.peers));
         let voters = voters.collect::<Vec<_>>().join(",");
         let more = if count > 1 {
-            KAFKA_SETTINGS_OF_SEVERAL
+            KAFKA_CLUSTER_SETTINGS
         } else {
             &[]
         };
-        let launch = |seat: &Seat| {
-            let Seat { id, clients, peers } = seat;
+        let launch = |spec: &NodeSpec| {
+            let NodeSpec { id, clients, peers } = spec;
             let mut command = Command::new(loadgen);
-            // Compiled in haste, three of them start sooner, and there is little to do.
+            // Limit JIT compilation: the nodes start faster, and the load is light.
             command.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
             command.args(["kafka", "start", "--heap", "512m"]);
             command.args(["--node-id", &id.to_string()]);
@@ -120,12 +122,12 @@ impl Brokers {
             for setting in extra {
                 command.args(["--set", setting]);
             }
-            start(command, folder, "kafka", seat)
+            start(command, dir, "kafka", spec)
         };
-        Self::of(Side::Kafka, seats.iter().map(launch))
+        Self::await_ready(Side::Kafka, specs.iter().map(launch))
     }
 
-    /// A Kafka that is running already, and is left running.
+    /// Attaches to a running Kafka, which is not stopped on drop.
     pub fn running_kafka(address: SocketAddr) -> Self {
         Self {
             side: Side::Kafka,
@@ -136,39 +138,44 @@ impl Brokers {
 
     pub fn thalweg(
         binary: &Path,
-        folder: &Path,
+        dir: &Path,
         count: usize,
         extra: &[String],
     ) -> Result<Self, String> {
-        let seats = seats(count)?;
-        let peers = seats.iter().map(|it| it.peers.to_string());
+        let specs = allocate_nodes(count)?;
+        let peers = specs.iter().map(|it| it.peers.to_string());
         let peers = peers.collect::<Vec<_>>().join(",");
-        let launch = |seat: &Seat| {
+        let launch = |spec: &NodeSpec| {
             let mut command = Command::new(binary);
             command.args(["serve", "--cache-bytes", "64MiB", "--until-input-ends"]);
-            command.args(["--listen", &seat.clients.to_string()]);
-            // What Kafka's server.properties says of these, so that both tell the same source.
+            command.args(["--listen", &spec.clients.to_string()]);
+            // Set these as in Kafka's server.properties, so that both report the same config
+            // source.
             command.args(["--override", "message.max.bytes=1048588"]);
             command.args(["--override", "socket.request.max.bytes=104857600"]);
             for setting in SHARED_SETTINGS {
                 command.args(["--override", setting]);
             }
             if count > 1 {
-                // With more cores than there are, no node ties its thread to one that others use.
+                // Requesting more cores than exist disables pinning, so nodes are not pinned to the
+                // same core.
                 command.args(["--shards", "1", "--cores", "64"]);
-                command.args(["--node-id", &(seat.id / ID_STEP).to_string()]);
+                command.args(["--node-id", &(spec.id / ID_STEP).to_string()]);
                 command.args(["--peers", &peers]);
             } else {
                 command.args(["--cores", "2"]);
             }
             command.args(extra);
-            start(command, folder, "thalweg", seat)
+            start(command, dir, "thalweg", spec)
         };
-        Self::of(Side::Thalweg, seats.iter().map(launch))
+        Self::await_ready(Side::Thalweg, specs.iter().map(launch))
     }
 
-    /// Nodes that are started all at once, as each waits for the others.
-    fn of(side: Side, nodes: impl Iterator<Item = Result<Node, String>>) -> Result<Self, String> {
+    /// Starts all nodes first, since they wait for each other, then waits until they are ready.
+    fn await_ready(
+        side: Side,
+        nodes: impl Iterator<Item = Result<Node, String>>,
+    ) -> Result<Self, String> {
         let nodes: Vec<Node> = nodes.collect::<Result<_, _>>()?;
         let addresses = nodes.iter().map(|node| node.address).collect();
         let mut brokers = Self {
@@ -177,14 +184,16 @@ impl Brokers {
             nodes,
         };
         let count = brokers.nodes.len();
-        let until = Instant::now() + READY;
+        let until = Instant::now() + STARTUP_TIMEOUT;
         for node in &mut brokers.nodes {
-            while !node.knows(count) {
+            while !node.sees_brokers(count) {
                 if let Ok(Some(status)) = node.child.try_wait() {
                     return Err(format!("{side:?} ended: {status}"));
                 }
                 if Instant::now() > until {
-                    return Err(format!("{side:?} does not answer after {READY:?}"));
+                    return Err(format!(
+                        "{side:?} does not answer after {STARTUP_TIMEOUT:?}"
+                    ));
                 }
                 thread::sleep(Duration::from_millis(20));
             }
@@ -192,20 +201,20 @@ impl Brokers {
         Ok(brokers)
     }
 
-    /// By which each node is reached, in the order of their ids.
+    /// Returns the client address of each node, in id order.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.addresses.clone()
     }
 
-    /// All still running, as they should after every script.
-    pub fn live(&mut self) -> bool {
-        self.nodes.iter_mut().all(Node::lives)
+    /// Returns whether all nodes are still running.
+    pub fn all_running(&mut self) -> bool {
+        self.nodes.iter_mut().all(Node::is_running)
     }
 }
 
 impl Node {
-    /// It answers, and tells of so many nodes.
-    fn knows(&self, count: usize) -> bool {
+    /// Returns whether the node's Metadata response lists at least `count` brokers.
+    fn sees_brokers(&self, count: usize) -> bool {
         let Ok(mut connection) = Connection::open(self.address) else {
             return false;
         };
@@ -217,22 +226,21 @@ impl Node {
             )
     }
 
-    fn lives(&mut self) -> bool {
+    fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 }
 
 impl Drop for Brokers {
     fn drop(&mut self) {
-        // All are told first: a node of Kafka's does not end well without the others.
+        // Signal all nodes first: a Kafka node cannot shut down cleanly once the others are gone.
         for node in &self.nodes {
-            // The end of standard input stops it and what it started; killed, the load generator
-            // would leave its Kafka to the kernel's mercy.
+            // Stop gracefully: a killed load generator could not shut down the Kafka it started.
             let pid = node.child.id().to_string();
             let _ = Command::new("kill").args(["-TERM", &pid]).status();
         }
         let until = Instant::now() + Duration::from_secs(10);
-        while self.nodes.iter_mut().any(Node::lives) && Instant::now() < until {
+        while self.nodes.iter_mut().any(Node::is_running) && Instant::now() < until {
             thread::sleep(Duration::from_millis(20));
         }
         for node in &mut self.nodes {
@@ -241,34 +249,34 @@ impl Drop for Brokers {
     }
 }
 
-/// Starts a node in a folder of its own; its logs stand beside it.
-fn start(mut command: Command, folder: &Path, name: &str, seat: &Seat) -> Result<Node, String> {
-    let data = folder.join(format!("{name}-{}", seat.id));
+/// Starts a node in its own data directory, with its log files next to it.
+fn start(mut command: Command, dir: &Path, name: &str, spec: &NodeSpec) -> Result<Node, String> {
+    let data = dir.join(format!("{name}-{}", spec.id));
     let log = |end: &str| -> Result<File, String> {
         let path = data.with_extension(end);
         File::create(&path).map_err(|error| format!("{}: {error}", path.display()))
     };
-    fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     command.arg("--data-dir").arg(&data).stdin(Stdio::piped());
     command.stdout(log("out")?).stderr(log("log")?);
     let mut child = command
         .spawn()
         .map_err(|error| format!("{:?}: {error}", command.get_program()))?;
     Ok(Node {
-        address: seat.clients,
+        address: spec.clients,
         _input: child.stdin.take().ok_or("no standard input")?,
         child,
     })
 }
 
-/// On ports that are free, and all different.
-fn seats(count: usize) -> Result<Vec<Seat>, String> {
+/// Allocates ids and distinct free ports for `count` nodes.
+fn allocate_nodes(count: usize) -> Result<Vec<NodeSpec>, String> {
     let addresses = free_ports(2 * count).map_err(|error| format!("free ports: {error}"))?;
     let pairs = addresses.chunks_exact(2).zip(1..);
-    let seat = |(pair, number): (&[SocketAddr], usize)| Seat {
+    let spec = |(pair, number): (&[SocketAddr], usize)| NodeSpec {
         id: number * ID_STEP,
         clients: pair[0],
         peers: pair[1],
     };
-    Ok(pairs.map(seat).collect())
+    Ok(pairs.map(spec).collect())
 }

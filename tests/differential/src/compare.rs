@@ -1,21 +1,21 @@
-//! Two runs of one script, step by step and leaf by leaf.
+//! Compares two runs of a script, step by step and field by field.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::normal::sort_key;
-use crate::run::{Answer, Step};
+use crate::normalize::sort_key;
+use crate::run::{Step, StepResult};
 use crate::tree::Node;
 
-/// Where the two brokers say different things.
+/// A field in which the two brokers' responses differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// `Api version case: step`.
+    /// The name of the API under test.
     pub api: String,
     pub version: i16,
     pub case: String,
     pub step: String,
-    /// The field; `answer` for a reply against none.
+    /// The field's path, or `answer` if one broker sent no response.
     pub path: String,
     pub kafka: String,
     pub ours: String,
@@ -40,32 +40,32 @@ impl fmt::Display for Difference {
     }
 }
 
-/// What a run was of.
+/// The API, version and case that identify a script run.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ScriptId {
     pub api: String,
     pub version: i16,
     pub case: String,
 }
 
-pub fn compare(place: &Place, kafka: &[Step], ours: &[Step]) -> Vec<Difference> {
+pub fn compare(script: &ScriptId, kafka: &[Step], ours: &[Step]) -> Vec<Difference> {
     let mut found = Vec::new();
     for at in 0..kafka.len().max(ours.len()) {
         let (theirs, mine) = (kafka.get(at), ours.get(at));
         let step = theirs.or(mine).map_or("", |step| &step.label);
         let mut add = |path: &str, kafka: &str, ours: &str| {
             found.push(Difference {
-                api: place.api.clone(),
-                version: place.version,
-                case: place.case.clone(),
+                api: script.api.clone(),
+                version: script.version,
+                case: script.case.clone(),
                 step: step.to_string(),
                 path: path.to_string(),
                 kafka: kafka.to_string(),
                 ours: ours.to_string(),
             });
         };
-        match (theirs.map(|s| &s.answer), mine.map(|s| &s.answer)) {
-            (Some(Answer::Reply(theirs)), Some(Answer::Reply(mine))) => {
+        match (theirs.map(|s| &s.result), mine.map(|s| &s.result)) {
+            (Some(StepResult::Reply(theirs)), Some(StepResult::Reply(mine))) => {
                 nodes(String::new(), Some(theirs), Some(mine), &mut add);
             }
             (theirs, mine) if theirs == mine => {}
@@ -75,7 +75,7 @@ pub fn compare(place: &Place, kafka: &[Step], ours: &[Step]) -> Vec<Difference> 
     found
 }
 
-/// Names what differs below `path`; a part that only one has is one difference.
+/// Reports the differences under `path`. A subtree that only one side has counts as one.
 fn nodes(
     path: String,
     kafka: Option<&Node>,
@@ -112,7 +112,7 @@ fn nodes(
 
 type Pair = (String, Option<Node>, Option<Node>);
 
-/// Parts of the same name, in the order of the first, then those that only the second has.
+/// Pairs nodes by name, in the order of `theirs`, followed by those only in `mine`.
 fn paired(theirs: Vec<(String, Node)>, mine: Vec<(String, Node)>) -> Vec<Pair> {
     let mut pairs: Vec<Pair> = theirs
         .into_iter()
@@ -127,7 +127,7 @@ fn paired(theirs: Vec<(String, Node)>, mine: Vec<(String, Node)>) -> Vec<Pair> {
     pairs
 }
 
-/// Items by their key, or by their number if they have none; a second one of a key is `key#2`.
+/// Labels items by key, or by index if they have none. A repeated key becomes `key#2`.
 pub fn keyed(items: &[Node]) -> Vec<(String, Node)> {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let items = items.iter().enumerate().map(|(at, item)| {
@@ -159,16 +159,16 @@ fn text(node: Option<&Node>) -> String {
     }
 }
 
-fn kind(answer: Option<&Answer>) -> &'static str {
-    match answer {
-        Some(Answer::Reply(_)) => "a reply",
-        Some(Answer::Closed) => "closed",
-        Some(Answer::Silent) => "silence",
+fn kind(response: Option<&StepResult>) -> &'static str {
+    match response {
+        Some(StepResult::Reply(_)) => "a reply",
+        Some(StepResult::Closed) => "closed",
+        Some(StepResult::Silent) => "silence",
         None => "not asked",
     }
 }
 
-/// For people to read: what is listed is compared with all of it.
+/// Shortens a value for display. Known differences are matched against the full value.
 fn shortened(text: &str) -> String {
     match text.char_indices().nth(160) {
         Some((at, _)) => format!("{}...", &text[..at]),
@@ -176,8 +176,8 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// Whether `text` fits `pattern`, in which `*` stands for anything.
-pub fn fits(pattern: &str, text: &str) -> bool {
+/// Returns whether `text` matches `pattern`, in which `*` is a wildcard.
+pub fn glob_matches(pattern: &str, text: &str) -> bool {
     let Some((before, after)) = pattern.split_once('*') else {
         return pattern == text;
     };
@@ -185,7 +185,7 @@ pub fn fits(pattern: &str, text: &str) -> bool {
         return false;
     };
     let mut starts = (0..=rest.len()).filter(|at| rest.is_char_boundary(*at));
-    starts.any(|at| fits(after, &rest[at..]))
+    starts.any(|at| glob_matches(after, &rest[at..]))
 }
 
 #[cfg(test)]
@@ -195,13 +195,13 @@ mod tests {
     fn reply(debug: &str) -> Vec<Step> {
         vec![Step {
             label: "asked".into(),
-            answer: Answer::Reply(Node::parse(debug)),
+            result: StepResult::Reply(Node::parse(debug)),
             layout: None,
         }]
     }
 
     fn check(kafka: &[Step], ours: &[Step], expected: &[&str]) {
-        let place = Place {
+        let place = ScriptId {
             api: "Fetch".into(),
             version: 4,
             case: "case".into(),
@@ -232,7 +232,7 @@ mod tests {
     fn a_closed_connection_is_no_reply() {
         let closed = [Step {
             label: "asked".into(),
-            answer: Answer::Closed,
+            result: StepResult::Closed,
             layout: None,
         }];
 
@@ -251,8 +251,11 @@ mod tests {
 
     #[test]
     fn a_star_stands_for_anything() {
-        assert!(fits("topics[*].error_code", "topics[12].error_code"));
-        assert!(fits("*", ""));
-        assert!(!fits("topics[*].error", "topics[1].error_code"));
+        assert!(glob_matches(
+            "topics[*].error_code",
+            "topics[12].error_code"
+        ));
+        assert!(glob_matches("*", ""));
+        assert!(!glob_matches("topics[*].error", "topics[1].error_code"));
     }
 }

@@ -1,5 +1,5 @@
-//! One connection: typed requests or raw bytes out, replies in, in order. It encodes with the
-//! crate alone, so that a mistake of our own codec is not repeated in the judge.
+//! A connection that sends typed or raw requests and receives responses in order. It uses only
+//! `kafka-protocol`, so that it does not share bugs with the broker's codec.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -9,9 +9,9 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
 
-/// As long as a healthy broker on a loaded machine can take.
-const PATIENCE: Duration = Duration::from_secs(20);
-const CONNECT: Duration = Duration::from_secs(20);
+/// The socket timeout, long enough for a healthy broker on a loaded machine.
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const REPLY_BYTES_MAX: usize = 64 << 20;
 const CLIENT_ID: &str = "differential";
 
@@ -20,25 +20,25 @@ pub struct Connection {
     sent: i32,
 }
 
-/// What came instead of a reply.
+/// The reason why no response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Silence {
+pub enum NoResponse {
     /// The broker closed the connection.
     Closed,
-    /// It kept the connection open and said nothing.
+    /// The connection stayed open, but the read timed out.
     Silent,
 }
 
 impl Connection {
     pub fn open(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, CONNECT)?;
+        let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
         stream.set_nodelay(true)?;
-        stream.set_write_timeout(Some(PATIENCE))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
         Ok(Self { stream, sent: 0 })
     }
 
-    /// Sends a request; a peer that closed meanwhile shows when its reply is awaited.
+    /// Sends a request. A closed connection is reported by the next receive.
     pub fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<(), String> {
         let mut body = BytesMut::new();
         request
@@ -48,7 +48,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A header of the given version, then `body` as it stands.
+    /// Sends a request header followed by `body` unchanged.
     pub fn send_raw(&mut self, key: i16, version: i16, header_version: i16, body: &[u8]) {
         self.sent += 1;
         let header = RequestHeader::default()
@@ -65,21 +65,21 @@ impl Connection {
         self.send_bytes(&frame);
     }
 
-    /// Bytes without a header of ours.
+    /// Sends raw bytes without adding a header.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         // An error means that the peer closed; the next receive says so.
         let _ = self.stream.write_all(bytes);
     }
 
-    /// Ends the connection, and waits until the broker has done so, too.
+    /// Shuts down the connection and waits until the broker closes its side.
     pub fn close(&mut self) {
         // An error means that the broker has closed it already.
         let _ = self.stream.shutdown(Shutdown::Write);
         while self.receive_frame().is_ok() {}
     }
 
-    /// The next reply, decoded, and how many bytes of it were left over.
-    pub fn receive<R: Request>(&mut self, version: i16) -> Result<Received<R>, Silence> {
+    /// Receives and decodes the next response, and counts its trailing bytes.
+    pub fn receive<R: Request>(&mut self, version: i16) -> Result<Received<R>, NoResponse> {
         let mut frame = self.receive_frame()?;
         let header_version =
             <R::Response as kafka_protocol::protocol::HeaderVersion>::header_version(version);
@@ -97,11 +97,11 @@ impl Connection {
         })
     }
 
-    /// The next reply without its length prefix.
-    pub fn receive_frame(&mut self) -> Result<Bytes, Silence> {
+    /// Receives the next response frame, without its length prefix.
+    pub fn receive_frame(&mut self) -> Result<Bytes, NoResponse> {
         self.try_receive().map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Silence::Silent,
-            _ => Silence::Closed,
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => NoResponse::Silent,
+            _ => NoResponse::Closed,
         })
     }
 

@@ -1,24 +1,24 @@
-//! The same scripts of requests against Apache Kafka and Thalweg; every field of every reply is
-//! compared, and every difference is either listed with its reason (`listed`) or a failure. Our
-//! errors must have words wherever the protocol has room for them (`words`).
+//! Runs the same request scripts against Apache Kafka and Thalweg and compares every response
+//! field. A difference is a failure unless `listed` gives its reason. Thalweg's errors must have a
+//! message wherever the protocol has a field for one (`error_messages`).
 //!
-//! A new script is a function in `scripts/` and a line in its table; the versions it runs over
-//! come from `thalweg::wire::versions`.
+//! To add a script, add a function in `scripts/` and a line in its table. It runs over the versions
+//! in `thalweg::wire::versions`.
 //!
 //! After the scripts, single brokers are sent seeded random sequences (`sequences`).
 
 mod broker;
 mod compare;
 mod connection;
+mod error_messages;
 mod listed;
-mod normal;
+mod normalize;
 mod report;
+mod retry;
 mod run;
 mod scripts;
 mod sequences;
-mod steady;
 mod tree;
-mod words;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -38,29 +38,29 @@ struct Arguments {
     /// The load generator's binary, which fetches and starts Kafka
     #[arg(long)]
     loadgen: PathBuf,
-    /// A folder for both brokers' data and logs; removed at the end if all is well
+    /// Directory for both brokers' data and logs; removed on success
     #[arg(long)]
     folder: PathBuf,
-    /// Of each side so many, as one cluster, and other scripts if it is more than one
+    /// Nodes per side; a cluster runs a different set of scripts
     #[arg(long, default_value = "1", value_parser = ["1", "3"])]
     nodes: String,
-    /// Only scripts whose `Api version case` contains one of these; the list of differences is
-    /// then not searched for lines that no longer occur
+    /// Run only scripts whose `Api version case` contains one of these, and skip the check for
+    /// obsolete listed differences
     #[arg(long)]
     only: Vec<String>,
     /// Run only the random sequences, with COUNT seeds
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "nodes"])]
     seeds: Option<u64>,
-    /// The first of those seeds
+    /// First seed of the random sequences
     #[arg(long, value_name = "SEED", default_value = "0", requires = "seeds")]
     first_seed: u64,
-    /// Sends those sequences to a running Kafka, which needs the settings in `broker.rs`
+    /// Send the random sequences to a running Kafka, which needs the settings in `broker.rs`
     #[arg(long, value_name = "IP:PORT", requires = "seeds")]
     running_kafka: Option<SocketAddr>,
-    /// Prints the differences that are listed, too
+    /// Also print the listed differences
     #[arg(long)]
     show_listed: bool,
-    /// Prints every step and its answers, too
+    /// Also print every step and its responses
     #[arg(long)]
     show_answers: bool,
     /// More lines for Kafka's server.properties, as key=value
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
 }
 
 impl Arguments {
-    /// The seeds of the random sequences, if any are to be played.
+    /// Returns the seeds of the random sequences, or `None` if they are not run.
     fn seeds(&self) -> Option<Vec<u64>> {
         match self.seeds {
             Some(count) => Some((self.first_seed..self.first_seed.saturating_add(count)).collect()),
@@ -105,36 +105,36 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_err(|error| error.to_string())?.as_millis() as i64;
 
-    let mut well = arguments.seeds.is_some() || run_scripts(arguments, [&kafka, &ours], now)?;
+    let mut passed = arguments.seeds.is_some() || run_scripts(arguments, [&kafka, &ours], now)?;
     if let Some(seeds) = arguments.seeds() {
         let sequences = Sequences {
             addresses: [&kafka, &ours].map(|it| it.addresses()[0]),
             now,
             show_answers: arguments.show_answers,
         };
-        well &= sequences.run(seeds);
+        passed &= sequences.run(seeds);
     }
     for broker in [&mut kafka, &mut ours] {
-        if !broker.live() {
+        if !broker.all_running() {
             println!("{:?} did not survive", broker.side);
-            well = false;
+            passed = false;
         }
     }
-    if well {
-        // What cannot be removed does no harm.
+    if passed {
+        // Cleanup is best effort.
         let _ = std::fs::remove_dir_all(folder);
     }
-    Ok(well)
+    Ok(passed)
 }
 
 fn run_scripts(arguments: &Arguments, brokers: [&Brokers; 2], now: i64) -> Result<bool, String> {
     let plan = scripts::plan(brokers[0], brokers[1], &arguments.only)?;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut results = scripts::play(&plan, brokers, now);
-    println!("played in {:.0?}", began.elapsed());
-    steady::settle(&plan, brokers, now, &mut results);
+    println!("played in {:.0?}", started.elapsed());
+    retry::settle(&plan, brokers, now, &mut results);
     let report = report::Report {
-        whole: arguments.only.is_empty(),
+        is_full_run: arguments.only.is_empty(),
         show_listed: arguments.show_listed,
         show_answers: arguments.show_answers,
     };

@@ -1,41 +1,41 @@
-//! The verdict: differences that are not listed, and listed ones that no longer occur.
+//! Reports unlisted differences, and listed ones that no longer occur.
 
-use crate::compare::{Difference, Place, compare};
+use crate::compare::{Difference, ScriptId, compare};
+use crate::error_messages;
 use crate::listed::Line;
-use crate::run::{Answer, Step};
-use crate::scripts::{Performance, Plan};
-use crate::words;
+use crate::run::{Step, StepResult};
+use crate::scripts::{Plan, ScriptResult};
 
 pub struct Report {
-    /// All scripts were run, so that every listed difference must have occurred.
-    pub whole: bool,
+    /// Whether all scripts were run, in which case every listed difference must have occurred.
+    pub is_full_run: bool,
     pub show_listed: bool,
     pub show_answers: bool,
 }
 
 impl Report {
-    /// Whether all is well.
-    pub fn print(&self, plan: &Plan, results: &[[Performance; 2]]) -> bool {
+    /// Prints the report and returns whether the run passed.
+    pub fn print(&self, plan: &Plan, results: &[[ScriptResult; 2]]) -> bool {
         let mut occurred = vec![0; plan.listed.len()];
-        let (mut steps, mut unlisted, mut failed, mut wordless) = (0, 0, 0, 0);
-        for (scene, [kafka, ours]) in plan.scenes.iter().zip(results) {
-            let place = scene.place();
-            for (side, performance) in [("Kafka", kafka), ("Thalweg", ours)] {
-                if let Some(why) = &performance.failed {
-                    println!("FAILED   {} on {side}: {why}", named(&place));
+        let (mut steps, mut unlisted, mut failed, mut bad_messages) = (0, 0, 0, 0);
+        for (scene, [kafka, ours]) in plan.scripts.iter().zip(results) {
+            let script = scene.id();
+            for (side, result) in [("Kafka", kafka), ("Thalweg", ours)] {
+                if let Some(why) = &result.failed {
+                    println!("FAILED   {} on {side}: {why}", named(&script));
                     failed += 1;
                 }
             }
             steps += kafka.steps.len().max(ours.steps.len());
             if self.show_answers {
-                show(&place, kafka, ours);
+                show(&script, kafka, ours);
             }
-            for found in compare(&place, &kafka.steps, &ours.steps) {
-                unlisted += usize::from(!self.judge(&found, &plan.listed, &mut occurred));
+            for found in compare(&script, &kafka.steps, &ours.steps) {
+                unlisted += usize::from(!self.match_listed(&found, &plan.listed, &mut occurred));
             }
-            wordless += wordless_of(&place, &ours.steps);
+            bad_messages += check_messages(&script, &ours.steps);
         }
-        let gone = if self.whole {
+        let gone = if self.is_full_run {
             gone(&plan.listed, &occurred)
         } else {
             0
@@ -43,31 +43,31 @@ impl Report {
         for api in &plan.missing {
             println!("skipped  {api}: not advertised by both");
         }
-        for name in &plan.unasked {
+        for name in &plan.uncovered {
             println!("UNASKED  {name}: advertised by both, and no script asks it");
         }
         println!(
             "differential: {} scripts, {steps} requests; {} listed differences, {unlisted} not \
-             listed, {gone} listed but gone, {wordless} errors without words or words without an \
-             error, {failed} scripts failed",
-            plan.scenes.len(),
+             listed, {gone} listed but gone, {bad_messages} missing or unexpected error messages, \
+             {failed} scripts failed",
+            plan.scripts.len(),
             occurred.iter().sum::<usize>(),
         );
-        let few = self.whole && plan.scenes.len() < plan.scenes_min;
+        let few = self.is_full_run && plan.scripts.len() < plan.scripts_min;
         if few {
-            let at_least = plan.scenes_min;
+            let at_least = plan.scripts_min;
             println!("TOO FEW  a whole run has at least {at_least} scripts");
         }
         unlisted == 0
             && gone == 0
-            && wordless == 0
+            && bad_messages == 0
             && failed == 0
             && !few
-            && plan.unasked.is_empty()
+            && plan.uncovered.is_empty()
     }
 
-    /// Whether it is listed.
-    fn judge(&self, found: &Difference, listed: &[Line], occurred: &mut [usize]) -> bool {
+    /// Counts a difference against the first matching list entry. Returns false if it is unlisted.
+    fn match_listed(&self, found: &Difference, listed: &[Line], occurred: &mut [usize]) -> bool {
         let mut known = false;
         for (line, count) in listed.iter().zip(occurred) {
             if line.covers(found) {
@@ -102,29 +102,29 @@ fn gone(listed: &[Line], occurred: &[usize]) -> usize {
     gone
 }
 
-fn wordless_of(place: &Place, ours: &[Step]) -> usize {
+fn check_messages(script: &ScriptId, ours: &[Step]) -> usize {
     let mut count = 0;
     for step in ours {
-        let (Answer::Reply(reply), Some(layout)) = (&step.answer, step.layout) else {
+        let (StepResult::Reply(reply), Some(layout)) = (&step.result, step.layout) else {
             continue;
         };
-        for offence in words::offences(layout, reply) {
-            println!("WORDS    {}/{}: {offence}", named(place), step.label);
+        for offence in error_messages::violations(layout, reply) {
+            println!("WORDS    {}/{}: {offence}", named(script), step.label);
             count += 1;
         }
     }
     count
 }
 
-fn show(place: &Place, kafka: &Performance, ours: &Performance) {
-    println!("script   {}", named(place));
-    for (side, performance) in [("kafka", kafka), ("thalweg", ours)] {
-        for step in &performance.steps {
-            println!("  {side:8} {}: {:?}", step.label, step.answer);
+fn show(script: &ScriptId, kafka: &ScriptResult, ours: &ScriptResult) {
+    println!("script   {}", named(script));
+    for (side, result) in [("kafka", kafka), ("thalweg", ours)] {
+        for step in &result.steps {
+            println!("  {side:8} {}: {:?}", step.label, step.result);
         }
     }
 }
 
-fn named(place: &Place) -> String {
-    format!("{} {} {}", place.api, place.version, place.case)
+fn named(script: &ScriptId) -> String {
+    format!("{} {} {}", script.api, script.version, script.case)
 }

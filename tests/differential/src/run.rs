@@ -1,4 +1,4 @@
-//! One script on one broker: it asks, and every answer is kept for the comparison.
+//! Runs one script against one broker and records every response for comparison.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -11,45 +11,45 @@ use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use uuid::Uuid;
 
-use crate::connection::{Connection, Received, Silence};
-use crate::normal::{Names, normal};
-use crate::scripts::help::list_offsets;
+use crate::connection::{Connection, NoResponse, Received};
+use crate::normalize::{Names, normalize};
+use crate::scripts::helpers::list_offsets;
 use crate::tree::Node;
 
-/// How long a topic may take to be led after its creation was acknowledged.
-const LED_WITHIN: Duration = Duration::from_secs(30);
+/// The timeout for setup conditions, such as a new topic getting its leaders.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a script ends early. What it had asked until then is compared all the same.
+/// The reason a script stops early. The steps recorded so far are still compared.
 #[derive(Debug)]
 pub enum Stop {
-    /// A step brought no reply; the step says so.
+    /// A request got no response, which its step records.
     NoReply,
-    /// The script's own preparation failed.
+    /// The script's setup failed.
     Failed(String),
 }
 
 pub type Outcome = Result<(), Stop>;
 
-/// A request and what it brought.
+/// A labelled request and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// What the script calls this request.
+    /// The script's name for this request.
     pub label: String,
-    pub answer: Answer,
-    /// The answer's, if it is a message.
+    pub result: StepResult,
+    /// The API and version of the response, if it was decoded.
     pub layout: Option<Layout>,
 }
 
-/// Which message of the protocol.
+/// The API key and version of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// An API's key. A case may ask other APIs than its own.
+    /// The API key, which may differ from the API that the case tests.
     pub key: i16,
     pub version: i16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum StepResult {
     Reply(Node),
     Closed,
     Silent,
@@ -63,9 +63,9 @@ pub struct Topic {
 }
 
 pub struct Run {
-    /// Of the nodes, in the order of their ids.
+    /// The nodes' addresses, in id order.
     addresses: Vec<SocketAddr>,
-    /// Of the script and its version: no two scripts share a topic or a group.
+    /// A name prefix unique to the script and version, so that scripts share no topics or groups.
     prefix: String,
     /// Milliseconds since 1970, the same for both brokers.
     pub now: i64,
@@ -86,27 +86,27 @@ impl Run {
         }
     }
 
-    /// A name of this script's own.
+    /// Returns a topic or group name that is unique to this script.
     pub fn name(&self, suffix: &str) -> StrBytes {
         StrBytes::from_string(format!("{}-{suffix}", self.prefix))
     }
 
-    /// From here on `value`, which the broker drew, is called `name` in every answer.
-    pub fn call(&mut self, value: impl ToString, name: &str) {
+    /// Replaces the broker-generated `value` with `name` in all responses recorded from now on.
+    pub fn alias(&mut self, value: impl ToString, name: &str) {
         self.names.insert(value.to_string(), name.to_string());
     }
 
-    /// Asks on the script's first connection.
-    pub fn ask<R: Request<Response: Debug>>(
+    /// Sends a request on the first connection, and records and returns the response.
+    pub fn call<R: Request<Response: Debug>>(
         &mut self,
         label: &str,
         request: &R,
         version: i16,
     ) -> Result<R::Response, Stop> {
-        self.ask_on(0, label, request, version)
+        self.call_on(0, label, request, version)
     }
 
-    pub fn ask_on<R: Request<Response: Debug>>(
+    pub fn call_on<R: Request<Response: Debug>>(
         &mut self,
         at: usize,
         label: &str,
@@ -114,11 +114,11 @@ impl Run {
         version: i16,
     ) -> Result<R::Response, Stop> {
         self.send_on(at, request, version)?;
-        self.hear_on::<R>(at, label, version)
+        self.receive_on::<R>(at, label, version)
     }
 
-    /// Sends without waiting: for requests that block, or that are never answered. Of several
-    /// nodes, each has a connection, the first the first.
+    /// Sends a request without waiting, for requests that block or get no response. In a cluster,
+    /// connection `at` goes to node `at`.
     pub fn send_on<R: Request<Response: Debug>>(
         &mut self,
         at: usize,
@@ -129,41 +129,48 @@ impl Run {
         connection.send(request, version).map_err(Stop::Failed)
     }
 
-    /// The reply to what was sent last on a connection.
-    pub fn hear_on<R: Request<Response: Debug>>(
+    /// Receives and records the response to the last request on connection `at`.
+    pub fn receive_on<R: Request<Response: Debug>>(
         &mut self,
         at: usize,
         label: &str,
         version: i16,
     ) -> Result<R::Response, Stop> {
-        self.hear_named::<R>(at, label, version, |_| Vec::new())
+        self.receive_aliased::<R>(at, label, version, |_| Vec::new())
     }
 
-    /// As `hear_on`; what the reply itself drew is named before it is kept.
-    pub fn hear_named<R: Request<Response: Debug>>(
+    /// Like `receive_on`, but first registers aliases for generated values in the response.
+    pub fn receive_aliased<R: Request<Response: Debug>>(
         &mut self,
         at: usize,
         label: &str,
         version: i16,
-        drawn: impl FnOnce(&R::Response) -> Vec<(String, &'static str)>,
+        aliases: impl FnOnce(&R::Response) -> Vec<(String, &'static str)>,
     ) -> Result<R::Response, Stop> {
         match self.connection(at)?.receive::<R>(version) {
             Ok(Received::Message(reply, left)) => {
-                for (value, name) in drawn(&reply) {
-                    self.call(value, name);
+                for (value, name) in aliases(&reply) {
+                    self.alias(value, name);
                 }
-                let mut node = normal(Node::parse(&self.told(&format!("{reply:?}"))), &self.names);
+                let mut node = normalize(
+                    Node::parse(&self.strip_prefix(&format!("{reply:?}"))),
+                    &self.names,
+                );
                 if let (Node::Struct(fields), true) = (&mut node, left > 0) {
                     fields.push(("bytes_left_over".into(), Node::leaf(left.to_string())));
                 }
                 let key = R::KEY;
-                self.keep_as(label, Answer::Reply(node), Some(Layout { key, version }));
+                self.record_as(
+                    label,
+                    StepResult::Reply(node),
+                    Some(Layout { key, version }),
+                );
                 Ok(reply)
             }
             Ok(Received::Undecodable(why)) => {
-                self.keep(
+                self.record(
                     label,
-                    Answer::Reply(Node::leaf(format!("undecodable: {why}"))),
+                    StepResult::Reply(Node::leaf(format!("undecodable: {why}"))),
                 );
                 self.connections[at] = None;
                 Err(Stop::NoReply)
@@ -172,32 +179,32 @@ impl Run {
         }
     }
 
-    /// Keeps a part of what was asked quietly: the rest is other scripts'.
-    pub fn show(&mut self, label: &str, part: &impl Debug) {
-        let node = Node::parse(&self.told(&format!("{part:?}")));
-        let node = normal(node, &self.names);
-        self.keep(label, Answer::Reply(node));
+    /// Records part of an otherwise unrecorded response, whose remainder depends on other scripts.
+    pub fn record_part(&mut self, label: &str, part: &impl Debug) {
+        let node = Node::parse(&self.strip_prefix(&format!("{part:?}")));
+        let node = normalize(node, &self.names);
+        self.record(label, StepResult::Reply(node));
     }
 
-    /// Without what is in every name of this script.
-    fn told(&self, debug: &str) -> String {
+    /// Replaces this script's name prefix with `~`.
+    fn strip_prefix(&self, debug: &str) -> String {
         debug.replace(&self.prefix, "~")
     }
 
-    /// A body as it stands behind a good header; the reply's bytes are compared, less ids.
-    pub fn ask_raw(&mut self, label: &str, raw: Raw<'_>) -> Outcome {
+    /// Sends a raw body after a valid header, and records the response bytes with ids aliased.
+    pub fn call_raw(&mut self, label: &str, raw: Raw<'_>) -> Outcome {
         let connection = self.connection(0)?;
         connection.send_raw(raw.key, raw.version, raw.header_version, raw.body);
-        self.hear_raw(label)
+        self.receive_raw(label)
     }
 
-    /// Bytes as they are, length prefix and all.
-    pub fn ask_bytes(&mut self, label: &str, bytes: &[u8]) -> Outcome {
+    /// Sends raw bytes, which include the length prefix, and records the response bytes.
+    pub fn call_bytes(&mut self, label: &str, bytes: &[u8]) -> Outcome {
         self.connection(0)?.send_bytes(bytes);
-        self.hear_raw(label)
+        self.receive_raw(label)
     }
 
-    fn hear_raw(&mut self, label: &str) -> Outcome {
+    fn receive_raw(&mut self, label: &str) -> Outcome {
         match self.connection(0)?.receive_frame() {
             Ok(frame) => {
                 let mut hex: String = frame.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -206,33 +213,33 @@ impl Run {
                         hex = hex.replace(&id.simple().to_string(), &format!("<{name}>"));
                     }
                 }
-                self.keep(label, Answer::Reply(Node::leaf(hex)));
+                self.record(label, StepResult::Reply(Node::leaf(hex)));
                 Ok(())
             }
             Err(silence) => Err(self.unanswered(0, label, silence)),
         }
     }
 
-    fn unanswered(&mut self, at: usize, label: &str, silence: Silence) -> Stop {
+    fn unanswered(&mut self, at: usize, label: &str, silence: NoResponse) -> Stop {
         self.connections[at] = None;
-        self.keep(
+        self.record(
             label,
             match silence {
-                Silence::Closed => Answer::Closed,
-                Silence::Silent => Answer::Silent,
+                NoResponse::Closed => StepResult::Closed,
+                NoResponse::Silent => StepResult::Silent,
             },
         );
         Stop::NoReply
     }
 
-    fn keep(&mut self, label: &str, answer: Answer) {
-        self.keep_as(label, answer, None);
+    fn record(&mut self, label: &str, result: StepResult) {
+        self.record_as(label, result, None);
     }
 
-    fn keep_as(&mut self, label: &str, answer: Answer, layout: Option<Layout>) {
+    fn record_as(&mut self, label: &str, result: StepResult, layout: Option<Layout>) {
         self.steps.push(Step {
             label: label.to_string(),
-            answer,
+            result,
             layout,
         });
     }
@@ -250,7 +257,7 @@ impl Run {
     }
 }
 
-/// A request that no typed message can say.
+/// A request that cannot be expressed as a typed message.
 pub struct Raw<'a> {
     pub key: i16,
     pub version: i16,
@@ -258,14 +265,14 @@ pub struct Raw<'a> {
     pub body: &'a [u8],
 }
 
-/// Preparations: what they ask is not compared.
+/// Setup helpers, whose responses are not compared.
 impl Run {
-    pub fn quietly<R: Request>(&self, request: &R, version: i16) -> Result<R::Response, Stop> {
-        self.quietly_on(0, request, version)
+    pub fn unrecorded<R: Request>(&self, request: &R, version: i16) -> Result<R::Response, Stop> {
+        self.unrecorded_on(0, request, version)
     }
 
-    /// Asks one of the nodes.
-    pub fn quietly_on<R: Request>(
+    /// Sends a request to `node` and returns the response without recording it.
+    pub fn unrecorded_on<R: Request>(
         &self,
         node: usize,
         request: &R,
@@ -286,7 +293,7 @@ impl Run {
         self.topic_with("topic", partitions, &[])
     }
 
-    /// Creates a topic and waits until every partition is led.
+    /// Creates a topic and waits until every partition has a leader.
     pub fn topic_with(
         &mut self,
         suffix: &str,
@@ -306,18 +313,18 @@ impl Run {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(30_000);
-        let reply = self.quietly(&request, 7)?;
+        let reply = self.unrecorded(&request, 7)?;
         let code = reply.topics.first().map_or(-1, |topic| topic.error_code);
         if code != 0 {
             return Err(Stop::Failed(format!("creating {name:?}: error {code}")));
         }
-        let id = self.wait_led(&name, partitions)?;
-        self.call(id, suffix);
+        let id = self.wait_for_leaders(&name, partitions)?;
+        self.alias(id, suffix);
         Ok(Topic { name, id })
     }
 
-    /// Metadata tells of a leader before that leader knows: it must answer for itself, too.
-    fn wait_answered(&self, name: &TopicName, partitions: i32) -> Outcome {
+    /// Waits until all partitions serve ListOffsets. Metadata can name a leader before it is ready.
+    fn wait_until_served(&self, name: &TopicName, partitions: i32) -> Outcome {
         let all: Vec<(i32, i64)> = (0..partitions).map(|partition| (partition, -1)).collect();
         let topic = Topic {
             name: name.clone(),
@@ -325,7 +332,7 @@ impl Run {
         };
         let request = list_offsets(7, &topic, &all);
         self.wait(&format!("{name:?} answered for"), |run| {
-            let reply = run.quietly(&request, 7)?;
+            let reply = run.unrecorded(&request, 7)?;
             let parts = reply.topics.iter().flat_map(|topic| &topic.partitions);
             Ok(parts
                 .map(|part| part.error_code)
@@ -334,14 +341,14 @@ impl Run {
         })
     }
 
-    /// The topic's id, once it has `partitions` partitions and each has a leader.
-    pub fn wait_led(&self, name: &TopicName, partitions: i32) -> Result<Uuid, Stop> {
+    /// Waits until the topic has `partitions` partitions, each with a leader, and returns its id.
+    pub fn wait_for_leaders(&self, name: &TopicName, partitions: i32) -> Result<Uuid, Stop> {
         let topic = MetadataRequestTopic::default().with_name(Some(name.clone()));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![topic]))
             .with_allow_auto_topic_creation(false);
         let id = self.wait(&format!("{name:?} led"), |run| {
-            let reply = run.quietly(&request, 12)?;
+            let reply = run.unrecorded(&request, 12)?;
             let topic = reply.topics.first();
             let led = topic.is_some_and(|topic| {
                 topic.error_code == 0
@@ -353,23 +360,23 @@ impl Run {
             });
             Ok(topic.filter(|_| led).map(|topic| topic.topic_id))
         })?;
-        self.wait_answered(name, partitions)?;
+        self.wait_until_served(name, partitions)?;
         Ok(id)
     }
 
-    /// Asks until there is an answer.
+    /// Calls `poll` until it returns a value or `WAIT_TIMEOUT` expires.
     pub fn wait<T>(
         &self,
         what: &str,
-        mut ask: impl FnMut(&Self) -> Result<Option<T>, Stop>,
+        mut poll: impl FnMut(&Self) -> Result<Option<T>, Stop>,
     ) -> Result<T, Stop> {
-        let until = Instant::now() + LED_WITHIN;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
-            if let Some(answer) = ask(self)? {
-                return Ok(answer);
+            if let Some(result) = poll(self)? {
+                return Ok(result);
             }
             if Instant::now() > until {
-                return Err(Stop::Failed(format!("{what}: not after {LED_WITHIN:?}")));
+                return Err(Stop::Failed(format!("{what}: not after {WAIT_TIMEOUT:?}")));
             }
             thread::sleep(Duration::from_millis(5));
         }

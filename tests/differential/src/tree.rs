@@ -18,7 +18,7 @@ pub struct Leaf {
 }
 
 impl Node {
-    /// Reads what `{:?}` of a message printed.
+    /// Parses the `Debug` output of a message.
     pub fn parse(debug: &str) -> Node {
         let mut parser = Parser { rest: debug };
         let node = parser.value();
@@ -30,7 +30,7 @@ impl Node {
         Node::Leaf(text.into())
     }
 
-    /// The text of a field that is a leaf.
+    /// Returns the text of field `name`, if it is a leaf.
     pub fn field(&self, name: &str) -> Option<&str> {
         let Node::Struct(fields) = self else {
             return None;
@@ -90,7 +90,7 @@ impl Parser<'_> {
             return Node::Struct(self.fields());
         }
         if self.take("(") {
-            // Some(x) is x; a newtype is what it holds.
+            // Unwrap `Some` and newtypes.
             let mut inner = self.items(")");
             return inner.pop().unwrap_or(Node::Leaf(word));
         }
@@ -120,7 +120,7 @@ impl Parser<'_> {
         fields
     }
 
-    /// A literal with its quotes, or everything up to a delimiter.
+    /// Consumes a quoted literal, or everything up to the next delimiter.
     fn word(&mut self) -> String {
         let literal = ["\"", "b\""].into_iter().find(|q| self.rest.starts_with(q));
         let length = match literal {
@@ -145,7 +145,7 @@ impl Parser<'_> {
     }
 }
 
-/// Up to and with the closing quote.
+/// Returns the length of `text` up to and including the closing quote.
 fn literal_length(text: &str) -> usize {
     let mut escaped = false;
     for (at, byte) in text.bytes().enumerate() {
@@ -159,7 +159,7 @@ fn literal_length(text: &str) -> usize {
     text.len()
 }
 
-/// The bytes behind `b"..."` as `Bytes` prints itself.
+/// Parses a `b"..."` literal as printed by `Bytes`.
 pub fn bytes_of(literal: &str) -> Option<Vec<u8>> {
     let inner = literal.strip_prefix("b\"")?.strip_suffix('"')?.as_bytes();
     let mut out = Vec::with_capacity(inner.len());

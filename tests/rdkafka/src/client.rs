@@ -1,4 +1,4 @@
-//! What the checks need from rdkafka, without its asynchronous half.
+//! A synchronous wrapper around the parts of rdkafka that the checks use.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -103,7 +103,7 @@ impl Client {
         }
     }
 
-    /// The first offset at or after a time, as ListOffsets answers it.
+    /// Returns the first offset at or after a timestamp, using ListOffsets.
     pub fn offset_at(&self, partition: i32, stamp: i64) -> Offset {
         let mut asked = TopicPartitionList::new();
         let added = asked.add_partition_offset(&self.topic, partition, Offset::Offset(stamp));
@@ -187,7 +187,7 @@ impl Wake for Unpark {
     }
 }
 
-/// rdkafka's admin calls are futures that its own thread completes.
+/// Blocks on a future. rdkafka completes its admin futures on a background thread.
 fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let waker = Waker::from(Arc::new(Unpark(thread::current())));

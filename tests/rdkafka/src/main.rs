@@ -1,8 +1,9 @@
-//! rdkafka (librdkafka 2.12 under Rust) produces and consumes 100,000 records.
+//! Produces and consumes 100,000 records with rdkafka (librdkafka 2.12).
 //!
-//! `client-rdkafka BOOTSTRAP`. Shown: keys, headers, null keys and values, every codec, timestamps
-//! of the sender's choice, idempotence, records of 900 KB, too large ones, and reading from the
-//! beginning, the end, an offset and a time. Partitions are assigned by hand: no group takes part.
+//! Usage: `client-rdkafka BOOTSTRAP`. Covers keys, headers, null keys and values, every codec,
+//! producer timestamps, idempotence, 900 KB records, oversized records, and reading from the
+//! beginning, the end, an offset and a timestamp. Partitions are assigned manually, without a
+//! group.
 
 mod client;
 mod record;
@@ -92,7 +93,7 @@ fn read_from_places(client: &Client, acknowledged: &mut Acknowledged) {
     );
     assert!(offsets(Offset::End).is_empty());
     for offset in [0, 1, end / 2, end - 1] {
-        // Neighbours in a partition lie several milliseconds apart: ask between them, too.
+        // Adjacent records are several milliseconds apart, so also query between them.
         let stamp = acknowledged[&(4, offset)].stamp;
         assert_eq!(client.offset_at(4, stamp), Offset::Offset(offset));
         assert_eq!(client.offset_at(4, stamp - 1), Offset::Offset(offset));
@@ -127,7 +128,7 @@ fn large_records(client: &Client, _: &mut Acknowledged) {
 
 fn idempotent_records_keep_their_order(client: &Client, acknowledged: &mut Acknowledged) {
     let from = acknowledged.keys().filter(|place| place.0 == 0).count() as i64;
-    // Batches of few records, five requests in flight: the sequence numbers have work to do.
+    // Small batches with five requests in flight exercise the sequence numbers.
     let settings = [("enable.idempotence", "true"), ("batch.num.messages", "10")];
     let producer = client.producer(&settings);
     let sent: Vec<_> = (0..5_000)

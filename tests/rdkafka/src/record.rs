@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
 
-/// The first record's timestamp, milliseconds since the epoch; each later one is one more.
+/// Returns the first record's timestamp in Unix milliseconds. Each later record adds 1 ms.
 ///
-/// An hour ago: retention by time must not take the records away while they are looked at.
+/// The time is one hour ago, recent enough that retention does not delete the records.
 fn first_stamp() -> i64 {
     static FIRST: OnceLock<i64> = OnceLock::new();
     let hour = Duration::from_secs(3600);
@@ -27,7 +27,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Some have no key, some no value, some headers: all decided by the number.
+    /// Creates a record whose `number` determines whether it has a key, a value and headers.
     pub fn numbered(number: usize, codec: &str) -> Self {
         let headers = vec![
             ("number".to_string(), Some(number.to_string().into_bytes())),
@@ -47,7 +47,7 @@ impl Record {
         }
     }
 
-    /// A value that no codec makes smaller (splitmix64, seeded by the length).
+    /// Creates a record with an incompressible value (splitmix64, seeded by the length).
     pub fn incompressible(length: usize) -> Self {
         let mut state = length as u64;
         let mut value = Vec::with_capacity(length + 8);

@@ -1,4 +1,4 @@
-//! A broker as a process: started, waited for, killed, stopped.
+//! Starts, awaits, kills and stops a broker process.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -12,22 +12,22 @@ use thalweg::runtime::probe::free_ports;
 use crate::kafka::{Connection, Error};
 use crate::power::die_with_parent;
 
-/// From start to the first answer about every partition, recovery included.
-const READY: Duration = Duration::from_secs(60);
-/// From SIGTERM to the end: the broker has 10 s of its own.
-const STOPPED: Duration = Duration::from_secs(20);
-const LOG_SHOWN: usize = 2_000;
+/// The timeout for a starting broker to recover and serve every partition.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for exiting after SIGTERM. The broker's own shutdown limit is 10 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const LOG_TAIL_BYTES: usize = 2_000;
 
-/// How a broker is started: program and arguments, with `{dir}`, `{address}`, `{port}` and
-/// `{cores}` in them, and its environment.
+/// The command and environment for starting a broker. Arguments may contain the placeholders
+/// `{dir}`, `{address}`, `{port}` and `{cores}`.
 #[derive(Clone, Debug)]
 pub struct Recipe {
     pub command: Vec<String>,
-    /// The value of THALWEG_FAULTS; a broker built without that feature ignores it.
+    /// The value of THALWEG_FAULTS. A broker built without the `faults` feature ignores it.
     pub faults: String,
-    /// With which status it ends when told to by SIGTERM: 0, or 143 for a Java program.
+    /// The expected exit code after SIGTERM: 0, or 143 for a JVM.
     pub stop_code: i32,
-    /// Where its output goes.
+    /// The file that receives the broker's stdout and stderr.
     pub log: PathBuf,
 }
 
@@ -39,7 +39,7 @@ pub struct Broker {
 }
 
 impl Recipe {
-    /// Starts it on a free port; it is not ready yet.
+    /// Starts the broker on a free port, without waiting for it to be ready.
     pub fn start(&self, dir: &Path, cores: usize) -> Result<Broker, String> {
         let address = free_ports(1).map_err(|e| format!("a free port: {e}"))?[0];
         let fill = |word: &String| {
@@ -48,19 +48,19 @@ impl Recipe {
                 .replace("{port}", &address.port().to_string())
                 .replace("{cores}", &cores.to_string())
         };
-        let words: Vec<String> = self.command.iter().map(fill).collect();
+        let args: Vec<String> = self.command.iter().map(fill).collect();
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.map_err(|e| format!("{}: {e}", self.log.display()))?;
         let errors = log.try_clone().map_err(|e| format!("the log: {e}"))?;
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
+        let mut command = Command::new(&args[0]);
+        command.args(&args[1..]);
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         if !self.faults.is_empty() {
             command.env("THALWEG_FAULTS", &self.faults);
         }
         let child = die_with_parent(&mut command).spawn();
         Ok(Broker {
-            child: child.map_err(|e| format!("{words:?}: {e}"))?,
+            child: child.map_err(|e| format!("{args:?}: {e}"))?,
             address,
             stop_code: self.stop_code,
             log: self.log.clone(),
@@ -69,24 +69,26 @@ impl Recipe {
 }
 
 impl Broker {
-    /// Waits until the topic exists (it is created if it does not) and every partition answers.
+    /// Creates the topic if necessary, and waits until every partition serves requests.
     pub fn wait_ready(&mut self, topic: &str, partitions: i32) -> Result<Connection, String> {
-        let until = Instant::now() + READY;
+        let until = Instant::now() + READY_TIMEOUT;
         loop {
-            let problem = match self.ask(topic, partitions) {
+            let problem = match self.probe(topic, partitions) {
                 Ok(connection) => return Ok(connection),
                 Err(problem) => problem,
             };
             self.is_alive()?;
             if Instant::now() > until {
                 let tail = self.log_tail();
-                return Err(format!("not ready after {READY:?}: {problem}\n{tail}"));
+                return Err(format!(
+                    "not ready after {READY_TIMEOUT:?}: {problem}\n{tail}"
+                ));
             }
             thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// An error with its last words if it has ended.
+    /// Returns an error with the end of the log if the broker has exited.
     pub fn is_alive(&mut self) -> Result<(), String> {
         match self.child.try_wait() {
             Ok(Some(status)) => {
@@ -97,7 +99,7 @@ impl Broker {
         }
     }
 
-    fn ask(&self, topic: &str, partitions: i32) -> Result<Connection, Error> {
+    fn probe(&self, topic: &str, partitions: i32) -> Result<Connection, Error> {
         const TOPIC_EXISTS: i16 = 36;
         let mut connection = Connection::open(self.address, topic)?;
         match connection.create_topic(partitions) {
@@ -114,22 +116,23 @@ impl Broker {
         self.child.id()
     }
 
-    /// kill -9, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
     }
 
-    /// SIGTERM; another status than the recipe's, or none in time, is an error.
+    /// Sends SIGTERM and waits. Fails on a timeout or an unexpected exit code.
     pub fn stop(&mut self) -> Result<(), String> {
-        // SAFETY: no pointers; the child is ours and not waited for yet, so the id is its own.
+        // SAFETY: no pointers are passed, and the child has not been reaped, so its pid is still
+        // valid.
         unsafe { libc::kill(self.child.id() as i32, libc::SIGTERM) };
-        let until = Instant::now() + STOPPED;
+        let until = Instant::now() + STOP_TIMEOUT;
         let status: ExitStatus = loop {
             match self.child.try_wait().map_err(|e| format!("waiting: {e}"))? {
                 Some(status) => break status,
                 None if Instant::now() > until => {
-                    return Err(format!("still there {STOPPED:?} after SIGTERM"));
+                    return Err(format!("still there {STOP_TIMEOUT:?} after SIGTERM"));
                 }
                 None => thread::sleep(Duration::from_millis(5)),
             }
@@ -145,9 +148,9 @@ impl Broker {
 
     fn log_tail(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
-        let from = text.len().saturating_sub(LOG_SHOWN);
+        let from = text.len().saturating_sub(LOG_TAIL_BYTES);
         let from = (from..text.len()).find(|at| text.is_char_boundary(*at));
-        format!("its last words:\n{}", &text[from.unwrap_or(text.len())..])
+        format!("end of its log:\n{}", &text[from.unwrap_or(text.len())..])
     }
 }
 

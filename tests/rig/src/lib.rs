@@ -1,8 +1,8 @@
-//! What a broker must survive, done to a real process: kills, power cuts, a flush ledger.
+//! Durability tests against a real broker process: kills, power cuts and a flush ledger.
 //!
-//! Knows: the Kafka protocol's bytes (by a small client of its own, so that a mistake in the
-//! broker's codec is not repeated in the judge), processes, loop devices, FUSE.
-//! Must not know: anything inside the broker; it may be another one.
+//! Knows: the Kafka wire protocol (through its own small client, so that it shares no bugs with the
+//! broker's codec), processes, loop devices, FUSE.
+//! Must not know: broker internals; any Kafka-compatible broker can be tested.
 
 pub mod broker;
 pub mod campaign;

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use rig::broker::Recipe;
-use rig::campaign::{Campaign, Failure, Ground, fresh};
+use rig::campaign::{Campaign, CrashMode, Failure, fresh_dir};
 use rig::flush_ledger;
 use rig::power::{self, Cut, PowerRig};
-use rig::restart::{Shape, run_restart};
+use rig::restart::{RestartConfig, run_restart};
 
-/// Sparse: only what is written takes place.
+/// The size of the disk image, which is a sparse file.
 const IMAGE_BYTES: u64 = 4 << 30;
 
-/// Kills and power cuts for a broker under load, every acknowledgement checked
+/// Crash a broker under load and verify every acknowledged record
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -24,71 +24,71 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// kill -9 under load, restart, check
-    Kills(Trial),
-    /// Cuts the power of the broker's disk under load, restarts, checks (root)
-    PowerCuts(Trial),
-    /// One batch in flight: a flush before each acknowledgement (root)
-    FlushLedger(Trial),
-    /// kill -9 with very many partitions: how long the restart takes, and what it finds
+    /// Kill the broker under load, restart it and verify its data
+    Kills(TestArgs),
+    /// Cut the disk's power under load, restart and verify (needs root)
+    PowerCuts(TestArgs),
+    /// Check that a flush precedes each acknowledgement (needs root)
+    FlushLedger(TestArgs),
+    /// Kill a broker with many partitions, time its restart and verify its data
     Restart(Restart),
-    /// The power rig on trial, without a broker (root)
+    /// Test the power-cut rig itself, without a broker (needs root)
     SelfTest {
-        /// Scratch
+        /// Scratch directory; its contents are deleted
         folder: PathBuf,
     },
-    /// The power rig's own daemon
+    /// Run the FUSE daemon of the power-cut rig
     #[command(hide = true)]
     VolatileDisk { image: PathBuf, mount: PathBuf },
 }
 
 #[derive(Args)]
-struct Trial {
-    /// Scratch
+struct TestArgs {
+    /// Scratch directory; its contents are deleted
     #[arg(long)]
     folder: PathBuf,
-    /// How often to strike; for the ledger, how many batches
+    /// Number of crashes, or of batches for flush-ledger
     #[arg(long, default_value_t = 20)]
     count: usize,
-    /// Printed first; the same seed gives the same strikes, as far as a real process can
+    /// Random seed; repeats the same crashes as far as real timing allows
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Value of THALWEG_FAULTS, for a broker built with the feature `faults`
     #[arg(long, default_value = "")]
     faults: String,
-    /// The status with which the broker ends when told to; a Java program's is 143
+    /// Expected exit code after SIGTERM; 143 for a JVM
     #[arg(long, default_value_t = 0)]
     stop_code: i32,
-    /// The broker has a planted bug: succeed if it is caught, fail if not
+    /// Expect a planted bug: succeed only if it is caught
     #[arg(long)]
     expect_caught: bool,
-    /// Cores of the first start, of the second, and so on in a circle
+    /// Core counts that successive starts cycle through
     #[arg(long, value_delimiter = ',', default_value = "2")]
     cores: Vec<usize>,
-    /// The broker, with {dir}, {address}, {port} and {cores} to be filled in
+    /// Broker command, with the placeholders {dir}, {address}, {port} and {cores}
     #[arg(last = true, required = true)]
     broker: Vec<String>,
 }
 
 #[derive(Args)]
 struct Restart {
-    /// Scratch
+    /// Scratch directory; its contents are deleted
     #[arg(long)]
     folder: PathBuf,
     #[arg(long, default_value_t = 140_000)]
     partitions: u32,
-    /// That share the partitions
+    /// Number of topics to spread the partitions over
     #[arg(long, default_value_t = 14)]
     topics: u32,
-    /// Batches of 1 KiB to each partition before the kill
+    /// Number of 1 KiB batches written to each partition before the kill
     #[arg(long, default_value_t = 30)]
     batches: u32,
     #[arg(long, default_value_t = 2)]
     cores: usize,
-    /// Seconds within which the restart must answer
+    /// Seconds within which the restarted broker must respond
     #[arg(long, default_value_t = 10.0)]
     limit: f64,
-    /// The broker, with {dir}, {address}, {port} and {cores} to be filled in
+    /// Broker command, with the placeholders {dir}, {address}, {port} and {cores}
     #[arg(last = true, required = true)]
     broker: Vec<String>,
 }
@@ -108,32 +108,32 @@ fn main() -> ExitCode {
 
 impl Command {
     fn run(self) -> Result<String, String> {
-        if let Self::Kills(trial) | Self::PowerCuts(trial) | Self::FlushLedger(trial) = &self {
-            println!("rig: --seed {}", trial.seed);
+        if let Self::Kills(args) | Self::PowerCuts(args) | Self::FlushLedger(args) = &self {
+            println!("rig: --seed {}", args.seed);
         }
         match self {
-            Self::Kills(trial) => {
-                let folder = fresh(&trial.folder)?;
-                let expect_caught = trial.expect_caught;
-                let campaign = trial.campaign(Ground::Kills(folder.join("data")));
+            Self::Kills(args) => {
+                let folder = fresh_dir(&args.folder)?;
+                let expect_caught = args.expect_caught;
+                let campaign = args.campaign(CrashMode::Kills(folder.join("data")));
                 verdict(campaign.run(), expect_caught)
             }
-            Self::PowerCuts(trial) => {
+            Self::PowerCuts(args) => {
                 power::own_mounts()?;
-                let rig = PowerRig::new(&fresh(&trial.folder)?, IMAGE_BYTES, daemon()?)?;
-                let expect_caught = trial.expect_caught;
-                let campaign = trial.campaign(Ground::PowerCuts(Box::new(rig)));
+                let rig = PowerRig::new(&fresh_dir(&args.folder)?, IMAGE_BYTES, daemon()?)?;
+                let expect_caught = args.expect_caught;
+                let campaign = args.campaign(CrashMode::PowerCuts(Box::new(rig)));
                 verdict(campaign.run(), expect_caught)
             }
-            Self::FlushLedger(trial) => {
+            Self::FlushLedger(args) => {
                 power::own_mounts()?;
-                let mut rig = PowerRig::new(&fresh(&trial.folder)?, IMAGE_BYTES, daemon()?)?;
-                let batches = trial.count as u64;
-                let outcome = flush_ledger::run(&mut rig, &trial.recipe(), batches, trial.seed);
-                verdict(outcome, trial.expect_caught)
+                let mut rig = PowerRig::new(&fresh_dir(&args.folder)?, IMAGE_BYTES, daemon()?)?;
+                let batches = args.count as u64;
+                let outcome = flush_ledger::run(&mut rig, &args.recipe(), batches, args.seed);
+                verdict(outcome, args.expect_caught)
             }
             Self::Restart(restart) => restart.run(),
-            Self::SelfTest { folder } => self_test(&fresh(&folder)?),
+            Self::SelfTest { folder } => self_test(&fresh_dir(&folder)?),
             Self::VolatileDisk { image, mount } => {
                 let served = power::serve(&image, &mount).map_err(|e| e.to_string());
                 served.map(|()| std::process::exit(0))
@@ -142,7 +142,7 @@ impl Command {
     }
 }
 
-impl Trial {
+impl TestArgs {
     fn recipe(&self) -> Recipe {
         Recipe {
             command: self.broker.clone(),
@@ -152,11 +152,11 @@ impl Trial {
         }
     }
 
-    fn campaign(self, ground: Ground) -> Campaign {
+    fn campaign(self, mode: CrashMode) -> Campaign {
         Campaign {
             recipe: self.recipe(),
-            ground,
-            strikes: self.count,
+            mode,
+            crashes: self.count,
             cores: self.cores,
             seed: self.seed,
         }
@@ -165,14 +165,14 @@ impl Trial {
 
 impl Restart {
     fn run(self) -> Result<String, String> {
-        let folder = fresh(&self.folder)?;
+        let folder = fresh_dir(&self.folder)?;
         let recipe = Recipe {
             command: self.broker,
             faults: String::new(),
             stop_code: 0,
             log: folder.join("broker.log"),
         };
-        let shape = Shape {
+        let shape = RestartConfig {
             topics: self.topics,
             partitions: self.partitions,
             batches: self.batches,
@@ -184,13 +184,13 @@ impl Restart {
     }
 }
 
-/// With a planted bug, being caught breaking an acknowledgement is the good end; anything else,
-/// such as a broker that does not start, is not.
+/// Converts an outcome to pass or fail. With `expect_caught`, only a violated acknowledgement
+/// passes; other failures, such as a broker that does not start, do not.
 fn verdict(outcome: Result<String, Failure>, expect_caught: bool) -> Result<String, String> {
     match (outcome, expect_caught) {
         (Ok(summary), false) => Ok(summary),
         (Ok(summary), true) => Err(format!("the planted bug was NOT caught: {summary}")),
-        (Err(Failure::Broken(what)), true) => Ok(format!("the planted bug was caught: {what}")),
+        (Err(Failure::Violation(what)), true) => Ok(format!("the planted bug was caught: {what}")),
         (Err(failure), _) => Err(failure.to_string()),
     }
 }
@@ -205,16 +205,16 @@ fn self_test(folder: &Path) -> Result<String, String> {
         (false, Cut::DropAll),
         (false, Cut::KeepSome(3)),
     ] {
-        let trial = power::trial(&mut rig, flushes, cut)?;
-        println!("a writer that flushes: {flushes}, {cut:?}: {trial:?}");
-        if flushes != (trial.lost == 0) {
+        let result = power::trial(&mut rig, flushes, cut)?;
+        println!("a writer that flushes: {flushes}, {cut:?}: {result:?}");
+        if flushes != (result.lost == 0) {
             return Err("the rig proves nothing: see the line above".into());
         }
     }
     Ok("flushed records survive power cuts, unflushed ones are missed".into())
 }
 
-/// This program, as the daemon of a power rig.
+/// Returns the command that runs this program as the FUSE daemon.
 fn daemon() -> Result<Vec<OsString>, String> {
     let program = std::env::current_exe().map_err(|e| format!("own path: {e}"))?;
     Ok(vec![program.into(), "volatile-disk".into()])

@@ -1,7 +1,7 @@
-//! Power cuts that count instead of judging: what an acknowledgement of a broker is worth.
+//! Measures how many acknowledged records a broker loses in a power cut.
 //!
-//! Every cut has a disk, a broker and a topic of its own. The topic is made and the disk synced
-//! before the first record, so that what is missing afterwards are records and not the topic.
+//! Each cut uses a fresh disk, broker and topic. The disk is synced after the topic is created, so
+//! that only records can be lost.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,58 +12,59 @@ use std::time::Duration;
 use thalweg::base::random::Random;
 
 use crate::broker::Recipe;
-use crate::campaign::fresh;
+use crate::campaign::fresh_dir;
 use crate::power::{Cut, PowerRig, run};
-use crate::traffic::{Crowd, PARTITIONS, TOPIC, Traffic};
+use crate::traffic::{PARTITIONS, TOPIC, Traffic, Workload};
 
-/// Sparse: only what is written takes place.
+/// The size of the disk image, which is a sparse file.
 const IMAGE_BYTES: u64 = 4 << 30;
 
-/// A broker, and how its power is to be cut.
+/// The configuration of a power-cut measurement.
 pub struct Plug {
     pub recipe: Recipe,
-    /// Scratch; emptied before every cut.
+    /// The scratch directory, emptied before every cut.
     pub folder: PathBuf,
-    /// The power rig's daemon, to which an image and a mount are appended.
+    /// The FUSE daemon's command. The image path and mount point are appended.
     pub daemon: Vec<OsString>,
     pub cores: usize,
-    /// Under load before the power goes.
+    /// The duration of the load before the power cut.
     pub load: Duration,
     pub seed: u64,
 }
 
-/// What came of one cut, or of several. Counts are records.
+/// The records acknowledged and lost over one or more power cuts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Toll {
     pub cuts: u64,
     pub acknowledged: u64,
-    /// Acknowledged, and gone after the restart.
+    /// The number of acknowledged records missing after the restart.
     pub lost: u64,
-    /// Cuts after which the broker did not serve again; what it had acknowledged counts as lost.
+    /// The number of cuts after which the broker did not recover. Its records then count as lost.
     pub unavailable: u64,
-    /// Cuts with anything else wrong: a record twice, out of order, or not as it was sent.
+    /// The number of cuts with other violations: duplicated, reordered or corrupt records.
     pub wrong: u64,
-    /// The first thing that was found to be missing or wrong.
+    /// A description of the first violation found.
     pub example: Option<String>,
 }
 
 impl Plug {
-    /// One cut, the `number`-th. An error says why it could not be made.
+    /// Performs the `number`-th power cut and counts its losses. Fails if the cut cannot be
+    /// performed.
     pub fn pull(&self, number: u64) -> Result<Toll, String> {
         let mut random = Random::with_seed(self.seed).fork(number);
-        let mut rig = PowerRig::new(&fresh(&self.folder)?, IMAGE_BYTES, self.daemon.clone())?;
-        let mut crowd = Crowd::new(&mut random);
+        let mut rig = PowerRig::new(&fresh_dir(&self.folder)?, IMAGE_BYTES, self.daemon.clone())?;
+        let mut workload = Workload::new(&mut random);
 
         let data = rig.power_on()?;
         let mut broker = self.recipe.start(&data.join("broker"), self.cores)?;
         drop(broker.wait_ready(TOPIC, PARTITIONS)?);
         sync(&data)?;
-        let traffic = Traffic::launch(&mut crowd, &broker);
-        let loaded = traffic.go_on_for(self.load);
+        let traffic = Traffic::launch(&mut workload, &broker);
+        let loaded = traffic.run_for(self.load);
         let cut = rig.cut(Cut::DropAll);
         broker.kill();
         traffic.stop.store(true, Ordering::Relaxed);
-        let collected = traffic.collect(&mut crowd);
+        let collected = traffic.collect(&mut workload);
         loaded.and(collected).and(cut)?;
         rig.take_down()?;
 
@@ -71,10 +72,10 @@ impl Plug {
         let mut broker = self.recipe.start(&data.join("broker"), self.cores)?;
         let toll = match broker.wait_ready(TOPIC, PARTITIONS) {
             Ok(mut connection) => {
-                let checked = crowd.check(&mut connection, true);
-                Toll::of(&crowd, checked)
+                let checked = workload.check(&mut connection, true);
+                Toll::of(&workload, checked)
             }
-            Err(error) => Toll::unavailable(&crowd, error),
+            Err(error) => Toll::unavailable(&workload, error),
         };
         broker.kill();
         rig.take_down()?;
@@ -83,8 +84,8 @@ impl Plug {
 }
 
 impl Toll {
-    fn of(crowd: &Crowd, checked: Result<(), String>) -> Self {
-        let count = crowd.ledger.count();
+    fn of(workload: &Workload, checked: Result<(), String>) -> Self {
+        let count = workload.ledger.count();
         let example = checked.err();
         Self {
             cuts: 1,
@@ -96,8 +97,8 @@ impl Toll {
         }
     }
 
-    fn unavailable(crowd: &Crowd, error: String) -> Self {
-        let acknowledged = crowd.acknowledged();
+    fn unavailable(workload: &Workload, error: String) -> Self {
+        let acknowledged = workload.acknowledged();
         Self {
             cuts: 1,
             acknowledged,
@@ -118,7 +119,7 @@ impl Toll {
     }
 }
 
-/// Everything on the disk below `folder` reaches the medium.
+/// Flushes the file system that contains the given directory.
 fn sync(folder: &Path) -> Result<(), String> {
     run(Command::new("sync").arg("-f").arg(folder)).map(drop)
 }

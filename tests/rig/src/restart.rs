@@ -1,9 +1,8 @@
-//! kill -9 with very many partitions, and how long the next start takes.
+//! Measures the restart time after SIGKILL with very many partitions.
 //!
-//! Small batches go to every partition in turn, so that every segment holds a part of every
-//! partition: the most that a restart can have to take up. The load engine writes and reads back
-//! what it wrote; before the kill and after the restart all ends, and a sample of records, must be
-//! the same.
+//! Small batches go to the partitions round-robin, so every segment holds part of every partition:
+//! the worst case for recovery. The load engine writes and reads back the data. All end offsets and
+//! a sample of records must be equal before and after the restart.
 
 use std::fs;
 use std::path::Path;
@@ -18,79 +17,79 @@ use crate::broker::{Broker, Recipe};
 use crate::campaign::Failure;
 use crate::kafka::{Connection, Record};
 
-/// What to load before the kill, and what to demand after it.
+/// The size of the load before the kill, and the time limit of the restart.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct RestartConfig {
     pub topics: u32,
-    /// Of all topics together.
+    /// The total partition count over all topics.
     pub partitions: u32,
-    /// Batches of 1 KiB to each partition.
+    /// The number of 1 KiB batches written to each partition.
     pub batches: u32,
     pub cores: usize,
-    /// The restart must answer within this.
+    /// The time within which the restarted broker must respond.
     pub limit: Duration,
 }
 
 const BATCH_BYTES: ByteCount = ByteCount(1024);
 const RECORD_BYTES: ByteCount = ByteCount(100);
-/// What one reply of the reading back carries.
+/// The maximum size of a Fetch response when reading back.
 const FETCH_BYTES: ByteCount = ByteCount::mib(2);
-/// Batches of one request.
+/// The number of batches per Produce request.
 const REQUEST_BATCHES: u32 = 200;
-/// A start without any data, and a slow machine's patience with it.
+/// The timeout of the first start, without data. Allows for a slow machine.
 const FIRST_START: Duration = Duration::from_secs(60);
-/// 25 partitions of each topic are read before and after.
+/// The number of partitions per topic whose records are compared.
 const SAMPLED: u32 = 25;
-/// A start that takes longer must have told how far it is.
-const SILENCE: Duration = Duration::from_secs(3);
-/// What it tells then.
+/// A start that takes longer than this must log its progress.
+const PROGRESS_AFTER: Duration = Duration::from_secs(3);
+/// Text that identifies the recovery progress message.
 const PROGRESS: &str = "reading the journals";
 
 struct Quiet;
 
 impl Observer for Quiet {}
 
-/// What a topic holds, as far as is looked.
+/// A topic's end offsets and sampled records.
 #[derive(PartialEq, Eq)]
-struct Seen {
+struct TopicSnapshot {
     ends: Vec<i64>,
     sample: Vec<Vec<Record>>,
 }
 
-/// Loads, kills, restarts, compares; the figures in words.
-pub fn run_restart(recipe: &Recipe, dir: &Path, shape: Shape) -> Result<String, Failure> {
-    let (mut broker, first) = start(recipe, dir, shape.cores, FIRST_START)?;
+/// Loads, kills and restarts the broker, compares its data, and returns a summary.
+pub fn run_restart(recipe: &Recipe, dir: &Path, config: RestartConfig) -> Result<String, Failure> {
+    let (mut broker, first) = start(recipe, dir, config.cores, FIRST_START)?;
     let loading = Instant::now();
-    load(&broker, shape)?;
+    load(&broker, config)?;
     let loading = loading.elapsed();
-    let before = look(&broker, shape)?;
+    let before = snapshot(&broker, config)?;
     let resident_before = resident_bytes(broker.pid());
     broker.kill();
-    let (mut broker, took) = start(recipe, dir, shape.cores, shape.limit)?;
+    let (mut broker, took) = start(recipe, dir, config.cores, config.limit)?;
     let (resident_after, reads) = (resident_bytes(broker.pid()), reads(broker.pid()));
-    let after = look(&broker, shape)?;
+    let after = snapshot(&broker, config)?;
     if before != after {
-        return Err(Failure::Verdict("what is there has changed".into()));
+        return Err(Failure::Broker("what is there has changed".into()));
     }
-    let told = fs::read_to_string(&recipe.log).unwrap_or_default();
-    if took > SILENCE && !told.contains(PROGRESS) {
+    let log = fs::read_to_string(&recipe.log).unwrap_or_default();
+    if took > PROGRESS_AFTER && !log.contains(PROGRESS) {
         let silence = format!("no word of progress in {:.1} s", took.as_secs_f64());
-        return Err(Failure::Verdict(silence));
+        return Err(Failure::Broker(silence));
     }
-    broker.stop().map_err(Failure::Verdict)?;
-    let per_partition = |bytes: u64| bytes / u64::from(shape.partitions);
+    broker.stop().map_err(Failure::Broker)?;
+    let per_partition = |bytes: u64| bytes / u64::from(config.partitions);
     Ok(format!(
         "{} partitions of {} topics, {} batches of {} bytes each, loaded in {:.0} s; first start \
          {:.2} s, restart after kill -9 {:.2} s (limit {:.0}) with {} reads of {} MiB; resident \
          {} MiB before ({} bytes a partition), {} MiB after ({})",
-        shape.partitions,
-        shape.topics,
-        shape.batches,
+        config.partitions,
+        config.topics,
+        config.batches,
         BATCH_BYTES.0,
         loading.as_secs_f64(),
         first.as_secs_f64(),
         took.as_secs_f64(),
-        shape.limit.as_secs_f64(),
+        config.limit.as_secs_f64(),
         reads.0,
         reads.1 >> 20,
         resident_before >> 20,
@@ -100,30 +99,30 @@ pub fn run_restart(recipe: &Recipe, dir: &Path, shape: Shape) -> Result<String, 
     ))
 }
 
-/// Starts the broker and waits for its first answer.
+/// Starts the broker and returns it with the time until its first response.
 fn start(
     recipe: &Recipe,
     dir: &Path,
     cores: usize,
     limit: Duration,
 ) -> Result<(Broker, Duration), Failure> {
-    let began = Instant::now();
-    let mut broker = recipe.start(dir, cores).map_err(Failure::Trial)?;
+    let started = Instant::now();
+    let mut broker = recipe.start(dir, cores).map_err(Failure::Setup)?;
     loop {
-        // It listens before it has recovered; an answer comes when it has.
-        let asked = Admin::connect(broker.address).and_then(|mut admin| admin.brokers());
-        let took = began.elapsed();
-        match asked {
+        // The broker listens during recovery, but responds only afterwards.
+        let response = Admin::connect(broker.address).and_then(|mut admin| admin.brokers());
+        let took = started.elapsed();
+        match response {
             Ok(_) if took <= limit => return Ok((broker, took)),
             Ok(_) => {
                 let late = format!("the start took {:.2} s", took.as_secs_f64());
-                return Err(Failure::Verdict(late));
+                return Err(Failure::Broker(late));
             }
             Err(error) => {
-                broker.is_alive().map_err(Failure::Verdict)?;
+                broker.is_alive().map_err(Failure::Broker)?;
                 if took > limit + FIRST_START {
                     let silence = format!("no answer after {took:?}: {error}");
-                    return Err(Failure::Verdict(silence));
+                    return Err(Failure::Broker(silence));
                 }
                 thread::sleep(Duration::from_millis(10));
             }
@@ -135,28 +134,28 @@ fn topic(number: u32) -> String {
     format!("restart-{number}")
 }
 
-fn partitions_of(shape: Shape, number: u32) -> u32 {
-    let surplus = u32::from(number < shape.partitions % shape.topics);
-    shape.partitions / shape.topics + surplus
+fn partitions_of(config: RestartConfig, number: u32) -> u32 {
+    let surplus = u32::from(number < config.partitions % config.topics);
+    config.partitions / config.topics + surplus
 }
 
-/// All topics at once: each with a producer of its own, which goes round its partitions.
-fn load(broker: &Broker, shape: Shape) -> Result<(), Failure> {
+/// Loads all topics concurrently, with one round-robin producer each.
+fn load(broker: &Broker, config: RestartConfig) -> Result<(), Failure> {
     let address = broker.address;
     let drive = |number: u32| {
-        let partitions = partitions_of(shape, number);
+        let partitions = partitions_of(config, number);
         let mut plan = Plan::new(address, &topic(number));
         plan.partitions = partitions;
         plan.record_bytes = RECORD_BYTES.into();
         plan.batch_bytes = BATCH_BYTES;
         plan.request_batches = REQUEST_BATCHES.min(partitions);
         plan.warm_up = Duration::ZERO;
-        // Replies that wait for their readers are memory of the broker, but not of its partitions.
+        // Keep responses small, so that they do not inflate the measured memory per partition.
         plan.fetch_bytes = FETCH_BYTES;
         plan.keep_topic = true;
         plan.seed = u64::from(number);
         let records = BATCH_BYTES.0 / (RECORD_BYTES.0 + 9);
-        plan.length = Length::Records(u64::from(partitions) * u64::from(shape.batches) * records);
+        plan.length = Length::Records(u64::from(partitions) * u64::from(config.batches) * records);
         match run(&plan, &mut Quiet) {
             Ok(outcome) if outcome.holds() => Ok(()),
             Ok(outcome) => Err(format!("{:?} {:?}", outcome.verdict, outcome.failure)),
@@ -164,20 +163,20 @@ fn load(broker: &Broker, shape: Shape) -> Result<(), Failure> {
         }
     };
     let ended: Vec<Result<(), String>> = thread::scope(|scope| {
-        let drivers = (0..shape.topics).map(|number| scope.spawn(move || drive(number)));
+        let drivers = (0..config.topics).map(|number| scope.spawn(move || drive(number)));
         let drivers: Vec<_> = drivers.collect();
         let ends = drivers.into_iter().map(|driver| driver.join());
         ends.map(|end| end.unwrap_or_else(|_| Err("a driver panicked".into())))
             .collect()
     });
     let failed = ended.into_iter().find_map(Result::err);
-    failed.map_or(Ok(()), |error| Err(Failure::Verdict(error)))
+    failed.map_or(Ok(()), |error| Err(Failure::Broker(error)))
 }
 
-/// The ends of all partitions, and the records of some.
-fn look(broker: &Broker, shape: Shape) -> Result<Vec<Seen>, Failure> {
-    let topics = (0..shape.topics).map(|number| {
-        let partitions = partitions_of(shape, number);
+/// Reads the end offsets of all partitions and the records of a sample.
+fn snapshot(broker: &Broker, config: RestartConfig) -> Result<Vec<TopicSnapshot>, Failure> {
+    let topics = (0..config.topics).map(|number| {
+        let partitions = partitions_of(config, number);
         let mut admin = Admin::connect(broker.address).map_err(|e| e.to_string())?;
         let ends = admin.ends(&topic(number), partitions);
         let ends = ends.map_err(|e| e.to_string())?;
@@ -189,11 +188,11 @@ fn look(broker: &Broker, shape: Shape) -> Result<Vec<Seen>, Failure> {
             let end = ends[partition as usize];
             sample.push(read_all(&mut connection, partition as i32, end)?);
         }
-        Ok(Seen { ends, sample })
+        Ok(TopicSnapshot { ends, sample })
     });
     topics
         .collect::<Result<_, String>>()
-        .map_err(Failure::Verdict)
+        .map_err(Failure::Broker)
 }
 
 fn read_all(connection: &mut Connection, partition: i32, end: i64) -> Result<Vec<Record>, String> {
@@ -212,12 +211,12 @@ fn read_all(connection: &mut Connection, partition: i32, end: i64) -> Result<Vec
     Ok(records)
 }
 
-/// Zero where the kernel does not say.
+/// Returns the resident memory of a process, or 0 if it is unavailable.
 fn resident_bytes(pid: u32) -> u64 {
     thalweg::load::process::ProcessSample::of(pid).map_or(0, |sample| sample.resident_bytes)
 }
 
-/// Reading calls of a process since its start, and their bytes.
+/// Returns the number of read system calls and bytes read by a process.
 fn reads(pid: u32) -> (u64, u64) {
     let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let number = |name: &str| {

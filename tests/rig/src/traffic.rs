@@ -1,4 +1,4 @@
-//! Writers and a consumer at work on a broker, until it goes away or they are told to stop.
+//! Runs writers and a consumer against a broker until it dies or they are stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,18 +13,18 @@ use crate::load::{Ledger, Observed, Outcome, Reader, Writer};
 
 pub const TOPIC: &str = "strikes";
 pub const PARTITIONS: i32 = 6;
-/// Two a partition: one idempotent, one not.
+/// The number of writers: one idempotent and one plain per partition.
 const WRITERS: u32 = 12;
-/// Without an acknowledgement in this time the broker is stuck.
+/// The timeout for the first acknowledgement.
 const FIRST_ACK: Duration = Duration::from_secs(30);
 
-/// Who writes, and what is known of what they wrote; it outlives any number of brokers.
-pub struct Crowd {
+/// The writers and the ledger of their records, which persist across broker restarts.
+pub struct Workload {
     pub ledger: Ledger,
     writers: Vec<Writer>,
 }
 
-impl Crowd {
+impl Workload {
     pub fn new(random: &mut Random) -> Self {
         let writers = (0..WRITERS).map(|id| {
             let partition = id as i32 % PARTITIONS;
@@ -37,20 +37,20 @@ impl Crowd {
         }
     }
 
-    /// Records that a broker has promised to keep.
+    /// Returns the number of acknowledged records.
     pub fn acknowledged(&self) -> u64 {
         let sent = self.writers.iter().flat_map(|writer| &writer.history);
         let promised = sent.filter(|it| it.outcome != Outcome::Unknown);
         promised.map(|it| u64::from(it.count)).sum()
     }
 
-    /// Reads what is new, or `all`, and judges it. The error lists what was broken.
+    /// Reads and verifies the new records, or all if `all` is set. The error lists the violations.
     pub fn check(&mut self, connection: &mut Connection, all: bool) -> Result<(), String> {
         self.ledger.check(connection, &self.writers, all)
     }
 }
 
-/// Everything that talks to a broker between two strikes.
+/// The client threads that run between two crashes.
 pub struct Traffic {
     acks: Arc<AtomicU64>,
     pub stop: Arc<AtomicBool>,
@@ -59,18 +59,18 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Every writer on a thread and a connection of its own, and a consumer that follows them.
-    pub fn launch(crowd: &mut Crowd, broker: &Broker) -> Self {
+    /// Starts a thread and connection for each writer, and a consumer that tails them.
+    pub fn launch(workload: &mut Workload, broker: &Broker) -> Self {
         let (acks, stop) = (
             Arc::new(AtomicU64::new(0)),
             Arc::new(AtomicBool::new(false)),
         );
         let address = broker.address;
-        let next = (0..PARTITIONS).map(|partition| crowd.ledger.known(partition as usize));
+        let next = (0..PARTITIONS).map(|partition| workload.ledger.known(partition as usize));
         let reader = Reader::from(next.collect());
         let stopped = stop.clone();
         let reader = thread::spawn(move || reader.run(address, TOPIC, &stopped));
-        let writers = std::mem::take(&mut crowd.writers).into_iter();
+        let writers = std::mem::take(&mut workload.writers).into_iter();
         let writers = writers.map(|mut writer| {
             let (acks, stop) = (acks.clone(), stop.clone());
             thread::spawn(move || {
@@ -89,23 +89,24 @@ impl Traffic {
         }
     }
 
-    /// Waits for all of them to end, as they do when the broker is gone or they are told to.
-    pub fn collect(self, crowd: &mut Crowd) -> Result<(), String> {
+    /// Joins the client threads, which exit on `stop` or a lost connection, and records their
+    /// results.
+    pub fn collect(self, workload: &mut Workload) -> Result<(), String> {
         let mut outcome = Ok(());
         for handle in self.writers {
-            let (writer, own) = handle.join().expect("a writer does not panic");
-            crowd.writers.push(writer);
-            outcome = outcome.and(own);
+            let (writer, result) = handle.join().expect("a writer does not panic");
+            workload.writers.push(writer);
+            outcome = outcome.and(result);
         }
         let observed = self.reader.join().expect("a reader does not panic");
         for (partition, offset, id) in observed? {
-            crowd.ledger.observed(partition, offset, id);
+            workload.ledger.observed(partition, offset, id);
         }
         outcome
     }
 
-    /// Lets the traffic go on for `time` after the first acknowledgement.
-    pub fn go_on_for(&self, time: Duration) -> Result<(), String> {
+    /// Waits for the first acknowledgement, then lets the traffic run for `time`.
+    pub fn run_for(&self, time: Duration) -> Result<(), String> {
         let until = Instant::now() + FIRST_ACK;
         while self.acks.load(Ordering::Relaxed) == 0 {
             if Instant::now() > until {

@@ -7,38 +7,38 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg::wire::batch::{BatchHeader, Marker, records};
 
-use super::told::{Found, Place};
-use super::{TOPICS, Trial, name};
+use super::model::{Found, TopicPartition};
+use super::{Simulation, TOPICS, name};
 
-/// All that a consumer gets of a partition.
+/// The records that a read_committed consumer gets from a partition.
 #[derive(Default)]
 pub struct Read {
     pub found: Vec<Found>,
-    /// Nothing can follow: it got to the end, and no transaction is open.
-    pub is_whole: bool,
+    /// Whether the read reached the high watermark, so that no transaction is open.
+    pub is_complete: bool,
 }
 
-impl Trial {
-    /// None: not now.
-    pub(super) fn read(&mut self, place: Place) -> Option<Read> {
+impl Simulation {
+    /// Reads a partition from the start. Returns `None` if a fetch fails.
+    pub(super) fn read(&mut self, tp: TopicPartition) -> Option<Read> {
         let (mut read, mut from) = (Read::default(), 0);
         loop {
-            let part = self.fetch(place, from)?;
+            let part = self.fetch(tp, from)?;
             if part.records.as_ref().is_none_or(bytes::Bytes::is_empty) {
-                read.is_whole = from == part.high_watermark;
+                read.is_complete = from == part.high_watermark;
                 return Some(read);
             }
-            from = take(part, &mut read.found);
+            from = collect_committed(part, &mut read.found);
         }
     }
 
-    fn fetch(&mut self, place: Place, from: i64) -> Option<PartitionData> {
+    fn fetch(&mut self, tp: TopicPartition, from: i64) -> Option<PartitionData> {
         let part = FetchPartition::default()
-            .with_partition(place.1)
+            .with_partition(tp.1)
             .with_fetch_offset(from)
             .with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default()
-            .with_topic(name(TOPICS[place.0].0))
+            .with_topic(name(TOPICS[tp.0].0))
             .with_partitions(vec![part]);
         let request = FetchRequest::default()
             .with_replica_id((-1).into())
@@ -46,15 +46,15 @@ impl Trial {
             .with_isolation_level(1)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
-        let mut reply = self.ask(&request, 11)?;
+        let mut reply = self.call(&request, 11)?;
         let part = reply.responses.first_mut()?.partitions.remove(0);
         (part.error_code == 0).then_some(part)
     }
 }
 
-/// Tells committed records from aborted ones as libraries do: they go through the aborted
-/// transactions in the order of the reply. Returns where to go on.
-fn take(part: PartitionData, found: &mut Vec<Found>) -> i64 {
+/// Appends the committed records to `found`, processing aborted transactions in response order as
+/// clients do. Returns the next fetch offset.
+fn collect_committed(part: PartitionData, found: &mut Vec<Found>) -> i64 {
     let aborted = part.aborted_transactions.unwrap_or_default();
     let mut aborted = aborted.into_iter().peekable();
     let mut skipped = BTreeSet::new();

@@ -1,5 +1,4 @@
-//! Offsets of groups, committed in transactions and without, and members that were replaced and do
-//! not know.
+//! Transactional and plain offset commits, including those of zombie members.
 
 use bytes::Bytes;
 use kafka_protocol::messages::offset_commit_request::{
@@ -14,44 +13,44 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 
-use super::producing::Open;
-use super::{CLIENTS, REST, TOPICS, TRIES_MAX, Trial, is_passing, name, text};
+use super::producing::OpenTxn;
+use super::{BACKOFF, CLIENTS, Simulation, TOPICS, TRIES_MAX, is_retriable, name, text};
 
 /// A member of a group: its id and generation.
 pub type Member = (StrBytes, i32);
 
-/// No member: allowed while a group has none.
-fn nobody() -> Member {
+/// Returns the identity for commits without membership, which only an empty group accepts.
+fn no_member() -> Member {
     (StrBytes::default(), -1)
 }
 
-impl Trial {
+impl Simulation {
     fn group(client: usize) -> GroupId {
         GroupId(text(&format!("group-{client}")))
     }
 
-    /// The client's transaction takes its group further.
+    /// Commits a new group offset in the client's open transaction.
     pub(super) fn commit_in_transaction(&mut self, client: usize, producer: (i64, i16)) {
         let member = self.clients[client].member.clone();
-        let offset = self.told.next_offset();
+        let offset = self.model.next_offset();
         match self.send_offset((client, client), producer, member, offset) {
             Some(0) => {
                 if let Some(open) = &mut self.clients[client].open {
                     open.offset = Some(offset);
                 }
             }
-            _ => self.give_up(client),
+            _ => self.abandon(client),
         }
     }
 
-    /// The group goes further without a transaction, past one that is open perhaps.
+    /// Commits a new group offset outside a transaction, possibly overtaking an open one.
     pub(super) fn commit_plainly(&mut self, client: usize) {
         let member = self.clients[client].member.clone();
-        let offset = self.told.next_offset();
-        match self.send_plainly(client, member.unwrap_or_else(nobody), offset) {
-            Some(0) => self.told.offset_committed(client, offset),
+        let offset = self.model.next_offset();
+        match self.send_plainly(client, member.unwrap_or_else(no_member), offset) {
+            Some(0) => self.model.offset_committed(client, offset),
             Some(_) => {}
-            None => self.told.offset_unknown(client, offset),
+            None => self.model.offset_unknown(client, offset),
         }
     }
 
@@ -65,11 +64,11 @@ impl Trial {
             .with_member_id(member.0)
             .with_generation_id_or_member_epoch(member.1)
             .with_topics(vec![topic]);
-        let reply = self.ask(&request, 8)?;
+        let reply = self.call(&request, 8)?;
         Some(reply.topics[0].partitions[0].error_code)
     }
 
-    /// The client's transaction gets an offset of a group, which may be another's.
+    /// Adds an offset of `group`, which may be another client's, to the client's transaction.
     fn send_offset(
         &mut self,
         (client, group): (usize, usize),
@@ -77,19 +76,19 @@ impl Trial {
         member: Option<Member>,
         offset: i64,
     ) -> Option<i16> {
-        let is_renewed = self.clients[client].is_renewed;
-        if !is_renewed {
+        let is_v2 = self.clients[client].is_v2;
+        if !is_v2 {
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(Self::id(client))
                 .with_producer_id(id.into())
                 .with_producer_epoch(epoch)
                 .with_group_id(Self::group(group));
-            let code = self.ask(&request, 3)?.error_code;
+            let code = self.call(&request, 3)?.error_code;
             if code != 0 {
                 return Some(code);
             }
         }
-        let (member, generation) = member.unwrap_or_else(nobody);
+        let (member, generation) = member.unwrap_or_else(no_member);
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(name(TOPICS[0].0))
@@ -102,12 +101,11 @@ impl Trial {
             .with_member_id(member)
             .with_generation_id(generation)
             .with_topics(vec![topic]);
-        let reply = self.ask(&request, if is_renewed { 5 } else { 3 })?;
+        let reply = self.call(&request, if is_v2 { 5 } else { 3 })?;
         Some(reply.topics[0].partitions[0].error_code)
     }
 
-    /// Another member takes the group over; then the one before, which does not know, commits what
-    /// it had read long ago.
+    /// Replaces the group's member, then lets the zombie try to commit a stale offset.
     pub(super) fn replace_member(&mut self, client: usize) {
         if let Some(former) = self.clients[client].member.take() {
             let request = LeaveGroupRequest::default()
@@ -116,13 +114,13 @@ impl Trial {
             if !self.leaves(&request) {
                 return;
             }
-            self.clients[client].former.push(former);
+            self.clients[client].zombies.push(former);
         }
         self.clients[client].member = self.join(client);
         if self.clients[client].member.is_none() {
             return;
         }
-        let Some(former) = self.clients[client].former.pop() else {
+        let Some(former) = self.clients[client].zombies.pop() else {
             return;
         };
         if self.random.one_in(2) {
@@ -133,19 +131,19 @@ impl Trial {
         if let Some(producer) = self.clients[other].producer
             && self.clients[other].open.is_none()
         {
-            self.clients[other].open = Some(Open::new(self.told.begin()));
+            self.clients[other].open = Some(OpenTxn::new(self.model.begin()));
             match self.send_offset((other, client), producer, Some(former), 0) {
-                Some(0) => self.end_so(other, producer, true),
-                _ => self.give_up(other),
+                Some(0) => self.decide(other, producer, true),
+                _ => self.abandon(other),
             }
         }
     }
 
     fn leaves(&mut self, request: &LeaveGroupRequest) -> bool {
-        (0..TRIES_MAX).any(|_| match self.ask(request, 2).map(|it| it.error_code) {
-            Some(code) if !is_passing(code) => true,
+        (0..TRIES_MAX).any(|_| match self.call(request, 2).map(|it| it.error_code) {
+            Some(code) if !is_retriable(code) => true,
             _ => {
-                self.rest(REST);
+                self.idle(BACKOFF);
                 false
             }
         })
@@ -161,7 +159,7 @@ impl Trial {
             .with_rebalance_timeout_ms(100)
             .with_protocol_type(text("consumer"))
             .with_protocols(vec![protocol]);
-        let joined = self.ask(&request, 3)?;
+        let joined = self.call(&request, 3)?;
         if joined.error_code != 0 {
             return None;
         }
@@ -169,11 +167,11 @@ impl Trial {
             .with_group_id(Self::group(client))
             .with_generation_id(joined.generation_id)
             .with_member_id(joined.member_id.clone());
-        let synced = self.ask(&request, 2)?;
+        let synced = self.call(&request, 2)?;
         (synced.error_code == 0).then_some((joined.member_id, joined.generation_id))
     }
 
-    /// None: a transaction may still change it, or nobody answers.
+    /// Fetches the group's stable offset. Returns `None` if it is unstable or the request fails.
     pub(super) fn offset(&mut self, client: usize) -> Option<i64> {
         let topic = OffsetFetchRequestTopics::default()
             .with_name(name(TOPICS[0].0))
@@ -184,13 +182,13 @@ impl Trial {
         let request = OffsetFetchRequest::default()
             .with_groups(vec![group])
             .with_require_stable(true);
-        let reply = self.ask(&request, 8);
+        let reply = self.call(&request, 8);
         let group = reply.and_then(|mut it| it.groups.pop());
         let found = group.filter(|it| it.error_code == 0);
         let found = found.and_then(|mut it| it.topics.pop()?.partitions.pop());
         let found = found.filter(|it| it.error_code == 0);
         if found.is_none() {
-            self.rest(REST);
+            self.idle(BACKOFF);
         }
         found.map(|it| it.committed_offset)
     }

@@ -1,18 +1,18 @@
-//! Transactions, compacted topics and groups in a simulated world, while the broker is killed and
-//! loses power: between a decision and its markers, too.
+//! Simulates transactions, compacted topics and groups under kills and power cuts, including
+//! between a transaction's decision and its markers.
 //!
-//! Each client is a transactional producer that moves a group's offsets as well, as Kafka Streams
-//! does, and asks again for what it was not told, as libraries do. Others share partitions under
-//! KIP-848. One client acts at a time: what it must see then is known exactly. Between them the
-//! world rests, and compaction has its rounds.
+//! Each client is a transactional producer that also commits group offsets, as Kafka Streams does,
+//! and retries unanswered requests. Other clients share partitions under KIP-848. Clients act one
+//! at a time, so the expected results are known exactly. Compaction runs in the idle periods
+//! between them.
 //!
-//! Begin at `run`; `told` is the judge.
+//! Start reading at `run`; `model` holds the checks.
 
 mod consuming;
 mod groups;
+pub mod model;
 mod owners;
 mod producing;
-pub mod told;
 
 use std::collections::BTreeMap;
 
@@ -30,25 +30,25 @@ use thalweg::shard::ShardConfig;
 use thalweg::wire::{ErrorCode, client};
 
 use super::broker::{self, World};
+use model::{Model, TopicPartition};
 use owners::Owner;
 use producing::Client;
-use told::{Place, Told};
 
-/// Of the second only the newest record of each key is kept.
+/// The topics and their partition counts. The second topic is compacted.
 const TOPICS: [(&str, i32); 2] = [("all", 3), ("latest", 2)];
 const CLIENTS: usize = 4;
 const OWNERS: usize = 3;
-/// What clients do in a run: each step is a request or a few.
+/// The number of client steps in a run. Each sends one or a few requests.
 const STEPS: u64 = 400;
-/// Compaction looks for work every few seconds, and goes on for some.
+/// An idle period long enough for a compaction round to start and finish.
 const ROUND: Span = Span::seconds(40);
-const PATIENCE: Span = Span::seconds(5);
-/// Of what must be done in the end, with a rest between two.
+const REQUEST_TIMEOUT: Span = Span::seconds(5);
+/// The maximum number of attempts for an operation that must eventually succeed.
 const TRIES_MAX: u32 = 200;
-const REST: Span = Span::millis(20);
+const BACKOFF: Span = Span::millis(20);
 const KILL: u64 = 1;
 
-pub struct Trial {
+pub struct Simulation {
     world: World,
     config: ShardConfig,
     random: Random,
@@ -56,7 +56,7 @@ pub struct Trial {
     next_id: i32,
     clients: Vec<Client>,
     owners: Vec<Owner>,
-    pub told: Told,
+    pub model: Model,
     pub kills: u32,
     is_healed: bool,
 }
@@ -69,47 +69,47 @@ fn name(topic: &str) -> TopicName {
     TopicName(text(topic))
 }
 
-/// What may be otherwise a moment later.
-fn is_passing(code: i16) -> bool {
+/// Returns whether an error code is retriable.
+fn is_retriable(code: i16) -> bool {
     ErrorCode::from_i16(code).is_some_and(ErrorCode::is_retriable)
 }
 
-/// Every partition of both topics.
-fn places() -> impl Iterator<Item = Place> {
+/// Returns every partition of both topics.
+fn all_partitions() -> impl Iterator<Item = TopicPartition> {
     let topics = TOPICS.iter().enumerate();
     topics.flat_map(|(topic, (_, count))| (0..*count).map(move |partition| (topic, partition)))
 }
 
-/// Runs a world and judges it.
-pub fn run(seed: u64) -> Trial {
-    let mut trial = Trial::new(seed);
-    trial.prepare();
-    trial.is_healed = false;
+/// Runs and checks the simulation for one seed.
+pub fn run(seed: u64) -> Simulation {
+    let mut sim = Simulation::new(seed);
+    sim.prepare();
+    sim.is_healed = false;
     for _ in 0..STEPS {
-        if !trial.told.violations.is_empty() {
-            return trial;
+        if !sim.model.violations.is_empty() {
+            return sim;
         }
-        match trial.random.below(100) {
-            0 => trial.rest(ROUND),
-            1..10 => trial.look(),
-            10..20 => trial.own(),
+        match sim.random.below(100) {
+            0 => sim.idle(ROUND),
+            1..10 => sim.check_reads(),
+            10..20 => sim.step_owner(),
             _ => {
-                let client = trial.random.below(CLIENTS as u64) as usize;
-                trial.step(client);
+                let client = sim.random.below(CLIENTS as u64) as usize;
+                sim.step(client);
             }
         }
     }
-    trial.finish();
-    trial
+    sim.finish();
+    sim
 }
 
-impl Trial {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let mut seeds = Random::with_seed(seed);
         let journal = broker::journal(ByteCount::mib(4), ByteCount::mib(1));
         let shards = 1 + seeds.below(3) as u16;
         let mut config = broker::config(shards, journal);
-        // Fewer to load at each start.
+        // Fewer internal partitions make each restart faster.
         config.transactions.partitions = 3;
         config.groups.offsets_partitions = 3;
         config.groups.initial_rebalance_delay_ms = 0;
@@ -125,7 +125,7 @@ impl Trial {
             next_id: 0,
             clients: (0..CLIENTS).map(Client::new).collect(),
             owners: (0..OWNERS).map(Owner::new).collect(),
-            told: Told::default(),
+            model: Model::default(),
             kills: 0,
             is_healed: true,
         }
@@ -150,13 +150,13 @@ impl Trial {
                 .with_replication_factor(1)
                 .with_configs(configs.collect());
             let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-            self.insist(&request, 5, |it| it.topics[0].error_code);
+            self.call_until_ok(&request, 5, |it| it.topics[0].error_code);
         }
         for (kind, topic) in [(0, "__consumer_offsets"), (1, "__transaction_state")] {
             let request = FindCoordinatorRequest::default()
                 .with_key_type(kind)
                 .with_key(text("any"));
-            self.insist(&request, 3, |it| it.error_code);
+            self.call_until_ok(&request, 3, |it| it.error_code);
             let soon = AlterableConfig::default()
                 .with_name(text("max.compaction.lag.ms"))
                 .with_value(Some(text("1000")));
@@ -165,24 +165,29 @@ impl Trial {
                 .with_resource_name(text(topic))
                 .with_configs(vec![soon]);
             let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-            self.insist(&request, 1, |it| it.responses[0].error_code);
+            self.call_until_ok(&request, 1, |it| it.responses[0].error_code);
         }
     }
 
-    /// Until it is done.
-    fn insist<R: Request>(&mut self, request: &R, version: i16, code: fn(&R::Response) -> i16) {
+    /// Retries a request until it succeeds. Panics after `TRIES_MAX` attempts.
+    fn call_until_ok<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        code: fn(&R::Response) -> i16,
+    ) {
         let mut last = None;
         for _ in 0..TRIES_MAX {
-            last = self.ask(request, version).map(|it| code(&it));
+            last = self.call(request, version).map(|it| code(&it));
             if last == Some(0) {
                 return;
             }
-            self.rest(REST);
+            self.idle(BACKOFF);
         }
         panic!("a request of API {} is never done: {last:?}", R::KEY);
     }
 
-    fn rest(&mut self, span: Span) {
+    fn idle(&mut self, span: Span) {
         let until = self.world.now() + span;
         while self.world.now() < until {
             if let Some(Notice::Timer(KILL)) = self.world.next(until) {
@@ -206,8 +211,9 @@ impl Trial {
         assert!(booted.is_ok(), "{:?}", booted.err());
     }
 
-    /// None: nobody knows whether it was done.
-    fn ask<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
+    /// Sends a request, sometimes scheduling a crash. Returns `None` if no response arrives, which
+    /// leaves the outcome unknown.
+    fn call<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
         if !self.world.is_up() {
             self.boot();
         }
@@ -215,16 +221,16 @@ impl Trial {
             let soon = Span::micros(self.random.below(8_000));
             self.world.at(self.world.now() + soon, KILL);
         }
-        // It may still be starting.
+        // The broker may still be starting.
         let Some(socket) = self.socket.or_else(|| self.world.connect()) else {
-            self.rest(REST);
+            self.idle(BACKOFF);
             return None;
         };
         self.socket = Some(socket);
         self.next_id += 1;
         let frame = client::encode(request, version, self.next_id, "trial").expect("it encodes");
         self.world.send(socket, frame);
-        let until = self.world.now() + PATIENCE;
+        let until = self.world.now() + REQUEST_TIMEOUT;
         let mut inbox = BytesMut::new();
         while self.world.now() < until && self.socket == Some(socket) {
             match self.world.next(until) {
@@ -247,53 +253,53 @@ impl Trial {
         None
     }
 
-    /// A consumer reads a partition, and a group asks where it is.
-    fn look(&mut self) {
-        let all: Vec<Place> = places().collect();
-        let place = all[self.random.below(all.len() as u64) as usize];
-        if let Some(read) = self.read(place) {
-            self.told.saw(place, &read.found);
+    /// Checks a random partition's records and a random group's committed offset.
+    fn check_reads(&mut self) {
+        let all: Vec<TopicPartition> = all_partitions().collect();
+        let tp = all[self.random.below(all.len() as u64) as usize];
+        if let Some(read) = self.read(tp) {
+            self.model.saw(tp, &read.found);
         }
         let client = self.random.below(CLIENTS as u64) as usize;
         if self.clients[client].open.is_none()
             && let Some(offset) = self.offset(client)
         {
-            self.told.offset_seen(client, offset);
+            self.model.offset_seen(client, offset);
         }
     }
 
-    /// No more kills; what is open ends, compaction has its rounds, the broker starts again, and
-    /// all is read.
+    /// Stops the faults, ends open transactions, lets compaction run, restarts the broker, and
+    /// checks all data.
     fn finish(&mut self) {
         self.is_healed = true;
-        (0..CLIENTS).for_each(|client| self.wind_up(client));
-        self.rest(ROUND);
-        self.rest(ROUND);
+        (0..CLIENTS).for_each(|client| self.finish_client(client));
+        self.idle(ROUND);
+        self.idle(ROUND);
         self.socket = None;
         if self.world.is_up() {
             self.world.crash(true);
         }
         let mut found = BTreeMap::new();
-        for place in places() {
+        for tp in all_partitions() {
             let mut tries = 0..TRIES_MAX;
             let read = tries.find_map(|_| {
-                let read = self.read(place);
-                self.rest(REST);
-                read.filter(|read| read.is_whole)
+                let read = self.read(tp);
+                self.idle(BACKOFF);
+                read.filter(|read| read.is_complete)
             });
             let Some(read) = read else {
-                let what = format!("torn transaction: {place:?} can not be read to its end");
-                return self.told.violate(what);
+                let what = format!("torn transaction: {tp:?} cannot be read to its end");
+                return self.model.violate(what);
             };
-            self.told.saw(place, &read.found);
-            found.insert(place, read.found);
+            self.model.saw(tp, &read.found);
+            found.insert(tp, read.found);
         }
-        self.told.judge(&found);
+        self.model.check(&found);
         for client in 0..CLIENTS {
             let offset = (0..TRIES_MAX).find_map(|_| self.offset(client));
             match offset {
-                Some(offset) => self.told.offset_seen(client, offset),
-                None => (self.told).violate(format!("lost commit: group {client} is undecided")),
+                Some(offset) => self.model.offset_seen(client, offset),
+                None => (self.model).violate(format!("lost commit: group {client} is undecided")),
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Members of a group of the newer protocol (KIP-848): the broker divides partitions among them,
-//! and no two may have one at the same time.
+//! Consumer group members (KIP-848). No two may own a partition at the same time.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +8,19 @@ use thalweg::base::{Span, Ticks};
 use thalweg::wire::ErrorCode;
 use uuid::Uuid;
 
-use super::{OWNERS, REST, TOPICS, Trial, is_passing, name, text};
+use super::{BACKOFF, OWNERS, Simulation, TOPICS, is_retriable, name, text};
 
-/// `group.consumer.session.timeout.ms`: one that is silent for longer loses what it has.
+/// The default `group.consumer.session.timeout.ms`, after which a silent member loses its
+/// partitions.
 const SESSION: Span = Span::seconds(45);
 
 pub struct Owner {
     name: String,
     epoch: i32,
-    /// What it reads now.
-    has: BTreeSet<(Uuid, i32)>,
-    /// When it sent its last heartbeat that was answered.
-    heard: Option<Ticks>,
+    /// The partitions that the member owns.
+    assignment: BTreeSet<(Uuid, i32)>,
+    /// The send time of the member's last successful heartbeat.
+    last_heartbeat: Option<Ticks>,
 }
 
 impl Owner {
@@ -28,66 +28,66 @@ impl Owner {
         Self {
             name: format!("owner-{number}"),
             epoch: 0,
-            has: BTreeSet::new(),
-            heard: None,
+            assignment: BTreeSet::new(),
+            last_heartbeat: None,
         }
     }
 
-    fn begin_anew(&mut self) {
-        self.has.clear();
-        (self.epoch, self.heard) = (0, None);
+    fn reset(&mut self) {
+        self.assignment.clear();
+        (self.epoch, self.last_heartbeat) = (0, None);
     }
 }
 
-impl Trial {
-    /// One of them sends a heartbeat, or leaves.
-    pub(super) fn own(&mut self) {
+impl Simulation {
+    /// Lets a random member send a heartbeat or leave the group.
+    pub(super) fn step_owner(&mut self) {
         let number = self.random.below(OWNERS as u64) as usize;
         if self.owners[number].epoch > 0 && self.random.one_in(8) {
-            // It reads nothing more, whatever the broker says.
+            // A leaving member releases its partitions regardless of the response.
             let request = self.heartbeat(number).with_member_epoch(-1);
-            self.owners[number].begin_anew();
-            self.ask(&request, 1);
+            self.owners[number].reset();
+            self.call(&request, 1);
             return;
         }
         let (sent, request) = (self.world.now(), self.heartbeat(number));
-        let Some(reply) = self.ask(&request, 1) else {
+        let Some(reply) = self.call(&request, 1) else {
             return;
         };
-        let own = &mut self.owners[number];
+        let member = &mut self.owners[number];
         match ErrorCode::from_i16(reply.error_code) {
             Some(ErrorCode::None) => {}
             Some(
                 ErrorCode::FencedMemberEpoch
                 | ErrorCode::UnknownMemberId
                 | ErrorCode::GroupIdNotFound,
-            ) => return own.begin_anew(),
-            _ if is_passing(reply.error_code) => return self.rest(REST),
-            _ => return (self.told).violate(format!("ConsumerGroupHeartbeat: {reply:?}")),
+            ) => return member.reset(),
+            _ if is_retriable(reply.error_code) => return self.idle(BACKOFF),
+            _ => return (self.model).violate(format!("ConsumerGroupHeartbeat: {reply:?}")),
         }
-        (own.epoch, own.heard) = (reply.member_epoch, Some(sent));
+        (member.epoch, member.last_heartbeat) = (reply.member_epoch, Some(sent));
         if let Some(assigned) = reply.assignment {
             let topics = assigned.topic_partitions.into_iter();
             let all = topics.flat_map(|it| {
                 let id = it.topic_id;
                 it.partitions.into_iter().map(move |index| (id, index))
             });
-            own.has = all.collect();
+            member.assignment = all.collect();
         }
         self.check_owners();
     }
 
     fn heartbeat(&self, number: usize) -> ConsumerGroupHeartbeatRequest {
-        let own = &self.owners[number];
-        let owned = own.has.iter().map(|(topic, partition)| {
+        let member = &self.owners[number];
+        let owned = member.assignment.iter().map(|(topic, partition)| {
             TopicPartitions::default()
                 .with_topic_id(*topic)
                 .with_partitions(vec![*partition])
         });
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text("owners")))
-            .with_member_id(text(&own.name))
-            .with_member_epoch(own.epoch)
+            .with_member_id(text(&member.name))
+            .with_member_epoch(member.epoch)
             .with_rebalance_timeout_ms(300_000)
             .with_subscribed_topic_names(Some(vec![name(TOPICS[0].0), name(TOPICS[1].0)]))
             .with_topic_partitions(Some(owned.collect()))
@@ -95,12 +95,16 @@ impl Trial {
 
     fn check_owners(&mut self) {
         let now = self.world.now();
-        let lives = |own: &&Owner| own.heard.is_some_and(|heard| now.since(heard) < SESSION);
+        let is_live = |member: &&Owner| {
+            member
+                .last_heartbeat
+                .is_some_and(|at| now.since(at) < SESSION)
+        };
         let mut taken = BTreeSet::new();
-        for own in self.owners.iter().filter(lives) {
-            if let Some(twice) = own.has.iter().find(|it| !taken.insert(**it)) {
-                let what = format!("partition owned twice: {twice:?}, also by {}", own.name);
-                return self.told.violate(what);
+        for member in self.owners.iter().filter(is_live) {
+            if let Some(twice) = member.assignment.iter().find(|it| !taken.insert(**it)) {
+                let what = format!("partition owned twice: {twice:?}, also by {}", member.name);
+                return self.model.violate(what);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Transactional producers, of both generations (KIP-98, KIP-890).
+//! Transactional producers of both protocol versions (KIP-98 and KIP-890).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,36 +8,37 @@ use kafka_protocol::messages::*;
 use thalweg::wire::batch::{BatchBuilder, NewRecord};
 
 use super::groups::Member;
-use super::told::{Fate, Place, Written};
-use super::{REST, TOPICS, TRIES_MAX, Trial, is_passing, name, places, text};
+use super::model::{TopicPartition, TxnState, Written};
+use super::{BACKOFF, Simulation, TOPICS, TRIES_MAX, all_partitions, is_retriable, name, text};
 
-/// Of the compacted topic.
+/// The number of distinct record keys.
 const KEYS: u64 = 4;
 
 pub struct Client {
-    /// It goes on with the next epoch after each end (KIP-890).
-    pub is_renewed: bool,
-    /// Producer id and epoch; None: it has to begin anew.
+    /// Whether the client uses transaction version 2, which bumps the epoch at each EndTxn
+    /// (KIP-890).
+    pub is_v2: bool,
+    /// The producer id and epoch, or `None` if InitProducerId is needed.
     pub producer: Option<(i64, i16)>,
-    sequences: BTreeMap<Place, i32>,
-    pub open: Option<Open>,
+    sequences: BTreeMap<TopicPartition, i32>,
+    pub open: Option<OpenTxn>,
     pub member: Option<Member>,
-    /// Those that were replaced, and do not know.
-    pub former: Vec<Member>,
+    /// Replaced group members that may still try to commit.
+    pub zombies: Vec<Member>,
 }
 
-/// The transaction under way.
-pub struct Open {
+/// A client's open transaction.
+pub struct OpenTxn {
     pub number: usize,
-    added: BTreeSet<Place>,
-    written: BTreeSet<Place>,
-    /// The newest that it takes a group to.
+    added: BTreeSet<TopicPartition>,
+    written: BTreeSet<TopicPartition>,
+    /// The latest group offset committed in the transaction.
     pub offset: Option<i64>,
-    /// Whether it commits, once that is decided: it is asked until there is an answer.
+    /// The decision to commit or abort, once made. EndTxn is then retried until it succeeds.
     commits: Option<bool>,
 }
 
-impl Open {
+impl OpenTxn {
     pub fn new(number: usize) -> Self {
         Self {
             number,
@@ -52,85 +53,85 @@ impl Open {
 impl Client {
     pub fn new(number: usize) -> Self {
         Self {
-            is_renewed: number.is_multiple_of(2),
+            is_v2: number.is_multiple_of(2),
             producer: None,
             sequences: BTreeMap::new(),
             open: None,
             member: None,
-            former: Vec::new(),
+            zombies: Vec::new(),
         }
     }
 }
 
-impl Trial {
+impl Simulation {
     pub(super) fn id(client: usize) -> TransactionalId {
         TransactionalId(text(&format!("tx-{client}")))
     }
 
     pub(super) fn step(&mut self, client: usize) {
         let Some(producer) = self.clients[client].producer else {
-            return self.begin(client);
+            return self.init_producer(client);
         };
-        let told = &mut self.told;
+        let model = &mut self.model;
         let open = &mut self.clients[client].open;
-        let open = open.get_or_insert_with(|| Open::new(told.begin()));
+        let open = open.get_or_insert_with(|| OpenTxn::new(model.begin()));
         if open.commits.is_some() {
             return self.end(client, producer);
         }
         let has_written = !open.written.is_empty();
         match self.random.below(16) {
             0..8 => {
-                let all: Vec<Place> = places().collect();
-                let place = all[self.random.below(all.len() as u64) as usize];
-                self.write(client, producer, place);
+                let all: Vec<TopicPartition> = all_partitions().collect();
+                let tp = all[self.random.below(all.len() as u64) as usize];
+                self.write(client, producer, tp);
             }
             8..10 => self.commit_in_transaction(client, producer),
             10 => self.commit_plainly(client),
             11 if self.random.one_in(2) => self.replace_member(client),
             _ if has_written => {
                 let commits = !self.random.one_in(3);
-                self.end_so(client, producer, commits);
+                self.decide(client, producer, commits);
             }
             _ => {}
         }
     }
 
-    fn begin(&mut self, client: usize) {
+    fn init_producer(&mut self, client: usize) {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(Self::id(client)))
             .with_transaction_timeout_ms(900_000);
-        let Some(reply) = self.ask(&request, 4) else {
+        let Some(reply) = self.call(&request, 4) else {
             return;
         };
         match reply.error_code {
             0 => {
-                let own = &mut self.clients[client];
-                own.producer = Some((reply.producer_id.0, reply.producer_epoch));
-                own.sequences.clear();
+                let state = &mut self.clients[client];
+                state.producer = Some((reply.producer_id.0, reply.producer_epoch));
+                state.sequences.clear();
             }
-            code if is_passing(code) => self.rest(REST),
-            code => self.told.violate(format!("InitProducerId: {code}")),
+            code if is_retriable(code) => self.idle(BACKOFF),
+            code => self.model.violate(format!("InitProducerId: {code}")),
         }
     }
 
-    /// What it has written must never be seen.
-    pub(super) fn give_up(&mut self, client: usize) {
-        let own = &mut self.clients[client];
-        (own.producer, own.open) = (None, None);
+    /// Abandons the client's open transaction, whose records must never become visible.
+    pub(super) fn abandon(&mut self, client: usize) {
+        let state = &mut self.clients[client];
+        (state.producer, state.open) = (None, None);
     }
 
-    /// One record, at most one to each partition in a transaction.
-    fn write(&mut self, client: usize, (id, epoch): (i64, i16), place: Place) {
-        let own = &self.clients[client];
-        let (is_renewed, sequence) = (own.is_renewed, own.sequences.get(&place).copied());
-        let Some(open) = own.open.as_ref().filter(|it| !it.written.contains(&place)) else {
+    /// Writes one record, unless the transaction has already written to this partition.
+    fn write(&mut self, client: usize, (id, epoch): (i64, i16), tp: TopicPartition) {
+        let state = &self.clients[client];
+        let (is_v2, sequence) = (state.is_v2, state.sequences.get(&tp).copied());
+        let Some(open) = state.open.as_ref().filter(|it| !it.written.contains(&tp)) else {
             return;
         };
-        let (number, is_added) = (open.number, open.added.contains(&place));
-        if !is_renewed && !is_added && !self.add(client, (id, epoch), place) {
-            return self.give_up(client);
+        let (number, is_added) = (open.number, open.added.contains(&tp));
+        if !is_v2 && !is_added && !self.add(client, (id, epoch), tp) {
+            return self.abandon(client);
         }
-        let is_compacted = place.0 == 1;
+        let is_compacted = tp.0 == 1;
         let written = Written {
             transaction: number,
             key: self.random.below(KEYS).to_string(),
@@ -146,34 +147,34 @@ impl Trial {
                 headers: &[],
             });
         let data = PartitionProduceData::default()
-            .with_index(place.1)
+            .with_index(tp.1)
             .with_records(Some(batch.build()));
         let topic = TopicProduceData::default()
-            .with_name(name(TOPICS[place.0].0))
+            .with_name(name(TOPICS[tp.0].0))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
             .with_transactional_id(Some(Self::id(client)))
             .with_acks(-1)
             .with_timeout_ms(5_000)
             .with_topic_data(vec![topic]);
-        let reply = self.ask(&request, if is_renewed { 12 } else { 9 });
+        let reply = self.call(&request, if is_v2 { 12 } else { 9 });
         let part = reply.map(|mut it| it.responses.remove(0).partition_responses.remove(0));
         let Some(part) = part.filter(|part| part.error_code == 0) else {
-            return self.give_up(client);
+            return self.abandon(client);
         };
-        self.told.wrote(place, part.base_offset, written);
-        let own = &mut self.clients[client];
-        own.sequences.insert(place, sequence.unwrap_or(0) + 1);
-        if let Some(open) = &mut own.open {
-            open.added.insert(place);
-            open.written.insert(place);
+        self.model.wrote(tp, part.base_offset, written);
+        let state = &mut self.clients[client];
+        state.sequences.insert(tp, sequence.unwrap_or(0) + 1);
+        if let Some(open) = &mut state.open {
+            open.added.insert(tp);
+            open.written.insert(tp);
         }
     }
 
-    fn add(&mut self, client: usize, (id, epoch): (i64, i16), place: Place) -> bool {
+    fn add(&mut self, client: usize, (id, epoch): (i64, i16), tp: TopicPartition) -> bool {
         let topic = AddPartitionsToTxnTopic::default()
-            .with_name(name(TOPICS[place.0].0))
-            .with_partitions(vec![place.1]);
+            .with_name(name(TOPICS[tp.0].0))
+            .with_partitions(vec![tp.1]);
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(Self::id(client))
             .with_v3_and_below_producer_id(id.into())
@@ -182,23 +183,23 @@ impl Trial {
         let code = |it: AddPartitionsToTxnResponse| {
             it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         };
-        self.ask(&request, 3).is_some_and(|it| code(it) == 0)
+        self.call(&request, 3).is_some_and(|it| code(it) == 0)
     }
 
-    pub(super) fn end_so(&mut self, client: usize, producer: (i64, i16), commits: bool) {
+    pub(super) fn decide(&mut self, client: usize, producer: (i64, i16), commits: bool) {
         if let Some(open) = &mut self.clients[client].open {
             open.commits = Some(commits);
             if commits {
-                self.told.becomes(open.number, Fate::Committing);
+                self.model.set_state(open.number, TxnState::Committing);
             }
         }
         self.end(client, producer);
     }
 
-    /// Asks for the end that was decided on, which may have come about already.
+    /// Sends EndTxn for the decided outcome. This may be a retry of one that succeeded.
     fn end(&mut self, client: usize, (id, epoch): (i64, i16)) {
-        let own = &self.clients[client];
-        let (is_renewed, open) = (own.is_renewed, own.open.as_ref());
+        let state = &self.clients[client];
+        let (is_v2, open) = (state.is_v2, state.open.as_ref());
         let Some((number, commits)) = open.and_then(|it| Some((it.number, it.commits?))) else {
             return;
         };
@@ -207,46 +208,47 @@ impl Trial {
             .with_producer_id(id.into())
             .with_producer_epoch(epoch)
             .with_committed(commits);
-        let Some(reply) = self.ask(&request, if is_renewed { 5 } else { 3 }) else {
+        let Some(reply) = self.call(&request, if is_v2 { 5 } else { 3 }) else {
             return;
         };
         match reply.error_code {
             0 => {}
-            code if is_passing(code) => return self.rest(REST),
+            code if is_retriable(code) => return self.idle(BACKOFF),
             code => {
-                let what = format!("torn transaction: {number} can not end: error {code}");
-                return self.told.violate(what);
+                let what = format!("torn transaction: {number} cannot end: error {code}");
+                return self.model.violate(what);
             }
         }
-        let own = &mut self.clients[client];
-        if is_renewed {
-            own.producer = Some((reply.producer_id.0, reply.producer_epoch));
-            own.sequences.clear();
+        let state = &mut self.clients[client];
+        if is_v2 {
+            state.producer = Some((reply.producer_id.0, reply.producer_epoch));
+            state.sequences.clear();
         }
-        let offset = own.open.take().and_then(|open| open.offset);
+        let offset = state.open.take().and_then(|open| open.offset);
         if commits {
-            self.told.becomes(number, Fate::Committed);
+            self.model.set_state(number, TxnState::Committed);
             if let Some(offset) = offset {
-                self.told.offset_committed(client, offset);
+                self.model.offset_committed(client, offset);
             }
         } else {
-            self.told.becomes(number, Fate::Aborted);
+            self.model.set_state(number, TxnState::Aborted);
         }
     }
 
-    /// Ends what is open, also what the client has given up.
-    pub(super) fn wind_up(&mut self, client: usize) {
+    /// Completes or aborts the client's open or abandoned transaction.
+    pub(super) fn finish_client(&mut self, client: usize) {
         for _ in 0..TRIES_MAX {
-            let own = &self.clients[client];
-            match (&own.open, own.producer) {
+            let state = &self.clients[client];
+            match (&state.open, state.producer) {
                 (Some(open), Some(producer)) if open.commits.is_some() => {
                     self.end(client, producer);
                 }
-                (Some(_), _) => self.give_up(client),
-                (None, None) => self.begin(client),
+                (Some(_), _) => self.abandon(client),
+                (None, None) => self.init_producer(client),
                 (None, Some(_)) => return,
             }
         }
-        self.told.violate(format!("client {client} can not go on"));
+        self.model
+            .violate(format!("client {client} cannot make progress"));
     }
 }

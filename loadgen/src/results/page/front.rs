@@ -1,4 +1,4 @@
-//! The first table of the project's README: what most people ask first, as the last runs have it.
+//! Generates the benchmark table in the project's README from the latest runs.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -19,7 +19,7 @@ const HEAD_REST: &str = "Thalweg, relaxed | Kafka, defaults | Kafka, flushed | m
 
 struct Row {
     about: &'static str,
-    /// Whose JSON has it, and the name that its runs have there.
+    /// The base name of the JSON file, in which `run` selects the reports.
     session: &'static str,
     run: &'static str,
     figures: &'static [(Figure, Unit)],
@@ -28,7 +28,7 @@ struct Row {
 #[derive(Clone, Copy, PartialEq)]
 enum Unit {
     Millions,
-    /// Of a figure in microseconds. These come last in a cell.
+    /// Microseconds shown as milliseconds. Such values come last in a cell.
     Milliseconds,
     Plain,
 }
@@ -100,12 +100,12 @@ const ROWS: [Row; 10] = [
     },
 ];
 
-/// `readme` with its first table written anew from the runs in `folder`, and with the sweep's chart
-/// above it unless it shows that already. What was never run is left out.
+/// Returns `readme` with its first table regenerated from the runs in `directory`, and adds the
+/// sweep's chart if it is missing. Presets that were never run are omitted.
 ///
 /// # Errors
-/// Words: there is no such table, no run for it, or a run's file cannot be read.
-pub fn renew(readme: &str, folder: &Path) -> Result<String, String> {
+/// The table or all runs are missing, or a run's file cannot be read.
+pub fn update_readme(readme: &str, directory: &Path) -> Result<String, String> {
     let lines: Vec<&str> = readme.lines().collect();
     let found = lines.iter().position(|it| it.starts_with(HEAD));
     let at = found.ok_or_else(|| format!("the README has no table that begins with {HEAD}"))?;
@@ -116,15 +116,15 @@ pub fn renew(readme: &str, folder: &Path) -> Result<String, String> {
         let _ = writeln!(out, "{line}");
     }
     let chart = format!("{SWEEP}.svg");
-    if folder.join(&chart).exists() && !readme.contains(&chart) {
+    if directory.join(&chart).exists() && !readme.contains(&chart) {
         let _ = writeln!(out, "![latency by offered rate](loadgen/results/{chart})\n");
     }
     let mut rows = String::new();
     for row in &ROWS {
-        row.write(folder, &mut rows)?;
+        row.write(directory, &mut rows)?;
     }
     if rows.is_empty() {
-        return Err(format!("{} has no run for the README", folder.display()));
+        return Err(format!("{} has no run for the README", directory.display()));
     }
     let _ = write!(out, "{HEAD} {HEAD_REST}\n|---|---|---|---|---|---|\n{rows}");
     for line in &lines[end..] {
@@ -134,13 +134,13 @@ pub fn renew(readme: &str, folder: &Path) -> Result<String, String> {
 }
 
 impl Row {
-    fn write(&self, folder: &Path, out: &mut String) -> Result<(), String> {
-        let Some(mut session) = session(folder, self.session)? else {
+    fn write(&self, directory: &Path, out: &mut String) -> Result<(), String> {
+        let Some(mut session) = session(directory, self.session)? else {
             return Ok(());
         };
         session.reports.retain(|it| it.name == self.run);
-        let comparison = Comparison::new(session.lanes(), session.bounds());
-        let cells = COLUMNS.map(|lane| self.cell(&comparison, lane));
+        let comparison = Comparison::new(session.brokers(), session.baseline());
+        let cells = COLUMNS.map(|broker| self.cell(&comparison, broker));
         let _ = writeln!(
             out,
             "| {} | {} | {} |",
@@ -152,14 +152,14 @@ impl Row {
         Ok(())
     }
 
-    /// Medians; nothing if the broker took no part.
-    fn cell(&self, comparison: &Comparison, lane: &str) -> String {
+    /// Formats a broker's medians. The cell is empty if the broker did not take part.
+    fn cell(&self, comparison: &Comparison, broker: &str) -> String {
         // Beyond saturation, latency only measures the length of the run.
-        let kept = comparison.values(lane, RATE_KEPT);
+        let kept = comparison.values(broker, RATE_KEPT);
         if self.figures[0].1 == Milliseconds && kept.is_some_and(|it| it.median < RATE_KEPT_MIN) {
             return "saturated".to_owned();
         }
-        let median = |it: &(Figure, Unit)| Some((comparison.values(lane, it.0)?.median, it.1));
+        let median = |it: &(Figure, Unit)| Some((comparison.values(broker, it.0)?.median, it.1));
         let medians: Option<Vec<_>> = self.figures.iter().map(median).collect();
         format_cell(&medians.unwrap_or_default())
     }
@@ -167,7 +167,7 @@ impl Row {
 
 /// Writes each bare server in the column of the Thalweg with the same durability.
 fn write_bare_servers(session: &Session, out: &mut String) {
-    let servers = session.bounds().bare_servers;
+    let servers = session.baseline().bare_servers;
     let [flushed, relaxed] = [true, false].map(|flushes| {
         let server = servers.iter().find(|it| it.flushes == flushes);
         let latencies = server.map(|it| [it.p50_us, it.p99_us, it.p99_9_us]);
@@ -191,7 +191,7 @@ fn format_cell(values: &[(f64, Unit)]) -> String {
     texts.collect::<Vec<_>>().join(", ") + if ends_with_time { " ms" } else { "" }
 }
 
-/// With three digits that count.
+/// Formats a rate in millions, with up to three significant digits.
 fn millions(rate: f64) -> String {
     let digits = match rate {
         rate if rate >= 1e7 => 1,
@@ -201,7 +201,7 @@ fn millions(rate: f64) -> String {
     format!("{:.digits$} M", rate / 1e6)
 }
 
-/// The day, Kafka's version, and the processor without what its maker adds to the name.
+/// Formats the date, the Kafka version and the shortened CPU name.
 fn origin(session: &Session) -> String {
     let Machine { cpu, .. } = &session.machine;
     let cpu = cpu.replace("(R)", "").replace(" Processor", "");
@@ -226,7 +226,7 @@ mod tests {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
         let readme = std::fs::read_to_string(package.join("../README.md")).unwrap();
 
-        let renewed = renew(&readme, &package.join("results")).unwrap();
+        let renewed = update_readme(&readme, &package.join("results")).unwrap();
 
         for (found, expected) in readme.lines().zip(renewed.lines()) {
             let command = "`loadgen results --page-only --readme README.md`";
@@ -237,12 +237,12 @@ mod tests {
 
     #[test]
     fn a_file_without_the_table_is_refused() {
-        assert!(renew("# Thalweg\n", Path::new(".")).is_err());
+        assert!(update_readme("# Thalweg\n", Path::new(".")).is_err());
     }
 
     #[test]
-    fn rates_have_three_digits_that_count() {
-        let said = [10_167_113.0, 2_778_420.0, 184_116.0, 15_729.0].map(millions);
-        assert_eq!(said, ["10.2 M", "2.78 M", "0.184 M", "0.016 M"]);
+    fn rates_have_up_to_three_significant_digits() {
+        let texts = [10_167_113.0, 2_778_420.0, 184_116.0, 15_729.0].map(millions);
+        assert_eq!(texts, ["10.2 M", "2.78 M", "0.184 M", "0.016 M"]);
     }
 }

@@ -1,13 +1,13 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::comparison::OWN_CPU;
+use crate::comparison::CLIENT_CPU;
 
 fn committed() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("results")
 }
 
-/// A folder of its own, gone when the test ends.
+/// A temporary directory, removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -17,8 +17,8 @@ impl Scratch {
         Self(folder)
     }
 
-    /// A preset's JSON as it is committed, changed.
-    fn holds(&self, preset: &str, change: impl FnOnce(&mut serde_json::Value)) {
+    /// Copies a preset's committed JSON into the directory, after applying `change`.
+    fn add(&self, preset: &str, change: impl FnOnce(&mut serde_json::Value)) {
         let name = format!("{preset}.json");
         let text = fs::read_to_string(committed().join(&name)).unwrap();
         let mut json = serde_json::from_str(&text).unwrap();
@@ -51,9 +51,9 @@ fn the_committed_page_is_what_the_committed_runs_say() {
     assert_eq!(page.lines().count(), composed.lines().count());
 }
 
-/// So that the load generator is not what limits a run: a gigabyte costs it at most 0.4 s of CPU,
-/// or on a slow machine twice the time that it takes through one loopback stream. The committed
-/// runs are at 0.8 to 1.5 times that.
+/// The load generator must not be the bottleneck: a gigabyte may cost it 0.4 s of CPU, or on a slow
+/// machine twice the time through one loopback stream. The committed runs are at 0.8 to 1.5 times
+/// that.
 #[test]
 fn large_batches_cost_the_load_generator_little_in_the_committed_runs() {
     for name in [
@@ -66,22 +66,22 @@ fn large_batches_cost_the_load_generator_little_in_the_committed_runs() {
         SCALING,
     ] {
         let session = session(&committed(), name).unwrap().unwrap();
-        let loopback_gb_s = session.bounds().marks.loopback_mb_s / 1e3;
-        let comparison = Comparison::new(session.lanes(), session.bounds());
+        let loopback_gb_s = session.baseline().marks.loopback_mb_s / 1e3;
+        let comparison = Comparison::new(session.brokers(), session.baseline());
 
-        let cost = comparison.values("thalweg", OWN_CPU).unwrap().median;
+        let cost = comparison.values("thalweg", CLIENT_CPU).unwrap().median;
 
         assert!(loopback_gb_s > 0.0, "{name}: not measured");
-        let most = f64::max(0.4, 2.0 / loopback_gb_s);
-        assert!(cost <= most, "{name}: {cost} s/GB, at most {most}");
+        let max = f64::max(0.4, 2.0 / loopback_gb_s);
+        assert!(cost <= max, "{name}: {cost} s/GB, at most {max}");
     }
 }
 
 #[test]
 fn a_preset_about_latency_shows_percentiles_and_another_shows_rates() {
     let scratch = Scratch::new("page-shape");
-    scratch.holds("one-in-flight", |_| {});
-    scratch.holds("bulk", |_| {});
+    scratch.add("one-in-flight", |_| {});
+    scratch.add("bulk", |_| {});
 
     let page = compose(&scratch.0).unwrap();
 
@@ -90,10 +90,10 @@ fn a_preset_about_latency_shows_percentiles_and_another_shows_rates() {
 }
 
 #[test]
-fn a_preset_that_was_run_again_changes_its_own_rows_and_tells_when() {
+fn rerunning_a_preset_updates_only_its_rows_and_date() {
     let scratch = Scratch::new("page-again");
-    scratch.holds("bulk", |_| {});
-    scratch.holds("backlog", |json| {
+    scratch.add("bulk", |_| {});
+    scratch.add("backlog", |json| {
         json["date"] = "2031-01-01 10:00 UTC".into();
         json["commit"] = "feedbee".into();
         let reports = json["reports"].as_array_mut().unwrap();
@@ -125,9 +125,9 @@ fn a_preset_that_was_run_again_changes_its_own_rows_and_tells_when() {
 }
 
 #[test]
-fn a_run_that_does_not_hold_is_shown_and_its_broker_has_no_figures() {
+fn a_failed_run_is_shown_and_its_broker_has_no_figures() {
     let scratch = Scratch::new("page-liar");
-    scratch.holds("bulk", |json| {
+    scratch.add("bulk", |json| {
         let reports = json["reports"].as_array_mut().unwrap();
         let lies = reports.iter_mut().find(|it| it["broker_name"] == "kafka");
         let lies = lies.unwrap();
@@ -143,7 +143,7 @@ fn a_run_that_does_not_hold_is_shown_and_its_broker_has_no_figures() {
     assert!(row.ends_with("| - | - | - | - | - | - |"), "{row}");
     assert!(page.contains("lost 7, duplicated 0"), "{page}");
     assert!(
-        page.contains("A run came to nothing: kafka: nobody answers"),
+        page.contains("A run failed: kafka: nobody answers"),
         "{page}"
     );
 }
@@ -151,7 +151,7 @@ fn a_run_that_does_not_hold_is_shown_and_its_broker_has_no_figures() {
 #[test]
 fn a_round_that_is_missing_does_not_shift_the_others() {
     let scratch = Scratch::new("page-round");
-    scratch.holds("bulk", |json| {
+    scratch.add("bulk", |json| {
         let reports = json["reports"].as_array_mut().unwrap();
         for (at, report) in reports.iter_mut().enumerate() {
             report["round"] = (at % 3 + 1).into();
@@ -171,7 +171,7 @@ fn a_round_that_is_missing_does_not_shift_the_others() {
 fn relaxed_runs_bare_servers_and_shared_cores_are_on_both_pages() {
     let scratch = Scratch::new("page-relaxed");
     let note = "all 3 brokers and the client shared 2 cores";
-    scratch.holds("one-in-flight", |json| {
+    scratch.add("one-in-flight", |json| {
         let run = |(broker, p50): (&str, u32)| {
             let mut report = json["reports"][0].clone();
             report["broker_name"] = broker.into();
@@ -185,7 +185,7 @@ fn relaxed_runs_bare_servers_and_shared_cores_are_on_both_pages() {
     });
 
     let page = compose(&scratch.0).unwrap();
-    let readme = renew("| | Thalweg |\n", &scratch.0).unwrap();
+    let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
 
     assert!(page.contains("| 100 | 0.25 [0.25 .. 0.25] |\n"), "{page}");
     assert!(page.contains("page cache: p50 30 us"), "{page}");
@@ -197,12 +197,12 @@ fn relaxed_runs_bare_servers_and_shared_cores_are_on_both_pages() {
 #[test]
 fn the_readme_gets_the_sweeps_chart_once_and_only_if_it_exists() {
     let scratch = Scratch::new("page-chart");
-    scratch.holds("two-million", |_| {});
+    scratch.add("two-million", |_| {});
 
-    let without = renew("| | Thalweg |\n", &scratch.0).unwrap();
+    let without = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
     fs::write(scratch.0.join("latency-sweep.svg"), "").unwrap();
-    let with = renew(&without, &scratch.0).unwrap();
+    let with = update_readme(&without, &scratch.0).unwrap();
 
     assert!(!without.contains(".svg") && with.contains("latency-sweep.svg"));
-    assert_eq!(renew(&with, &scratch.0).unwrap(), with);
+    assert_eq!(update_readme(&with, &scratch.0).unwrap(), with);
 }

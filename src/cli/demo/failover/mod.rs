@@ -1,9 +1,9 @@
-//! `thalweg demo --nodes 3`: a cluster under load loses the broker that leads most, and all that
-//! was acknowledged is read back.
+//! `thalweg demo --nodes 3`: kills the broker that leads the most partitions under load, then
+//! verifies every acknowledged record.
 //!
 //! `nodes` starts the brokers, `route` finds a partition's leader, `producer` writes numbered
-//! records to it, `reader` reads them back into a `tally`, `pace` makes figures of the
-//! acknowledgements. Begin at `run`.
+//! records, `reader` reads them back into a `tally`, and `pace` computes gaps and throughput. Start
+//! reading at `run`.
 
 mod nodes;
 mod pace;
@@ -20,108 +20,109 @@ use std::time::{Duration, Instant};
 
 use crate::base::ByteCount;
 use crate::cli::arguments::{Broker, Demo, Output, Topic};
-use crate::cli::patience::Patience;
-use crate::cli::{Failure, hint, program, say, topic};
+use crate::cli::retry::RetryPolicy;
+use crate::cli::{Failure, hint, print_line, program, topic};
 use crate::runtime::probe;
 use crate::runtime::real::Stopper;
 
 use super::report::Report;
-use super::{Ended, LEFT_BYTES_MIN, Talk, check_free};
-use nodes::{Nodes, Started};
+use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free};
+use nodes::{Nodes, StartedNode};
 use pace::{Ack, Pace};
 use producer::Producer;
 use tally::Verdict;
 
 const TOPIC: &str = "survivor";
-/// Two for each of three brokers to lead.
+/// The partition count: two leaders on each of three brokers.
 const PARTITIONS: i32 = 6;
-const CREATION_MAX: Duration = Duration::from_secs(5);
-/// Before the kill, and after it.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Duration of the load before the kill, and again after it.
 const LOAD: Duration = Duration::from_secs(5);
 const LOAD_QUICK: Duration = Duration::from_secs(1);
-/// Three journals, and some seconds of load in each.
+/// Free space required for three journals with a few seconds of load each.
 const FREE_BYTES_MIN: ByteCount = ByteCount::mib(4 << 10);
-/// How often the load is looked at.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often the load's state and the free space are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs the demo of a cluster; with `--stay` what is left of it runs until Ctrl-C.
+/// Runs the cluster demo. With `--stay`, the surviving brokers run until Ctrl-C.
 pub fn run(options: &Demo) -> Result<u8, Failure> {
-    let talk = Talk(options.output);
+    let printer = Printer(options.output);
     check_free(FREE_BYTES_MIN)?;
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
-    // Who is impatient would keep the brokers from cleaning up.
+    // A second signal must not interrupt the brokers' cleanup.
     stopper.on_signals(true);
-    let (nodes, started) = Nodes::start(options.nodes, talk)?;
+    let (nodes, started) = Nodes::start(options.nodes, printer)?;
     let nodes = Arc::new(nodes);
-    let (options, ended) = (options.clone(), Ended(stopper.clone()));
+    let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
     let cluster = nodes.clone();
-    let story = thread::spawn(move || {
+    let scenario = thread::spawn(move || {
         let _ended = ended;
-        tell(&options, talk, &cluster, started)
+        run_scenario(&options, printer, &cluster, started)
     });
-    stopper.await_asked();
+    stopper.await_request();
     let stopped = nodes.stop();
-    // What the story met after that was the brokers' end.
+    // After a signal, exit here: any error of the scenario was caused by stopping the brokers.
     stopper.end_by_signal();
-    let told = story.join();
-    told.unwrap_or_else(|_| Err(Failure::failed("the demo has a mistake; see above")))?;
+    let result = scenario.join();
+    result.unwrap_or_else(|_| Err(Failure::failed("the demo panicked; see above")))?;
     stopped?;
     hint(&format!(
-        "\nA broker that stays: {} serve; one of a cluster has --peers, too",
+        "\nTo run a permanent broker: {} serve; add --peers for a cluster",
         program()
     ));
     Ok(0)
 }
 
-/// All that is shown, from the brokers' start to the figures.
-fn tell(
+/// Runs the demo's steps, from the brokers' startup to the report.
+fn run_scenario(
     options: &Demo,
-    talk: Talk,
+    printer: Printer,
     nodes: &Nodes,
-    mut started: Vec<Started>,
+    mut started: Vec<StartedNode>,
 ) -> Result<(), Failure> {
     for one in &mut started {
-        one.await_start(talk)?;
+        one.await_start(printer)?;
     }
-    let servers: Vec<String> = started.iter().map(Started::server).collect();
+    let servers: Vec<String> = started.iter().map(StartedNode::server).collect();
     let broker = Broker {
         bootstrap_server: servers.join(","),
         output: options.output,
     };
-    make_topic(&servers, &broker, talk)?;
+    create_topic(&servers, &broker, printer)?;
     let length = if options.quick { LOAD_QUICK } else { LOAD };
-    talk.say(&format!(
+    printer.print(&format!(
         "\n{} s of load with acks=all: {PARTITIONS} producers, one for each partition.\n",
         (2 * length).as_secs()
     ))?;
-    let (acks, killed) = load(&servers, nodes, &mut started, length, talk)?;
-    describe(&broker, talk)?;
-    talk.say("\nReading back what was written.\n")?;
+    let (acks, killed) = load(&servers, nodes, &mut started, length, printer)?;
+    describe(&broker, printer)?;
+    printer.print("\nReading back what was written.\n")?;
     let verdict = reader::read_back(&servers, &acks)?;
     let pace = Pace::new(&acks, killed);
     let report = report(&pace, &verdict);
     match options.output {
-        Output::Text => say(report.to_table())?,
-        Output::Json => say(report.to_json())?,
+        Output::Text => print_line(report.to_table())?,
+        Output::Json => print_line(report.to_json())?,
     }
     if verdict.is_bad() {
         return Err(Failure::failed(
-            "the cluster has a mistake: not every acknowledged record is there once and in order",
+            "verification failed: not every acknowledged record was read exactly once and in \
+             order",
         ));
     }
     if options.stay {
-        let left: Vec<String> = started.iter().map(Started::server).collect();
+        let left: Vec<String> = started.iter().map(StartedNode::server).collect();
         let left = left.join(",");
-        talk.say(&format!("\nThe others stay at {left} until Ctrl-C.\n"))?;
-        started.iter_mut().for_each(Started::await_end);
+        printer.print(&format!("\nThe others stay at {left} until Ctrl-C.\n"))?;
+        started.iter_mut().for_each(StartedNode::await_end);
     }
     Ok(())
 }
 
-fn make_topic(servers: &[String], broker: &Broker, talk: Talk) -> Result<(), Failure> {
+fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result<(), Failure> {
     let count = servers.len();
     nodes::await_all(servers)?;
-    talk.say(&format!(
+    printer.print(&format!(
         "\n$ thalweg topic create {TOPIC} --partitions {PARTITIONS} --replication-factor {count}\n"
     ))?;
     let create = Topic::Create {
@@ -131,19 +132,19 @@ fn make_topic(servers: &[String], broker: &Broker, talk: Talk) -> Result<(), Fai
         configs: Vec::new(),
         broker: broker.clone(),
     };
-    // Just after the last broker has come, the cluster may not have decided yet which of them share
-    // partitions; it then refuses the topic as if it could never be.
-    let mut patience = Patience::new(CREATION_MAX);
+    // Right after the last broker registers, the replica sets may not exist yet, and topic creation
+    // fails with a non-retriable error. Retry anyway.
+    let mut retry = RetryPolicy::new(CREATION_TIMEOUT);
     while let Err(failure) = topic::run(&create) {
-        patience.wait(failure)?;
+        retry.wait(failure)?;
     }
     nodes::await_replicas(servers)?;
-    describe(broker, talk)
+    describe(broker, printer)
 }
 
-/// Shows who leads what, and which replicas are in sync.
-fn describe(broker: &Broker, talk: Talk) -> Result<(), Failure> {
-    talk.say(&format!("\n$ thalweg topic describe {TOPIC}\n"))?;
+/// Prints each partition's leader and ISR.
+fn describe(broker: &Broker, printer: Printer) -> Result<(), Failure> {
+    printer.print(&format!("\n$ thalweg topic describe {TOPIC}\n"))?;
     topic::describe_partitions(TOPIC, broker)
 }
 
@@ -154,9 +155,9 @@ type Acks = Vec<Vec<Ack>>;
 fn load(
     servers: &[String],
     nodes: &Nodes,
-    started: &mut Vec<Started>,
+    started: &mut Vec<StartedNode>,
     length: Duration,
-    talk: Talk,
+    printer: Printer,
 ) -> Result<(Acks, Instant), Failure> {
     // Set when enough is written, or when a producer has failed.
     let is_over = Arc::new(AtomicBool::new(false));
@@ -171,62 +172,62 @@ fn load(
         })
     });
     let producers: Vec<JoinHandle<_>> = producers.collect();
-    let killed = strike(servers, nodes, started, &is_over, length, talk);
+    let killed = kill_busiest(servers, nodes, started, &is_over, length, printer);
     is_over.store(true, Ordering::Relaxed);
     let ended = producers.into_iter().map(|producer| {
         let ended = producer.join();
-        ended.unwrap_or_else(|_| Err(Failure::failed("a producer has a mistake; see above")))
+        ended.unwrap_or_else(|_| Err(Failure::failed("a producer panicked; see above")))
     });
     let acks: Result<Acks, Failure> = ended.collect();
     Ok((acks?, killed?))
 }
 
 /// Kills the broker that leads most partitions in the middle of the load.
-fn strike(
+fn kill_busiest(
     servers: &[String],
     nodes: &Nodes,
-    started: &mut Vec<Started>,
+    started: &mut Vec<StartedNode>,
     is_over: &AtomicBool,
     length: Duration,
-    talk: Talk,
+    printer: Printer,
 ) -> Result<Instant, Failure> {
     let free = free();
     let spare = ByteCount(free.0.saturating_sub(LEFT_BYTES_MIN.0) / 2);
-    watch(is_over, length, ByteCount(free.0 - spare.0));
-    let foremost = nodes::foremost(servers)?;
-    let mut places = started.iter();
-    let place = places.position(|one| one.server() == foremost.server);
-    let place = place.ok_or_else(|| {
-        let server = &foremost.server;
+    wait_for_load(is_over, length, ByteCount(free.0 - spare.0));
+    let busiest = nodes::busiest_leader(servers)?;
+    let mut brokers = started.iter();
+    let index = brokers.position(|one| one.server() == busiest.server);
+    let index = index.ok_or_else(|| {
+        let server = &busiest.server;
         Failure::failed(format!(
             "{server} leads partitions and is none of our brokers"
         ))
     })?;
-    let victim = started.remove(place);
-    let metadata = match foremost.is_controller {
+    let victim = started.remove(index);
+    let metadata = match busiest.is_controller {
         true => " and the metadata",
         false => "",
     };
-    talk.say(&format!(
+    printer.print(&format!(
         "\n$ kill -9 {}      # node {}, which leads {} of {PARTITIONS} partitions{metadata}\n",
-        victim.told.pid, victim.node, foremost.partitions
+        victim.output.pid, victim.node, busiest.partitions
     ))?;
     let killed = Instant::now();
     nodes.kill(victim.node)?;
-    watch(is_over, length, LEFT_BYTES_MIN);
+    wait_for_load(is_over, length, LEFT_BYTES_MIN);
     Ok(killed)
 }
 
-/// Lets the load run for `length`, or shorter if it has failed or leaves less than `floor` of the
-/// disk.
-fn watch(is_over: &AtomicBool, length: Duration, floor: ByteCount) {
+/// Waits for `length`, or until the load fails or free space drops below `floor`.
+fn wait_for_load(is_over: &AtomicBool, length: Duration, floor: ByteCount) {
     let until = Instant::now() + length;
     while Instant::now() < until && !is_over.load(Ordering::Relaxed) && free() >= floor {
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// If it is unknown, the brokers find out.
+/// Returns the free disk space. If unknown, returns the maximum and leaves the check to the
+/// brokers.
 fn free() -> ByteCount {
     probe::free(Path::new(".")).unwrap_or(ByteCount(u64::MAX))
 }
@@ -251,6 +252,6 @@ fn report(pace: &Pace, verdict: &Verdict) -> Report {
     );
     report.add("records/s after it", 0, "records_per_s_after", pace.after);
     report.add("records acknowledged", 0, "records", pace.records as f64);
-    report.faults([verdict.lost, verdict.doubled, verdict.reordered]);
+    report.faults([verdict.lost, verdict.duplicated, verdict.reordered]);
     report
 }

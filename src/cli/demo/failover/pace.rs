@@ -1,4 +1,4 @@
-//! What the times of the acknowledgements say.
+//! Computes throughput and unavailability gaps from acknowledgement times.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug)]
 pub struct Ack {
     pub at: Instant,
-    /// How many of its records were acknowledged by then.
+    /// The producer's cumulative count of acknowledged records.
     pub records: u64,
 }
 
@@ -14,11 +14,11 @@ pub struct Ack {
 pub struct Pace {
     /// The longest time between two acknowledgements of one producer.
     pub gap: Duration,
-    /// The same among those before the kill: what is usual on this machine.
+    /// The longest gap before the kill, as a baseline.
     pub gap_before: Duration,
     /// Records per second, of all producers, before the kill.
     pub before: f64,
-    /// The same in the second half of the time after it, when all producers go on.
+    /// Records per second in the second half of the time after the kill, when failover is complete.
     pub after: f64,
     pub records: u64,
 }
@@ -40,7 +40,7 @@ impl Pace {
     }
 }
 
-/// The longest of those gaps whose ends count.
+/// Returns the longest gap between acknowledgements whose end time satisfies `counts`.
 fn longest_gap(producers: &[Vec<Ack>], counts: impl Fn(Instant) -> bool) -> Duration {
     let pairs = producers.iter().flat_map(|acks| acks.windows(2));
     let pairs = pairs.filter(|pair| counts(pair[1].at));
@@ -48,7 +48,7 @@ fn longest_gap(producers: &[Vec<Ack>], counts: impl Fn(Instant) -> bool) -> Dura
     gaps.max().unwrap_or_default()
 }
 
-/// Records that were acknowledged between two moments, per second.
+/// Returns the acknowledged records per second between `from` and `to`.
 fn rate(producers: &[Vec<Ack>], from: Instant, to: Instant) -> f64 {
     let until = |acks: &[Ack], moment| {
         let count = acks.partition_point(|ack| ack.at <= moment);

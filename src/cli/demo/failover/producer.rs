@@ -14,17 +14,17 @@ use crate::wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 
 use super::TOPIC;
 use super::pace::Ack;
-use super::route::{Leader, Route, pass};
+use super::route::{Leader, Route, check_retriable};
 
 const RECORD_BYTES: usize = 100;
-/// There is one batch at a time, so it is large: about 210 KiB.
+/// Records per batch, about 210 KiB. Large because only one batch is in flight.
 const BATCH_RECORDS: u64 = 2_000;
-/// How long a leader may wait for its followers, and we for the leader.
-const REPLICAS_WAIT: Duration = Duration::from_secs(5);
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// The Produce request's timeout, and the client's timeout for the response.
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An idempotent producer (KIP-98): the leader knows a batch that it has already, also one that the
-/// last leader took, so that what was not answered can be sent again.
+/// An idempotent producer (KIP-98). Leaders deduplicate batches, even across a failover, so
+/// unacknowledged batches can be resent.
 pub struct Producer {
     route: Route,
     partition: i32,
@@ -39,9 +39,9 @@ impl Producer {
             .with_transactional_id(None)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let (id, epoch) = route.insist(|leader| {
+        let (id, epoch) = route.with_retries(|leader| {
             let (_, reply) = leader.client.call(&request)?;
-            pass(reply.error_code, "a producer id")?;
+            check_retriable(reply.error_code, "a producer id")?;
             Ok((reply.producer_id.0, reply.producer_epoch))
         })?;
         Ok(Self {
@@ -52,7 +52,7 @@ impl Producer {
         })
     }
 
-    /// Writes until told that it is over. All that it has sent is acknowledged then.
+    /// Produces until `is_over` is set. On return, every batch sent has been acknowledged.
     pub fn run(mut self, is_over: &AtomicBool) -> Result<Vec<Ack>, Failure> {
         let mut acks = Vec::new();
         let mut next = 0;
@@ -60,7 +60,7 @@ impl Producer {
             let batch = self.batch(next);
             let partition = self.partition;
             self.route
-                .insist(|leader| send(leader, partition, &batch))?;
+                .with_retries(|leader| send(leader, partition, &batch))?;
             next += BATCH_RECORDS;
             acks.push(Ack {
                 at: Instant::now(),
@@ -70,9 +70,9 @@ impl Producer {
         Ok(acks)
     }
 
-    /// Records whose values begin with their numbers, from `first` on.
+    /// Builds a batch of records whose values start with consecutive numbers from `first`.
     fn batch(&self, first: u64) -> Bytes {
-        // Sequences go from 0 to i32::MAX, and then begin anew.
+        // Sequence numbers wrap to 0 after i32::MAX.
         let sequence = (first & i32::MAX as u64) as i32;
         let mut builder = BatchBuilder::new().producer(self.id, self.epoch, sequence);
         let since = UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -100,18 +100,20 @@ fn send(leader: &mut Leader, partition: i32, batch: &Bytes) -> Result<(), Failur
         .with_partition_data(vec![data]);
     let request = ProduceRequest::default()
         .with_acks(-1)
-        .with_timeout_ms(REPLICAS_WAIT.as_millis() as i32)
+        .with_timeout_ms(PRODUCE_TIMEOUT.as_millis() as i32)
         .with_topic_data(vec![topic]);
-    let (_, reply) = leader.client.call_within(&request, NEWEST, ANSWER_WAIT)?;
-    let mut answers = reply
+    let (_, reply) = leader
+        .client
+        .call_within(&request, NEWEST, RESPONSE_TIMEOUT)?;
+    let mut results = reply
         .responses
         .iter()
         .flat_map(|it| &it.partition_responses);
-    let answer = answers.next();
-    let code = answer.map_or(ErrorCode::UnknownServerError.code(), |it| it.error_code);
+    let result = results.next();
+    let code = result.map_or(ErrorCode::UnknownServerError.code(), |it| it.error_code);
     match code == ErrorCode::DuplicateSequenceNumber.code() {
-        // The leader has it, and no longer knows at which offset.
+        // The leader has the batch, but no longer knows its offset.
         true => Ok(()),
-        false => pass(code, &format!("{TOPIC} partition {partition}")),
+        false => check_retriable(code, &format!("{TOPIC} partition {partition}")),
     }
 }

@@ -1,4 +1,4 @@
-//! Reads every partition from its beginning, and looks for what was acknowledged.
+//! Reads every partition from the start and verifies the acknowledged records.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,16 +14,16 @@ use crate::wire::messages::{BrokerId, FetchRequest, TopicName};
 
 use super::TOPIC;
 use super::pace::Ack;
-use super::route::{Leader, Route, pass};
+use super::route::{Leader, Route, check_retriable};
 use super::tally::{Tally, Verdict};
 
 const FETCH_BYTES: i32 = 4 << 20;
-/// How long a fetch waits for records where there are none.
+/// The fetch wait when no records are available.
 const FETCH_WAIT: Duration = Duration::from_millis(100);
-/// A record that is still missing after this long with nothing new is lost.
-const MISSED_MAX: Duration = Duration::from_secs(3);
+/// How long to wait without progress before missing records count as lost.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The sum over all partitions, which are read side by side.
+/// Reads all partitions in parallel and returns the combined verdict.
 pub fn read_back(servers: &[String], acks: &[Vec<Ack>]) -> Result<Verdict, Failure> {
     let readers = (0..).zip(acks).map(|(partition, acks)| {
         let route = Route::new(servers.to_vec(), partition);
@@ -34,19 +34,18 @@ pub fn read_back(servers: &[String], acks: &[Vec<Ack>]) -> Result<Verdict, Failu
     let mut sum = Verdict::default();
     for reader in readers {
         let read = reader.join();
-        sum += read.unwrap_or_else(|_| Err(Failure::failed("a reader has a mistake")))?;
+        sum += read.unwrap_or_else(|_| Err(Failure::failed("a reader panicked")))?;
     }
     Ok(sum)
 }
 
-/// Reads until all `written` records are there, and to the end of the partition, where some may be
-/// twice.
+/// Reads until all `written` records are seen, and on to the high watermark to find duplicates.
 fn read(mut route: Route, partition: i32, written: u64) -> Result<Verdict, Failure> {
     let mut tally = Tally::new(written);
     let mut offset = 0;
     let mut moved = Instant::now();
-    while moved.elapsed() < MISSED_MAX {
-        let (bytes, end) = route.insist(|leader| fetch(leader, partition, offset))?;
+    while moved.elapsed() < PROGRESS_TIMEOUT {
+        let (bytes, end) = route.with_retries(|leader| fetch(leader, partition, offset))?;
         let next = count(bytes, offset, &mut tally)?;
         if next > offset {
             (offset, moved) = (next, Instant::now());
@@ -58,9 +57,9 @@ fn read(mut route: Route, partition: i32, written: u64) -> Result<Verdict, Failu
     Ok(tally.verdict())
 }
 
-/// Records from `offset` on, and the high watermark.
+/// Fetches from `offset`. Returns the records and the high watermark.
 fn fetch(leader: &mut Leader, partition: i32, offset: i64) -> Result<(Bytes, i64), Failure> {
-    let asked = FetchPartition::default()
+    let requested = FetchPartition::default()
         .with_partition(partition)
         .with_current_leader_epoch(-1)
         .with_fetch_offset(offset)
@@ -68,7 +67,7 @@ fn fetch(leader: &mut Leader, partition: i32, offset: i64) -> Result<(Bytes, i64
     let topic = FetchTopic::default()
         .with_topic(TopicName(text(TOPIC)))
         .with_topic_id(leader.topic_id)
-        .with_partitions(vec![asked]);
+        .with_partitions(vec![requested]);
     let request = FetchRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_max_wait_ms(FETCH_WAIT.as_millis() as i32)
@@ -78,12 +77,12 @@ fn fetch(leader: &mut Leader, partition: i32, offset: i64) -> Result<(Bytes, i64
         .with_topics(vec![topic]);
     let (_, reply) = leader.client.call(&request)?;
     let what = format!("{TOPIC} partition {partition} at offset {offset}");
-    pass(reply.error_code, &what)?;
-    let mut answers = reply.responses.into_iter().flat_map(|it| it.partitions);
-    let answer = answers.next();
-    let answer = answer.ok_or_else(|| Failure::failed(format!("{what}: no answer")))?;
-    pass(answer.error_code, &what)?;
-    Ok((answer.records.unwrap_or_default(), answer.high_watermark))
+    check_retriable(reply.error_code, &what)?;
+    let mut results = reply.responses.into_iter().flat_map(|it| it.partitions);
+    let data = results.next();
+    let data = data.ok_or_else(|| Failure::failed(format!("{what}: missing from the response")))?;
+    check_retriable(data.error_code, &what)?;
+    Ok((data.records.unwrap_or_default(), data.high_watermark))
 }
 
 /// Counts the records of whole batches from `from` on; returns the offset after the last.

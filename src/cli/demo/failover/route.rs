@@ -1,4 +1,4 @@
-//! The way to one partition's leader, whoever that is.
+//! Routes requests to the current leader of one partition.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,18 +9,18 @@ use crate::wire::ErrorCode;
 
 use super::nodes;
 
-/// Short, as it is part of the gap that is measured.
-const RETRY_WAIT: Duration = Duration::from_millis(5);
-/// Another leads long before.
-const TROUBLE_MAX: Duration = Duration::from_secs(30);
+/// The retry backoff. Short, because it adds to the measured gap.
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
+/// The retry timeout, far longer than a failover takes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Connections to the leader, and to a broker that knows who it is.
+/// Connections to a partition's leader and to a broker that supplies metadata.
 pub struct Route {
     servers: Vec<String>,
     partition: i32,
-    /// Which of `servers` is asked next.
-    turn: usize,
-    guide: Option<Client>,
+    /// The round-robin index into `servers` for metadata requests.
+    next_server: usize,
+    metadata_client: Option<Client>,
     leader: Option<Leader>,
 }
 
@@ -34,32 +34,33 @@ impl Route {
         Self {
             servers,
             partition,
-            turn: partition as usize,
-            guide: None,
+            next_server: partition as usize,
+            metadata_client: None,
             leader: None,
         }
     }
 
-    /// Asks the leader until there is an answer. What may pass makes us look for another one.
-    pub fn insist<T>(
+    /// Calls `attempt` on the leader until it succeeds. Rediscovers the leader after a retriable
+    /// error.
+    pub fn with_retries<T>(
         &mut self,
-        mut ask: impl FnMut(&mut Leader) -> Result<T, Failure>,
+        mut attempt: impl FnMut(&mut Leader) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let answer = self.leader().and_then(&mut ask);
-            match answer {
-                Err(failure) if failure.may_pass() => {
+            let result = self.leader().and_then(&mut attempt);
+            match result {
+                Err(failure) if failure.is_retriable() => {
                     self.leader = None;
-                    if begun.elapsed() > TROUBLE_MAX {
+                    if started.elapsed() > RETRY_TIMEOUT {
                         let Failure { message, .. } = failure;
                         return Err(Failure::failed(format!(
-                            "partition {}: no answer for {} s; at last: {message}",
+                            "partition {}: no response for {} s; last error: {message}",
                             self.partition,
-                            TROUBLE_MAX.as_secs()
+                            RETRY_TIMEOUT.as_secs()
                         )));
                     }
-                    thread::sleep(RETRY_WAIT);
+                    thread::sleep(RETRY_BACKOFF);
                 }
                 done => return done,
             }
@@ -75,26 +76,27 @@ impl Route {
     }
 
     fn find(&mut self) -> Result<Leader, Failure> {
-        let mut guide = match self.guide.take() {
-            Some(guide) => guide,
+        let mut metadata_client = match self.metadata_client.take() {
+            Some(metadata_client) => metadata_client,
             None => {
-                // The next, for this one may be gone.
-                self.turn += 1;
-                Client::connect(&self.servers[self.turn % self.servers.len()])?
+                // Try the next server, since the previous one may be down.
+                self.next_server += 1;
+                Client::connect(&self.servers[self.next_server % self.servers.len()])?
             }
         };
-        let known = nodes::ask(&mut guide)?;
-        let (server, topic_id) = nodes::leader_of(&known, self.partition)
+        let metadata = nodes::fetch_metadata(&mut metadata_client)?;
+        let (server, topic_id) = nodes::leader_of(&metadata, self.partition)
             .ok_or_else(|| Failure::try_again("it has no leader"))?;
-        // Only after it was of use: one that is cut off knows old leaders for ever.
-        let client = Client::connect_told(&server)?;
-        self.guide = Some(guide);
+        // Keep the metadata connection only on success: a partitioned broker reports stale leaders
+        // forever.
+        let client = Client::connect_advertised(&server)?;
+        self.metadata_client = Some(metadata_client);
         Ok(Leader { client, topic_id })
     }
 }
 
-/// As `check`, where everything that Kafka calls retriable may pass.
-pub fn pass(code: i16, what: &str) -> Result<(), Failure> {
+/// Checks an error code like `check`, but treats all of Kafka's retriable errors as retriable.
+pub fn check_retriable(code: i16, what: &str) -> Result<(), Failure> {
     let is_retriable = ErrorCode::from_i16(code).is_some_and(ErrorCode::is_retriable);
     check(code, None, what).map_err(|failure| match is_retriable {
         true => Failure::try_again(failure.message),

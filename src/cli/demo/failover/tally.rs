@@ -1,12 +1,12 @@
-//! What became of the records of one partition, which were numbered from 0 on.
+//! Counts lost, duplicated and reordered records of one partition, numbered from 0.
 
 use std::ops::AddAssign;
 
-/// Records that are not there once and in order.
+/// Counts of records that were not read exactly once and in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub lost: u64,
-    pub doubled: u64,
+    pub duplicated: u64,
     pub reordered: u64,
 }
 
@@ -19,44 +19,44 @@ impl Verdict {
 impl AddAssign for Verdict {
     fn add_assign(&mut self, other: Self) {
         self.lost += other.lost;
-        self.doubled += other.doubled;
+        self.duplicated += other.duplicated;
         self.reordered += other.reordered;
     }
 }
 
 /// Counts records as they are read.
 pub struct Tally {
-    /// By number, those that were read.
+    /// Whether each record has been read, by record number.
     seen: Vec<bool>,
     missing: u64,
-    /// The highest number so far, and one more.
+    /// One more than the highest record number read.
     next: u64,
-    doubled: u64,
+    duplicated: u64,
     reordered: u64,
 }
 
 impl Tally {
-    /// `written` records were acknowledged.
+    /// Creates a tally that expects `written` acknowledged records.
     pub fn new(written: u64) -> Self {
         Self {
             seen: vec![false; written as usize],
             missing: written,
             next: 0,
-            doubled: 0,
+            duplicated: 0,
             reordered: 0,
         }
     }
 
     pub fn add(&mut self, number: u64) {
         match self.seen.get_mut(number as usize) {
-            Some(seen) if *seen => self.doubled += 1,
+            Some(seen) if *seen => self.duplicated += 1,
             Some(seen) => {
                 *seen = true;
                 self.missing -= 1;
                 self.reordered += u64::from(number < self.next);
                 self.next = self.next.max(number + 1);
             }
-            // Nobody wrote it: it has no place in the order.
+            // A record that was never written counts as reordered.
             None => self.reordered += 1,
         }
     }
@@ -68,7 +68,7 @@ impl Tally {
     pub fn verdict(&self) -> Verdict {
         Verdict {
             lost: self.missing,
-            doubled: self.doubled,
+            duplicated: self.duplicated,
             reordered: self.reordered,
         }
     }
@@ -82,11 +82,11 @@ mod tests {
         let mut tally = Tally::new(written);
         read.iter().for_each(|number| tally.add(*number));
         let verdict = tally.verdict();
-        [verdict.lost, verdict.doubled, verdict.reordered]
+        [verdict.lost, verdict.duplicated, verdict.reordered]
     }
 
     #[test]
-    fn each_record_must_be_there_once_and_in_order() {
+    fn each_record_must_be_read_exactly_once_and_in_order() {
         assert_eq!(verdict(4, &[0, 1, 2, 3]), [0, 0, 0]);
         assert_eq!(verdict(4, &[0, 3]), [2, 0, 0]);
         assert_eq!(verdict(4, &[0, 1, 0, 1, 2, 3]), [0, 2, 0]);

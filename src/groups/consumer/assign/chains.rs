@@ -1,9 +1,9 @@
-//! Evens out assignments through members in between.
+//! Balances assignments through intermediate members.
 //!
-//! With unlike subscriptions, the member with the most partitions may share no topic with the one
-//! that has the fewest. It can still give a partition to a third member, which passes on one of
-//! another topic. When no such chain leads to a member with two partitions fewer, the assignment is
-//! as even as the subscriptions allow.
+//! With heterogeneous subscriptions, the most loaded member may share no topic with the least
+//! loaded. It can still move a partition to a third member, which passes on one of another topic.
+//! When no such chain leads to a member with two partitions fewer, the assignment is as balanced as
+//! the subscriptions allow.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,11 +12,11 @@ use uuid::Uuid;
 
 use crate::groups::topics::Partitions;
 
-/// Members and subscriptions that all searches of one assignment may visit. It bounds the time for
-/// which a very large group blocks its shard; the next assignment continues from the result.
+/// The maximum number of members and subscriptions visited per assignment. Limits how long a very
+/// large group blocks its shard; the next assignment continues from the result.
 const VISITS_MAX: usize = 1_000_000;
 
-/// One partition of `topic` goes from one member to another.
+/// A move of one partition of `topic` between two members.
 #[derive(Clone, Copy, Debug)]
 struct Move {
     topic: Uuid,
@@ -62,7 +62,7 @@ pub fn balance(
 }
 
 impl Search<'_> {
-    /// The member with the most partitions, if it has two more than another.
+    /// Returns the most loaded member, if it has at least two partitions more than another.
     fn next_source(&mut self, sizes: &[usize]) -> Option<usize> {
         self.visits += sizes.len();
         let members = (0..sizes.len()).filter(|member| !self.is_balanced[*member]);
@@ -71,8 +71,8 @@ impl Search<'_> {
         (sizes[source] > least + 1).then_some(source)
     }
 
-    /// The shortest chain to a member with at least two partitions fewer, last move first. If there
-    /// is none, all members that `source` reaches are balanced.
+    /// Finds the shortest chain to a member with at least two partitions fewer, last move first. If
+    /// there is none, marks all members reachable from `source` as balanced.
     fn chain_from(
         &mut self,
         source: usize,

@@ -1,7 +1,7 @@
-//! Who is given which partitions. Plain functions of who reads what, and of who has what already.
+//! Server-side assignors: pure functions of the subscriptions and the previous assignment.
 //!
-//! `uniform` keeps shares equal and moves few partitions; `range` gives each member the same
-//! numbers of every topic, for those who join topics.
+//! `uniform` balances partition counts and is sticky. `range` gives a member the same partitions of
+//! every topic, for joins of co-partitioned topics.
 
 mod chains;
 mod range;
@@ -32,34 +32,38 @@ impl Assignor {
     }
 
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|own| own.name() == name)
+        Self::ALL.into_iter().find(|it| it.name() == name)
     }
 
-    /// The shares of the members, in the same order. Each partition of a topic that anybody reads
-    /// is in one of them. `counts` has the number of partitions of every such topic.
-    pub fn assign(self, readers: &[Reader<'_>], counts: &BTreeMap<Uuid, u32>) -> Vec<Partitions> {
+    /// Returns each member's assignment, in the order of `members`. Every partition of a subscribed
+    /// topic is assigned once. `counts` holds the partition count of each such topic.
+    pub fn assign(
+        self,
+        members: &[Subscriber<'_>],
+        counts: &BTreeMap<Uuid, u32>,
+    ) -> Vec<Partitions> {
         match self {
-            Self::Uniform => uniform::assign(readers, counts),
-            Self::Range => range::assign(readers, counts),
+            Self::Uniform => uniform::assign(members, counts),
+            Self::Range => range::assign(members, counts),
         }
     }
 }
 
-/// A member that partitions are given to.
+/// A member as input to an assignor.
 #[derive(Clone, Debug)]
-pub struct Reader<'a> {
-    /// The topics that it reads and that exist. Members with one subscription share it.
+pub struct Subscriber<'a> {
+    /// The existing topics subscribed to. Members with equal subscriptions share the set.
     pub topics: Arc<BTreeSet<Uuid>>,
-    /// What was given to it before.
+    /// The member's previous target assignment.
     pub held: &'a Partitions,
 }
 
-/// For each topic the places of its readers.
-fn readers_of(readers: &[Reader<'_>]) -> BTreeMap<Uuid, Vec<usize>> {
+/// Returns the indexes of each topic's subscribers.
+fn subscribers_by_topic(members: &[Subscriber<'_>]) -> BTreeMap<Uuid, Vec<usize>> {
     let mut by_topic = BTreeMap::<Uuid, Vec<usize>>::new();
-    for (place, reader) in readers.iter().enumerate() {
-        for topic in reader.topics.iter() {
-            by_topic.entry(*topic).or_default().push(place);
+    for (index, member) in members.iter().enumerate() {
+        for topic in member.topics.iter() {
+            by_topic.entry(*topic).or_default().push(index);
         }
     }
     by_topic

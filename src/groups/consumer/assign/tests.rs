@@ -10,19 +10,22 @@ fn topics(wanted: &[usize]) -> Arc<BTreeSet<Uuid>> {
 fn assign(
     assignor: Assignor,
     wanted: &[Arc<BTreeSet<Uuid>>],
-    held: &[Partitions],
+    previous: &[Partitions],
     counts: &BTreeMap<Uuid, u32>,
 ) -> Vec<Partitions> {
-    let readers = wanted.iter().zip(held).map(|(topics, held)| Reader {
-        topics: topics.clone(),
-        held,
-    });
-    let readers: Vec<_> = readers.collect();
-    assignor.assign(&readers, counts)
+    let members = wanted
+        .iter()
+        .zip(previous)
+        .map(|(topics, previous)| Subscriber {
+            topics: topics.clone(),
+            held: previous,
+        });
+    let members: Vec<_> = members.collect();
+    assignor.assign(&members, counts)
 }
 
-fn size(share: &Partitions) -> usize {
-    share.values().map(BTreeSet::len).sum()
+fn size(assignment: &Partitions) -> usize {
+    assignment.values().map(BTreeSet::len).sum()
 }
 
 fn moved(before: &[Partitions], after: &[Partitions]) -> usize {
@@ -32,7 +35,7 @@ fn moved(before: &[Partitions], after: &[Partitions]) -> usize {
             .iter()
             .flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, number)));
         let is_lost = |(topic, number): &(&Uuid, &i32)| {
-            after.get(*topic).is_none_or(|own| !own.contains(*number))
+            after.get(*topic).is_none_or(|set| !set.contains(*number))
         };
         all.filter(is_lost).count()
     });
@@ -40,30 +43,33 @@ fn moved(before: &[Partitions], after: &[Partitions]) -> usize {
 }
 
 #[test]
-fn uniform_shares_differ_by_one_at_most_and_a_newcomer_takes_no_more_than_its_own() {
+fn uniform_sizes_differ_by_at_most_one_and_a_join_moves_at_most_one_quota() {
     let counts = [(TOPICS[0], 7), (TOPICS[1], 4)].into();
-    let mut held: Vec<Partitions> = Vec::new();
+    let mut previous: Vec<Partitions> = Vec::new();
     for members in 1..=12 {
-        held.push(Partitions::new());
+        previous.push(Partitions::new());
         let wanted = vec![topics(&[0, 1]); members];
 
-        let shares = assign(Assignor::Uniform, &wanted, &held, &counts);
+        let assignments = assign(Assignor::Uniform, &wanted, &previous, &counts);
 
-        let sizes: Vec<usize> = shares.iter().map(size).collect();
+        let sizes: Vec<usize> = assignments.iter().map(size).collect();
         assert_eq!(sizes.iter().sum::<usize>(), 11);
-        let (least, most) = (sizes.iter().min(), sizes.iter().max());
-        assert!(most <= least.map(|least| least + 1).as_ref(), "{sizes:?}");
-        assert!(moved(&held, &shares) <= 11 / members, "{held:?} {shares:?}");
-        held = shares;
+        let (min, max) = (sizes.iter().min(), sizes.iter().max());
+        assert!(max <= min.map(|min| min + 1).as_ref(), "{sizes:?}");
+        assert!(
+            moved(&previous, &assignments) <= 11 / members,
+            "{previous:?} {assignments:?}"
+        );
+        previous = assignments;
     }
 }
 
 #[test]
-fn ranges_of_equal_topics_are_alike() {
+fn range_assigns_co_partitioned_topics_identically() {
     let counts = [(TOPICS[0], 5), (TOPICS[1], 5)].into();
     let wanted = vec![topics(&[0, 1]); 2];
 
-    let shares = assign(
+    let assignments = assign(
         Assignor::Range,
         &wanted,
         &[Partitions::new(), Partitions::new()],
@@ -72,13 +78,12 @@ fn ranges_of_equal_topics_are_alike() {
 
     let first: BTreeSet<i32> = [0, 1, 2].into();
     let second: BTreeSet<i32> = [3, 4].into();
-    let alike = |own: &BTreeSet<i32>| [(TOPICS[0], own.clone()), (TOPICS[1], own.clone())].into();
-    assert_eq!(shares, [alike(&first), alike(&second)]);
+    let alike = |set: &BTreeSet<i32>| [(TOPICS[0], set.clone()), (TOPICS[1], set.clone())].into();
+    assert_eq!(assignments, [alike(&first), alike(&second)]);
 }
 
-/// Whoever reads whatever: each partition is given to one of its readers.
 #[test]
-fn every_partition_that_anybody_reads_is_given_to_one_of_its_readers() {
+fn every_subscribed_partition_is_assigned_to_exactly_one_subscriber() {
     let mut random = Random::for_fuzz("assignors");
     for _ in 0..2_000 {
         let members = 1 + random.below(6) as usize;
@@ -90,30 +95,36 @@ fn every_partition_that_anybody_reads_is_given_to_one_of_its_readers() {
             let wanted: Vec<usize> = (0..3).filter(|_| random.below(2) == 0).collect();
             topics(&wanted)
         };
-        let mut held = vec![Partitions::new(); members];
+        let mut previous = vec![Partitions::new(); members];
         for assignor in [Assignor::Uniform, Assignor::Range, Assignor::Uniform] {
             let wanted: Vec<_> = (0..members).map(|_| draw(&mut random)).collect();
 
-            let shares = assign(assignor, &wanted, &held, &counts);
+            let assignments = assign(assignor, &wanted, &previous, &counts);
 
             let mut given = BTreeSet::new();
-            for (share, wanted) in shares.iter().zip(&wanted) {
-                for (topic, numbers) in share {
-                    assert!(wanted.contains(topic) && !numbers.is_empty(), "{shares:?}");
+            for (assignment, wanted) in assignments.iter().zip(&wanted) {
+                for (topic, numbers) in assignment {
+                    assert!(
+                        wanted.contains(topic) && !numbers.is_empty(),
+                        "{assignments:?}"
+                    );
                     for number in numbers {
-                        assert!(given.insert((*topic, *number)), "given twice: {shares:?}");
+                        assert!(
+                            given.insert((*topic, *number)),
+                            "given twice: {assignments:?}"
+                        );
                     }
                 }
             }
-            let read: BTreeSet<Uuid> = wanted.iter().flat_map(|own| own.iter().copied()).collect();
+            let read: BTreeSet<Uuid> = wanted.iter().flat_map(|set| set.iter().copied()).collect();
             let all: u32 = read.iter().map(|topic| counts[topic]).sum();
-            assert_eq!(given.len() as u32, all, "{wanted:?} {shares:?}");
-            held = shares;
+            assert_eq!(given.len() as u32, all, "{wanted:?} {assignments:?}");
+            previous = assignments;
         }
     }
 }
 
-/// The least sum of squared sizes that any assignment has, found by trying all.
+/// Returns the minimum sum of squared assignment sizes, by exhaustive search.
 fn most_even(wanted: &[Arc<BTreeSet<Uuid>>], counts: &BTreeMap<Uuid, u32>) -> Option<usize> {
     let mut possible = BTreeSet::from([vec![0; wanted.len()]]);
     for (topic, count) in counts {
@@ -136,23 +147,29 @@ fn most_even(wanted: &[Arc<BTreeSet<Uuid>>], counts: &BTreeMap<Uuid, u32>) -> Op
 }
 
 #[test]
-fn uniform_is_as_even_as_unlike_subscriptions_allow_and_then_moves_nothing() {
+fn uniform_is_optimal_and_stable_with_heterogeneous_subscriptions() {
     let mut random = Random::for_fuzz("even assignments");
-    let mut held = vec![Partitions::new(); 4];
+    let mut previous = vec![Partitions::new(); 4];
     for _ in 0..500 {
         let counts = TOPICS.map(|topic| (topic, random.below(5) as u32)).into();
         let mut draw = || topics(&[random.below(3) as usize, random.below(3) as usize]);
         let wanted = [draw(), draw(), draw(), draw()];
 
-        held = assign(Assignor::Uniform, &wanted, &held, &counts);
+        previous = assign(Assignor::Uniform, &wanted, &previous, &counts);
 
-        let squares = held.iter().map(|share| size(share).pow(2)).sum();
+        let squares = previous
+            .iter()
+            .map(|assignment| size(assignment).pow(2))
+            .sum();
         assert_eq!(
             Some(squares),
             most_even(&wanted, &counts),
-            "{wanted:?} {held:?}"
+            "{wanted:?} {previous:?}"
         );
-        assert_eq!(assign(Assignor::Uniform, &wanted, &held, &counts), held);
+        assert_eq!(
+            assign(Assignor::Uniform, &wanted, &previous, &counts),
+            previous
+        );
     }
 }
 
@@ -161,15 +178,15 @@ fn uniform_passes_partitions_on_between_members_that_share_no_topic() {
     let counts = [(TOPICS[0], 8), (TOPICS[1], 8), (TOPICS[2], 8)].into();
     let wanted = [topics(&[0]), topics(&[0, 1]), topics(&[1, 2]), topics(&[2])];
     let of = |topic: usize, numbers: std::ops::Range<i32>| (TOPICS[topic], numbers.collect());
-    let held = [
+    let previous = [
         [of(0, 0..7)].into(),
         [of(0, 7..8), of(1, 0..5)].into(),
         [of(1, 5..8), of(2, 0..3)].into(),
         [of(2, 3..8)].into(),
     ];
 
-    let shares = assign(Assignor::Uniform, &wanted, &held, &counts);
+    let assignments = assign(Assignor::Uniform, &wanted, &previous, &counts);
 
-    assert_eq!(shares.iter().map(size).collect::<Vec<_>>(), [6; 4]);
-    assert_eq!(moved(&held, &shares), 3);
+    assert_eq!(assignments.iter().map(size).collect::<Vec<_>>(), [6; 4]);
+    assert_eq!(moved(&previous, &assignments), 3);
 }

@@ -1,16 +1,14 @@
-//! A ring of io_uring, our own.
+//! The io_uring implementation of the ring.
 //!
-//! Why not glommio's rings: its files write only from its own buffers, its sockets poll through
-//! one source object and one future per wait, and three rings are entered per turn. Here a wait
-//! for readiness is one entry of a ring that is entered once per turn anyway.
+//! glommio's rings are not used: its files write only from its own buffers, each socket wait needs
+//! a source object and a future, and it enters three rings per turn. Here a wait is one entry in a
+//! ring that is entered once per turn anyway.
 //!
-//! Why not glommio's sleep, woken by this ring's eventfd: that worked and was measured. 2026-11-22,
-//! 2-core reference machine (a virtual one), `benches/bridge.rs`, a message to a sleeping core,
-//! both ways in turn: through glommio 111 to 233 us and 60 to 76 us of processor time, in this ring
-//! 53 to 65 us and 30 to 39 us; with deferred completions, in a later run, 81 to 88 us and 35 to
-//! 38 us, where two plain pinned threads with eventfds took 69 to 85 us and 32 to 34 us. Glommio's
-//! sleep interrupts every other core (membarrier), enters three rings, and needs a read of the
-//! eventfd besides. glommio still makes the executor that the loop is a task of.
+//! Nor is glommio's sleep used, which interrupts all other cores (membarrier), enters three rings
+//! and reads an eventfd. In `benches/bridge.rs` on the 2-core reference VM, waking a core took
+//! 111-233 us (60-76 us of CPU) through glommio, and 53-65 us (30-39) in this ring. In another run,
+//! deferred completions took 81-88 us (35-38), and plain pinned threads with eventfds 69-85 us
+//! (32-34). glommio only provides the executor that runs the loop.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -23,10 +21,10 @@ use crate::runtime::system::{self, Errno};
 /// Entries per submission; more wait in `backlog`.
 const RING_ENTRIES: u32 = 256;
 
-/// The kind of a tag, above its number.
+/// The bits of `user_data` for a tag's id. The bits above hold its kind.
 const NUMBER_BITS: u32 = 56;
 
-/// `IORING_SEND_ZC_REPORT_USAGE` and its answer (Linux 6.2), which the crate does not export.
+/// `IORING_SEND_ZC_REPORT_USAGE` and its result flag (Linux 6.2), which the crate does not export.
 const SEND_ZC_REPORT_USAGE: u16 = 1 << 3;
 pub(super) const NOTIF_USAGE_ZC_COPIED: i32 = 1 << 31;
 
@@ -69,15 +67,15 @@ pub(in crate::runtime::real) struct KernelRing {
 }
 
 impl KernelRing {
-    /// Made on the thread that will use it: with a single issuer the kernel saves locks, and runs
-    /// completions when we enter instead of interrupting us.
+    /// Creates the ring on the thread that will use it. With a single issuer the kernel avoids
+    /// locks, and runs completions on entry instead of interrupting the thread.
     pub(in crate::runtime::real) fn new() -> Result<Self, Errno> {
         let builder = || {
             let mut builder = IoUring::builder();
             builder.setup_clamp().setup_cqsize(RING_ENTRIES * 16);
             builder
         };
-        // Linux 6.1 knows deferred completions, 6.0 a single issuer.
+        // Fall back on older kernels: deferred completions need Linux 6.1, a single issuer 6.0.
         let ring = builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
@@ -92,7 +90,7 @@ impl KernelRing {
         })
     }
 
-    /// Asks for one completion when the descriptor has one of `events` (or was shut or reset).
+    /// Queues a one-shot poll for `events`, which also completes on shutdown or reset.
     pub(super) fn poll(&mut self, descriptor: RawFd, events: i16, tag: Tag) {
         let entry = opcode::PollAdd::new(types::Fd(descriptor), events as u32)
             .build()
@@ -101,15 +99,15 @@ impl KernelRing {
         unsafe { self.push(entry) }
     }
 
-    /// Ends a poll early: its completion comes at once, if it was not there already.
+    /// Cancels a poll. Its completion is still delivered, exactly once.
     pub(super) fn cancel_poll(&mut self, tag: Tag) {
-        // Its own completion carries no tag, and is dropped.
+        // The cancellation's own completion has no tag, and is ignored.
         let entry = opcode::PollRemove::new(tag.to_bits()).build().user_data(0);
         // SAFETY: it refers to no memory of ours.
         unsafe { self.push(entry) }
     }
 
-    /// Asks for one completion at this time of the monotonic clock.
+    /// Queues a timeout at an absolute monotonic time.
     ///
     /// # Safety
     /// `time` stays valid until `submit` has returned.
@@ -122,8 +120,10 @@ impl KernelRing {
         unsafe { self.push(entry) }
     }
 
+    /// Queues a file operation.
+    ///
     /// # Safety
-    /// As `Ring::transfer`.
+    /// See `Ring::transfer`.
     pub(super) unsafe fn transfer(&mut self, transfer: Transfer, tag: Tag) {
         let Transfer {
             file,
@@ -149,7 +149,7 @@ impl KernelRing {
             false => squeue::Flags::empty(),
         };
         let entry = entry.flags(flags).user_data(tag.to_bits());
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds this function's contract.
         unsafe { self.push(entry) }
     }
 
@@ -176,10 +176,10 @@ impl KernelRing {
             .build();
         // SAFETY: `message` and `iovecs` outlive the result. The caller keeps the bytes.
         unsafe { self.push(entry.user_data(user_data)) };
-        let own = self.await_result(user_data);
+        let completion = self.await_result(user_data);
         ZeroCopySent {
-            result: usize::try_from(own.result()).map_err(|_| -own.result()),
-            is_held: cqueue::more(own.flags()),
+            result: usize::try_from(completion.result()).map_err(|_| -completion.result()),
+            is_held: cqueue::more(completion.flags()),
         }
     }
 
@@ -197,11 +197,13 @@ impl KernelRing {
         }
     }
 
+    /// Queues an entry, in the backlog if the submission queue is full.
+    ///
     /// # Safety
-    /// What the entry points to stays valid until its completion has been taken.
+    /// The entry's memory stays valid until its completion has been reaped.
     unsafe fn push(&mut self, entry: squeue::Entry) {
         if self.backlog.is_empty() {
-            // SAFETY: the caller's.
+            // SAFETY: the caller upholds this function's contract.
             if unsafe { self.ring.submission().push(&entry) }.is_ok() {
                 return;
             }
@@ -209,7 +211,7 @@ impl KernelRing {
         self.backlog.push_back(entry);
     }
 
-    /// Hands everything over to the kernel.
+    /// Submits all queued entries.
     pub(super) fn submit(&mut self) -> Result<(), Errno> {
         loop {
             self.refill();
@@ -223,7 +225,7 @@ impl KernelRing {
                 Ok(_) => {}
                 Err(error) => match system::errno_of(&error) {
                     libc::EINTR => {}
-                    // Too much is under way; completions must be taken first.
+                    // Too much is in flight; completions must be reaped first.
                     libc::EBUSY | libc::EAGAIN => return Ok(()),
                     errno => return Err(errno),
                 },
@@ -234,7 +236,7 @@ impl KernelRing {
     fn refill(&mut self) {
         let mut queue = self.ring.submission();
         while let Some(entry) = self.backlog.front() {
-            // SAFETY: as when it was pushed; the owners wait for completions before they let go.
+            // SAFETY: as for `push`; owners keep the memory until the completion.
             if unsafe { queue.push(entry) }.is_err() {
                 break;
             }
@@ -242,7 +244,7 @@ impl KernelRing {
         }
     }
 
-    /// Moves completions that are there to `into`.
+    /// Moves the available completions to `into`.
     pub(super) fn reap(&mut self, into: &mut VecDeque<Completion>) {
         let taken = self.taken.len().min(REAP_MAX);
         into.extend(self.taken.drain(..taken));
@@ -250,11 +252,11 @@ impl KernelRing {
         into.extend(entries.filter_map(|entry| completion_of(&entry)));
     }
 
-    pub(super) fn has_ended(&mut self) -> bool {
+    pub(super) fn has_completions(&mut self) -> bool {
         !self.taken.is_empty() || !self.ring.completion().is_empty()
     }
 
-    /// Hands everything over and waits until at least one completion is there.
+    /// Submits all queued entries and waits for a completion.
     pub(super) fn wait(&mut self) -> Result<(), Errno> {
         match self.taken.is_empty() {
             true => self.submit_and_wait(),

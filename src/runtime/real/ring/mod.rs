@@ -1,9 +1,7 @@
-//! What a core hands its waits to, and sleeps in: the disk's operations, the readiness of sockets,
-//! the timer and the doorbell go in, and come out as completions.
+//! A core's completion queue for disk operations, socket readiness, the timer and the doorbell.
 //!
-//! There are two kinds, which differ in speed only for the code above them: `kernel` is io_uring;
-//! `threads` is for where that is refused, as containers do by default: epoll, and a few threads
-//! that read and write files.
+//! Its two implementations differ only in speed: `kernel` uses io_uring, and `threads` uses epoll
+//! and disk threads where io_uring is blocked, as in most containers.
 
 pub(super) mod kernel;
 pub(super) mod threads;
@@ -19,7 +17,7 @@ use super::error::RunError;
 use crate::base::{Span, Ticks};
 use crate::runtime::system::{self, Errno};
 
-/// The operation that a completion belongs to. The number is its owner's.
+/// The operation that a completion belongs to, with an id chosen by its submitter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tag {
     Readable(u64),
@@ -32,16 +30,16 @@ pub(super) enum Tag {
     Doorbell,
 }
 
-/// The end of something handed to the ring.
+/// The completion of a ring operation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Completion {
     pub(super) tag: Tag,
-    /// As of the system call: a count, or an errno below zero.
+    /// The system call's result: a count, or a negated errno.
     pub(super) result: i32,
 }
 
 impl Completion {
-    /// Of `Tag::Released`: true if the kernel copied the bytes anyway.
+    /// Returns true if, for `Tag::Released`, the kernel copied the bytes anyway.
     pub(super) fn was_copied(self) -> bool {
         self.result & kernel::NOTIF_USAGE_ZC_COPIED != 0
     }
@@ -49,9 +47,9 @@ impl Completion {
 
 /// The outcome of `Ring::send_zero_copy`.
 pub(super) struct ZeroCopySent {
-    /// As of `sendmsg` with `MSG_DONTWAIT`.
+    /// The result, as for `sendmsg` with `MSG_DONTWAIT`.
     pub(super) result: Result<usize, Errno>,
-    /// `Tag::Released` follows. It may do so after an error, too.
+    /// Whether a `Tag::Released` will follow, which is possible even after an error.
     pub(super) is_held: bool,
 }
 
@@ -60,17 +58,17 @@ pub(super) struct ZeroCopySent {
 pub(super) struct Transfer {
     pub(super) file: RawFd,
     pub(super) kind: TransferKind,
-    /// Of writes and reads: where the bytes are, or are to go.
+    /// The buffer of a write or read.
     pub(super) memory: *mut u8,
     pub(super) length: u32,
     pub(super) at: u64,
-    /// Beginning it takes long and must not hold up the core.
+    /// Whether issuing the operation may block, so that a worker must do it.
     pub(super) is_slow: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TransferKind {
-    /// Durable: it has ended when the bytes are on stable storage.
+    /// A write. If `durable`, it completes once the bytes are on stable storage.
     Write {
         durable: bool,
     },
@@ -78,13 +76,13 @@ pub(super) enum TransferKind {
     Read,
 }
 
-/// A time as the kernel reads it, in a place that does not move.
-pub(super) struct Until {
+/// A deadline in the kernel's format, boxed so that its address is stable.
+pub(super) struct Deadline {
     at: Ticks,
     time: types::Timespec,
 }
 
-impl Until {
+impl Deadline {
     pub(super) fn new(at: Ticks) -> Box<Self> {
         let time = types::Timespec::new()
             .sec(at.0 / 1_000_000_000)
@@ -93,21 +91,21 @@ impl Until {
     }
 }
 
-/// The result of watching for completions.
+/// The result of busy-polling for completions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Watch {
-    /// One is there.
-    Ended,
-    /// Another thread took the processor for this long.
-    Crowded(Span),
-    /// Nothing happened.
-    Quiet,
+pub(super) enum SpinOutcome {
+    /// A completion is available.
+    Completed,
+    /// Another thread took the CPU for this long.
+    Contended(Span),
+    /// No completion arrived in time.
+    TimedOut,
 }
 
-/// Completions taken at a time, so that a flood of them does not keep a turn from its events.
+/// Maximum completions reaped at once, so that a flood does not delay the turn.
 const REAP_MAX: usize = 256;
 
-/// Offering the processor takes at most a microsecond if no other thread wants it.
+/// The yield duration that indicates contention. An uncontended yield takes about a microsecond.
 const YIELD_ALONE_MAX: Span = Span::micros(5);
 
 pub(super) enum Ring {
@@ -116,7 +114,7 @@ pub(super) enum Ring {
 }
 
 impl Ring {
-    /// Asks for one completion when the descriptor has one of `events` (or was shut or reset).
+    /// Queues a one-shot poll for `events`, which also completes on shutdown or reset.
     pub(super) fn poll(&mut self, descriptor: RawFd, events: i16, tag: Tag) {
         match self {
             Self::Kernel(ring) => ring.poll(descriptor, events, tag),
@@ -124,7 +122,7 @@ impl Ring {
         }
     }
 
-    /// Ends a poll early: its completion comes at once, if it was not there already.
+    /// Cancels a poll. Its completion is still delivered, exactly once.
     pub(super) fn cancel_poll(&mut self, descriptor: RawFd, tag: Tag) {
         match self {
             Self::Kernel(ring) => ring.cancel_poll(tag),
@@ -132,7 +130,7 @@ impl Ring {
         }
     }
 
-    /// The descriptor stays open, and is no longer this core's. No poll of it is under way.
+    /// Deregisters a descriptor that migrates to another core. It must have no pending poll.
     pub(super) fn forget(&mut self, descriptor: RawFd) {
         match self {
             Self::Kernel(_) => {}
@@ -140,28 +138,28 @@ impl Ring {
         }
     }
 
-    /// Asks for one completion at this time of the monotonic clock.
+    /// Queues a timeout at an absolute monotonic time.
     ///
     /// # Safety
-    /// `until` stays where it is until the completion has been taken.
-    pub(super) unsafe fn timeout(&mut self, until: &Until, tag: Tag) {
+    /// `until` must not move until the completion has been reaped.
+    pub(super) unsafe fn timeout(&mut self, until: &Deadline, tag: Tag) {
         match self {
-            // SAFETY: the caller's.
+            // SAFETY: the caller upholds this function's contract.
             Self::Kernel(ring) => unsafe { ring.timeout(&raw const until.time, tag) },
             Self::Threads(ring) => ring.timeout(until.at, tag),
         }
     }
 
-    /// Asks for an operation on a file.
+    /// Queues a file operation.
     ///
     /// # Safety
-    /// The file stays open, and the memory valid and untouched by others, until the completion has
-    /// been taken, or the ring is gone.
+    /// The file must stay open, and the memory valid and otherwise untouched, until the completion
+    /// has been reaped or the ring is dropped.
     pub(super) unsafe fn transfer(&mut self, transfer: Transfer, tag: Tag) {
         match self {
-            // SAFETY: the caller's.
+            // SAFETY: the caller upholds this function's contract.
             Self::Kernel(ring) => unsafe { ring.transfer(transfer, tag) },
-            // SAFETY: the caller's.
+            // SAFETY: the caller upholds this function's contract.
             Self::Threads(ring) => unsafe { ring.transfer(transfer, tag) },
         }
     }
@@ -178,7 +176,7 @@ impl Ring {
         id: u64,
     ) -> ZeroCopySent {
         match self {
-            // SAFETY: the caller's.
+            // SAFETY: the caller upholds this function's contract.
             Self::Kernel(ring) => unsafe { ring.send_zero_copy(socket, iovecs, id) },
             Self::Threads(_) => ZeroCopySent {
                 result: Err(libc::EOPNOTSUPP),
@@ -187,24 +185,23 @@ impl Ring {
         }
     }
 
-    /// Hands everything over, without waiting.
+    /// Submits the queued operations without waiting.
     pub(super) fn submit(&mut self) -> Result<(), RunError> {
         match self {
-            Self::Kernel(ring) => ring.submit().map_err(entering),
-            Self::Threads(ring) => ring.submit().map_err(polling),
+            Self::Kernel(ring) => ring.submit().map_err(enter_error),
+            Self::Threads(ring) => ring.submit().map_err(epoll_error),
         }
     }
 
-    /// Hands everything over and waits until at least one completion is there. It may return
-    /// without one.
+    /// Submits the queued operations and waits for a completion. May return spuriously.
     pub(super) fn wait(&mut self) -> Result<(), RunError> {
         match self {
-            Self::Kernel(ring) => ring.wait().map_err(entering),
-            Self::Threads(ring) => ring.wait().map_err(polling),
+            Self::Kernel(ring) => ring.wait().map_err(enter_error),
+            Self::Threads(ring) => ring.wait().map_err(epoll_error),
         }
     }
 
-    /// Moves completions that are there to `into`.
+    /// Moves the available completions to `into`.
     pub(super) fn reap(&mut self, into: &mut VecDeque<Completion>) {
         match self {
             Self::Kernel(ring) => ring.reap(into),
@@ -212,54 +209,54 @@ impl Ring {
         }
     }
 
-    fn has_ended(&mut self) -> bool {
+    fn has_completions(&mut self) -> bool {
         match self {
-            Self::Kernel(ring) => ring.has_ended(),
-            Self::Threads(ring) => ring.has_ended(),
+            Self::Kernel(ring) => ring.has_completions(),
+            Self::Threads(ring) => ring.has_completions(),
         }
     }
 
-    /// Threads of this process do the disk's work, and need a processor for it.
+    /// Returns true if disk I/O runs on this process's threads, which need a CPU.
     pub(super) fn needs_processors(&self) -> bool {
         matches!(self, Self::Threads(_))
     }
 
     /// Lets other tasks run on this core, if an executor has any.
-    pub(super) async fn give_way(&self) {
+    pub(super) async fn yield_if_needed(&self) {
         match self {
             Self::Kernel(_) => glommio::yield_if_needed().await,
             Self::Threads(_) => {}
         }
     }
 
-    /// Hands everything over and polls for a completion, for `at_most`. Offers the processor to
-    /// other threads between looks, and stops polling once one has taken it.
-    pub(super) fn poll_for(&mut self, at_most: Span) -> Result<Watch, RunError> {
+    /// Submits and busy-polls for a completion for up to `limit`. Yields between polls, and stops
+    /// once another thread has taken the CPU.
+    pub(super) fn poll_for(&mut self, limit: Span) -> Result<SpinOutcome, RunError> {
         let mut now = system::ticks();
-        let until = now + at_most;
+        let until = now + limit;
         loop {
             self.submit()?;
-            if self.has_ended() {
-                return Ok(Watch::Ended);
+            if self.has_completions() {
+                return Ok(SpinOutcome::Completed);
             }
             let before = system::ticks();
             std::thread::yield_now();
             now = system::ticks();
             let lost = now.since(before);
             if lost > YIELD_ALONE_MAX {
-                return Ok(Watch::Crowded(lost));
+                return Ok(SpinOutcome::Contended(lost));
             }
             if now >= until {
-                return Ok(Watch::Quiet);
+                return Ok(SpinOutcome::TimedOut);
             }
         }
     }
 }
 
-fn entering(errno: Errno) -> RunError {
+fn enter_error(errno: Errno) -> RunError {
     RunError::refused("io_uring_enter")(errno)
 }
 
-fn polling(errno: Errno) -> RunError {
+fn epoll_error(errno: Errno) -> RunError {
     RunError::refused("epoll_wait")(errno)
 }

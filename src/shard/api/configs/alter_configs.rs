@@ -25,14 +25,14 @@ use crate::wire::{ApiKey, ErrorCode, StrBytes, reply};
 #[derive(Debug)]
 pub struct AlterConfigsCall {
     context: RequestContext,
-    results: Vec<Altered>,
+    results: Vec<ResourceResult>,
     /// The index of the result that each proposed command belongs to.
     proposed: Vec<usize>,
 }
 
 /// The result of one resource.
 #[derive(Debug)]
-struct Altered {
+struct ResourceResult {
     kind: i8,
     name: StrBytes,
     error: Option<ApiError>,
@@ -43,9 +43,9 @@ type ResourceAlteration = (i8, StrBytes, Result<Alteration, AdminError>);
 
 /// How a valid alteration is performed.
 enum Alteration {
-    /// By the controller.
+    /// Proposed to the controller.
     Command(Command),
-    /// At once: log levels belong to the process and are not persisted.
+    /// Applied immediately: log levels belong to the process and are not persisted.
     Loggers(Vec<LoggerEdit>),
 }
 
@@ -56,11 +56,11 @@ impl Shard {
         request: AlterConfigsRequest,
     ) {
         let Some(known) = self.metadata.known() else {
-            return self.answer_alter_configs(AlterConfigsCall::new(context));
+            return self.reply_to_alter_configs(AlterConfigsCall::new(context));
         };
-        let there = self.alterable(known);
+        let alterable = self.alterable(known);
         let alterations = request.resources.into_iter().map(|resource| {
-            let command = replacement(&resource, there).map(Alteration::Command);
+            let command = replacement(&resource, alterable).map(Alteration::Command);
             (resource.resource_type, resource.resource_name, command)
         });
         let alterations = alterations.collect();
@@ -73,15 +73,15 @@ impl Shard {
         request: IncrementalAlterConfigsRequest,
     ) {
         let Some(known) = self.metadata.known() else {
-            return self.answer_alter_configs(AlterConfigsCall::new(context));
+            return self.reply_to_alter_configs(AlterConfigsCall::new(context));
         };
-        let there = self.alterable(known);
+        let alterable = self.alterable(known);
         let alterations = request.resources.into_iter().map(|resource| {
             let alteration = if resource.resource_type == ResourceKind::BrokerLogger as i8 {
                 let known = self.config.loggers.get();
-                logger_edits(&resource, there.site, &known).map(Alteration::Loggers)
+                logger_edits(&resource, alterable.site, &known).map(Alteration::Loggers)
             } else {
-                edits(&resource, there).map(Alteration::Command)
+                edits(&resource, alterable).map(Alteration::Command)
             };
             (resource.resource_type, resource.resource_name, alteration)
         });
@@ -105,13 +105,13 @@ impl Shard {
     ) {
         let mut times = BTreeMap::<(i8, StrBytes), u32>::new();
         for (kind, name, _) in &alterations {
-            *times.entry(self.named(*kind, name)).or_default() += 1;
+            *times.entry(self.resource_key(*kind, name)).or_default() += 1;
         }
         let mut call = AlterConfigsCall::new(context);
         let mut commands = Vec::new();
         for (kind, name, alteration) in alterations {
             let twice = times
-                .get(&self.named(kind, &name))
+                .get(&self.resource_key(kind, &name))
                 .is_some_and(|times| *times > 1);
             let alteration = match twice {
                 true => Err(ApiError::duplicate(format_args!(
@@ -133,17 +133,17 @@ impl Shard {
                 }
                 Err(error) => Some(error),
             };
-            call.results.push(Altered { kind, name, error });
+            call.results.push(ResourceResult { kind, name, error });
         }
         if commands.is_empty() {
-            return self.answer_alter_configs(call);
+            return self.reply_to_alter_configs(call);
         }
         self.propose(commands, Call::AlterConfigs(Box::new(call)));
     }
 
     /// Identifies a resource, to find duplicates. The broker ids of a node all name its
     /// configuration.
-    fn named(&self, kind: i8, name: &StrBytes) -> (i8, StrBytes) {
+    fn resource_key(&self, kind: i8, name: &StrBytes) -> (i8, StrBytes) {
         let is_broker = kind == ResourceKind::Broker as i8;
         let node = is_broker
             .then(|| self.config.site().broker(name).ok())
@@ -178,20 +178,20 @@ impl Shard {
         }
     }
 
-    /// The controller has decided, and every shard has applied the changes.
+    /// Responds once the controller has decided and all shards have applied the config changes.
     pub(in crate::shard) fn configs_altered(
         &mut self,
         mut call: AlterConfigsCall,
         outcomes: &[Outcome],
     ) {
-        for (place, outcome) in call.proposed.iter().zip(outcomes) {
+        for (index, outcome) in call.proposed.iter().zip(outcomes) {
             let error = outcome.as_ref().err().map(ApiError::from);
-            call.results[*place].error = error;
+            call.results[*index].error = error;
         }
-        self.answer_alter_configs(call);
+        self.reply_to_alter_configs(call);
     }
 
-    fn answer_alter_configs(&mut self, call: AlterConfigsCall) {
+    fn reply_to_alter_configs(&mut self, call: AlterConfigsCall) {
         let to = call.context.to;
         let results = call.results.into_iter().map(|result| {
             let error = result.error.unwrap_or(ApiError::code_only(ErrorCode::None));

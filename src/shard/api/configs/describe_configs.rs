@@ -20,12 +20,12 @@ use crate::wire::messages::describe_configs_response::{
 use crate::wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-/// From this version on the reply has types and documentation.
+/// The first version whose response has config types and documentation.
 const TYPES_SINCE: i16 = 3;
 
 /// The optional parts of the reply that the client wants.
 #[derive(Clone, Copy)]
-struct Shown {
+struct ResponseOptions {
     version: i16,
     synonyms: bool,
     documentation: bool,
@@ -37,20 +37,20 @@ impl Shard {
         context: RequestContext,
         request: DescribeConfigsRequest,
     ) {
-        let shown = Shown {
+        let options = ResponseOptions {
             version: context.to.version,
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
         let refusal = refusal(&request.resources);
-        // Each takes a few bytes of request and up to 10 KB of reply.
+        // Deduplicate: a resource takes a few bytes of request and up to 10 KB of reply.
         let mut seen = BTreeSet::new();
         let mut resources = request.resources;
-        resources.retain(|one| seen.insert(identity(one)));
+        resources.retain(|entry| seen.insert(identity(entry)));
         let results = resources.into_iter().map(|resource| {
             let described = match &refusal {
                 Some(error) => Err(error.clone()),
-                None => self.described(&resource, shown),
+                None => self.describe_resource(&resource, options),
             };
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
@@ -68,18 +68,18 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    fn described(
+    fn describe_resource(
         &self,
         resource: &DescribeConfigsResource,
-        shown: Shown,
+        options: ResponseOptions,
     ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
         let names = resource.configuration_keys.as_ref();
         let names = names.filter(|names| !names.is_empty());
         let names: Option<Vec<&str>> =
             names.map(|names| names.iter().map(StrBytes::as_str).collect());
-        let (wanted, broker) = (names.as_deref(), self.metadata.in_force(&self.config));
+        let (wanted, broker) = (names.as_deref(), self.metadata.broker_config(&self.config));
         let name = &resource.resource_name;
-        let show = |described: Described| self::shown(described, shown);
+        let show = |described: Described| self::config_result(described, options);
         let invalid =
             |message: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
         match ResourceKind::from_wire(resource.resource_type) {
@@ -94,11 +94,11 @@ impl Shard {
                 Ok(describe_cluster(broker, wanted).map(show).collect())
             }
             Some(ResourceKind::Broker) => {
-                self.check_own_id(name)?;
+                self.check_local_broker_id(name)?;
                 Ok(describe_broker(broker, wanted).map(show).collect())
             }
             Some(ResourceKind::BrokerLogger) => {
-                self.check_own_id(name)?;
+                self.check_local_broker_id(name)?;
                 Ok(self.described_loggers(wanted))
             }
             Some(ResourceKind::ClientMetrics | ResourceKind::Group) if name.is_empty() => {
@@ -118,8 +118,8 @@ impl Shard {
         }
     }
 
-    /// Any broker id of this node names its configuration.
-    fn check_own_id(&self, name: &StrBytes) -> Result<(), ApiError> {
+    /// Checks that the resource name is one of this node's broker ids.
+    fn check_local_broker_id(&self, name: &StrBytes) -> Result<(), ApiError> {
         match self.config.site().broker(name) {
             Ok(_) => Ok(()),
             Err(error) => Err(ApiError::from(&error)),
@@ -127,28 +127,28 @@ impl Shard {
     }
 }
 
-/// Tells resources apart. A broker's id can be written in many ways: 7, 07, +7.
-fn identity(one: &DescribeConfigsResource) -> (i8, Result<i32, StrBytes>) {
-    let kind = ResourceKind::from_wire(one.resource_type);
+/// Returns a key for finding duplicate resources. Broker ids are normalized: 7, 07, +7.
+fn identity(entry: &DescribeConfigsResource) -> (i8, Result<i32, StrBytes>) {
+    let kind = ResourceKind::from_wire(entry.resource_type);
     let is_broker = matches!(
         kind,
         Some(ResourceKind::Broker | ResourceKind::BrokerLogger)
     );
-    let id = one.resource_name.parse::<i32>().ok();
+    let id = entry.resource_name.parse::<i32>().ok();
     let id = id.filter(|_| is_broker);
-    let name = || one.resource_name.clone();
-    (one.resource_type, id.ok_or_else(name))
+    let name = || entry.resource_name.clone();
+    (entry.resource_type, id.ok_or_else(name))
 }
 
-/// Kafka rejects the whole request if the type of one resource is unknown. The number of resources
-/// is limited, because each takes a few bytes of request and up to 10 KB of reply.
+/// Returns the error that fails the whole request: an unknown resource type, as in Kafka, or too
+/// many resources. Each takes a few bytes of request and up to 10 KB of reply.
 fn refusal(resources: &[DescribeConfigsResource]) -> Option<ApiError> {
     let unknown =
-        |one: &DescribeConfigsResource| ResourceKind::from_wire(one.resource_type).is_none();
+        |entry: &DescribeConfigsResource| ResourceKind::from_wire(entry.resource_type).is_none();
     let message = if resources.len() > DESCRIBED_RESOURCES_MAX {
         format!("the request names more than {DESCRIBED_RESOURCES_MAX} resources")
-    } else if let Some(one) = resources.iter().find(|one| unknown(one)) {
-        let kind = one.resource_type;
+    } else if let Some(entry) = resources.iter().find(|entry| unknown(entry)) {
+        let kind = entry.resource_type;
         format!("unknown resource type {kind}: topics are 2, brokers 4, groups 32")
     } else {
         return None;
@@ -156,31 +156,31 @@ fn refusal(resources: &[DescribeConfigsResource]) -> Option<ApiError> {
     Some(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
-fn shown(described: Described, shown: Shown) -> DescribeConfigsResourceResult {
+fn config_result(described: Described, options: ResponseOptions) -> DescribeConfigsResourceResult {
     let text = |text: String| StrBytes::from_string(text);
     let mut result = DescribeConfigsResourceResult::default()
         .with_name(text_of(described.name))
         .with_value(described.value.map(text))
         .with_read_only(described.read_only)
         .with_config_source(described.source as i8);
-    if shown.synonyms {
-        let synonym = |one: Synonym| {
+    if options.synonyms {
+        let synonym = |entry: Synonym| {
             DescribeConfigsSynonym::default()
-                .with_name(text_of(one.name))
-                .with_value(Some(text(one.value)))
-                .with_source(one.source as i8)
+                .with_name(text_of(entry.name))
+                .with_value(Some(text(entry.value)))
+                .with_source(entry.source as i8)
         };
         result.synonyms = described.synonyms.into_iter().map(synonym).collect();
     }
-    if shown.version >= TYPES_SINCE {
+    if options.version >= TYPES_SINCE {
         result.config_type = config_type(described.kind);
-        let doc = shown.documentation.then_some(described.doc);
+        let doc = options.documentation.then_some(described.doc);
         result.documentation = doc.map(StrBytes::from_static_str);
     }
     result
 }
 
-/// `DescribeConfigsResponse.ConfigType`.
+/// Returns the wire value of `DescribeConfigsResponse.ConfigType`.
 fn config_type(kind: ConfigKind) -> i8 {
     match kind {
         ConfigKind::Boolean => 1,

@@ -9,7 +9,7 @@ use crate::wire::messages::list_config_resources_response::ConfigResource;
 use crate::wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-/// From this version on the request has resource types.
+/// The first version whose request has resource types.
 const KINDS_SINCE: i16 = 1;
 
 impl Shard {

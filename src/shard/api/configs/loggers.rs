@@ -10,8 +10,8 @@ use crate::wire::messages::describe_configs_response::DescribeConfigsResourceRes
 const DYNAMIC_BROKER_LOGGER: i8 = 6;
 
 impl Shard {
-    /// The requested loggers, or all, with their effective levels. Like Kafka's reply without
-    /// types, documentation and synonyms.
+    /// Describes the requested loggers, or all, with their effective levels. As in Kafka, there are
+    /// no types, documentation or synonyms.
     pub(super) fn described_loggers(
         &self,
         wanted: Option<&[&str]>,
@@ -28,7 +28,7 @@ impl Shard {
         described.collect()
     }
 
-    /// Applied to the whole process before the reply, and logged as a warning.
+    /// Changes log levels for the whole process, and logs each change as a warning.
     pub(super) fn change_loggers(&self, edits: Vec<LoggerEdit>) {
         self.config.loggers.change(|loggers| {
             for edit in &edits {

@@ -1,4 +1,4 @@
-//! What is known of a Fetch until it is answered.
+//! The state of an in-flight Fetch request.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,80 +9,80 @@ use crate::cluster::Uuid;
 use crate::journal::StreamId;
 use crate::log::Isolation;
 use crate::shard::api::error::ApiError;
-use crate::shard::message::{FetchPart, FetchedPart, Place, RequestContext};
+use crate::shard::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
 use crate::wire::messages::TopicName;
 
 use super::sessions::{Session, SessionId, SessionTopic};
 use super::slab::PartId;
 use super::unread::Unread;
 
-/// A fetch that awaits its owners, or data.
+/// A Fetch request that waits for the owning shards or for new records.
 #[derive(Debug)]
 pub struct FetchCall {
     pub context: RequestContext,
     pub isolation: Isolation,
-    /// Followers answer it, too (`DEBUGGING_REPLICA_ID`), unless it belongs to a session.
+    /// Whether followers serve this fetch too (`DEBUGGING_REPLICA_ID`). Ignored in a session.
     pub any_replica: bool,
     pub bytes_max: usize,
     pub bytes_min: usize,
     pub(super) deadline: Ticks,
     pub topics: Vec<(TopicName, Uuid)>,
-    /// In the request's order: those of one topic stand together.
+    /// The partitions in request order, so those of one topic are adjacent.
     pub parts: Vec<Part>,
-    /// How many partitions the request names.
-    pub named: usize,
+    /// The number of partitions in the request.
+    pub requested: usize,
     /// The rest of the request, which later turns read.
     pub unread: Unread,
-    /// What all parts have together.
-    pub found: Found,
-    /// Its bytes of `ReplyMemory`: batches that were read, and those that owners may still return.
+    /// The totals over all partition results.
+    pub found: FetchTotals,
+    /// Bytes reserved in `ReplyMemory`, for batches that were read or may still be returned.
     pub reserved: usize,
     pub owners: BTreeMap<ShardId, OwnerFetch>,
-    /// A later turn asks for more: it is in `LongFetches`.
+    /// Whether the fetch is queued in `LongFetches` to continue in a later turn.
     pub(super) is_queued: bool,
-    /// Its session, if it has one.
-    pub session: Option<Pass>,
+    /// The fetch's progress through its session, if it has one.
+    pub session: Option<SessionCursor>,
 }
 
-/// A fetch's part in its session.
+/// The progress of one fetch through the partitions of its session.
 #[derive(Debug)]
-pub struct Pass {
+pub struct SessionCursor {
     pub id: SessionId,
-    /// The reply has every partition, changed or not.
+    /// Whether this is a full fetch, whose reply includes unchanged partitions.
     pub full: bool,
-    /// The session's name for each part of the call.
+    /// The session's id for each entry of `FetchCall::parts`.
     pub parts: Vec<PartId>,
-    pub places: IdMap<PartId, Place>,
+    pub places: IdMap<PartId, PartIndex>,
     pub topics: HashMap<Arc<SessionTopic>, usize>,
-    /// The topic that the request is being read at.
+    /// The request topic that is currently being parsed.
     pub topic: Option<Arc<SessionTopic>>,
-    /// Where the next look at what is due goes on.
-    pub next_turn: u64,
-    /// How many partitions the look under way may still take. 0: it is over.
+    /// The key in the session's read queue at which the scan resumes.
+    pub next_key: u64,
+    /// The number of partitions that the current scan may still add; 0 if none is in progress.
     pub left: usize,
-    /// Parts of the call that have changed since they were asked for.
+    /// Partitions of this fetch that have changed since they were read.
     pub changed: Vec<PartId>,
 }
 
-impl Pass {
-    /// For a request that names so many partitions.
-    pub fn new(id: SessionId, full: bool, named: usize) -> Self {
+impl SessionCursor {
+    /// Creates the cursor for a request with `requested` partitions.
+    pub fn new(id: SessionId, full: bool, requested: usize) -> Self {
         Self {
             id,
             full,
-            parts: Vec::with_capacity(named),
-            places: IdMap::with_capacity_and_hasher(named, Default::default()),
+            parts: Vec::with_capacity(requested),
+            places: IdMap::with_capacity_and_hasher(requested, Default::default()),
             topics: HashMap::new(),
             topic: None,
-            next_turn: 0,
+            next_key: 0,
             left: 0,
             changed: Vec::new(),
         }
     }
 
-    /// There is something to look at.
+    /// Returns true if the session has partitions that this fetch should read.
     pub fn is_due(&self, session: &Session) -> bool {
-        !self.changed.is_empty() || session.is_due(self.next_turn)
+        !self.changed.is_empty() || session.is_due(self.next_key)
     }
 }
 
@@ -91,18 +91,18 @@ impl Pass {
 pub struct Part {
     pub topic: usize,
     pub index: i32,
-    /// Changed by `FetchCall::settle` only.
+    /// The partition's read result. Set only by `FetchCall::set_outcome`, which updates the totals.
     pub outcome: Option<Result<FetchedPart, ApiError>>,
 }
 
-/// The outcome of some parts, in numbers.
+/// Totals over the read results of a fetch's partitions.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Found {
+pub struct FetchTotals {
     pub bytes: usize,
     pub batches: usize,
-    /// Parts with more to read than a limit allowed.
+    /// The number of partitions with more records than a limit allowed.
     pub more: usize,
-    /// Those of them that had no room for a single batch.
+    /// The number of partitions that have records, but of which not even one batch fit.
     pub left_out: usize,
     pub failed: usize,
 }
@@ -110,30 +110,30 @@ pub struct Found {
 /// The part of a fetch that one shard serves.
 #[derive(Debug)]
 pub struct OwnerFetch {
-    /// Of a session: only those that are still to be asked for.
+    /// The partitions to read from this shard. In a session, only those not yet requested.
     pub parts: Vec<FetchPart>,
-    /// So many of them were asked for.
-    asked: usize,
+    /// The number of `parts` already requested from the shard.
+    sent: usize,
     pub answered: bool,
-    /// Bytes that it may return, until it has answered.
+    /// Reply memory reserved for the shard's outstanding read.
     pub reserved: usize,
-    /// It will say `Woken`, if it has answered.
+    /// Whether the shard has registered a wait and will send `Woken`.
     pub waits: bool,
-    /// It said `Woken` before all its answers came: its reads took longer than the next commit.
+    /// Whether `Woken` arrived before all reads had finished, because a commit overtook them.
     pub woken_early: bool,
 }
 
 impl FetchCall {
-    /// The partitions that it is about.
+    /// Returns the number of partitions that the fetch covers.
     pub fn part_count(&self) -> usize {
-        self.named.max(self.parts.len())
+        self.requested.max(self.parts.len())
     }
 
-    /// What one owner is asked for.
-    pub fn share_of(&mut self, owner: ShardId) -> &mut OwnerFetch {
+    /// Returns the fetch's state for one owning shard, creating it if needed.
+    pub fn owner_mut(&mut self, owner: ShardId) -> &mut OwnerFetch {
         self.owners.entry(owner).or_insert(OwnerFetch {
             parts: Vec::new(),
-            asked: 0,
+            sent: 0,
             answered: true,
             reserved: 0,
             waits: false,
@@ -141,114 +141,114 @@ impl FetchCall {
         })
     }
 
-    /// The session's parts among `parts`, and their streams.
-    pub(super) fn homes_of(&self, parts: &[FetchPart]) -> Vec<(PartId, StreamId)> {
-        let Some(pass) = &self.session else {
+    /// Returns the session's id and the stream of each of `parts`; empty without a session.
+    pub(super) fn session_streams(&self, parts: &[FetchPart]) -> Vec<(PartId, StreamId)> {
+        let Some(cursor) = &self.session else {
             return Vec::new();
         };
-        let home = |part: &FetchPart| (pass.parts[part.place.0 as usize], part.stream);
-        parts.iter().map(home).collect()
+        let location = |part: &FetchPart| (cursor.parts[part.place.0 as usize], part.stream);
+        parts.iter().map(location).collect()
     }
 
-    /// Notes the outcome of a part, in place of an earlier one.
-    pub fn settle(&mut self, place: Place, outcome: Result<FetchedPart, ApiError>) {
+    /// Sets or replaces a partition's result and updates the totals.
+    pub fn set_outcome(&mut self, place: PartIndex, outcome: Result<FetchedPart, ApiError>) {
         let part = &mut self.parts[place.0 as usize];
         let before = part.found();
         part.outcome = Some(outcome);
         self.found.replace(before, part.found());
     }
 
-    /// No owner owes an answer.
+    /// Returns true if no read is outstanding at any owning shard.
     pub fn is_idle(&self) -> bool {
-        self.owners.values().all(|share| share.answered)
+        self.owners.values().all(|state| state.answered)
     }
 
-    /// An owner is to be asked for more.
-    pub(super) fn has_unasked(&self) -> bool {
-        self.owners.values().any(OwnerFetch::has_unasked)
+    /// Returns true if some partitions have not been requested from their owner yet.
+    pub(super) fn has_unsent(&self) -> bool {
+        self.owners.values().any(OwnerFetch::has_unsent)
     }
 
-    /// It may not be answered: it has partitions that nobody has looked at. An incremental fetch
-    /// leaves them to the next one once no more records fit.
-    pub(super) fn is_looking(&self) -> bool {
+    /// Returns true if partitions remain to be examined before the fetch may complete. An
+    /// incremental fetch whose response is full leaves them to the next fetch.
+    pub(super) fn is_scanning(&self) -> bool {
         let found = self.found;
         let is_full = found.bytes >= self.bytes_max.max(1) || found.batches >= FETCH_BATCHES_MAX
 // Whole batches hardly ever add up to the limit exactly.
 || found.bytes > 0 && found.left_out > 0;
         let session = self.session.as_ref();
-        let looks = session.is_some_and(|pass| pass.left > 0 && (pass.full || !is_full));
-        looks || !self.unread.is_empty()
+        let scans = session.is_some_and(|cursor| cursor.left > 0 && (cursor.full || !is_full));
+        scans || !self.unread.is_empty()
     }
 
-    /// Owners that said `Woken` early are to be asked again.
-    pub(super) fn heed_early_wakes(&mut self) {
+    /// Schedules another read from each owner whose `Woken` arrived during a read.
+    pub(super) fn apply_early_wakeups(&mut self) {
         if !self.unread.is_empty() {
             return;
         }
-        for share in self.owners.values_mut() {
-            if share.woken_early && !share.has_unasked() {
-                share.begin_anew();
+        for state in self.owners.values_mut() {
+            if state.woken_early && !state.has_unsent() {
+                state.rewind();
             }
         }
     }
 
-    pub(super) fn may_be_answered(&self, now: Ticks) -> bool {
-        if !self.is_idle() || self.is_looking() {
+    pub(super) fn can_complete(&self, now: Ticks) -> bool {
+        if !self.is_idle() || self.is_scanning() {
             return false;
         }
         let found = self.found;
-        // Whoever takes no more than this would wait in vain.
+        // Once a size limit has been hit, waiting for `min_bytes` is pointless.
         let is_enough = found.bytes >= self.bytes_min || found.bytes > 0 && found.more > 0;
         self.deadline <= now || found.failed > 0 || is_enough
     }
 }
 
 impl OwnerFetch {
-    /// It is to be asked for more.
-    pub fn has_unasked(&self) -> bool {
-        self.asked < self.parts.len()
+    /// Returns true if some partitions have not been requested from this shard yet.
+    pub fn has_unsent(&self) -> bool {
+        self.sent < self.parts.len()
     }
 
-    /// What it is asked for next; of a session, this is forgotten here.
-    pub fn next_slice(&mut self, of_session: bool) -> Vec<FetchPart> {
-        let until = self.asked + FETCH_PARTITIONS_PER_TURN_MAX;
+    /// Returns the next partitions to request. In a session, also removes them from `parts`.
+    pub fn next_slice(&mut self, in_session: bool) -> Vec<FetchPart> {
+        let until = self.sent + FETCH_PARTITIONS_PER_TURN_MAX;
         let until = until.min(self.parts.len());
-        let slice = self.parts[self.asked..until].to_vec();
-        self.asked = until;
-        if of_session {
+        let slice = self.parts[self.sent..until].to_vec();
+        self.sent = until;
+        if in_session {
             self.parts.drain(..until);
-            self.asked = 0;
+            self.sent = 0;
         }
         slice
     }
 
-    /// It is to be asked for all of it again.
-    pub fn begin_anew(&mut self) {
-        self.asked = 0;
+    /// Rewinds, so that all partitions are requested from this shard again.
+    pub fn rewind(&mut self) {
+        self.sent = 0;
         self.woken_early = false;
     }
 }
 
 impl Part {
-    fn found(&self) -> Found {
+    fn found(&self) -> FetchTotals {
         match &self.outcome {
-            Some(Ok(fetched)) => Found {
+            Some(Ok(fetched)) => FetchTotals {
                 bytes: fetched.bytes(),
                 batches: fetched.batches.len(),
                 more: usize::from(fetched.has_more()),
                 left_out: usize::from(fetched.has_more() && fetched.batches.is_empty()),
                 failed: 0,
             },
-            Some(Err(_)) => Found {
+            Some(Err(_)) => FetchTotals {
                 failed: 1,
-                ..Found::default()
+                ..FetchTotals::default()
             },
-            None => Found::default(),
+            None => FetchTotals::default(),
         }
     }
 }
 
-impl Found {
+impl FetchTotals {
     fn replace(&mut self, before: Self, after: Self) {
         self.bytes = (self.bytes + after.bytes).saturating_sub(before.bytes);
         self.batches = (self.batches + after.batches).saturating_sub(before.batches);
@@ -257,9 +257,9 @@ impl Found {
         self.failed = (self.failed + after.failed).saturating_sub(before.failed);
     }
 
-    /// The same without the parts that are asked for again.
-    pub fn without(mut self, parts: &[Part], asked: &[FetchPart]) -> Self {
-        for part in asked {
+    /// Returns these totals minus the results of the partitions that are being read again.
+    pub fn without(mut self, parts: &[Part], reread: &[FetchPart]) -> Self {
+        for part in reread {
             self.replace(parts[part.place.0 as usize].found(), Self::default());
         }
         self

@@ -1,15 +1,15 @@
-//! Fetch 4-18: what there is, or a wait until there is enough. Sessions: `sessions` and `pass`.
-//! Very many partitions: `slices`.
+//! Fetch 4-18: returns the available records, or waits for `min_bytes`. For fetch sessions see
+//! `sessions` and `incremental`; for very large requests, `slices`.
 //!
-//! Every owner is asked for its share and registers a wait in the same step, if it has too
-//! little; so no commit falls between. `Woken` brings the question back to that owner. The reply
-//! leaves with enough bytes, with an error, or at the deadline.
+//! Each owning shard reads its partitions and, if it finds too little, registers a wait in the same
+//! step, so no commit is missed. `Woken` triggers another read from that owner. The reply is sent
+//! once there are enough bytes, on an error, or at the deadline.
 
 pub mod sessions;
 pub mod slices;
 
 mod call;
-mod pass;
+mod incremental;
 mod reply;
 mod slab;
 mod unread;
@@ -21,7 +21,7 @@ use crate::base::limits::{
     WAITING_PARTITIONS_MAX,
 };
 use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::cluster::{PartitionPlace, Topic};
+use crate::cluster::{PartitionLocation, Topic};
 use crate::log::LogError;
 use crate::runtime::ConnectionId;
 use crate::shard::api::calls::Call;
@@ -30,7 +30,7 @@ use crate::shard::api::fields::isolation;
 use crate::shard::api::queries::PARTS_PER_REQUEST;
 use crate::shard::connection::Connection;
 use crate::shard::machine::Shard;
-use crate::shard::message::{FetchAsk, FetchedPart, Message, Place, RequestContext, Wait};
+use crate::shard::message::{FetchedPart, Message, PartIndex, RequestContext, ShardFetch, Wait};
 use crate::shard::timers::{Timer, Token};
 use crate::wire::batch::Codec;
 use crate::wire::codes::DEBUGGING_REPLICA_ID;
@@ -38,28 +38,28 @@ use crate::wire::messages::FetchRequest;
 use crate::wire::{ErrorCode, fetch_reply};
 
 pub use call::FetchCall;
-use call::Found;
-use pass::count;
-use reply::Assembly;
+use call::FetchTotals;
+use incremental::partition_count;
+use reply::ReplyBuilder;
 use unread::Unread;
 
-/// From this version on clients know zstd (KIP-110).
+/// The first version whose clients support zstd (KIP-110).
 const ZSTD_SINCE: i16 = 10;
 
-/// How long the timer of a fetch stays, whatever became of it.
-const FETCH_LOOK_WAIT: Span = Span::seconds(10);
+/// The longest delay of a fetch timer. A fetch that waits longer rearms its timer.
+const FETCH_TIMER_MAX: Span = Span::seconds(10);
 
 impl Shard {
     pub(super) fn fetch(&mut self, context: RequestContext, request: FetchRequest) {
-        let session = match self.fetch_pass(context, &request) {
+        let session = match self.session_cursor(context, &request) {
             Ok(session) => session,
-            Err(error) => return self.answer_fetch_with(context, error),
+            Err(error) => return self.fail_fetch(context, error),
         };
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let wait = Span::millis(wait);
         let positive = |count: i32| usize::try_from(count).unwrap_or(0);
-        let named = count(&request);
-        let goes_on = session.as_ref().is_some_and(|pass| !pass.full);
+        let requested = partition_count(&request);
+        let is_incremental = session.as_ref().is_some_and(|cursor| !cursor.full);
         let mut call = FetchCall {
             context,
             isolation: isolation(request.isolation_level),
@@ -69,30 +69,30 @@ impl Shard {
             bytes_min: positive(request.min_bytes),
             deadline: self.turn.now.ticks + wait,
             topics: Vec::with_capacity(request.topics.len()),
-            parts: Vec::with_capacity(named),
-            named,
-            unread: Unread::of(request, goes_on),
-            found: Found::default(),
+            parts: Vec::with_capacity(requested),
+            requested,
+            unread: Unread::of(request, is_incremental),
+            found: FetchTotals::default(),
             reserved: 0,
             owners: BTreeMap::new(),
             is_queued: false,
             session,
         };
         if let Err(error) = self.add_partitions(&mut call) {
-            return self.answer_fetch_with(context, error);
+            return self.fail_fetch(context, error);
         }
         let parts = call.part_count().min(FETCH_PARTITIONS_PER_TURN_MAX);
         self.clients.budget.requests += parts / PARTS_PER_REQUEST;
         let may_wait = wait > Span::default() && call.found.failed == 0 && self.may_wait(&call);
-        let asks_nobody = call.owners.is_empty() && !call.is_looking();
-        if asks_nobody && !(may_wait && call.session.is_some()) {
-            return self.answer_fetch(call);
+        let has_no_reads = call.owners.is_empty() && !call.is_scanning();
+        if has_no_reads && !(may_wait && call.session.is_some()) {
+            return self.reply_to_fetch(call);
         }
-        self.ask_owners(call, may_wait);
+        self.start_fetch(call, may_wait);
     }
 
-    /// Asks every owner for the first time.
-    fn ask_owners(&mut self, mut call: FetchCall, may_wait: bool) {
+    /// Registers the fetch as in flight and sends the first read to each owning shard.
+    fn start_fetch(&mut self, mut call: FetchCall, may_wait: bool) {
         let token = self.turn.next_token();
         let id = call.context.connection;
         let owners: Vec<ShardId> = call.owners.keys().copied().collect();
@@ -108,27 +108,27 @@ impl Shard {
         if !call.unread.is_empty() {
             self.hold_request(&call);
         }
-        let session = call.session.as_ref().map(|pass| pass.id);
+        let session = call.session.as_ref().map(|cursor| cursor.id);
         self.requests.calls.open(token, Call::Fetch(Box::new(call)));
         if let Some(session) = session.and_then(|id| self.requests.sessions.get_mut(id)) {
             session.calls.push(token);
         }
         for owner in &owners {
-            self.ask_owner(token, *owner);
+            self.read_from_owner(token, *owner);
         }
         if owners.is_empty() {
-            self.go_on_with_fetch(token);
+            self.continue_fetch(token);
         }
     }
 
-    /// A partition that is served here, and whose topic's codec the client can know.
+    /// Finds a partition that this node serves, and checks that the client supports its codec.
     fn readable_partition(
         &self,
         topic: &Topic,
         index: i32,
         version: i16,
         any_replica: bool,
-    ) -> Result<PartitionPlace, ApiError> {
+    ) -> Result<PartitionLocation, ApiError> {
         let place = self.served_partition(topic, index, any_replica)?;
         let stored_in = || self.metadata.topic_configs.of(topic).compression;
         if version < ZSTD_SINCE && stored_in() == Some(Codec::Zstd) {
@@ -139,36 +139,37 @@ impl Shard {
         Ok(place)
     }
 
-    /// Whether a fetch may be kept until there is more to read.
+    /// Returns true if the fetch may be delayed until more records arrive.
     fn may_wait(&self, call: &FetchCall) -> bool {
         let client = self.clients.connections.get(call.context.connection);
         let stays = |client: &&Connection| !client.eof && !client.draining;
-        let Some(client) = client.filter(|client| stays(client) && self.life.stopping.is_none())
+        let Some(client) =
+            client.filter(|client| stays(client) && self.lifecycle.stopping.is_none())
         else {
             return false;
         };
         let parts = call.part_count();
-        let is_little = parts <= FETCH_SESSION_PARTS_PER_LOOK && client.waiting_fetches.is_empty();
-        is_little || self.requests.calls.fetched_parts() + parts <= WAITING_PARTITIONS_MAX
+        let is_small = parts <= FETCH_SESSION_PARTS_PER_LOOK && client.waiting_fetches.is_empty();
+        is_small || self.requests.calls.fetched_parts() + parts <= WAITING_PARTITIONS_MAX
     }
 
-    /// Asks one owner for the next of its share, with a wait for the bytes that nobody has yet. A
-    /// session's share is asked for once and then watched.
-    pub(super) fn ask_owner(&mut self, token: Token, owner: ShardId) {
+    /// Requests the next slice of partitions from one owning shard, with a wait if the fetch is
+    /// below `min_bytes`. A session's partitions are read once and then watched instead.
+    pub(super) fn read_from_owner(&mut self, token: Token, owner: ShardId) {
         let now = self.turn.now.ticks;
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
         let grant = self.clients.connections.reply_memory.grant(call.bytes_max);
-        // As in Kafka, nobody waits for more than it may take.
+        // As in Kafka, `min_bytes` is capped at the maximum response size.
         call.bytes_min = call.bytes_min.min(grant);
         let is_only_one = call.owners.len() == 1;
-        let Some(share) = call.owners.get_mut(&owner) else {
+        let Some(state) = call.owners.get_mut(&owner) else {
             return;
         };
-        let watch = call.session.as_ref().map(|pass| pass.id);
-        let mut parts = share.next_slice(watch.is_some());
-        // The limits are those of the whole fetch.
+        let watch = call.session.as_ref().map(|cursor| cursor.id);
+        let mut parts = state.next_slice(watch.is_some());
+        // The limits apply to the whole fetch, so subtract what the other partitions returned.
         let others = call.found.without(&call.parts, &parts);
         let offer = match others.batches < FETCH_BATCHES_MAX {
             true => grant.saturating_sub(others.bytes),
@@ -185,34 +186,40 @@ impl Shard {
             bytes_min: ByteCount(call.bytes_min as u64),
             alone: is_only_one && is_all,
         });
-        let before = std::mem::replace(&mut share.reserved, offer);
+        let before = std::mem::replace(&mut state.reserved, offer);
         call.reserved = call.reserved + offer - before;
         self.clients.connections.reply_memory.release(before);
         self.clients.connections.reply_memory.reserve(offer);
-        share.answered = false;
-        let homes = call.homes_of(&parts);
-        let ask = FetchAsk {
+        state.answered = false;
+        let locations = call.session_streams(&parts);
+        let request = ShardFetch {
             parts,
             bytes_max: ByteCount(offer as u64),
             wait,
             watch: watch.map(|id| id.0),
         };
         if let Some(id) = watch {
-            self.note_homes(id, owner, &homes);
+            self.set_session_locations(id, owner, &locations);
         }
-        self.turn.tell(owner, Message::Fetch { token, ask });
+        self.turn.send(
+            owner,
+            Message::Fetch {
+                token,
+                ask: request,
+            },
+        );
     }
 
-    /// An owner answers.
-    pub(in crate::shard) fn fetched(
+    /// Handles the read results that an owning shard returns for a fetch.
+    pub(in crate::shard) fn on_fetched(
         &mut self,
         from: ShardId,
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         waits: bool,
     ) {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
-            return self.own_records_came(from, token, parts, waits);
+            return self.on_internal_fetched(from, token, parts, waits);
         };
         let mut damaged = Vec::new();
         let before = call.found.bytes;
@@ -221,18 +228,18 @@ impl Shard {
                 let part = &call.parts[place.0 as usize];
                 damaged.push((call.topics[part.topic].clone(), part.index, *error));
             }
-            call.settle(place, outcome.map_err(ApiError::from));
+            call.set_outcome(place, outcome.map_err(ApiError::from));
         }
-        let Some(share) = call.owners.get_mut(&from) else {
+        let Some(state) = call.owners.get_mut(&from) else {
             return;
         };
-        let came = call.found.bytes;
-        let gone = before + std::mem::take(&mut share.reserved);
-        call.reserved = call.reserved + came - gone;
-        self.clients.connections.reply_memory.reserve(came);
-        self.clients.connections.reply_memory.release(gone);
-        share.answered = true;
-        share.waits |= waits;
+        let received = call.found.bytes;
+        let released = before + std::mem::take(&mut state.reserved);
+        call.reserved = call.reserved + received - released;
+        self.clients.connections.reply_memory.reserve(received);
+        self.clients.connections.reply_memory.release(released);
+        state.answered = true;
+        state.waits |= waits;
         for ((name, id), partition, error) in damaged {
             // From version 13 on a request has topic ids only.
             let found = self
@@ -241,60 +248,60 @@ impl Shard {
             let topic = found.unwrap_or_else(|_| name.to_string());
             self.owner.report_damaged_fetch(&topic, partition, &error);
         }
-        self.go_on_with_fetch(token);
+        self.continue_fetch(token);
     }
 
-    /// No client's fetch: they are for a member of a share group, or for a coordinator, if for
-    /// anybody.
-    fn own_records_came(
+    /// Routes the results of an internal fetch to the share partition or coordinator that awaits
+    /// them, if any.
+    fn on_internal_fetched(
         &mut self,
         from: ShardId,
         token: Token,
-        parts: Vec<(Place, Result<FetchedPart, LogError>)>,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         waits: bool,
     ) {
         let turn = &mut self.turn;
-        if self.lending.awaits(token) {
-            return (self.lending).fetched(token, parts, waits, &self.owner, turn);
+        if self.share_partitions.awaits(token) {
+            return (self.share_partitions).on_records_read(token, parts, waits, &self.owner, turn);
         }
         if waits {
-            turn.tell(from, Message::Unwatch { token });
+            turn.send(from, Message::Unwatch { token });
         }
         if self.transactions.awaits(token) {
-            self.transactions.slice_came(token, parts, turn);
+            self.transactions.on_slice_read(token, parts, turn);
         } else if self.shares.awaits(token) {
-            self.shares.slice_came(token, parts, turn);
+            self.shares.on_slice_read(token, parts, turn);
         } else {
-            self.coordinator.slice_came(token, parts, turn);
+            self.coordinator.on_slice_read(token, parts, turn);
         }
     }
 
-    /// An owner has more now.
-    pub(in crate::shard) fn fetch_woken(&mut self, from: ShardId, token: Token) {
+    /// Reads again from an owning shard that has reported new records for a delayed fetch.
+    pub(in crate::shard) fn on_fetch_woken(&mut self, from: ShardId, token: Token) {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
-            return self.lending.woken(token, &mut self.turn);
+            return self.share_partitions.on_log_advanced(token, &mut self.turn);
         };
-        let Some(share) = call.owners.get_mut(&from) else {
+        let Some(state) = call.owners.get_mut(&from) else {
             return;
         };
-        // Who began anew at every wake-up might never come to the end.
-        if !share.answered || share.has_unasked() || !call.unread.is_empty() {
-            share.woken_early = true;
+        // Restarting at every wakeup could keep a large fetch from ever finishing.
+        if !state.answered || state.has_unsent() || !call.unread.is_empty() {
+            state.woken_early = true;
             return;
         }
-        share.waits = false;
-        share.begin_anew();
-        self.ask_owner(token, from);
+        state.waits = false;
+        state.rewind();
+        self.read_from_owner(token, from);
     }
 
-    /// Timers are not cancelled: one that is days ahead would stay for every fetch that was
-    /// answered at once.
+    /// Arms a fetch's timer, at most `FETCH_TIMER_MAX` ahead. Timers cannot be cancelled, so
+    /// distant deadlines of completed fetches would otherwise pile up.
     pub(super) fn set_fetch_timer(&mut self, token: Token, deadline: Ticks) {
-        let at = deadline.min(self.turn.now.ticks + FETCH_LOOK_WAIT);
+        let at = deadline.min(self.turn.now.ticks + FETCH_TIMER_MAX);
         self.turn.timers.set(at, Timer::FetchDeadline(token));
     }
 
-    /// It has waited as long as its client allows, or for `FETCH_LOOK_WAIT` of that time.
+    /// Handles a fetch's timer: completes the fetch at its deadline, or else rearms the timer.
     pub(in crate::shard) fn fetch_deadline(&mut self, token: Token) {
         match self.requests.calls.get_mut(token) {
             Some(Call::Fetch(call)) if call.deadline > self.turn.now.ticks => {
@@ -302,17 +309,17 @@ impl Shard {
                 self.set_fetch_timer(token, deadline);
             }
             Some(Call::Share(_)) => self.share_deadline(token),
-            _ => self.look_at_fetch(token),
+            _ => self.try_complete_fetch(token),
         }
     }
 
-    /// A stop: nobody waits any longer.
+    /// Completes all delayed fetches at shutdown.
     pub(in crate::shard) fn end_waiting_fetches(&mut self) {
         self.end_waits(self.requests.calls.fetches());
     }
 
-    /// The client has left, or sends nothing more: a fetch may wait for days, and would keep the
-    /// socket as long.
+    /// Completes the delayed fetches of a connection that is closing or migrating. A fetch may wait
+    /// for days, and would keep the socket open that long.
     pub(in crate::shard) fn end_fetches_of(&mut self, client: ConnectionId) {
         if let Some(client) = self.clients.connections.get_mut(client) {
             let fetches = std::mem::take(&mut client.waiting_fetches);
@@ -328,17 +335,17 @@ impl Shard {
                 Some(Call::Share(_)) => self.end_share_wait(token),
                 _ => {}
             }
-            self.look_at_fetch(token);
+            self.try_complete_fetch(token);
         }
     }
 
-    /// Replies if it is time.
-    pub(super) fn look_at_fetch(&mut self, token: Token) {
+    /// Sends the fetch's response if it has enough data, has an error, or has expired.
+    pub(super) fn try_complete_fetch(&mut self, token: Token) {
         let now = self.turn.now.ticks;
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        if !call.may_be_answered(now) {
+        if !call.can_complete(now) {
             return;
         }
         let Some(Call::Fetch(call)) = self.requests.calls.close(token) else {
@@ -346,35 +353,35 @@ impl Shard {
         };
         self.forget_waiting(call.context.connection, token);
         self.end_watches(token, &call);
-        let session = call.session.as_ref().map(|pass| pass.id);
+        let session = call.session.as_ref().map(|cursor| cursor.id);
         if let Some(session) = session.and_then(|id| self.requests.sessions.get_mut(id)) {
             session.calls.retain(|other| *other != token);
         }
-        self.answer_fetch(*call);
+        self.reply_to_fetch(*call);
     }
 
-    /// Owners need not say `Woken` any more.
+    /// Cancels the waits that the fetch has registered with owning shards.
     pub(super) fn end_watches(&mut self, token: Token, call: &FetchCall) {
-        for (owner, share) in &call.owners {
-            if share.waits {
-                self.turn.tell(*owner, Message::Unwatch { token });
+        for (owner, state) in &call.owners {
+            if state.waits {
+                self.turn.send(*owner, Message::Unwatch { token });
             }
         }
     }
 
-    /// The client's fetch waits no longer.
+    /// Removes a fetch from its connection's list of delayed fetches.
     pub(super) fn forget_waiting(&mut self, client: ConnectionId, token: Token) {
         if let Some(client) = self.clients.connections.get_mut(client) {
             client.waiting_fetches.retain(|other| *other != token);
         }
     }
 
-    fn answer_fetch(&mut self, call: FetchCall) {
-        self.continue_fetch_reply(Assembly::of(call));
+    fn reply_to_fetch(&mut self, call: FetchCall) {
+        self.continue_fetch_reply(ReplyBuilder::of(call));
     }
 
-    pub(super) fn answer_fetch_with(&mut self, context: RequestContext, error: ErrorCode) {
-        let frame = fetch_reply::encode(context.to, reply::refused(error));
+    pub(super) fn fail_fetch(&mut self, context: RequestContext, error: ErrorCode) {
+        let frame = fetch_reply::encode(context.to, reply::error_reply(error));
         self.send_reply(context, frame);
     }
 }

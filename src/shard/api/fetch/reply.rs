@@ -1,4 +1,4 @@
-//! The reply to a Fetch, from what its owners had.
+//! Builds a Fetch response from the read results of the owning shards.
 
 use std::iter::Enumerate;
 use std::vec;
@@ -13,32 +13,31 @@ use crate::wire::ErrorCode;
 use crate::wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, TopicReply};
 use crate::wire::messages::TopicName;
 
-use super::call::{FetchCall, Part, Pass};
-use super::sessions::{Seen, Session, SessionId};
+use super::call::{FetchCall, Part, SessionCursor};
+use super::sessions::{PartitionSummary, Session, SessionId};
 
-/// A reply in the making: parts in the request's order, cut to what the client takes. Each owner
-/// kept to `max_bytes` by itself, all of them together may have more. The first batch goes whole
-/// whatever its size. A session is told what the client is told; its incremental replies have only
-/// what is new.
+/// A Fetch response under construction, in request order and truncated to `max_bytes`. Each owner
+/// observed that limit, but together they may exceed it. The first batch is sent whatever its size.
+/// The session records what is sent, so that incremental responses contain only changes.
 #[derive(Debug)]
-pub struct Assembly {
+pub struct ReplyBuilder {
     pub context: RequestContext,
-    /// The call's bytes of `ReplyMemory`.
+    /// Bytes that the fetch has reserved in `ReplyMemory`.
     pub reserved: usize,
     committed: bool,
-    /// Bytes of records that the client takes besides those that are there.
+    /// Record bytes that still fit into the response.
     left: usize,
-    /// There are no records yet.
+    /// Whether the response has no records yet.
     first: bool,
     topics: Vec<TopicReply>,
-    /// What is not there yet, by the place in the call.
+    /// The partitions still to be added, with their indexes in the fetch.
     parts: Enumerate<vec::IntoIter<Part>>,
-    /// None: there is none, or it has ended.
-    session: Option<Pass>,
+    /// The session cursor, unless the fetch is sessionless or its session was closed.
+    session: Option<SessionCursor>,
 }
 
-/// A reply that is an error as a whole.
-pub fn refused(error: ErrorCode) -> FetchReply {
+/// Returns a response with a top-level error code and no topics.
+pub fn error_reply(error: ErrorCode) -> FetchReply {
     FetchReply {
         throttle_time_ms: 0,
         error,
@@ -47,7 +46,7 @@ pub fn refused(error: ErrorCode) -> FetchReply {
     }
 }
 
-impl Assembly {
+impl ReplyBuilder {
     pub fn of(call: FetchCall) -> Self {
         let topic = |(name, id): (TopicName, Uuid)| TopicReply {
             name: name.0,
@@ -67,18 +66,18 @@ impl Assembly {
     }
 
     pub fn session(&self) -> Option<SessionId> {
-        self.session.as_ref().map(|pass| pass.id)
+        self.session.as_ref().map(|cursor| cursor.id)
     }
 
-    /// Adds the next parts, `most` at most. True if they were the last.
-    pub fn add(&mut self, mut session: Option<&mut Session>, most: usize) -> bool {
+    /// Adds up to `limit` more partitions. Returns true when none remain.
+    pub fn add(&mut self, mut session: Option<&mut Session>, limit: usize) -> bool {
         if session.is_none() {
             self.session = None;
         }
-        for (place, part) in self.parts.by_ref().take(most) {
+        for (place, part) in self.parts.by_ref().take(limit) {
             let outcome = match part.outcome {
                 Some(outcome) => outcome,
-                // It stays due.
+                // An unread partition stays due for the session's next fetch.
                 None if self.session.is_some() => continue,
                 None => Err(ApiError::code_only(ErrorCode::UnknownServerError)),
             };
@@ -86,19 +85,20 @@ impl Assembly {
                 Ok(fetched) => {
                     let mut reply = partition(part.index, &fetched, self.committed);
                     let more = !fetched.plan.is_empty();
-                    reply.records = cut(fetched, &mut self.left, &mut self.first);
+                    reply.records = take_fitting(fetched, &mut self.left, &mut self.first);
                     if reply.high_watermark < 0 && reply.records.is_empty() {
-                        // The fetch has waited in vain for the new leader to learn where the
-                        // partition ends. An empty response would pass for its end.
+                        // The new leader still does not know the high watermark. The client would
+                        // take an empty response for the end of the partition.
                         reply = PartitionReply::failed(part.index, ErrorCode::OffsetNotAvailable);
                     }
                     (reply, more)
                 }
                 Err(error) => (PartitionReply::failed(part.index, error.code), false),
             };
-            if let (Some(pass), Some(session)) = (&self.session, &mut session) {
-                let is_news = session.tell(pass.parts[place], seen(&reply, more));
-                if !is_news && !pass.full {
+            if let (Some(cursor), Some(session)) = (&self.session, &mut session) {
+                let has_changed =
+                    session.record_result(cursor.parts[place], summarize(&reply, more));
+                if !has_changed && !cursor.full {
                     continue;
                 }
             }
@@ -108,9 +108,9 @@ impl Assembly {
     }
 
     pub fn finish(mut self) -> FetchReply {
-        let mut reply = refused(ErrorCode::None);
-        if let Some(pass) = self.session {
-            reply.session_id = pass.id.0;
+        let mut reply = error_reply(ErrorCode::None);
+        if let Some(cursor) = self.session {
+            reply.session_id = cursor.id.0;
             self.topics.retain(|topic| !topic.partitions.is_empty());
         }
         reply.topics = self.topics;
@@ -118,8 +118,8 @@ impl Assembly {
     }
 }
 
-fn seen(reply: &PartitionReply, more: bool) -> Seen {
-    Seen {
+fn summarize(reply: &PartitionReply, more: bool) -> PartitionSummary {
+    PartitionSummary {
         failed: reply.error != ErrorCode::None,
         sent: reply.records.iter().map(Bytes::len).sum(),
         more,
@@ -148,8 +148,8 @@ fn aborted(one: &Aborted) -> AbortedTransaction {
     }
 }
 
-/// As many whole batches as fit.
-fn cut(fetched: FetchedPart, left: &mut usize, first: &mut bool) -> Vec<Bytes> {
+/// Returns as many whole batches as fit into `left` bytes. A response's first batch always fits.
+fn take_fitting(fetched: FetchedPart, left: &mut usize, first: &mut bool) -> Vec<Bytes> {
     let mut records = Vec::with_capacity(fetched.batches.len());
     for batch in fetched.batches {
         let bytes = batch.payload.len();

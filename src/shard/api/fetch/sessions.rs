@@ -43,52 +43,52 @@ pub struct SessionPart {
     pub topic: Arc<SessionTopic>,
     pub index: i32,
     pub position: Position,
-    /// The shard and stream that it was last read from; that shard may be watching it.
-    pub home: Option<(ShardId, StreamId)>,
-    /// High watermark and log start offset in the last reply that had it.
-    told: Option<(i64, i64)>,
-    /// Its key in `turns`. None: it has not changed since the last reply.
-    turn: Option<u64>,
-    /// It has changed since its owner was last asked: it stays in `turns`, whatever a reply tells
-    /// of what was read before.
+    /// The shard and stream that the partition was last read from. That shard may be watching it.
+    pub location: Option<(ShardId, StreamId)>,
+    /// The high watermark and log start offset last sent to the client for this partition.
+    last_sent: Option<(i64, i64)>,
+    /// The partition's key in `read_queue`, or `None` if it is unchanged since the last reply.
+    queue_key: Option<u64>,
+    /// Whether the partition has changed since its last read. If so, it stays in `read_queue` even
+    /// after that read's result is sent.
     is_stale: bool,
 }
 
 /// The result of one partition in one fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct PartitionSummary {
     pub failed: bool,
     /// Bytes of records in the reply.
     pub sent: usize,
-    /// There are more records to send.
+    /// Whether the partition has more records than were sent.
     pub more: bool,
     pub high_watermark: i64,
     pub log_start: i64,
 }
 
-/// One session.
+/// An incremental fetch session (KIP-227).
 #[derive(Debug)]
 pub struct Session {
-    /// The `session_epoch` that its next request must have.
+    /// The `session_epoch` expected in the next request.
     pub next_epoch: i32,
-    /// Its requests name topics by id.
+    /// Whether the session's requests identify topics by id.
     pub by_id: bool,
     created: Ticks,
     last_used: Ticks,
-    /// Its fetches in flight.
+    /// The session's in-flight fetches.
     pub calls: Vec<Token>,
     parts: Slab<SessionPart>,
-    /// The partitions that its first request names, until all of that is read.
+    /// The partition count of the session's first request, until that is fully parsed.
     expected: usize,
-    /// By topic and index; topics without partitions are left out. Trees, because the client
-    /// chooses the keys and mostly names them in order.
+    /// Partition ids by topic and index, without empty topics. These are B-trees because the client
+    /// chooses the keys and mostly sends them in order.
     by_name: BTreeMap<Arc<SessionTopic>, BTreeMap<i32, PartId>>,
     by_stream: IdMap<(ShardId, StreamId), PartId>,
     /// Every shard that a partition was read from.
     owners: BTreeSet<ShardId>,
     /// The partitions that the next fetch reads, in round-robin order.
-    turns: BTreeMap<u64, PartId>,
-    next_turn: u64,
+    read_queue: BTreeMap<u64, PartId>,
+    next_key: u64,
 }
 
 impl Session {
@@ -104,20 +104,20 @@ impl Session {
             by_name: BTreeMap::new(),
             by_stream: IdMap::default(),
             owners: BTreeSet::new(),
-            turns: BTreeMap::new(),
-            next_turn: 0,
+            read_queue: BTreeMap::new(),
+            next_key: 0,
         }
     }
 
-    /// So many partitions will be added, over several turns. They have their room from now on, and
-    /// no hash map grows meanwhile: that would take milliseconds at once.
-    fn expect(&mut self, size: usize) {
+    /// Reserves capacity for `size` partitions, which are added over several turns. Growing a hash
+    /// map meanwhile would stall the shard for milliseconds.
+    fn reserve(&mut self, size: usize) {
         self.expected = size;
         self.by_stream.reserve(size);
     }
 
-    /// All of its first request is read.
-    pub fn has_begun(&mut self) {
+    /// Drops the capacity reservation once the session's first request is fully parsed.
+    pub fn end_reservation(&mut self) {
         self.expected = 0;
     }
 
@@ -125,7 +125,7 @@ impl Session {
         self.parts.len()
     }
 
-    /// The partitions that it takes room for.
+    /// Returns the partition count charged against the cache limit, including the reservation.
     pub fn size(&self) -> usize {
         self.parts.len().max(self.expected)
     }
@@ -134,13 +134,12 @@ impl Session {
         self.parts.get(part)
     }
 
-    /// Adds a partition or updates its position; the next fetch reads it. False: the session is
-    /// full.
+    /// Adds or updates a partition and queues it for reading. Returns false if the session is full.
     pub fn put(&mut self, topic: &Arc<SessionTopic>, index: i32, position: Position) -> bool {
         let indexes = self.by_name.get(topic);
         if let Some(&part) = indexes.and_then(|indexes| indexes.get(&index)) {
-            if let Some(known) = self.parts.get_mut(part) {
-                known.position = position;
+            if let Some(cached) = self.parts.get_mut(part) {
+                cached.position = position;
             }
             self.touch(part);
             return true;
@@ -152,9 +151,9 @@ impl Session {
             topic: topic.clone(),
             index,
             position,
-            home: None,
-            told: None,
-            turn: None,
+            location: None,
+            last_sent: None,
+            queue_key: None,
             is_stale: false,
         };
         let part = self.parts.insert(new);
@@ -171,103 +170,102 @@ impl Session {
         if indexes.is_empty() {
             self.by_name.remove(topic);
         }
-        let known = self.parts.remove(part)?;
-        if let Some(turn) = known.turn {
-            self.turns.remove(&turn);
+        let cached = self.parts.remove(part)?;
+        if let Some(queue_key) = cached.queue_key {
+            self.read_queue.remove(&queue_key);
         }
-        let home = known.home?;
-        self.by_stream.remove(&home);
-        Some(home)
+        let location = cached.location?;
+        self.by_stream.remove(&location);
+        Some(location)
     }
 
-    /// Notes where a partition is read from. Its owner is about to be asked.
-    pub fn settle_home(&mut self, part: PartId, home: (ShardId, StreamId)) {
-        let Some(known) = self.parts.get_mut(part) else {
+    /// Records the shard and stream that a partition is about to be read from.
+    pub fn set_location(&mut self, part: PartId, location: (ShardId, StreamId)) {
+        let Some(cached) = self.parts.get_mut(part) else {
             return;
         };
-        known.is_stale = false;
-        if known.home == Some(home) {
+        cached.is_stale = false;
+        if cached.location == Some(location) {
             return;
         }
-        if let Some(before) = known.home.replace(home) {
+        if let Some(before) = cached.location.replace(location) {
             self.by_stream.remove(&before);
         }
-        self.by_stream.insert(home, part);
-        self.owners.insert(home.0);
+        self.by_stream.insert(location, part);
+        self.owners.insert(location.0);
     }
 
-    /// Watched streams have changed: the next fetch reads them. Returns their partitions.
+    /// Queues the partitions of changed streams for the next fetch, and returns them.
     pub fn changed(&mut self, owner: ShardId, streams: &[StreamId]) -> Vec<PartId> {
         // All lookups come first, so that their cache misses overlap.
         let find = |stream: &StreamId| self.by_stream.get(&(owner, *stream)).copied();
         let parts: Vec<PartId> = streams.iter().filter_map(find).collect();
         for &part in &parts {
-            if let Some(known) = self.parts.get_mut(part) {
-                known.is_stale = true;
+            if let Some(cached) = self.parts.get_mut(part) {
+                cached.is_stale = true;
             }
             self.touch(part);
         }
         parts
     }
 
-    /// Up to `most` partitions to read, in order, from the key `from` on; and the key to continue
-    /// with.
-    pub fn due(&self, from: u64, most: usize) -> (Vec<PartId>, u64) {
+    /// Returns up to `limit` queued partitions starting at key `from`, and the key to resume at.
+    pub fn due(&self, from: u64, limit: usize) -> (Vec<PartId>, u64) {
         let mut next = from;
-        let mut parts = Vec::with_capacity(most.min(self.turns.len()));
-        for (turn, part) in self.turns.range(from..).take(most) {
-            next = turn + 1;
+        let mut parts = Vec::with_capacity(limit.min(self.read_queue.len()));
+        for (queue_key, part) in self.read_queue.range(from..).take(limit) {
+            next = queue_key + 1;
             parts.push(*part);
         }
         (parts, next)
     }
 
-    /// There are partitions to read from the key `from` on.
+    /// Returns true if the read queue has partitions at or after key `from`.
     pub fn is_due(&self, from: u64) -> bool {
-        self.turns.range(from..).next().is_some()
+        self.read_queue.range(from..).next().is_some()
     }
 
-    /// Notes the result of a partition. True if an incremental reply must include it. Partitions
-    /// that sent records, or failed, go to the end of the order, so that no limit starves others.
-    /// Errors are included every time, as in Kafka, so that the client also learns when they end.
-    pub fn tell(&mut self, part: PartId, seen: Seen) -> bool {
-        let Some(known) = self.parts.get_mut(part) else {
+    /// Records a partition's result, and returns true if an incremental reply must include it.
+    /// Partitions that sent records or failed move to the back of the queue, so that size limits
+    /// starve no others. As in Kafka, errors are always included, as is the first result after one.
+    pub fn record_result(&mut self, part: PartId, summary: PartitionSummary) -> bool {
+        let Some(cached) = self.parts.get_mut(part) else {
             return false;
         };
-        let facts = (seen.high_watermark, seen.log_start);
-        let news = seen.failed || seen.sent > 0 || known.told != Some(facts);
-        known.told = (!seen.failed).then_some(facts);
-        let waits = seen.failed || seen.sent > 0 || seen.more || known.is_stale;
-        let sent = seen.sent > 0;
-        if (!waits || sent || seen.failed)
-            && let Some(turn) = known.turn.take()
+        let offsets = (summary.high_watermark, summary.log_start);
+        let has_changed = summary.failed || summary.sent > 0 || cached.last_sent != Some(offsets);
+        cached.last_sent = (!summary.failed).then_some(offsets);
+        let waits = summary.failed || summary.sent > 0 || summary.more || cached.is_stale;
+        let sent = summary.sent > 0;
+        if (!waits || sent || summary.failed)
+            && let Some(queue_key) = cached.queue_key.take()
         {
-            self.turns.remove(&turn);
+            self.read_queue.remove(&queue_key);
         }
         if waits {
             self.touch(part);
         }
-        news
+        has_changed
     }
 
-    /// The next fetch reads it.
+    /// Queues a partition for the next fetch, unless it is already queued.
     pub fn touch(&mut self, part: PartId) {
-        if let Some(known) = self.parts.get_mut(part)
-            && known.turn.is_none()
+        if let Some(cached) = self.parts.get_mut(part)
+            && cached.queue_key.is_none()
         {
-            known.turn = Some(self.next_turn);
-            self.turns.insert(self.next_turn, part);
-            self.next_turn += 1;
+            cached.queue_key = Some(self.next_key);
+            self.read_queue.insert(self.next_key, part);
+            self.next_key += 1;
         }
     }
 
-    /// The shards that may watch partitions of it.
-    pub fn homes(&self) -> Vec<ShardId> {
+    /// Returns the shards that may be watching partitions of this session.
+    pub fn watching_shards(&self) -> Vec<ShardId> {
         self.owners.iter().copied().collect()
     }
 }
 
-/// The sessions of one shard, at most its part of `max.incremental.fetch.session.cache.slots`.
+/// A shard's fetch session cache, with its share of `max.incremental.fetch.session.cache.slots`.
 #[derive(Debug)]
 pub struct Sessions {
     slots: usize,
@@ -286,12 +284,12 @@ impl Sessions {
         self.open.get(&id)
     }
 
-    /// How many more partitions the sessions of this shard may have in total.
-    pub fn room(&self) -> usize {
+    /// Returns how many more partitions this shard's sessions may cache in total.
+    pub fn free_capacity(&self) -> usize {
         FETCH_SESSION_PARTITIONS_PER_SHARD_MAX.saturating_sub(self.partitions())
     }
 
-    /// True if the sessions have more partitions than a shard may keep.
+    /// Returns true if the sessions have more partitions than a shard may keep.
     pub fn is_over_limit(&self) -> bool {
         self.partitions() > FETCH_SESSION_PARTITIONS_PER_SHARD_MAX
     }
@@ -317,27 +315,27 @@ impl Sessions {
     ) -> (Option<&mut Session>, Option<(SessionId, Session)>) {
         let mut ended = None;
         if self.open.len() >= self.slots {
-            let Some(gone) = self.evictable(size, now) else {
+            let Some(victim) = self.evictable(size, now) else {
                 return (None, None);
             };
-            ended = self.open.remove(&gone).map(|session| (gone, session));
+            ended = self.open.remove(&victim).map(|session| (victim, session));
         }
         let mut session = Session::new(by_id, now);
-        session.expect(size);
+        session.reserve(size);
         self.open.insert(id, session);
         (self.open.get_mut(&id), ended)
     }
 
-    /// Removes the session that was not used for longest, if others may have its room.
+    /// Evicts the least recently used session if it has been idle for `FETCH_SESSION_IDLE`.
     pub fn evict_idle(&mut self, now: Ticks) -> Option<(SessionId, Session)> {
         self.open.remove_entry(&self.idle(now)?)
     }
 
-    /// The session that was not used for longest, if others may have its place.
+    /// Returns the least recently used session if it has been idle long enough to be evicted.
     fn idle(&self, now: Ticks) -> Option<SessionId> {
         let sessions = self.open.iter();
-        let oldest = sessions.min_by_key(|(id, own)| (own.last_used, **id));
-        let idle = oldest.filter(|(_, own)| is_old(own.last_used, now));
+        let oldest = sessions.min_by_key(|(id, session)| (session.last_used, **id));
+        let idle = oldest.filter(|(_, session)| is_old(session.last_used, now));
         idle.map(|(id, _)| *id)
     }
 
@@ -349,7 +347,7 @@ impl Sessions {
         self.open.contains_key(&id)
     }
 
-    /// The session of an incremental request.
+    /// Looks up and validates the session of an incremental request, and advances its epoch.
     pub fn resume(
         &mut self,
         id: SessionId,
@@ -375,9 +373,12 @@ impl Sessions {
         if let Some(idle) = self.idle(now) {
             return Some(idle);
         }
-        let aged = self.open.iter().filter(|(_, own)| is_old(own.created, now));
-        let smallest = aged.min_by_key(|(id, own)| (own.len(), **id));
-        let smaller = smallest.filter(|(_, own)| own.len() < size);
+        let aged = self
+            .open
+            .iter()
+            .filter(|(_, session)| is_old(session.created, now));
+        let smallest = aged.min_by_key(|(id, session)| (session.len(), **id));
+        let smaller = smallest.filter(|(_, session)| session.len() < size);
         smaller.map(|(id, _)| *id)
     }
 }

@@ -40,7 +40,7 @@ fn due(session: &Session) -> Vec<u32> {
         .collect()
 }
 
-const NOTHING: Seen = Seen {
+const NOTHING: PartitionSummary = PartitionSummary {
     failed: false,
     sent: 0,
     more: false,
@@ -49,115 +49,115 @@ const NOTHING: Seen = Seen {
 };
 
 #[test]
-fn what_was_told_and_has_not_changed_is_neither_looked_at_nor_told_again() {
+fn an_unchanged_partition_is_neither_read_nor_reported_again() {
     let mut session = session_of(3);
 
     let first: Vec<bool> = (0..3)
-        .map(|part| session.tell(slot(part), NOTHING))
+        .map(|part| session.record_result(slot(part), NOTHING))
         .collect();
 
     assert_eq!(first, [true; 3], "all are new to the client");
     assert_eq!(due(&session), [0; 0]);
-    assert!(!session.tell(slot(1), NOTHING));
-    let moved = Seen {
+    assert!(!session.record_result(slot(1), NOTHING));
+    let moved = PartitionSummary {
         high_watermark: 5,
         ..NOTHING
     };
-    assert!(session.tell(slot(1), moved));
-    assert!(!session.tell(slot(1), moved));
-    let trimmed = Seen {
+    assert!(session.record_result(slot(1), moved));
+    assert!(!session.record_result(slot(1), moved));
+    let trimmed = PartitionSummary {
         log_start: 2,
         ..moved
     };
-    assert!(session.tell(slot(1), trimmed));
+    assert!(session.record_result(slot(1), trimmed));
 }
 
 #[test]
-fn those_that_sent_records_go_behind_those_that_had_no_room() {
+fn partitions_that_sent_records_queue_behind_those_that_did_not_fit() {
     let mut session = session_of(4);
-    let sent = Seen {
+    let sent = PartitionSummary {
         sent: 10,
         ..NOTHING
     };
-    let no_room = Seen {
+    let did_not_fit = PartitionSummary {
         more: true,
         ..NOTHING
     };
 
-    assert!(session.tell(slot(0), sent));
-    session.tell(slot(1), sent);
-    session.tell(slot(2), no_room);
-    session.tell(slot(3), NOTHING);
+    assert!(session.record_result(slot(0), sent));
+    session.record_result(slot(1), sent);
+    session.record_result(slot(2), did_not_fit);
+    session.record_result(slot(3), NOTHING);
 
     assert_eq!(due(&session), [2, 0, 1]);
 }
 
 #[test]
-fn an_error_is_told_every_time_and_so_is_its_end() {
+fn an_error_is_reported_every_time_and_so_is_the_recovery() {
     let mut session = session_of(1);
-    let failed = Seen {
+    let failed = PartitionSummary {
         failed: true,
         high_watermark: -1,
         log_start: -1,
         ..NOTHING
     };
-    session.tell(slot(0), NOTHING);
+    session.record_result(slot(0), NOTHING);
     session.touch(slot(0));
 
-    assert!(session.tell(slot(0), failed));
-    assert!(session.tell(slot(0), failed));
+    assert!(session.record_result(slot(0), failed));
+    assert!(session.record_result(slot(0), failed));
     assert_eq!(due(&session), [0]);
-    assert!(session.tell(slot(0), NOTHING));
+    assert!(session.record_result(slot(0), NOTHING));
     assert_eq!(due(&session), [0; 0]);
 }
 
 #[test]
-fn a_change_brings_a_partition_back_and_a_forgotten_one_never_comes_back() {
+fn a_change_requeues_a_partition_unless_it_was_forgotten() {
     let mut session = session_of(2);
-    let home = |stream| (ShardId(1), StreamId(stream));
+    let location = |stream| (ShardId(1), StreamId(stream));
     for part in 0..2 {
-        session.settle_home(slot(part), home(u64::from(part)));
-        session.tell(slot(part), NOTHING);
+        session.set_location(slot(part), location(u64::from(part)));
+        session.record_result(slot(part), NOTHING);
     }
 
     assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), [slot(1)]);
     assert_eq!(due(&session), [1]);
-    assert_eq!(session.forget(&topic("t"), 1), Some(home(1)));
+    assert_eq!(session.forget(&topic("t"), 1), Some(location(1)));
     assert_eq!(session.changed(ShardId(1), &[StreamId(1)]), []);
     assert_eq!(due(&session), [0; 0]);
     assert_eq!(session.len(), 1);
-    assert_eq!(session.homes(), [ShardId(1)]);
+    assert_eq!(session.watching_shards(), [ShardId(1)]);
 }
 
 #[test]
-fn what_changed_after_it_was_read_stays_due_whatever_a_reply_tells_of_it() {
+fn a_partition_that_changed_after_its_read_stays_due() {
     let mut session = session_of(1);
-    let home = (ShardId(1), StreamId(0));
-    session.settle_home(slot(0), home);
+    let location = (ShardId(1), StreamId(0));
+    session.set_location(slot(0), location);
 
-    session.changed(home.0, &[home.1]);
-    session.tell(slot(0), NOTHING);
+    session.changed(location.0, &[location.1]);
+    session.record_result(slot(0), NOTHING);
     assert_eq!(due(&session), [0]);
 
-    session.settle_home(slot(0), home);
-    session.tell(slot(0), NOTHING);
+    session.set_location(slot(0), location);
+    session.record_result(slot(0), NOTHING);
     assert_eq!(due(&session), [0; 0]);
 }
 
 #[test]
-fn a_session_has_its_room_before_its_first_request_is_read() {
+fn a_session_reserves_capacity_until_its_first_request_is_parsed() {
     let mut sessions = Sessions::new(2);
-    let (id, all) = (SessionId(7), sessions.room());
+    let (id, all) = (SessionId(7), sessions.free_capacity());
 
     sessions.open(id, false, 5, Ticks(0));
-    assert_eq!(sessions.room(), all - 5);
+    assert_eq!(sessions.free_capacity(), all - 5);
 
-    sessions.get_mut(id).expect("open").has_begun();
-    assert_eq!(sessions.room(), all);
+    sessions.get_mut(id).expect("open").end_reservation();
+    assert_eq!(sessions.free_capacity(), all);
 }
 
 #[test]
-fn a_session_goes_on_only_with_its_id_its_epoch_and_its_way_to_name_topics() {
+fn a_session_resumes_only_with_matching_id_epoch_and_topic_id_usage() {
     let mut sessions = Sessions::new(2);
     let id = SessionId(7);
     assert!(sessions.open(id, false, 1, Ticks(0)).0.is_some());
@@ -185,17 +185,17 @@ fn a_session_goes_on_only_with_its_id_its_epoch_and_its_way_to_name_topics() {
     assert!(sessions.resume(id, i32::MAX, false, Ticks(2)).is_ok());
     assert!(
         sessions.resume(id, 1, false, Ticks(2)).is_ok(),
-        "0 is passed over"
+        "0 is skipped"
     );
 }
 
 #[test]
-fn a_full_cache_gives_way_to_age_first_and_then_to_size() {
+fn a_full_cache_evicts_by_age_first_and_then_by_size() {
     let begin = Ticks(0);
     let mut sessions = Sessions::new(2);
     for (id, parts) in [(1, 5), (2, 3)] {
         let (session, _) = sessions.open(SessionId(id), false, parts as usize, begin);
-        let session = session.expect("room");
+        let session = session.expect("a free slot");
         (0..parts).for_each(|index| assert!(session.put(&topic("t"), index, AT_0)));
     }
     let ended = |sessions: &mut Sessions, id, size, now| {
@@ -231,7 +231,7 @@ fn a_full_cache_gives_way_to_age_first_and_then_to_size() {
 }
 
 #[test]
-fn a_session_that_nobody_uses_gives_its_room_away_and_one_in_use_does_not() {
+fn an_idle_session_is_evicted_and_an_active_one_is_not() {
     let mut sessions = Sessions::new(10);
     let (old, new) = (SessionId(1), SessionId(2));
     sessions.open(old, false, 1, Ticks(0));

@@ -5,8 +5,8 @@
 
 use crate::base::ChunkedVec;
 
-/// Names a partition within its session. A fetch in flight may hold the id of a partition that a
-/// later request has removed: the generation keeps it from naming the next one in that slot.
+/// The id of a partition within its session. An in-flight fetch may hold the id of a partition that
+/// a later request has removed; the generation keeps it from matching the slot's next value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PartId {
     pub slot: u32,
@@ -19,7 +19,7 @@ struct Slot<T> {
     value: Option<T>,
 }
 
-/// Values in slots that are reused, so that it never has more slots than it once had values.
+/// A generational slab. Slots are reused, so their number never exceeds the peak value count.
 #[derive(Debug)]
 pub struct Slab<T> {
     slots: ChunkedVec<Slot<T>>,

@@ -1,10 +1,10 @@
-//! Fetches of very many partitions: a slice of them per turn.
+//! Processes fetches of very many partitions one slice per turn.
 //!
-//! 70,000 partitions at once held up all others on the core for 0.4 s and more
-//! (`loadgen/results/linkedin-peak.json`). So the request is read in slices, the owners are asked
-//! for the next slice once they have answered the last, and the reply is assembled in slices. No
-//! later request of the connection is decoded before this one is read: a session's next one builds
-//! on it.
+//! 70,000 partitions at once would stall the core for 0.4 s or more
+//! (`loadgen/results/linkedin-peak.json`). So the request is parsed in slices, the owners get the
+//! next slice once they have answered the last, and the reply is built in slices. The connection's
+//! next request is not decoded until this one is parsed, because an incremental fetch builds on its
+//! predecessor.
 
 use std::collections::VecDeque;
 
@@ -12,26 +12,26 @@ use crate::base::ShardId;
 use crate::base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
 use crate::shard::api::calls::Call;
 use crate::shard::machine::Shard;
-use crate::shard::message::{FetchPart, Place};
+use crate::shard::message::{FetchPart, PartIndex};
 use crate::shard::timers::Token;
 use crate::wire::messages::TopicName;
 use crate::wire::messages::fetch_request::FetchPartition;
 use crate::wire::{ErrorCode, StrBytes, fetch_reply};
 
 use super::call::{FetchCall, Part};
-use super::pass::{position_of, read_ask};
-use super::reply::Assembly;
-use super::unread::{Piece, Unread};
+use super::incremental::{position_of, read_request};
+use super::reply::ReplyBuilder;
+use super::unread::{RequestItem, Unread};
 
-/// Fetches that go on in later turns, served round robin.
+/// Fetches that continue in later turns, served round-robin.
 #[derive(Debug, Default)]
 pub struct LongFetches(VecDeque<LongFetch>);
 
 #[derive(Debug)]
 enum LongFetch {
-    /// There is more to ask for.
-    Ask(Token),
-    Reply(Box<Assembly>),
+    /// A fetch with more partitions to request from their owners.
+    Read(Token),
+    Reply(Box<ReplyBuilder>),
 }
 
 impl LongFetches {
@@ -41,40 +41,40 @@ impl LongFetches {
 }
 
 impl Shard {
-    /// Goes on with the next of them.
+    /// Runs one slice of the next queued fetch.
     pub(in crate::shard) fn continue_long_fetches(&mut self) {
         match self.requests.long.fetches.0.pop_front() {
-            Some(LongFetch::Ask(token)) => {
+            Some(LongFetch::Read(token)) => {
                 if let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) {
                     call.is_queued = false;
                 }
-                self.ask_further(token);
+                self.read_next_slice(token);
             }
             Some(LongFetch::Reply(reply)) => self.continue_fetch_reply(*reply),
             None => {}
         }
     }
 
-    /// Replies if it is time. If not, asks for what else there is to ask for: of a large fetch in a
-    /// later turn.
-    pub(super) fn go_on_with_fetch(&mut self, token: Token) {
-        self.look_at_fetch(token);
+    /// Completes the fetch if possible. Otherwise requests its remaining partitions, in a later
+    /// turn if the fetch is large.
+    pub(super) fn continue_fetch(&mut self, token: Token) {
+        self.try_complete_fetch(token);
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
         if !call.is_idle() {
             return;
         }
-        call.heed_early_wakes();
-        let is_due = call.session.as_ref().is_some_and(|pass| {
-            let session = self.requests.sessions.get(pass.id);
-            session.is_some_and(|session| pass.is_due(session))
+        call.apply_early_wakeups();
+        let is_due = call.session.as_ref().is_some_and(|cursor| {
+            let session = self.requests.sessions.get(cursor.id);
+            session.is_some_and(|session| cursor.is_due(session))
         });
-        if !call.is_looking() && !call.has_unasked() && !is_due {
+        if !call.is_scanning() && !call.has_unsent() && !is_due {
             return;
         }
-        if !call.is_looking() && call.parts.len() <= FETCH_PARTITIONS_PER_TURN_MAX {
-            return self.ask_further(token);
+        if !call.is_scanning() && call.parts.len() <= FETCH_PARTITIONS_PER_TURN_MAX {
+            return self.read_next_slice(token);
         }
         if !call.is_queued {
             call.is_queued = true;
@@ -82,12 +82,12 @@ impl Shard {
                 .long
                 .fetches
                 .0
-                .push_back(LongFetch::Ask(token));
+                .push_back(LongFetch::Read(token));
         }
     }
 
-    /// Asks the owners for the next slice, if they have answered the last.
-    pub(super) fn ask_further(&mut self, token: Token) {
+    /// Requests the next slice from the owners, unless a read is still outstanding.
+    pub(super) fn read_next_slice(&mut self, token: Token) {
         let is_idle = match self.requests.calls.get_mut(token) {
             Some(Call::Fetch(call)) => call.is_idle(),
             Some(_) | None => false,
@@ -106,45 +106,45 @@ impl Shard {
         {
             return self.abandon_fetch(token, &call);
         }
-        if !call.has_unasked() {
+        if !call.has_unsent() {
             let was_read = call.unread.is_empty();
             let added = self.add_partitions(&mut call);
             if !was_read && (call.unread.is_empty() || added.is_err()) {
-                self.let_go_of_request(&call);
+                self.release_request(&call);
             }
             if let Err(error) = added {
                 self.forget_waiting(call.context.connection, token);
-                return self.answer_fetch_with(call.context, error);
+                return self.fail_fetch(call.context, error);
             }
         }
-        let unasked = call.owners.iter().filter(|(_, share)| share.has_unasked());
-        let unasked: Vec<ShardId> = unasked.map(|(owner, _)| *owner).collect();
+        let unsent = call.owners.iter().filter(|(_, state)| state.has_unsent());
+        let unsent: Vec<ShardId> = unsent.map(|(owner, _)| *owner).collect();
         self.requests.calls.open(token, Call::Fetch(call));
-        for owner in &unasked {
-            self.ask_owner(token, *owner);
+        for owner in &unsent {
+            self.read_from_owner(token, *owner);
         }
-        if unasked.is_empty() {
-            self.go_on_with_fetch(token);
+        if unsent.is_empty() {
+            self.continue_fetch(token);
         }
     }
 
-    /// The client has left in the middle of it.
+    /// Releases the memory, waits and session of a fetch whose client has disconnected.
     fn abandon_fetch(&mut self, token: Token, call: &FetchCall) {
         if !call.unread.is_empty() {
-            self.let_go_of_request(call);
+            self.release_request(call);
         }
         self.clients.connections.reply_memory.release(call.reserved);
         self.end_watches(token, call);
-        if let Some(pass) = &call.session {
-            self.end_session(pass.id);
+        if let Some(cursor) = &call.session {
+            self.end_session(cursor.id);
         }
     }
 
-    /// Adds partitions to the call: the next that the request names, or, once a session has read
-    /// those, the next that are due in it.
+    /// Adds the next slice of partitions to the fetch: first from the request, then from the
+    /// session's due partitions.
     ///
     /// # Errors
-    /// Those of `read_into_session`.
+    /// See `read_into_session`.
     pub(super) fn add_partitions(&mut self, call: &mut FetchCall) -> Result<(), ErrorCode> {
         match call.session {
             None => self.read_parts(call),
@@ -152,7 +152,7 @@ impl Shard {
             Some(_) => {}
         }
         if call.unread.is_empty() {
-            // What was read is memory still, and the fetch may wait for long.
+            // Free the parsed request's allocations, because the fetch may wait for a long time.
             call.unread = Unread::default();
             self.add_due(call);
         }
@@ -163,17 +163,18 @@ impl Shard {
         let may_wait = call.deadline > self.turn.now.ticks;
         for _ in 0..FETCH_PARTITIONS_PER_TURN_MAX {
             match call.unread.next() {
-                Some(Piece::Topic(name, id)) => {
+                Some(RequestItem::Topic(name, id)) => {
                     let name = match may_wait {
-                        // A name that is a slice would keep the whole receive buffer, for long.
+                        // Copy the name: a slice would pin the whole receive buffer during the
+                        // wait.
                         true => TopicName(StrBytes::from_string(name.to_string())),
                         false => name,
                     };
                     call.topics.push((name, id));
                 }
-                Some(Piece::Partition(partition)) => self.add_part(call, &partition),
-                // Only a session has something to forget.
-                Some(Piece::Forgotten(_)) => {}
+                Some(RequestItem::Partition(partition)) => self.add_part(call, &partition),
+                // Forgotten topics apply only to sessions.
+                Some(RequestItem::Forgotten(_)) => {}
                 None => return,
             }
         }
@@ -187,41 +188,41 @@ impl Shard {
         let found = self.find_topic(name, *id).and_then(|found| {
             self.readable_partition(found, partition.partition, version, call.any_replica)
         });
-        let place = Place(call.parts.len() as u32);
+        let place = PartIndex(call.parts.len() as u32);
         call.parts.push(Part {
             topic,
             index: partition.partition,
             outcome: None,
         });
         match found {
-            Ok(home) => {
-                let share = FetchPart {
+            Ok(location) => {
+                let part = FetchPart {
                     place,
-                    stream: home.stream,
-                    ask: read_ask(position_of(partition), call.isolation),
+                    stream: location.stream,
+                    ask: read_request(position_of(partition), call.isolation),
                 };
-                call.share_of(home.shard).parts.push(share);
+                call.owner_mut(location.shard).parts.push(part);
             }
-            Err(error) => call.settle(place, Err(error)),
+            Err(error) => call.set_outcome(place, Err(error)),
         }
     }
 
-    /// The rest of the request is read in later turns.
+    /// Reserves memory and pauses the connection while the request is parsed over several turns.
     pub(super) fn hold_request(&mut self, call: &FetchCall) {
         let bytes = held_bytes(call);
         self.clients.connections.request_memory.reserve(bytes);
         self.clients.hold_decoding(call.context.connection);
     }
 
-    /// All of it is read.
-    fn let_go_of_request(&mut self, call: &FetchCall) {
+    /// Releases the request's memory and resumes its connection, undoing `hold_request`.
+    fn release_request(&mut self, call: &FetchCall) {
         let bytes = held_bytes(call);
         self.clients.connections.request_memory.release(bytes);
         self.clients.resume_decoding(call.context.connection);
     }
 
     /// Assembles the next slice of a reply, and sends the reply if that was the last.
-    pub(super) fn continue_fetch_reply(&mut self, mut reply: Assembly) {
+    pub(super) fn continue_fetch_reply(&mut self, mut reply: ReplyBuilder) {
         if self
             .clients
             .connections
@@ -242,19 +243,19 @@ impl Shard {
             return self.requests.long.fetches.0.push_back(reply);
         }
         let context = reply.context;
-        // What of it is sent is counted as the connection's.
+        // From here on, the response's bytes are charged to the connection.
         self.clients
             .connections
             .reply_memory
             .release(reply.reserved);
         let mut reply = reply.finish();
-        let leaders = self.tell_leaders_to_consumer(context.connection, &mut reply);
+        let leaders = self.add_fetch_leader_hints(context.connection, &mut reply);
         let frame = fetch_reply::encode_with_endpoints(context.to, reply, &leaders);
         self.send_reply(context, frame);
     }
 }
 
-/// The memory that a request takes while it is read in slices.
+/// Returns the memory that a request takes while it is parsed in slices.
 fn held_bytes(call: &FetchCall) -> usize {
-    call.named * (size_of::<FetchPartition>() + size_of::<Part>())
+    call.requested * (size_of::<FetchPartition>() + size_of::<Part>())
 }

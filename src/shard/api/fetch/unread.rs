@@ -1,4 +1,4 @@
-//! What is left to read of a Fetch request, piece by piece.
+//! An iterator over the unprocessed topics and partitions of a Fetch request.
 
 use std::vec;
 
@@ -7,19 +7,19 @@ use crate::cluster::Uuid;
 use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use crate::wire::messages::{FetchRequest, TopicName};
 
-/// The part of a request that was not read yet.
+/// The unprocessed remainder of a Fetch request.
 #[derive(Debug, Default)]
 pub struct Unread {
     topics: vec::IntoIter<FetchTopic>,
     /// The remaining partitions of the current topic.
     partitions: vec::IntoIter<FetchPartition>,
-    /// What a session is to forget.
+    /// The topics to remove from the session (`forgotten_topics_data`).
     forgotten: vec::IntoIter<ForgottenTopic>,
     forgotten_partitions: vec::IntoIter<i32>,
 }
 
-/// A request, piece by piece.
-pub enum Piece {
+/// One element of a Fetch request.
+pub enum RequestItem {
     /// The topic of the partitions that follow.
     Topic(TopicName, Uuid),
     Partition(FetchPartition),
@@ -27,10 +27,10 @@ pub enum Piece {
 }
 
 impl Unread {
-    /// All of a request. `forgets`: it goes on with a session, which may have something to forget.
-    pub fn of(request: FetchRequest, forgets: bool) -> Self {
+    /// Wraps a whole request. Forgotten topics are kept only if `is_incremental`.
+    pub fn of(request: FetchRequest, is_incremental: bool) -> Self {
         let mut forgotten = request.forgotten_topics_data;
-        forgotten.retain(|topic| forgets && topic.topic.len() <= TOPIC_NAME_BYTES_MAX);
+        forgotten.retain(|topic| is_incremental && topic.topic.len() <= TOPIC_NAME_BYTES_MAX);
         Self {
             topics: request.topics.into_iter(),
             partitions: Vec::new().into_iter(),
@@ -46,21 +46,21 @@ impl Unread {
 }
 
 impl Iterator for Unread {
-    type Item = Piece;
+    type Item = RequestItem;
 
-    fn next(&mut self) -> Option<Piece> {
+    fn next(&mut self) -> Option<RequestItem> {
         if let Some(partition) = self.partitions.next() {
-            return Some(Piece::Partition(partition));
+            return Some(RequestItem::Partition(partition));
         }
         if let Some(topic) = self.topics.next() {
             self.partitions = topic.partitions.into_iter();
-            return Some(Piece::Topic(topic.topic, topic.topic_id));
+            return Some(RequestItem::Topic(topic.topic, topic.topic_id));
         }
         if let Some(partition) = self.forgotten_partitions.next() {
-            return Some(Piece::Forgotten(partition));
+            return Some(RequestItem::Forgotten(partition));
         }
         let topic = self.forgotten.next()?;
         self.forgotten_partitions = topic.partitions.into_iter();
-        Some(Piece::Topic(topic.topic, topic.topic_id))
+        Some(RequestItem::Topic(topic.topic, topic.topic_id))
     }
 }

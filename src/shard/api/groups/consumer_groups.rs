@@ -6,25 +6,25 @@ use bytes::Bytes;
 
 use crate::base::Quoted;
 use crate::cluster::Uuid;
-use crate::groups::ask::{self, BeatAsk, DescribedConsumer};
+use crate::groups::request::{self, ConsumerHeartbeat, DescribedConsumer};
 use crate::groups::topics::Partitions;
-use crate::groups::{Answer, Ask, GroupError};
+use crate::groups::{GroupError, GroupRequest, GroupResponse};
 use crate::runtime::ConnectionId;
-use crate::shard::api::fields::OF_GROUPS;
+use crate::shard::api::fields::GROUP_OPERATIONS;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::consumer_group_describe_response as described;
-use crate::wire::messages::consumer_group_heartbeat_response as beaten;
+use crate::wire::messages::consumer_group_heartbeat_response as heartbeat;
 use crate::wire::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, TopicName,
 };
 use crate::wire::{ReplyTo, StrBytes, WireError, reply};
 
-use super::{Described, Shape, code, owned, owned_or_null, text};
+use super::{Described, ReplyKind, code, owned, owned_or_null, text};
 
-/// From this version on members draw their ids themselves (KIP-1082).
-const OWN_ID_SINCE: i16 = 1;
+/// The first version in which clients generate their member ids (KIP-1082).
+const CLIENT_MEMBER_ID_SINCE: i16 = 1;
 /// `member_type` (KIP-1099).
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
@@ -46,7 +46,7 @@ impl Shard {
             }
             partitions
         });
-        let ask = BeatAsk {
+        let routed = ConsumerHeartbeat {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             epoch: request.member_epoch,
@@ -59,12 +59,16 @@ impl Shard {
             pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
             assignor: owned_or_null(request.server_assignor.as_ref()),
             owned: owned_partitions,
-            names_itself: context.to.version >= OWN_ID_SINCE,
+            names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
         };
-        self.ask_coordinators(context, Shape::Beat, vec![Ask::Beat(Box::new(ask))]);
+        self.route_group_requests(
+            context,
+            ReplyKind::ConsumerHeartbeat,
+            vec![GroupRequest::Beat(Box::new(routed))],
+        );
     }
 
-    /// In the format of Java's InetAddress without a host name.
+    /// Returns the client's address in the format of Java's InetAddress without a host name.
     pub(in crate::shard::api) fn client_host(&self, id: ConnectionId) -> Arc<str> {
         let connection = self.clients.connections.get(id);
         let peer = connection.map(|connection| connection.peer.ip().to_canonical());
@@ -78,17 +82,17 @@ impl Shard {
     ) {
         let groups = request.group_ids.iter().map(|group| &group.0);
         let described = Described::new(groups, request.include_authorized_operations);
-        let asks = described.asks(|group| Ask::DescribeConsumers { group });
-        self.ask_coordinators(context, Shape::DescribeConsumers(described), asks);
+        let requests = described.requests(|group| GroupRequest::DescribeConsumers { group });
+        self.route_group_requests(context, ReplyKind::DescribeConsumers(described), requests);
     }
 }
 
-pub(super) fn beat_reply(
+pub(super) fn heartbeat_reply(
     to: ReplyTo,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let result = match answers.next() {
-        Some(Answer::Beaten(result)) => result,
+    let result = match responses.next() {
+        Some(GroupResponse::Beaten(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
     let response = match result {
@@ -99,63 +103,63 @@ pub(super) fn beat_reply(
             .with_assignment(found.assigned.map(assignment)),
         Err(error) => ConsumerGroupHeartbeatResponse::default()
             .with_error_code(code(error))
-            .with_error_message(Some(StrBytes::from_static_str(error.words()))),
+            .with_error_message(Some(StrBytes::from_static_str(error.message()))),
     };
     reply::encode(to, &response)
 }
 
-fn assignment(assigned: Partitions) -> beaten::Assignment {
+fn assignment(assigned: Partitions) -> heartbeat::Assignment {
     let topics = assigned.into_iter().map(|(topic, numbers)| {
-        beaten::TopicPartitions::default()
+        heartbeat::TopicPartitions::default()
             .with_topic_id(topic)
             .with_partitions(numbers.into_iter().collect())
     });
-    beaten::Assignment::default().with_topic_partitions(topics.collect())
+    heartbeat::Assignment::default().with_topic_partitions(topics.collect())
 }
 
 pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let Described { groups, operations } = described;
-    let groups = groups.iter().zip(answers).map(|(id, answer)| {
-        let shown = described::DescribedGroup::default().with_group_id(text(id).into());
-        let result = match answer {
-            Answer::DescribedConsumers(result) => result,
+    let groups = groups.iter().zip(responses).map(|(id, response)| {
+        let entry = described::DescribedGroup::default().with_group_id(text(id).into());
+        let result = match response {
+            GroupResponse::DescribedConsumers(result) => result,
             _ => Err(GroupError::NotAvailable),
         };
         match result {
             Ok(group) => {
-                let mut shown = described_group(shown, group);
+                let mut entry = described_group(entry, group);
                 if operations {
-                    shown.authorized_operations = OF_GROUPS;
+                    entry.authorized_operations = GROUP_OPERATIONS;
                 }
-                shown
+                entry
             }
-            Err(error) => shown
+            Err(error) => entry
                 .with_error_code(code(error))
-                .with_error_message(Some(why_not(id, error))),
+                .with_error_message(Some(error_message(id, error))),
         }
     });
     let response = ConsumerGroupDescribeResponse::default().with_groups(groups.collect());
     reply::encode(to, &response)
 }
 
-/// Java's client shows these words if there is no classic group of this name either.
-fn why_not(id: &str, error: GroupError) -> StrBytes {
+/// Returns the error message, which the Java client shows if there is no such classic group either.
+fn error_message(id: &str, error: GroupError) -> StrBytes {
     match error {
         GroupError::GroupNotFound => format!("Group {} not found.", Quoted(id)).into(),
         GroupError::OtherKind => format!("Group {} is not a consumer group.", Quoted(id)).into(),
-        other => StrBytes::from_static_str(other.words()),
+        other => StrBytes::from_static_str(other.message()),
     }
 }
 
 fn described_group(
-    shown: described::DescribedGroup,
-    group: ask::DescribedConsumers,
+    entry: described::DescribedGroup,
+    group: request::DescribedConsumers,
 ) -> described::DescribedGroup {
-    shown
+    entry
         .with_group_state(StrBytes::from_static_str(group.state))
         .with_group_epoch(group.epoch)
         .with_assignment_epoch(group.target_epoch)
@@ -164,29 +168,32 @@ fn described_group(
 }
 
 fn member(member: DescribedConsumer) -> described::Member {
-    let own = &member.profile;
-    let topics = own.topics.iter().map(|name| TopicName(text(name)));
-    let pattern = own.pattern.as_ref().map_or_else(StrBytes::default, text);
-    let kind = if own.classic.is_some() {
+    let profile = &member.profile;
+    let topics = profile.topics.iter().map(|name| TopicName(text(name)));
+    let pattern = profile
+        .pattern
+        .as_ref()
+        .map_or_else(StrBytes::default, text);
+    let kind = if profile.classic.is_some() {
         CLASSIC
     } else {
         CONSUMER
     };
     described::Member::default()
         .with_member_id(text(&member.member))
-        .with_instance_id(own.instance.as_ref().map(text))
-        .with_rack_id(own.rack.as_ref().map(text))
+        .with_instance_id(profile.instance.as_ref().map(text))
+        .with_rack_id(profile.rack.as_ref().map(text))
         .with_member_epoch(member.epoch)
-        .with_client_id(text(&own.client_id))
-        .with_client_host(text(&own.client_host))
+        .with_client_id(text(&profile.client_id))
+        .with_client_host(text(&profile.client_host))
         .with_subscribed_topic_names(topics.collect())
         .with_subscribed_topic_regex(Some(pattern))
-        .with_assignment(share(member.assigned))
-        .with_target_assignment(share(member.target))
+        .with_assignment(described_assignment(member.assigned))
+        .with_target_assignment(described_assignment(member.target))
         .with_member_type(kind)
 }
 
-fn share(partitions: Vec<(Uuid, Arc<str>, Vec<i32>)>) -> described::Assignment {
+fn described_assignment(partitions: Vec<(Uuid, Arc<str>, Vec<i32>)>) -> described::Assignment {
     let topics = partitions.into_iter().map(|(id, name, numbers)| {
         described::TopicPartitions::default()
             .with_topic_id(id)

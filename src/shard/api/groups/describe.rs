@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::Quoted;
-use crate::groups::ask::{self, DescribedMember};
-use crate::groups::{Answer, Ask, GroupError, OFFSETS_TOPIC};
-use crate::shard::api::fields::OF_GROUPS;
+use crate::groups::request::{self, DescribedMember};
+use crate::groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
+use crate::shard::api::fields::GROUP_OPERATIONS;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::delete_groups_response::DeletableGroupResult;
@@ -16,16 +16,16 @@ use crate::wire::messages::list_groups_response::ListedGroup;
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-use super::{Described, Shape, code, code_of, owned, text};
+use super::{Described, ReplyKind, code, code_of, owned, text};
 
 /// From this version on an unknown group is an error, with a message. Before, it is reported as a
 /// dead group.
 const NOT_FOUND_SINCE: i16 = 6;
 
-/// What became of the share groups that were to be deleted.
+/// The results of deleting the share groups of a DeleteGroups request.
 #[derive(Debug, Default)]
 pub(in crate::shard::api) struct Deleted {
-    pub gone: Vec<Arc<str>>,
+    pub removed: Vec<Arc<str>>,
     pub failed: Vec<DeletableGroupResult>,
 }
 
@@ -37,11 +37,11 @@ impl Shard {
     ) {
         let groups = request.groups.iter().map(|group| &group.0);
         let described = Described::new(groups, request.include_authorized_operations);
-        let asks = described.asks(|group| Ask::Describe { group });
-        self.ask_coordinators(context, Shape::Describe(described), asks);
+        let requests = described.requests(|group| GroupRequest::Describe { group });
+        self.route_group_requests(context, ReplyKind::Describe(described), requests);
     }
 
-    /// Asks every shard that has a partition of `__consumer_offsets`.
+    /// Sends ListGroups to every shard that leads a partition of `__consumer_offsets`.
     pub(in crate::shard::api) fn list_groups(
         &mut self,
         context: RequestContext,
@@ -49,13 +49,13 @@ impl Shard {
         shares: Vec<ListedGroup>,
     ) {
         let strings = |filter: &[StrBytes]| filter.iter().map(|one| one.to_string()).collect();
-        let ask = Ask::List {
+        let request = GroupRequest::List {
             states: strings(&request.states_filter),
             types: strings(&request.types_filter),
         };
-        let homes = self.homes_of(OFFSETS_TOPIC).into_iter();
-        let asks = homes.map(|target| (ask.clone(), Ok(target))).collect();
-        self.ask_shards(context, Shape::List(shares), asks);
+        let homes = self.coordinator_shards(OFFSETS_TOPIC).into_iter();
+        let requests = homes.map(|target| (request.clone(), Ok(target))).collect();
+        self.send_group_requests(context, ReplyKind::List(shares), requests);
     }
 
     pub(in crate::shard::api) fn delete_groups(
@@ -66,43 +66,46 @@ impl Shard {
     ) {
         let names = request.groups_names.iter();
         let mut groups: Vec<Arc<str>> = names.map(|group| owned(&group.0)).collect();
-        let asks = groups.iter().cloned().map(|group| Ask::Delete { group });
-        let released = shares.gone.iter().cloned();
-        let released = released.map(|group| Ask::Release { group });
-        let asks = asks.chain(released).collect();
-        groups.extend(shares.gone);
-        self.ask_coordinators(context, Shape::Delete(groups, shares.failed), asks);
+        let requests = groups
+            .iter()
+            .cloned()
+            .map(|group| GroupRequest::Delete { group });
+        let released = shares.removed.iter().cloned();
+        let released = released.map(|group| GroupRequest::Release { group });
+        let requests = requests.chain(released).collect();
+        groups.extend(shares.removed);
+        self.route_group_requests(context, ReplyKind::Delete(groups, shares.failed), requests);
     }
 }
 
 pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let Described { groups, operations } = described;
-    let groups = groups.iter().zip(answers).map(|(id, answer)| {
-        let shown = DescribedGroup::default().with_group_id(text(id).into());
-        match answer {
-            Answer::Described(Ok(group)) => {
-                let mut shown = described_group(shown, group);
+    let groups = groups.iter().zip(responses).map(|(id, response)| {
+        let entry = DescribedGroup::default().with_group_id(text(id).into());
+        match response {
+            GroupResponse::Described(Ok(group)) => {
+                let mut entry = described_group(entry, group);
                 if operations {
-                    shown.authorized_operations = OF_GROUPS;
+                    entry.authorized_operations = GROUP_OPERATIONS;
                 }
-                shown
+                entry
             }
-            Answer::Described(Err(error @ (GroupError::GroupNotFound | GroupError::OtherKind))) => {
-                not_found(shown, id, error, to.version)
-            }
-            Answer::Described(Err(error)) => failed(shown, error, to.version),
-            _ => failed(shown, GroupError::NotAvailable, to.version),
+            GroupResponse::Described(Err(
+                error @ (GroupError::GroupNotFound | GroupError::OtherKind),
+            )) => not_found(entry, id, error, to.version),
+            GroupResponse::Described(Err(error)) => failed(entry, error, to.version),
+            _ => failed(entry, GroupError::NotAvailable, to.version),
         }
     });
     let response = DescribeGroupsResponse::default().with_groups(groups.collect());
     reply::encode(to, &response)
 }
 
-fn described_group(shown: DescribedGroup, group: ask::Described) -> DescribedGroup {
+fn described_group(entry: DescribedGroup, group: request::Described) -> DescribedGroup {
     let optional = |name: &Option<Arc<str>>| name.as_ref().map_or_else(StrBytes::default, text);
     let member = |member: DescribedMember| {
         DescribedGroupMember::default()
@@ -113,30 +116,30 @@ fn described_group(shown: DescribedGroup, group: ask::Described) -> DescribedGro
             .with_member_metadata(member.metadata)
             .with_member_assignment(member.assignment)
     };
-    shown
+    entry
         .with_group_state(StrBytes::from_static_str(group.state))
         .with_protocol_type(optional(&group.protocol_type))
         .with_protocol_data(optional(&group.protocol))
         .with_members(group.members.into_iter().map(member).collect())
 }
 
-fn failed(shown: DescribedGroup, error: GroupError, version: i16) -> DescribedGroup {
-    let message = StrBytes::from_static_str(error.words());
-    shown
+fn failed(entry: DescribedGroup, error: GroupError, version: i16) -> DescribedGroup {
+    let message = StrBytes::from_static_str(error.message());
+    entry
         .with_error_code(code(error))
         .with_error_message((version >= NOT_FOUND_SINCE).then_some(message))
 }
 
-fn not_found(shown: DescribedGroup, id: &str, error: GroupError, version: i16) -> DescribedGroup {
-    let shown = shown.with_group_state(StrBytes::from_static_str("Dead"));
+fn not_found(entry: DescribedGroup, id: &str, error: GroupError, version: i16) -> DescribedGroup {
+    let entry = entry.with_group_state(StrBytes::from_static_str("Dead"));
     if version < NOT_FOUND_SINCE {
-        return shown;
+        return entry;
     }
     let message = match error {
         GroupError::OtherKind => format!("Group {} is not a classic group.", Quoted(id)),
         _ => format!("Group {} not found.", Quoted(id)),
     };
-    shown
+    entry
         .with_error_code(ErrorCode::GroupIdNotFound.code())
         .with_error_message(Some(StrBytes::from_string(message)))
 }
@@ -144,13 +147,13 @@ fn not_found(shown: DescribedGroup, id: &str, error: GroupError, version: i16) -
 pub(super) fn list_reply(
     to: ReplyTo,
     shares: Vec<ListedGroup>,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let mut response = ListGroupsResponse::default().with_groups(shares);
-    for answer in answers {
-        match answer {
-            Answer::Listed(Ok(groups)) => {
-                let shown = groups.into_iter().map(|group| {
+    for outcome in responses {
+        match outcome {
+            GroupResponse::Listed(Ok(groups)) => {
+                let entry = groups.into_iter().map(|group| {
                     let kind = group.protocol_type.as_ref();
                     ListedGroup::default()
                         .with_group_id(text(&group.group).into())
@@ -158,9 +161,9 @@ pub(super) fn list_reply(
                         .with_group_state(StrBytes::from_static_str(group.state))
                         .with_group_type(StrBytes::from_static_str(group.kind))
                 });
-                response.groups.extend(shown);
+                response.groups.extend(entry);
             }
-            Answer::Listed(Err(error)) => response.error_code = code(error),
+            GroupResponse::Listed(Err(error)) => response.error_code = code(error),
             _ => response.error_code = code(GroupError::NotAvailable),
         }
     }
@@ -174,11 +177,11 @@ pub(super) fn delete_reply(
     to: ReplyTo,
     groups: Vec<Arc<str>>,
     shares: Vec<DeletableGroupResult>,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let results = groups.iter().zip(answers).map(|(id, answer)| {
-        let result = match answer {
-            Answer::Deleted(result) => result,
+    let results = groups.iter().zip(responses).map(|(id, response)| {
+        let result = match response {
+            GroupResponse::Deleted(result) => result,
             _ => Err(GroupError::NotAvailable),
         };
         DeletableGroupResult::default()

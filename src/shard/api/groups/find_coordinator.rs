@@ -1,8 +1,9 @@
-//! FindCoordinator 0-6: returns this node; if shards have ports, the shard that owns the group's
-//! partition of `__consumer_offsets`, or the transactional id's of `__transaction_state`. These
-//! topics are created on first use.
+//! FindCoordinator 0-6: returns the node that leads the key's partition of `__consumer_offsets` or
+//! `__transaction_state`, or its shard if shards have their own ports. These topics are created on
+//! first use.
 //!
-//! Clients have a connection of their own for a group: its first request moves it to that shard.
+//! Clients use a dedicated coordinator connection, which migrates to that shard on its first
+//! request.
 
 use crate::base::NodeId;
 use crate::cluster::{Command, Refusal};
@@ -60,21 +61,21 @@ impl Shard {
         };
         let found = self.metadata.known().and_then(|known| known.topic(topic));
         let found = found.cloned();
-        // The client asks another broker, if it can.
+        // If this node is isolated, send the client to another broker.
         let is_cut_off = match &found {
             Some(topic) => (topic.partitions()).any(|place| self.metadata.is_cut_off(place)),
-            // Nobody could make it.
+            // The topic cannot be created without the controller.
             None => self.metadata.quorum.is_cut_off(),
         };
         let refused = refused.or_else(|| is_cut_off.then(not_available));
         if refused.is_some() || found.is_some() {
-            return self.answer_find_coordinator(call, refused);
+            return self.finish_find_coordinator(call, refused);
         }
         let command = self.internal_topic_creation(topic);
         self.propose_placed(vec![command], Call::FindCoordinator(Box::new(call)));
     }
 
-    /// The coordinators' topic exists on every shard now, or could not be created.
+    /// Completes FindCoordinator after the creation of the internal topic succeeded or failed.
     pub(in crate::shard) fn coordinators_topic_created(
         &mut self,
         call: FindCoordinatorCall,
@@ -88,10 +89,10 @@ impl Shard {
                 Some(not_created(call.topic, unknown))
             }
         };
-        self.answer_find_coordinator(call, error);
+        self.finish_find_coordinator(call, error);
     }
 
-    /// Creates a coordinators' topic with the same configs as Kafka.
+    /// Builds the command that creates a coordinator's internal topic, with Kafka's configs.
     pub(in crate::shard::api) fn internal_topic_creation(&mut self, topic: &str) -> Command {
         let (compression, partitions) = match topic {
             TRANSACTIONS_TOPIC => ("uncompressed", self.config.transactions.partitions),
@@ -106,18 +107,18 @@ impl Shard {
         let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         Command::CreateTopic {
             name: topic.to_owned(),
-            id: self.draw_id(),
+            id: self.new_topic_id(),
             partitions,
             placement: self.default_placement(true),
             configs: configs.into_iter().map(owned).collect(),
         }
     }
 
-    /// The coordinator of a key, as this client sees it. Its node may lack the client's listener.
+    /// Returns a key's coordinator on the client's listener, or `None` if that node lacks it.
     fn coordinator_at(&self, id: ConnectionId, topic: &str, key: &str) -> Option<Coordinator> {
         let (broker, host, port) = if let Some(node) = self.coordinating_node(topic, key) {
-            let there = self.reach(id, node)?;
-            (node.broker_id(), there.host, i32::from(there.port))
+            let remote = self.endpoint_of(id, node)?;
+            (node.broker_id(), remote.host, i32::from(remote.port))
         } else {
             let endpoint = self.endpoint(id);
             let (broker, port) = self.coordinator_here(id, endpoint.port, topic, key);
@@ -127,10 +128,10 @@ impl Shard {
         Some(coordinator.with_host(host).with_port(port))
     }
 
-    /// Of several nodes the one that leads the key's partition.
+    /// Returns the leader of the key's partition in a multi-node cluster.
     fn coordinating_node(&self, topic: &str, key: &str) -> Option<NodeId> {
         let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
-        let place = self.place_of(topic, key)?;
+        let place = self.coordinator_partition(topic, key)?;
         known.leader_of(place).map(|(node, _)| node)
     }
 
@@ -141,19 +142,19 @@ impl Shard {
         topic: &str,
         key: &str,
     ) -> (i32, i32) {
-        let shard = self.home_of(topic, key).map(|(shard, _)| shard);
-        // If that shard has failed, the client learns so from its next request.
+        let shard = self.local_coordinator(topic, key).map(|(shard, _)| shard);
+        // If that shard has failed, the client's next request reports it.
         let shard = shard.unwrap_or(self.id);
         let layout = self.config.layout;
         match layout.migrates() || !self.sees_shards(id) {
-            // Every client knows the node's id, whatever else it is told. librdkafka's consumers
-            // forget a coordinator that a later Metadata reply lacks, and look for it again.
+            // Use the node id, which is in every Metadata response. librdkafka consumers drop a
+            // coordinator that is missing from a later response, and look it up again.
             true => (self.broker_id(), i32::from(first_port)),
             false => (self.ids().of(shard, true), layout.port(first_port, shard)),
         }
     }
 
-    fn answer_find_coordinator(&mut self, call: FindCoordinatorCall, error: Option<ApiError>) {
+    fn finish_find_coordinator(&mut self, call: FindCoordinatorCall, error: Option<ApiError>) {
         let context = call.context;
         let find = |key: &str| {
             let found = self.coordinator_at(context.connection, call.topic, key);
@@ -196,9 +197,9 @@ fn no_coordinator(error: ApiError) -> Coordinator {
         .with_error_message(error.message)
 }
 
-/// The error if a coordinators' topic could not be created.
-fn not_created(topic: &str, why: ApiError) -> ApiError {
-    let why = why.message.unwrap_or_default();
-    let message = format!("{topic} could not be created: {why}; try again");
+/// Builds the error for a failed creation of the internal topic.
+fn not_created(topic: &str, reason: ApiError) -> ApiError {
+    let reason = reason.message.unwrap_or_default();
+    let message = format!("{topic} could not be created: {reason}; try again");
     ApiError::new(ErrorCode::CoordinatorNotAvailable, message)
 }

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::groups::ask::{JoinAsk, Joined, JoinedMember, Leaver, MemberAsk, SyncAsk, Synced};
-use crate::groups::{Answer, Ask, GroupError};
+use crate::groups::request::{
+    JoinRequest, Joined, JoinedMember, Leaver, MemberRef, SyncRequest, Synced,
+};
+use crate::groups::{GroupError, GroupRequest, GroupResponse};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::join_group_response::JoinGroupResponseMember;
@@ -11,20 +13,20 @@ use crate::wire::messages::leave_group_response::MemberResponse;
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-use super::{Shape, code, code_of, owned, owned_or_null, text};
+use super::{ReplyKind, code, code_of, owned, owned_or_null, text};
 
 /// From this version on a new member must join again with the id that it was given (KIP-394).
 const MEMBER_ID_SINCE: i16 = 4;
-/// Before, an absent protocol name is empty, not null.
+/// The first version in which an absent protocol name is null rather than empty.
 const NULL_PROTOCOL_SINCE: i16 = 7;
 /// From this version on the reply has `skip_assignment` (KIP-814).
 const SKIP_SINCE: i16 = 9;
 /// From this version on SyncGroup has protocol type and name (KIP-559).
 const NAMED_PROTOCOL_SINCE: i16 = 5;
-/// From this version on LeaveGroup has a list of members, before a single one.
+/// The first LeaveGroup version with a list of members.
 const LEAVERS_SINCE: i16 = 3;
 
-/// The members to remove, as the request names them.
+/// The member ids and instance ids of a LeaveGroup request.
 pub(super) type Leavers = Vec<(StrBytes, Option<StrBytes>)>;
 
 impl Shard {
@@ -40,7 +42,7 @@ impl Shard {
             _ => request.rebalance_timeout_ms,
         };
         let protocols = request.protocols.iter();
-        let ask = JoinAsk {
+        let routed = JoinRequest {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             instance: owned_or_null(request.group_instance_id.as_ref()),
@@ -50,12 +52,16 @@ impl Shard {
             rebalance_timeout_ms,
             protocol_type: owned(&request.protocol_type),
             protocols: protocols
-                .map(|own| (owned(&own.name), Bytes::copy_from_slice(&own.metadata)))
+                .map(|entry| (owned(&entry.name), Bytes::copy_from_slice(&entry.metadata)))
                 .collect(),
             takes_member_id: version >= MEMBER_ID_SINCE,
             skips_assignment: version >= SKIP_SINCE,
         };
-        self.ask_coordinators(context, Shape::Join, vec![Ask::Join(Box::new(ask))]);
+        self.route_group_requests(
+            context,
+            ReplyKind::Join,
+            vec![GroupRequest::Join(Box::new(routed))],
+        );
     }
 
     pub(in crate::shard::api) fn sync_group(
@@ -65,13 +71,13 @@ impl Shard {
     ) {
         let unnamed = request.protocol_type.is_none() || request.protocol_name.is_none();
         if context.to.version >= NAMED_PROTOCOL_SINCE && unnamed {
-            let refused = Answer::Synced(Synced::refused(GroupError::InconsistentProtocol));
+            let refused = GroupResponse::Synced(Synced::refused(GroupError::InconsistentProtocol));
             let frame = sync_reply(context.to, std::iter::once(refused));
             return self.send_reply(context, frame.map(|frame| vec![frame]));
         }
         let assignments = request.assignments.iter();
-        let ask = SyncAsk {
-            member: MemberAsk {
+        let routed = SyncRequest {
+            member: MemberRef {
                 group: owned(&request.group_id.0),
                 member: owned(&request.member_id),
                 instance: owned_or_null(request.group_instance_id.as_ref()),
@@ -80,15 +86,19 @@ impl Shard {
             protocol_type: owned_or_null(request.protocol_type.as_ref()),
             protocol: owned_or_null(request.protocol_name.as_ref()),
             assignments: assignments
-                .map(|own| {
+                .map(|entry| {
                     (
-                        owned(&own.member_id),
-                        Bytes::copy_from_slice(&own.assignment),
+                        owned(&entry.member_id),
+                        Bytes::copy_from_slice(&entry.assignment),
                     )
                 })
                 .collect(),
         };
-        self.ask_coordinators(context, Shape::Sync, vec![Ask::Sync(Box::new(ask))]);
+        self.route_group_requests(
+            context,
+            ReplyKind::Sync,
+            vec![GroupRequest::Sync(Box::new(routed))],
+        );
     }
 
     pub(in crate::shard::api) fn heartbeat(
@@ -96,13 +106,17 @@ impl Shard {
         context: RequestContext,
         request: HeartbeatRequest,
     ) {
-        let ask = MemberAsk {
+        let routed = MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             instance: owned_or_null(request.group_instance_id.as_ref()),
             generation: request.generation_id,
         };
-        self.ask_coordinators(context, Shape::Heartbeat, vec![Ask::Heartbeat(ask)]);
+        self.route_group_requests(
+            context,
+            ReplyKind::Heartbeat,
+            vec![GroupRequest::Heartbeat(routed)],
+        );
     }
 
     pub(in crate::shard::api) fn leave_group(
@@ -123,20 +137,20 @@ impl Shard {
             member: owned(member),
             instance: owned_or_null(instance.as_ref()),
         });
-        let ask = Ask::Leave {
+        let routed = GroupRequest::Leave {
             group: owned(&request.group_id.0),
             members: members.collect(),
         };
-        self.ask_coordinators(context, Shape::Leave(leavers), vec![ask]);
+        self.route_group_requests(context, ReplyKind::Leave(leavers), vec![routed]);
     }
 }
 
 pub(super) fn join_reply(
     to: ReplyTo,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let joined = match answers.next() {
-        Some(Answer::Joined(joined)) => *joined,
+    let joined = match responses.next() {
+        Some(GroupResponse::Joined(joined)) => *joined,
         _ => Joined::refused("", GroupError::NotAvailable),
     };
     let null = (to.version < NULL_PROTOCOL_SINCE).then(StrBytes::default);
@@ -160,10 +174,10 @@ pub(super) fn join_reply(
 
 pub(super) fn sync_reply(
     to: ReplyTo,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let synced = match answers.next() {
-        Some(Answer::Synced(synced)) => synced,
+    let synced = match responses.next() {
+        Some(GroupResponse::Synced(synced)) => synced,
         _ => Synced::refused(GroupError::NotAvailable),
     };
     let response = SyncGroupResponse::default()
@@ -176,10 +190,10 @@ pub(super) fn sync_reply(
 
 pub(super) fn heartbeat_reply(
     to: ReplyTo,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let result = match answers.next() {
-        Some(Answer::Heartbeat(result)) => result,
+    let result = match responses.next() {
+        Some(GroupResponse::Heartbeat(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
     let response = HeartbeatResponse::default().with_error_code(code_of(&result));
@@ -189,10 +203,10 @@ pub(super) fn heartbeat_reply(
 pub(super) fn leave_reply(
     to: ReplyTo,
     leavers: Leavers,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let result = match answers.next() {
-        Some(Answer::Left(result)) => result,
+    let result = match responses.next() {
+        Some(GroupResponse::Left(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
     let mut response = LeaveGroupResponse::default().with_error_code(code_of(&result));

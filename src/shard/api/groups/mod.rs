@@ -1,7 +1,7 @@
-//! Group requests: forwarded to the shards that coordinate the groups, answered when all have
-//! replied.
+//! Group APIs. A request is routed to the shards that coordinate its groups, and completes when all
+//! have responded.
 //!
-//! Each file converts its requests to those of the `groups` room, and the results to replies.
+//! Each file converts wire requests to those of the `groups` module, and the results back.
 
 pub(in crate::shard::api) mod describe;
 pub mod find_coordinator;
@@ -18,23 +18,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::base::{ShardId, is_planted};
-use crate::cluster::{PartitionPlace, Uuid};
-use crate::groups::{Answer, Ask, GroupError, OFFSETS_TOPIC, partition_of};
+use crate::cluster::{PartitionLocation, Uuid};
+use crate::groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC, partition_of};
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, RequestContext};
+use crate::shard::message::{Message, PartIndex, RequestContext};
 use crate::shard::timers::Token;
 use crate::wire::messages::delete_groups_response::DeletableGroupResult;
 use crate::wire::messages::list_groups_response::ListedGroup;
 use crate::wire::{ErrorCode, StrBytes, WireError};
 
-/// A request that waits for coordinators.
+/// A group request that is waiting for coordinator responses.
 #[derive(Debug)]
 pub struct GroupCall {
     context: RequestContext,
-    shape: Shape,
-    answers: Vec<Option<Answer>>,
+    kind: ReplyKind,
+    responses: Vec<Option<GroupResponse>>,
     missing: usize,
 }
 
@@ -49,7 +49,7 @@ struct Described {
 }
 
 impl Described {
-    /// Each group once: repeated, a large one would fill the memory.
+    /// Deduplicates the group ids, since repeating a large group could exhaust memory.
     fn new<'a>(groups: impl Iterator<Item = &'a StrBytes>, operations: bool) -> Self {
         let mut names = BTreeSet::new();
         let groups = groups.map(owned);
@@ -57,92 +57,102 @@ impl Described {
         Self { groups, operations }
     }
 
-    fn asks(&self, ask: fn(Arc<str>) -> Ask) -> Vec<Ask> {
-        self.groups.iter().cloned().map(ask).collect()
+    fn requests(&self, request: fn(Arc<str>) -> GroupRequest) -> Vec<GroupRequest> {
+        self.groups.iter().cloned().map(request).collect()
     }
 }
 
-/// The kind of reply, with the parts of the request that it repeats.
+/// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-enum Shape {
+enum ReplyKind {
     Join,
     Sync,
     Heartbeat,
-    Beat,
+    ConsumerHeartbeat,
     DescribeConsumers(Described),
-    StreamsBeat,
+    StreamsHeartbeat,
     DescribeStreams(Described),
     Leave(members::Leavers),
-    Commit(offsets::Places),
-    CommitInTransaction(offsets::Places),
-    Fetch(Vec<offset_fetch::FetchOf>),
+    Commit(offsets::CheckedTopics),
+    CommitInTransaction(offsets::CheckedTopics),
+    Fetch(Vec<offset_fetch::GroupFetch>),
     Describe(Described),
-    /// With the share groups.
+    /// ListGroups, with the share groups already listed.
     List(Vec<ListedGroup>),
-    /// With what became of others.
+    /// DeleteGroups, with the group ids and the share group deletions that failed.
     Delete(Vec<Arc<str>>, Vec<DeletableGroupResult>),
-    DeleteOffsets(offsets::Places),
+    DeleteOffsets(offsets::CheckedTopics),
 }
 
 impl GroupCall {
-    /// True if it waits for other members, which may take minutes.
+    /// Returns true if the request waits for other members, which may take minutes.
     pub fn waits(&self) -> bool {
-        matches!(self.shape, Shape::Join | Shape::Sync)
+        matches!(self.kind, ReplyKind::Join | ReplyKind::Sync)
     }
 }
 
 impl Shard {
     /// Sends each request to the coordinator of its group.
-    fn ask_coordinators(&mut self, context: RequestContext, shape: Shape, asks: Vec<Ask>) {
-        let targets = asks.iter().map(|ask| {
-            let group = ask.group().map_or("", |group| group);
-            // Before there is a coordinator a client hears all the same what none would accept.
+    fn route_group_requests(
+        &mut self,
+        context: RequestContext,
+        kind: ReplyKind,
+        requests: Vec<GroupRequest>,
+    ) {
+        let targets = requests.iter().map(|request| {
+            let group = request.group().map_or("", |group| group);
+            // Report validation errors even if there is no coordinator yet.
             let target = self.coordinator_of(group);
-            target.or_else(|error| self.config.groups.check(ask).and(Err(error)))
+            target.or_else(|error| self.config.groups.check(request).and(Err(error)))
         });
         let targets: Vec<_> = targets.collect();
         let shards = targets.iter().flatten().map(|(shard, _)| *shard);
         self.note_routed(context.connection, shards);
-        self.ask_shards(context, shape, asks.into_iter().zip(targets).collect());
+        self.send_group_requests(context, kind, requests.into_iter().zip(targets).collect());
     }
 
-    fn ask_shards(&mut self, context: RequestContext, shape: Shape, asks: Vec<(Ask, Target)>) {
+    fn send_group_requests(
+        &mut self,
+        context: RequestContext,
+        kind: ReplyKind,
+        requests: Vec<(GroupRequest, Target)>,
+    ) {
         let mut call = GroupCall {
             context,
-            shape,
-            answers: vec![None; asks.len()],
+            kind,
+            responses: vec![None; requests.len()],
             missing: 0,
         };
-        let mut questions = Vec::new();
-        for (index, (ask, target)) in asks.into_iter().enumerate() {
+        let mut routable = Vec::new();
+        for (index, (request, target)) in requests.into_iter().enumerate() {
             match target {
                 Ok((shard, partition)) => {
-                    questions.push((shard, Place(index as u32), partition, ask));
+                    routable.push((shard, PartIndex(index as u32), partition, request));
                 }
-                Err(error) => call.answers[index] = Some(ask.refused(error)),
+                Err(error) => call.responses[index] = Some(request.refused(error)),
             }
         }
-        call.missing = questions.len();
-        if questions.is_empty() {
-            return self.answer_groups(call);
+        call.missing = routable.len();
+        if routable.is_empty() {
+            return self.finish_group_call(call);
         }
         let token = self.turn.next_token();
         self.requests.calls.open(token, Call::Group(Box::new(call)));
-        for (shard, place, partition, ask) in questions {
+        for (shard, place, partition, request) in routable {
             let message = Message::Group {
                 token,
                 place,
                 partition,
-                topic_ids: self.committed_topic_ids(&ask),
-                ask: Box::new(ask),
+                topic_ids: self.committed_topic_ids(&request),
+                ask: Box::new(request),
             };
-            self.turn.tell(shard, message);
+            self.turn.send(shard, message);
         }
     }
 
-    /// The ids of the topics to which a request commits offsets.
-    fn committed_topic_ids(&self, ask: &Ask) -> Box<[Uuid]> {
-        let (Ask::Commit(commit), Some(known)) = (ask, self.metadata.known()) else {
+    /// Returns the ids of the topics for which a request commits offsets.
+    fn committed_topic_ids(&self, request: &GroupRequest) -> Box<[Uuid]> {
+        let (GroupRequest::Commit(commit), Some(known)) = (request, self.metadata.known()) else {
             return Box::default();
         };
         let topics = (commit.offsets).chunk_by(|one, next| one.place.0 == next.place.0);
@@ -150,35 +160,40 @@ impl Shard {
         topics.map(|topic| topic.id).collect()
     }
 
-    /// Hands a request to this shard's coordinator. A commit is refused with a retriable error if
-    /// this shard does not know one of its topics: offsets are stored by topic name, so one that
-    /// arrived after the deletion would be left to the next topic of that name.
-    pub(in crate::shard) fn group_asked(
+    /// Passes a request to this shard's coordinator. A commit fails with a retriable error if this
+    /// shard does not know one of its topics: offsets are stored by topic name, so a commit after a
+    /// deletion would be inherited by a recreated topic.
+    pub(in crate::shard) fn on_group_request(
         &mut self,
-        (from, token, place): (ShardId, Token, Place),
+        (from, token, place): (ShardId, Token, PartIndex),
         partition: u32,
-        ask: Ask,
+        request: GroupRequest,
         topic_ids: &[Uuid],
     ) {
         if topic_ids.iter().all(|id| self.find_topic("", *id).is_ok()) {
-            return (self.coordinator).asked((from, token, place), partition, ask, &mut self.turn);
+            return (self.coordinator).on_request(
+                (from, token, place),
+                partition,
+                request,
+                &mut self.turn,
+            );
         }
         let message = Message::Grouped {
             token,
             place,
-            answer: Box::new(ask.refused(GroupError::Loading)),
+            answer: Box::new(request.refused(GroupError::Loading)),
         };
-        self.turn.tell(from, message);
+        self.turn.send(from, message);
     }
 
-    /// The coordinator of a group.
+    /// Returns the local shard and partition that coordinate a group.
     pub(super) fn coordinator_of(&self, group: &str) -> Target {
-        self.home_of(OFFSETS_TOPIC, group)
+        self.local_coordinator(OFFSETS_TOPIC, group)
     }
 
-    /// The shard of this node that has the partition of an internal topic to which `key` belongs.
-    pub(in crate::shard) fn home_of(&self, topic: &str, key: &str) -> Target {
-        let place = self.place_of(topic, key);
+    /// Returns the shard and partition of an internal topic for `key`, if this node is its leader.
+    pub(in crate::shard) fn local_coordinator(&self, topic: &str, key: &str) -> Target {
+        let place = self.coordinator_partition(topic, key);
         let place = place.ok_or(GroupError::NotCoordinator)?;
         if self.metadata.is_leaderless(place.shard) {
             return Err(GroupError::NotAvailable);
@@ -192,15 +207,20 @@ impl Shard {
         Ok((place.shard, place.partition))
     }
 
-    /// The partition of an internal topic to which `key` belongs, whichever node leads it. None:
-    /// the topic has not been made yet.
-    pub(in crate::shard) fn place_of(&self, topic: &str, key: &str) -> Option<PartitionPlace> {
+    /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
+    /// yet.
+    pub(in crate::shard) fn coordinator_partition(
+        &self,
+        topic: &str,
+        key: &str,
+    ) -> Option<PartitionLocation> {
         let topic = self.metadata.known()?.topic(topic)?;
         topic.partition(partition_of(key, topic.partition_count()))
     }
 
-    /// Every shard of this node that has partitions of an internal topic, with one of them each.
-    pub(in crate::shard::api) fn homes_of(&self, topic: &str) -> Vec<(ShardId, u32)> {
+    /// Returns each local shard that has partitions of an internal topic, with one of its
+    /// partitions.
+    pub(in crate::shard::api) fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
         let topic = self.metadata.known().and_then(|known| known.topic(topic));
         let places = topic.into_iter().flat_map(|topic| topic.partitions());
         // Another node may have more shards.
@@ -211,57 +231,66 @@ impl Shard {
         homes.into_iter().collect()
     }
 
-    /// A coordinator has replied.
-    pub(in crate::shard) fn grouped(&mut self, token: Token, place: Place, answer: Answer) {
+    /// Handles a coordinator's response, and replies to the client once all have arrived.
+    pub(in crate::shard) fn on_group_response(
+        &mut self,
+        token: Token,
+        place: PartIndex,
+        response: GroupResponse,
+    ) {
         if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
-            return self.share_id_claimed(token, answer);
+            return self.on_share_id_claimed(token, response);
         }
         let Some(Call::Group(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let slot = &mut call.answers[place.0 as usize];
-        if slot.replace(answer).is_none() {
+        let slot = &mut call.responses[place.0 as usize];
+        if slot.replace(response).is_none() {
             call.missing -= 1;
         }
         if call.missing > 0 {
             return;
         }
         if let Some(Call::Group(call)) = self.requests.calls.close(token) {
-            self.answer_groups(*call);
+            self.finish_group_call(*call);
             self.after_brief_call();
         }
     }
 
-    fn answer_groups(&mut self, call: GroupCall) {
+    fn finish_group_call(&mut self, call: GroupCall) {
         let to = call.context.to;
-        let answers = call.answers.into_iter().flatten();
-        let frame: Result<Bytes, WireError> = match call.shape {
-            Shape::Join => members::join_reply(to, answers),
-            Shape::Sync => members::sync_reply(to, answers),
-            Shape::Heartbeat => members::heartbeat_reply(to, answers),
-            Shape::Beat => consumer_groups::beat_reply(to, answers),
-            Shape::DescribeConsumers(groups) => {
-                consumer_groups::describe_reply(to, groups, answers)
+        let responses = call.responses.into_iter().flatten();
+        let frame: Result<Bytes, WireError> = match call.kind {
+            ReplyKind::Join => members::join_reply(to, responses),
+            ReplyKind::Sync => members::sync_reply(to, responses),
+            ReplyKind::Heartbeat => members::heartbeat_reply(to, responses),
+            ReplyKind::ConsumerHeartbeat => consumer_groups::heartbeat_reply(to, responses),
+            ReplyKind::DescribeConsumers(groups) => {
+                consumer_groups::describe_reply(to, groups, responses)
             }
-            Shape::StreamsBeat => {
-                let answers = answers.map(|answer| self.with_internal_topics(answer));
-                streams_groups::beat_reply(to, answers)
+            ReplyKind::StreamsHeartbeat => {
+                let responses = responses.map(|response| self.with_internal_topics(response));
+                streams_groups::heartbeat_reply(to, responses)
             }
-            Shape::DescribeStreams(groups) => streams_groups::describe_reply(to, groups, answers),
-            Shape::Leave(leavers) => members::leave_reply(to, leavers, answers),
-            Shape::Commit(places) => offsets::commit_reply(to, places, answers),
-            Shape::CommitInTransaction(places) => {
-                offsets::txn_commit_reply(call.context, places, answers)
+            ReplyKind::DescribeStreams(groups) => {
+                streams_groups::describe_reply(to, groups, responses)
             }
-            Shape::Fetch(groups) => {
+            ReplyKind::Leave(leavers) => members::leave_reply(to, leavers, responses),
+            ReplyKind::Commit(places) => offsets::commit_reply(to, places, responses),
+            ReplyKind::CommitInTransaction(places) => {
+                offsets::txn_commit_reply(call.context, places, responses)
+            }
+            ReplyKind::Fetch(groups) => {
                 let has_ids = offsets::has_topic_ids(call.context);
                 let ids_from = self.metadata.known().filter(|_| has_ids);
-                offset_fetch::fetch_reply(to, ids_from, groups, answers)
+                offset_fetch::fetch_reply(to, ids_from, groups, responses)
             }
-            Shape::Describe(groups) => describe::describe_reply(to, groups, answers),
-            Shape::List(shares) => describe::list_reply(to, shares, answers),
-            Shape::Delete(groups, shares) => describe::delete_reply(to, groups, shares, answers),
-            Shape::DeleteOffsets(places) => offsets::delete_reply(to, places, answers),
+            ReplyKind::Describe(groups) => describe::describe_reply(to, groups, responses),
+            ReplyKind::List(shares) => describe::list_reply(to, shares, responses),
+            ReplyKind::Delete(groups, shares) => {
+                describe::delete_reply(to, groups, shares, responses)
+            }
+            ReplyKind::DeleteOffsets(places) => offsets::delete_reply(to, places, responses),
         };
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
@@ -278,7 +307,7 @@ fn code_of<T>(result: &Result<T, GroupError>) -> i16 {
         .map_or(ErrorCode::None.code(), |error| code(*error))
 }
 
-/// Copied, so that long-lived group state does not keep the receive buffer alive.
+/// Copies a string, so that long-lived group state does not keep the receive buffer alive.
 fn owned(text: &StrBytes) -> Arc<str> {
     text.as_str().into()
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::Metadata;
-use crate::groups::ask::Fetched;
-use crate::groups::{Answer, Ask, GroupError};
+use crate::groups::request::Fetched;
+use crate::groups::{GroupError, GroupRequest, GroupResponse};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::offset_fetch_response::*;
@@ -15,7 +15,7 @@ use crate::wire::messages::*;
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
 use super::offsets::has_topic_ids;
-use super::{Shape, code, code_of, owned, text};
+use super::{ReplyKind, code, code_of, owned, text};
 
 /// From this version on OffsetFetch has several groups (KIP-709).
 const GROUPS_SINCE: i16 = 8;
@@ -24,13 +24,13 @@ const GROUP_ERROR_SINCE: i16 = 2;
 
 /// One group of an OffsetFetch.
 #[derive(Debug, Default)]
-pub(super) struct FetchOf {
+pub(super) struct GroupFetch {
     group: StrBytes,
     /// A member of a consumer group, with its epoch.
     member: Option<(StrBytes, i32)>,
-    /// Partitions with an offset that a transaction may still change are refused (KIP-447).
+    /// Whether to reject partitions with pending transactional offsets (KIP-447).
     only_stable: bool,
-    /// None: all partitions with committed offsets.
+    /// The requested partitions, or `None` for all committed offsets.
     topics: Option<Vec<(TopicName, Vec<i32>)>>,
     /// From version 10 on: the id by which the request named each of `topics`.
     requested_ids: Vec<TopicName>,
@@ -44,23 +44,23 @@ impl Shard {
         context: RequestContext,
         request: OffsetFetchRequest,
     ) {
-        let mut groups: Vec<FetchOf> = if context.to.version >= GROUPS_SINCE {
+        let mut groups: Vec<GroupFetch> = if context.to.version >= GROUPS_SINCE {
             let groups = request.groups.into_iter();
-            let of = |own: offset_fetch_request::OffsetFetchRequestGroup| FetchOf {
-                group: own.group_id.0,
-                member: own.member_id.map(|id| (id, own.member_epoch)),
+            let fetch = |group: offset_fetch_request::OffsetFetchRequestGroup| GroupFetch {
+                group: group.group_id.0,
+                member: group.member_id.map(|id| (id, group.member_epoch)),
                 only_stable: request.require_stable,
-                topics: own.topics.map(|topics| {
+                topics: group.topics.map(|topics| {
                     let topics = topics.into_iter();
                     topics
                         .map(|topic| (topic.name, topic.partition_indexes))
                         .collect()
                 }),
-                ..FetchOf::default()
+                ..GroupFetch::default()
             };
-            groups.map(of).collect()
+            groups.map(fetch).collect()
         } else {
-            vec![FetchOf {
+            vec![GroupFetch {
                 group: request.group_id.0,
                 member: None,
                 only_stable: request.require_stable,
@@ -70,39 +70,38 @@ impl Shard {
                         .map(|topic| (topic.name, topic.partition_indexes))
                         .collect()
                 }),
-                ..FetchOf::default()
+                ..GroupFetch::default()
             }]
         };
-        // All offsets of a group are given once: repeated, those of a large one would fill the
-        // memory.
+        // Deduplicate requests for all offsets of a group, which could otherwise exhaust memory.
         let mut whole = BTreeSet::new();
-        groups.retain(|of| of.topics.is_some() || whole.insert(of.group.clone()));
+        groups.retain(|fetch| fetch.topics.is_some() || whole.insert(fetch.group.clone()));
         if has_topic_ids(context) {
-            (groups.iter_mut()).for_each(|of| self.resolve_topic_ids(context, of));
+            (groups.iter_mut()).for_each(|fetch| self.resolve_topic_ids(context, fetch));
         }
-        let asks = groups.iter().map(fetch_ask).collect();
-        self.ask_coordinators(context, Shape::Fetch(groups), asks);
+        let routed = groups.iter().map(to_group_request).collect();
+        self.route_group_requests(context, ReplyKind::Fetch(groups), routed);
     }
 
     /// Replaces the topic ids of a request with names, and sets aside those that no topic has.
-    fn resolve_topic_ids(&self, context: RequestContext, of: &mut FetchOf) {
-        let Some(topics) = &mut of.topics else {
+    fn resolve_topic_ids(&self, context: RequestContext, fetch: &mut GroupFetch) {
+        let Some(topics) = &mut fetch.topics else {
             return;
         };
         for (id, partitions) in std::mem::take(topics) {
             match self.offsets_topic(context, &id) {
                 Ok(topic) => {
                     topics.push((TopicName(text(&topic.name)), partitions));
-                    of.requested_ids.push(id);
+                    fetch.requested_ids.push(id);
                 }
-                Err(_) => of.unknown_ids.push((id, partitions)),
+                Err(_) => fetch.unknown_ids.push((id, partitions)),
             }
         }
     }
 }
 
-fn fetch_ask(of: &FetchOf) -> Ask {
-    let places = of.topics.as_ref().map(|topics| {
+fn to_group_request(fetch: &GroupFetch) -> GroupRequest {
+    let places = fetch.topics.as_ref().map(|topics| {
         let of_topic = |(name, partitions): &(TopicName, Vec<i32>)| {
             let name: Arc<str> = owned(&name.0);
             let indexes = partitions.iter();
@@ -112,40 +111,40 @@ fn fetch_ask(of: &FetchOf) -> Ask {
         };
         topics.iter().flat_map(of_topic).collect()
     });
-    Ask::Fetch {
-        group: owned(&of.group),
-        member: (of.member.as_ref()).map(|(id, epoch)| (owned(id), *epoch)),
+    GroupRequest::Fetch {
+        group: owned(&fetch.group),
+        member: (fetch.member.as_ref()).map(|(id, epoch)| (owned(id), *epoch)),
         places,
     }
 }
 
-/// `ids_from`: where to look up topic ids, if the response has them instead of names.
+/// Encodes the OffsetFetch response. `ids_from` is set for versions that use topic ids.
 pub(super) fn fetch_reply(
     to: ReplyTo,
     ids_from: Option<&Metadata>,
-    groups: Vec<FetchOf>,
-    answers: impl Iterator<Item = Answer>,
+    groups: Vec<GroupFetch>,
+    responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let results = answers.map(|answer| match answer {
-        Answer::Fetched(result) => result,
+    let results = responses.map(|outcome| match outcome {
+        GroupResponse::Fetched(result) => result,
         _ => Err(GroupError::NotAvailable),
     });
     let mut response = OffsetFetchResponse::default();
-    for (of, result) in groups.into_iter().zip(results) {
+    for (fetch, result) in groups.into_iter().zip(results) {
         if to.version >= GROUPS_SINCE {
-            let mut group = fetched_group(&of, result);
+            let mut group = fetched_group(&fetch, result);
             if let Some(known) = ids_from {
-                replace_names_with_ids(&mut group, of, known);
+                replace_names_with_ids(&mut group, fetch, known);
             }
             response.groups.push(group);
             continue;
         }
         let error = result.as_ref().err().copied();
-        let (requested, only_stable) = (of.topics.clone(), of.only_stable);
+        let (requested, only_stable) = (fetch.topics.clone(), fetch.only_stable);
         if to.version >= GROUP_ERROR_SINCE {
             response.error_code = error.map_or(ErrorCode::None.code(), code);
         } else if let Some(error) = error {
-            response.topics = refused_topics(of, code(error));
+            response.topics = refused_topics(fetch, code(error));
         }
         for (name, found) in by_topic(requested.as_deref(), result.ok()) {
             let partitions = found.into_iter().map(|found| {
@@ -167,15 +166,15 @@ pub(super) fn fetch_reply(
 }
 
 fn fetched_group(
-    of: &FetchOf,
+    fetch: &GroupFetch,
     result: Result<Vec<Fetched>, GroupError>,
 ) -> OffsetFetchResponseGroup {
     let error = code_of(&result);
-    let topics = by_topic(of.topics.as_deref(), result.ok())
+    let topics = by_topic(fetch.topics.as_deref(), result.ok())
         .into_iter()
         .map(|(name, found)| {
             let partitions = found.into_iter().map(|found| {
-                let (found, code) = stable(found, of.only_stable);
+                let (found, code) = stable(found, fetch.only_stable);
                 OffsetFetchResponsePartitions::default()
                     .with_partition_index(found.place.1)
                     .with_error_code(code)
@@ -188,19 +187,23 @@ fn fetched_group(
                 .with_partitions(partitions.collect())
         });
     OffsetFetchResponseGroup::default()
-        .with_group_id(of.group.clone().into())
+        .with_group_id(fetch.group.clone().into())
         .with_topics(topics.collect())
         .with_error_code(error)
 }
 
-/// A requested topic gets the id from the request, because its name may belong to a new topic by
-/// now. Of the others, those that were deleted are left out. Unknown ids come last, as in Kafka.
-fn replace_names_with_ids(group: &mut OffsetFetchResponseGroup, of: FetchOf, known: &Metadata) {
+/// Replaces topic names with ids. A requested topic keeps the id from the request, as it may have
+/// been recreated since. Other deleted topics are omitted. Unknown ids come last, as in Kafka.
+fn replace_names_with_ids(
+    group: &mut OffsetFetchResponseGroup,
+    fetch: GroupFetch,
+    known: &Metadata,
+) {
     if group.error_code != ErrorCode::None.code() {
         return;
     }
-    let names = of.topics.into_iter().flatten().map(|(name, _)| name);
-    let requested: BTreeMap<_, _> = names.zip(of.requested_ids).collect();
+    let names = fetch.topics.into_iter().flatten().map(|(name, _)| name);
+    let requested: BTreeMap<_, _> = names.zip(fetch.requested_ids).collect();
     group.topics.retain_mut(|topic| {
         let current = || {
             let id = known.topic(&topic.name)?.id;
@@ -209,7 +212,7 @@ fn replace_names_with_ids(group: &mut OffsetFetchResponseGroup, of: FetchOf, kno
         let id = requested.get(&topic.name).cloned().or_else(current);
         id.map(|id| topic.name = id).is_some()
     });
-    for (id, partitions) in of.unknown_ids {
+    for (id, partitions) in fetch.unknown_ids {
         let partitions = partitions.into_iter().map(|index| {
             OffsetFetchResponsePartitions::default()
                 .with_partition_index(index)
@@ -223,7 +226,8 @@ fn replace_names_with_ids(group: &mut OffsetFetchResponseGroup, of: FetchOf, kno
     }
 }
 
-/// The offset and its code. A consumer that wants only what is decided asks again for the others.
+/// Returns the offset and its error code: UNSTABLE_OFFSET_COMMIT if the client requires stable
+/// offsets and a transactional commit is pending.
 fn stable(found: Fetched, only_stable: bool) -> (Fetched, i16) {
     if !(found.is_held && only_stable) {
         return (found, ErrorCode::None.code());
@@ -237,8 +241,8 @@ fn stable(found: Fetched, only_stable: bool) -> (Fetched, i16) {
     (unknown, ErrorCode::UnstableOffsetCommit.code())
 }
 
-fn refused_topics(of: FetchOf, code: i16) -> Vec<OffsetFetchResponseTopic> {
-    let topics = of.topics.unwrap_or_default().into_iter();
+fn refused_topics(fetch: GroupFetch, code: i16) -> Vec<OffsetFetchResponseTopic> {
+    let topics = fetch.topics.unwrap_or_default().into_iter();
     let topic = |(name, partitions): (TopicName, Vec<i32>)| {
         let partitions = partitions.into_iter().map(|index| {
             OffsetFetchResponsePartition::default()

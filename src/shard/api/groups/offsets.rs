@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::{Topic, Uuid};
-use crate::groups::ask::{CommitAsk, Holder, MemberAsk, NewOffset};
-use crate::groups::{Answer, Ask, GroupError};
+use crate::groups::request::{CommitRequest, MemberRef, NewOffset, TxnProducer};
+use crate::groups::{GroupError, GroupRequest, GroupResponse};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::offset_commit_response::{
@@ -22,23 +22,23 @@ use crate::wire::messages::txn_offset_commit_response::{
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
-use super::{Shape, code, code_of, owned, owned_or_null};
+use super::{ReplyKind, code, code_of, owned, owned_or_null};
 
 /// Before this version a generation of an unknown group is ILLEGAL_GENERATION (KIP-848).
 const NO_GROUP_SINCE: i16 = 9;
-/// From this version on of TxnOffsetCommit there is a code for what the application may abort, and
-/// from the next one on the broker adds the group to the transaction (KIP-890).
+/// The first TxnOffsetCommit version with TRANSACTION_ABORTABLE. In later versions the broker also
+/// adds the group to the transaction (KIP-890).
 const ABORTABLE_SINCE: i16 = 4;
 /// From this version on OffsetCommit has the epoch of a consumer group's member.
 const EPOCHS_SINCE: i16 = 9;
-/// `retention_time_ms`: use the broker's.
+/// The `retention_time_ms` that selects the broker's retention.
 const NO_RETENTION: i64 = -1;
 
 /// Topics with partitions, and the error of each that is not forwarded to a coordinator.
-pub(super) type Places = Vec<(TopicName, Vec<(i32, Option<ErrorCode>)>)>;
+pub(super) type CheckedTopics = Vec<(TopicName, Vec<(i32, Option<ErrorCode>)>)>;
 
 /// One partition of an OffsetCommit or a TxnOffsetCommit.
-struct CommitOf {
+struct PartitionCommit {
     index: i32,
     offset: i64,
     leader_epoch: i32,
@@ -52,19 +52,19 @@ impl Shard {
         request: OffsetCommitRequest,
     ) {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|own| CommitOf {
-                index: own.partition_index,
-                offset: own.committed_offset,
-                leader_epoch: own.committed_leader_epoch,
-                metadata: own.committed_metadata,
+            let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
+                index: entry.partition_index,
+                offset: entry.committed_offset,
+                leader_epoch: entry.committed_leader_epoch,
+                metadata: entry.committed_metadata,
             });
             (topic.name, partitions)
         });
         let (places, offsets) = self.check_commits(context, topics);
-        let nothing = offsets.is_empty();
+        let is_empty = offsets.is_empty();
         let retention = request.retention_time_ms;
-        let ask = Ask::Commit(CommitAsk {
-            member: MemberAsk {
+        let routed = GroupRequest::Commit(CommitRequest {
+            member: MemberRef {
                 group: owned(&request.group_id.0),
                 member: owned(&request.member_id),
                 instance: owned_or_null(request.group_instance_id.as_ref()),
@@ -76,8 +76,8 @@ impl Shard {
             offsets,
         });
         // No valid partition is left, so no coordinator is needed.
-        let asks = if nothing { Vec::new() } else { vec![ask] };
-        self.ask_coordinators(context, Shape::Commit(places), asks);
+        let requests = if is_empty { Vec::new() } else { vec![routed] };
+        self.route_group_requests(context, ReplyKind::Commit(places), requests);
     }
 
     pub(in crate::shard::api) fn txn_offset_commit(
@@ -86,27 +86,27 @@ impl Shard {
         request: TxnOffsetCommitRequest,
     ) {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|own| CommitOf {
-                index: own.partition_index,
-                offset: own.committed_offset,
-                leader_epoch: own.committed_leader_epoch,
-                metadata: own.committed_metadata,
+            let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
+                index: entry.partition_index,
+                offset: entry.committed_offset,
+                leader_epoch: entry.committed_leader_epoch,
+                metadata: entry.committed_metadata,
             });
             (topic.name, partitions)
         });
         let (places, offsets) = self.check_commits(context, topics);
-        let nothing = offsets.is_empty();
-        let member = MemberAsk {
+        let is_empty = offsets.is_empty();
+        let member = MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             instance: owned_or_null(request.group_instance_id.as_ref()),
             generation: request.generation_id,
         };
-        let ask = Ask::Commit(CommitAsk {
+        let routed = GroupRequest::Commit(CommitRequest {
             member,
             knows_epochs: true,
             retention_ms: None,
-            held_by: Some(Holder {
+            held_by: Some(TxnProducer {
                 producer: request.producer_id.0,
                 epoch: request.producer_epoch,
                 id: request.transactional_id.as_str().into(),
@@ -114,29 +114,29 @@ impl Shard {
             }),
             offsets,
         });
-        let asks = if nothing { Vec::new() } else { vec![ask] };
-        self.ask_coordinators(context, Shape::CommitInTransaction(places), asks);
+        let requests = if is_empty { Vec::new() } else { vec![routed] };
+        self.route_group_requests(context, ReplyKind::CommitInTransaction(places), requests);
     }
 
-    /// Partitions that exist go to a coordinator; the others are refused here.
-    fn check_commits<P: Iterator<Item = CommitOf>>(
+    /// Splits a commit into errors for unknown partitions and offsets for the coordinator.
+    fn check_commits<P: Iterator<Item = PartitionCommit>>(
         &self,
         context: RequestContext,
         topics: impl Iterator<Item = (TopicName, P)>,
-    ) -> (Places, Vec<NewOffset>) {
-        let (mut places, mut offsets) = (Places::new(), Vec::new());
+    ) -> (CheckedTopics, Vec<NewOffset>) {
+        let (mut places, mut offsets) = (CheckedTopics::new(), Vec::new());
         for (topic, commits) in topics {
             let known = self.offsets_topic(context, &topic);
             let mut partitions = Vec::new();
-            for own in commits {
-                let place = known.and_then(|known| self.offsets_place(known, own.index));
-                partitions.push((own.index, place.as_ref().err().copied()));
+            for entry in commits {
+                let place = known.and_then(|known| self.offset_key(known, entry.index));
+                partitions.push((entry.index, place.as_ref().err().copied()));
                 if let Ok(place) = place {
                     offsets.push(NewOffset {
                         place,
-                        offset: own.offset,
-                        leader_epoch: own.leader_epoch,
-                        metadata: owned_or_null(own.metadata.as_ref()),
+                        offset: entry.offset,
+                        leader_epoch: entry.leader_epoch,
+                        metadata: owned_or_null(entry.metadata.as_ref()),
                     });
                 }
             }
@@ -150,23 +150,23 @@ impl Shard {
         context: RequestContext,
         request: OffsetDeleteRequest,
     ) {
-        let (mut shown, mut places) = (Places::new(), Vec::new());
+        let (mut shown, mut places) = (CheckedTopics::new(), Vec::new());
         for topic in request.topics {
             let known = self.offsets_topic(context, &topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for own in topic.partitions {
-                let index = own.partition_index;
-                let place = known.and_then(|known| self.offsets_place(known, index));
+            for entry in topic.partitions {
+                let index = entry.partition_index;
+                let place = known.and_then(|known| self.offset_key(known, index));
                 partitions.push((index, place.as_ref().err().copied()));
                 places.extend(place);
             }
             shown.push((topic.name, partitions));
         }
-        let nothing = places.is_empty();
+        let is_empty = places.is_empty();
         let group = owned(&request.group_id.0);
-        let ask = Ask::DeleteOffsets { group, places };
-        let asks = if nothing { Vec::new() } else { vec![ask] };
-        self.ask_coordinators(context, Shape::DeleteOffsets(shown), asks);
+        let routed = GroupRequest::DeleteOffsets { group, places };
+        let requests = if is_empty { Vec::new() } else { vec![routed] };
+        self.route_group_requests(context, ReplyKind::DeleteOffsets(shown), requests);
     }
 
     /// Finds the topic that a request about offsets names, by name or by id.
@@ -183,8 +183,8 @@ impl Shard {
         self.find_topic(name, id).map_err(|error| error.code)
     }
 
-    /// The key under which a group stores the offset of this partition.
-    fn offsets_place(&self, topic: &Topic, index: i32) -> Result<(Arc<str>, i32), ErrorCode> {
+    /// Returns the key under which a group stores this partition's offset.
+    fn offset_key(&self, topic: &Topic, index: i32) -> Result<(Arc<str>, i32), ErrorCode> {
         let found = self.find_partition(topic, index);
         found
             .map(|_| (topic.name.clone(), index))
@@ -192,15 +192,15 @@ impl Shard {
     }
 }
 
-/// True for OffsetCommit 10, OffsetFetch 10 and TxnOffsetCommit 6. They are the only requests about
-/// offsets that are converted, and their name fields hold topic ids (`wire::later`).
+/// Returns true for OffsetCommit 10, OffsetFetch 10 and TxnOffsetCommit 6. These are the only
+/// offset requests that `wire::later` converts, and their name fields hold topic ids.
 pub(super) fn has_topic_ids(context: RequestContext) -> bool {
     context.client_version.is_some()
 }
 
-/// Each partition's error code. Those that were not forwarded come first, as in Kafka.
+/// Returns each partition's error code. Partitions rejected before routing come first, as in Kafka.
 fn with_codes(
-    places: Places,
+    places: CheckedTopics,
     results: Vec<Result<(), GroupError>>,
 ) -> Vec<(TopicName, Vec<(i32, i16)>)> {
     let mut results = results.into_iter();
@@ -240,11 +240,11 @@ fn with_codes(
 
 pub(super) fn commit_reply(
     to: ReplyTo,
-    places: Places,
-    mut answers: impl Iterator<Item = Answer>,
+    places: CheckedTopics,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let mut results = match answers.next() {
-        Some(Answer::Committed(results)) => results,
+    let mut results = match responses.next() {
+        Some(GroupResponse::Committed(results)) => results,
         _ => Vec::new(),
     };
     if to.version < NO_GROUP_SINCE {
@@ -272,11 +272,11 @@ pub(super) fn commit_reply(
 
 pub(super) fn txn_commit_reply(
     context: RequestContext,
-    places: Places,
-    mut answers: impl Iterator<Item = Answer>,
+    places: CheckedTopics,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let mut results = match answers.next() {
-        Some(Answer::Committed(results)) => results,
+    let mut results = match responses.next() {
+        Some(GroupResponse::Committed(results)) => results,
         _ => Vec::new(),
     };
     let to = context.to;
@@ -310,12 +310,12 @@ pub(super) fn txn_commit_reply(
 
 pub(super) fn delete_reply(
     to: ReplyTo,
-    places: Places,
-    mut answers: impl Iterator<Item = Answer>,
+    places: CheckedTopics,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let results = match answers.next() {
-        Some(Answer::OffsetsDeleted(Ok(results))) => results,
-        Some(Answer::OffsetsDeleted(Err(error))) => {
+    let results = match responses.next() {
+        Some(GroupResponse::OffsetsDeleted(Ok(results))) => results,
+        Some(GroupResponse::OffsetsDeleted(Err(error))) => {
             let response = OffsetDeleteResponse::default().with_error_code(code(error));
             return reply::encode(to, &response);
         }
@@ -341,15 +341,15 @@ pub(super) fn delete_reply(
 mod tests {
     use super::*;
 
-    /// If each looked through the others, this would take minutes.
+    /// Guards against quadratic behaviour, which would take minutes here.
     #[test]
-    fn a_topic_is_listed_once_whatever_became_of_its_partitions_and_however_many_there_are() {
+    fn each_of_many_topics_with_mixed_results_is_listed_once() {
         let refused = Some(ErrorCode::UnknownTopicOrPartition);
         let topic = |number: usize| {
             let name = StrBytes::from_string(format!("topic-{number}"));
             (TopicName(name), vec![(7, None), (8, refused)])
         };
-        let places: Places = (0..100_000).map(topic).collect();
+        let places: CheckedTopics = (0..100_000).map(topic).collect();
         let results = vec![Ok(()); places.len()];
 
         let topics = with_codes(places, results);

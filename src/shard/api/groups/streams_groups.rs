@@ -8,16 +8,16 @@ use bytes::Bytes;
 use crate::base::Quoted;
 use crate::base::limits::SUBTOPOLOGIES_MAX;
 use crate::cluster::{INTERNAL_TOPICS, check_topic_name};
-use crate::groups::streams::ask::{
-    DescribedMember, DescribedStreams, Endpoint, EndpointOf, Share, Status, StreamsBeat,
-    StreamsBeaten,
+use crate::groups::streams::request::{
+    DescribedMember, DescribedStreams, Endpoint, EndpointOf, Status, StreamsHeartbeat,
+    StreamsHeartbeatResult, TaskSet,
 };
 use crate::groups::streams::topology::{
     Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology,
 };
-use crate::groups::{Answer, Ask, GroupError};
+use crate::groups::{GroupError, GroupRequest, GroupResponse};
 use crate::shard::api::calls::Call;
-use crate::shard::api::fields::OF_GROUPS;
+use crate::shard::api::fields::GROUP_OPERATIONS;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::TopicName;
@@ -27,7 +27,7 @@ use crate::wire::streams::{
 };
 use crate::wire::{ReplyTo, StrBytes, WireError, reply};
 
-use super::{Described, Shape, code, owned, owned_or_null, text};
+use super::{Described, ReplyKind, code, owned, owned_or_null, text};
 
 impl Shard {
     pub(in crate::shard::api) fn streams_group_heartbeat(
@@ -40,8 +40,8 @@ impl Shard {
         let topology = match topology {
             Ok(topology) => topology.map(Arc::new),
             Err(error) => {
-                let refused = Answer::StreamsBeaten(Err(error));
-                let frame = beat_reply(context.to, std::iter::once(refused));
+                let refused = GroupResponse::StreamsBeaten(Err(error));
+                let frame = heartbeat_reply(context.to, std::iter::once(refused));
                 return self.send_reply(context, frame.map(|frame| vec![frame]));
             }
         };
@@ -49,19 +49,19 @@ impl Shard {
         let warmups = request.warmup_tasks.as_ref();
         let kinds = [active.is_some(), standby.is_some(), warmups.is_some()];
         let owned_tasks = match (active, standby, warmups) {
-            (Some(active), Some(standby), Some(_)) => Some(Share {
+            (Some(active), Some(standby), Some(_)) => Some(TaskSet {
                 active: tasks(active),
                 standby: tasks(standby),
             }),
             _ => None,
         };
-        let offsets = |own: &Vec<wire::TaskOffset>| {
-            let own = own.iter();
-            own.map(|it| ((owned(&it.subtopology_id), it.partition), it.offset))
+        let offsets = |list: &Vec<wire::TaskOffset>| {
+            let list = list.iter();
+            list.map(|it| ((owned(&it.subtopology_id), it.partition), it.offset))
                 .collect()
         };
         let tags = request.client_tags.as_ref();
-        let ask = StreamsBeat {
+        let routed = StreamsHeartbeat {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
             epoch: request.member_epoch,
@@ -73,7 +73,7 @@ impl Shard {
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             topology,
             owns_in_part: kinds.contains(&true) && kinds.contains(&false),
-            owns_warmups: warmups.is_some_and(|own| !own.is_empty()),
+            owns_warmups: warmups.is_some_and(|it| !it.is_empty()),
             owned: owned_tasks,
             process: owned_or_null(request.process_id.as_ref()),
             endpoint: request
@@ -85,36 +85,36 @@ impl Shard {
             end_offsets: request.task_end_offsets.as_ref().map(offsets),
             shuts_down: request.shutdown_application,
         };
-        let ask = Ask::StreamsBeat(Box::new(ask));
-        self.ask_coordinators(context, Shape::StreamsBeat, vec![ask]);
+        let routed = GroupRequest::StreamsBeat(Box::new(routed));
+        self.route_group_requests(context, ReplyKind::StreamsHeartbeat, vec![routed]);
     }
 
-    /// Has the internal topics made that a streams group lacks; its members are told with their
-    /// next heartbeats. What can not be made is told at once.
-    pub(super) fn with_internal_topics(&mut self, mut answer: Answer) -> Answer {
-        let Answer::StreamsBeaten(Ok(beaten)) = &mut answer else {
-            return answer;
+    /// Starts creating a streams group's missing internal topics. Validation failures are added to
+    /// the response status; success shows in later heartbeats.
+    pub(super) fn with_internal_topics(&mut self, mut response: GroupResponse) -> GroupResponse {
+        let GroupResponse::StreamsBeaten(Ok(result)) = &mut response else {
+            return response;
         };
         let (mut commands, mut failures) = (Vec::new(), Vec::new());
-        for topic in std::mem::take(&mut beaten.missing) {
-            match self.creation(&creatable(&topic)) {
+        for topic in std::mem::take(&mut result.missing) {
+            match self.create_topic_command(&creatable(&topic)) {
                 Ok((command, _)) => commands.push(command),
                 Err(error) => {
-                    let why = error.message.as_deref().unwrap_or_default();
-                    failures.push(format!("{} ({why})", topic.name));
+                    let reason = error.message.as_deref().unwrap_or_default();
+                    failures.push(format!("{} ({reason})", topic.name));
                 }
             }
         }
         if !commands.is_empty() {
             self.propose_placed(commands, Call::Detached);
         }
-        let mut statuses = beaten.status.iter_mut();
+        let mut statuses = result.status.iter_mut();
         let missing = statuses.find(|(status, _)| *status == Status::MissingInternalTopics);
         if let Some((_, detail)) = missing.filter(|_| !failures.is_empty()) {
             detail.push_str("; Creation failed: ");
             detail.push_str(&failures.join(", "));
         }
-        answer
+        response
     }
 
     pub(in crate::shard::api) fn streams_group_describe(
@@ -124,46 +124,46 @@ impl Shard {
     ) {
         let groups = request.group_ids.iter();
         let described = Described::new(groups, request.include_authorized_operations);
-        let asks = described.asks(|group| Ask::DescribeStreams { group });
-        self.ask_coordinators(context, Shape::DescribeStreams(described), asks);
+        let requests = described.requests(|group| GroupRequest::DescribeStreams { group });
+        self.route_group_requests(context, ReplyKind::DescribeStreams(described), requests);
     }
 }
 
-fn topology(asked: &wire::Topology) -> Result<Topology, GroupError> {
+fn topology(requested: &wire::Topology) -> Result<Topology, GroupError> {
     let mut subtopologies = BTreeMap::new();
-    for own in &asked.subtopologies {
-        if !own.source_topic_regex.is_empty() {
-            let why = "Regular expressions for source topics are not supported yet.";
-            return Err(GroupError::InvalidRequest(why));
+    for sub in &requested.subtopologies {
+        if !sub.source_topic_regex.is_empty() {
+            let reason = "Regular expressions for source topics are not supported yet.";
+            return Err(GroupError::InvalidRequest(reason));
         }
-        let groups = own.copartition_groups.iter().map(|group| Copartitioned {
+        let groups = sub.copartition_groups.iter().map(|group| Copartitioned {
             sources: group.source_topics.clone(),
             repartitions: group.repartition_source_topics.clone(),
         });
         let subtopology = Subtopology {
-            sources: own.source_topics.iter().map(owned).collect(),
-            changelogs: own.state_changelog_topics.iter().map(internal).collect(),
-            sinks: own.repartition_sink_topics.iter().map(owned).collect(),
-            repartitions: own.repartition_source_topics.iter().map(internal).collect(),
+            sources: sub.source_topics.iter().map(owned).collect(),
+            changelogs: sub.state_changelog_topics.iter().map(internal).collect(),
+            sinks: sub.repartition_sink_topics.iter().map(owned).collect(),
+            repartitions: sub.repartition_source_topics.iter().map(internal).collect(),
             copartitioned: groups.collect(),
         };
-        subtopologies.insert(owned(&own.subtopology_id), subtopology);
+        subtopologies.insert(owned(&sub.subtopology_id), subtopology);
     }
     let topology = Topology {
-        epoch: asked.epoch,
+        epoch: requested.epoch,
         subtopologies,
     };
-    match flaw(&topology, asked) {
-        Some(why) => Err(GroupError::InvalidTopology(why)),
+    match topology_error(&topology, requested) {
+        Some(reason) => Err(GroupError::InvalidTopology(reason)),
         None => Ok(topology),
     }
 }
 
-fn flaw(topology: &Topology, asked: &wire::Topology) -> Option<&'static str> {
-    let sinks = topology.subtopologies.values().flat_map(|own| &own.sinks);
+fn topology_error(topology: &Topology, requested: &wire::Topology) -> Option<&'static str> {
+    let sinks = topology.subtopologies.values().flat_map(|it| &it.sinks);
     let mut topics = topology.topics().chain(sinks);
     match () {
-        () if topology.subtopologies.len() != asked.subtopologies.len() => {
+        () if topology.subtopologies.len() != requested.subtopologies.len() => {
             Some("Two subtopologies have the same id.")
         }
         () if topology.subtopologies.len() > SUBTOPOLOGIES_MAX => Some("Too many subtopologies."),
@@ -212,10 +212,10 @@ fn pairs(pairs: &[wire::KeyValue]) -> Vec<(Arc<str>, Arc<str>)> {
     pairs.map(|it| (owned(&it.key), owned(&it.value))).collect()
 }
 
-fn tasks(asked: &[wire::TaskIds]) -> Tasks {
-    let tasks = asked.iter().flat_map(|own| {
-        let subtopology = owned(&own.subtopology_id);
-        let numbers = own.partitions.iter();
+fn tasks(requested: &[wire::TaskIds]) -> Tasks {
+    let tasks = requested.iter().flat_map(|it| {
+        let subtopology = owned(&it.subtopology_id);
+        let numbers = it.partitions.iter();
         numbers.map(move |number| (subtopology.clone(), *number))
     });
     tasks.collect()
@@ -244,19 +244,19 @@ fn endpoint((host, port): &Endpoint) -> wire::Endpoint {
     }
 }
 
-pub(super) fn beat_reply(
+pub(super) fn heartbeat_reply(
     to: ReplyTo,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
-    let result = match answers.next() {
-        Some(Answer::StreamsBeaten(result)) => result,
+    let result = match responses.next() {
+        Some(GroupResponse::StreamsBeaten(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
     let response = match result {
-        Ok(found) => beaten(*found),
+        Ok(found) => to_response(*found),
         Err(error) => wire::StreamsGroupHeartbeatResponse {
             error_code: code(error),
-            error_message: Some(StrBytes::from_static_str(error.words())),
+            error_message: Some(StrBytes::from_static_str(error.message())),
             acceptable_recovery_lag: -1,
             status: Some(Vec::new()),
             ..wire::StreamsGroupHeartbeatResponse::default()
@@ -265,7 +265,7 @@ pub(super) fn beat_reply(
     reply::encode(to, &response)
 }
 
-fn beaten(found: StreamsBeaten) -> wire::StreamsGroupHeartbeatResponse {
+fn to_response(found: StreamsHeartbeatResult) -> wire::StreamsGroupHeartbeatResponse {
     let status = found
         .status
         .into_iter()
@@ -274,19 +274,19 @@ fn beaten(found: StreamsBeaten) -> wire::StreamsGroupHeartbeatResponse {
             status_detail: StrBytes::from_string(detail),
             ..Default::default()
         });
-    let partitions = |own: BTreeMap<Arc<str>, Vec<i32>>| {
-        let own = own.into_iter();
-        let own = own.map(|(topic, partitions)| wire::TopicPartition {
+    let partitions = |it: BTreeMap<Arc<str>, Vec<i32>>| {
+        let it = it.into_iter();
+        let it = it.map(|(topic, partitions)| wire::TopicPartition {
             topic: text(&topic),
             partitions,
             ..Default::default()
         });
-        own.collect()
+        it.collect()
     };
-    let place = |own: EndpointOf| wire::EndpointToPartitions {
-        user_endpoint: endpoint(&own.endpoint),
-        active_partitions: partitions(own.active),
-        standby_partitions: partitions(own.standby),
+    let place = |it: EndpointOf| wire::EndpointToPartitions {
+        user_endpoint: endpoint(&it.endpoint),
+        active_partitions: partitions(it.active),
+        standby_partitions: partitions(it.standby),
         ..Default::default()
     };
     let endpoints = found
@@ -300,8 +300,8 @@ fn beaten(found: StreamsBeaten) -> wire::StreamsGroupHeartbeatResponse {
         acceptable_recovery_lag: found.acceptable_lag,
         task_offset_interval_ms: found.offsets_interval_ms,
         status: Some(status.collect()),
-        active_tasks: assigned.map(|own| task_ids(&own.active)),
-        standby_tasks: assigned.map(|own| task_ids(&own.standby)),
+        active_tasks: assigned.map(|it| task_ids(&it.active)),
+        standby_tasks: assigned.map(|it| task_ids(&it.standby)),
         warmup_tasks: assigned.map(|_| Vec::new()),
         endpoint_information_epoch: found.endpoints_epoch,
         partitions_by_user_endpoint: endpoints,
@@ -312,28 +312,32 @@ fn beaten(found: StreamsBeaten) -> wire::StreamsGroupHeartbeatResponse {
 pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let Described { groups, operations } = described;
-    let groups = groups.iter().zip(answers).map(|(id, answer)| {
-        let result = match answer {
-            Answer::DescribedStreams(result) => result,
+    let groups = groups.iter().zip(responses).map(|(id, response)| {
+        let result = match response {
+            GroupResponse::DescribedStreams(result) => result,
             _ => Err(GroupError::NotAvailable),
         };
-        let shown = wire::DescribedGroup {
+        let entry = wire::DescribedGroup {
             group_id: text(id),
             authorized_operations: i32::MIN,
             ..wire::DescribedGroup::default()
         };
         match result {
             Ok(group) => wire::DescribedGroup {
-                authorized_operations: if operations { OF_GROUPS } else { i32::MIN },
-                ..described_group(shown, group)
+                authorized_operations: if operations {
+                    GROUP_OPERATIONS
+                } else {
+                    i32::MIN
+                },
+                ..described_group(entry, group)
             },
             Err(error) => wire::DescribedGroup {
                 error_code: code(error),
-                error_message: Some(why_not(id, error)),
-                ..shown
+                error_message: Some(error_message(id, error)),
+                ..entry
             },
         }
     });
@@ -345,15 +349,15 @@ pub(super) fn describe_reply(
     reply::encode(to, &response)
 }
 
-fn why_not(id: &str, error: GroupError) -> StrBytes {
+fn error_message(id: &str, error: GroupError) -> StrBytes {
     match error {
         GroupError::GroupNotFound => format!("Group {} not found.", Quoted(id)).into(),
         GroupError::OtherKind => format!("Group {} is not a streams group.", Quoted(id)).into(),
-        other => StrBytes::from_static_str(other.words()),
+        other => StrBytes::from_static_str(other.message()),
     }
 }
 
-fn described_group(shown: wire::DescribedGroup, group: DescribedStreams) -> wire::DescribedGroup {
+fn described_group(entry: wire::DescribedGroup, group: DescribedStreams) -> wire::DescribedGroup {
     let internal = |topics: &[InternalTopic]| {
         let topics = topics.iter().map(|topic| wire::TopicInfo {
             name: text(&topic.name),
@@ -365,12 +369,12 @@ fn described_group(shown: wire::DescribedGroup, group: DescribedStreams) -> wire
         topics.collect()
     };
     let subtopologies = group.topology.subtopologies.iter();
-    let subtopologies = subtopologies.map(|(id, own)| wire::DescribedSubtopology {
+    let subtopologies = subtopologies.map(|(id, sub)| wire::DescribedSubtopology {
         subtopology_id: text(id),
-        source_topics: own.sources.iter().map(text).collect(),
-        repartition_sink_topics: own.sinks.iter().map(text).collect(),
-        state_changelog_topics: internal(&own.changelogs),
-        repartition_source_topics: internal(&own.repartitions),
+        source_topics: sub.sources.iter().map(text).collect(),
+        repartition_sink_topics: sub.sinks.iter().map(text).collect(),
+        state_changelog_topics: internal(&sub.changelogs),
+        repartition_source_topics: internal(&sub.repartitions),
         ..Default::default()
     });
     wire::DescribedGroup {
@@ -384,7 +388,7 @@ fn described_group(shown: wire::DescribedGroup, group: DescribedStreams) -> wire
         }),
         members: group.members.iter().map(member).collect(),
         assignor_name: Some(StrBytes::from_static_str(group.assignor)),
-        ..shown
+        ..entry
     }
 }
 
@@ -400,7 +404,7 @@ fn key_values<'a>(
 }
 
 fn member(member: &DescribedMember) -> wire::DescribedMember {
-    let own = &member.profile;
+    let profile = &member.profile;
     let offsets = |offsets: &BTreeMap<Task, i64>| {
         let offsets = offsets.iter();
         let offsets = offsets.map(|((subtopology, partition), offset)| wire::TaskOffset {
@@ -411,7 +415,7 @@ fn member(member: &DescribedMember) -> wire::DescribedMember {
         });
         offsets.collect()
     };
-    let share = |active: &Tasks, standby: &Tasks| wire::Assignment {
+    let assignment = |active: &Tasks, standby: &Tasks| wire::Assignment {
         active_tasks: task_ids(active),
         standby_tasks: task_ids(standby),
         warmup_tasks: Vec::new(),
@@ -420,18 +424,18 @@ fn member(member: &DescribedMember) -> wire::DescribedMember {
     wire::DescribedMember {
         member_id: text(&member.member),
         member_epoch: member.epoch,
-        instance_id: own.instance.as_ref().map(text),
-        rack_id: own.rack.as_ref().map(text),
-        client_id: text(&own.client_id),
-        client_host: text(&own.client_host),
-        topology_epoch: own.topology_epoch,
-        process_id: text(&own.process),
-        user_endpoint: own.endpoint.as_ref().map(endpoint),
-        client_tags: key_values(own.tags.iter()),
+        instance_id: profile.instance.as_ref().map(text),
+        rack_id: profile.rack.as_ref().map(text),
+        client_id: text(&profile.client_id),
+        client_host: text(&profile.client_host),
+        topology_epoch: profile.topology_epoch,
+        process_id: text(&profile.process),
+        user_endpoint: profile.endpoint.as_ref().map(endpoint),
+        client_tags: key_values(profile.tags.iter()),
         task_offsets: offsets(&member.offsets),
         task_end_offsets: offsets(&member.end_offsets),
-        assignment: share(&member.active, &member.standby),
-        target_assignment: share(&member.target.active, &member.target.standby),
+        assignment: assignment(&member.active, &member.standby),
+        target_assignment: assignment(&member.target.active, &member.target.standby),
         is_classic: false,
         ..Default::default()
     }

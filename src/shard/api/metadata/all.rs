@@ -19,10 +19,10 @@ use crate::wire::WireError;
 use crate::wire::messages::metadata_response::MetadataResponseTopic;
 use crate::wire::metadata_reply::MetadataReply;
 
-use super::Details;
+use super::ResponseOptions;
 use super::cache::{ReplyKey, StateVersion, with_correlation_id};
 
-/// Replies that are being encoded, in turn.
+/// The large Metadata responses being encoded, served round robin.
 #[derive(Debug, Default)]
 pub struct FullReplies(VecDeque<FullReply>);
 
@@ -32,16 +32,16 @@ impl FullReplies {
     }
 }
 
-/// What a reply says of one topic.
+/// One topic of a Metadata response.
 #[derive(Debug)]
 pub enum Entry {
     Topic(Arc<Topic>),
-    /// There is none.
+    /// The error entry for a topic that does not exist.
     Unknown(Box<MetadataResponseTopic>),
 }
 
 impl Entry {
-    /// How much of a turn it takes, in topics and partitions.
+    /// Returns the encoding cost: the number of topic and partition entries.
     pub fn size(&self) -> usize {
         match self {
             Self::Topic(topic) => 1 + topic.partition_count() as usize,
@@ -53,9 +53,9 @@ impl Entry {
 #[derive(Debug)]
 struct FullReply {
     state_version: StateVersion,
-    /// Of a reply with all topics, which others may share.
+    /// The cache key, if this is an all-topics response that other requests can share.
     key: Option<ReplyKey>,
-    details: Details,
+    options: ResponseOptions,
     /// The requests that get this reply; never empty.
     contexts: Vec<RequestContext>,
     topics: vec::IntoIter<Entry>,
@@ -65,36 +65,40 @@ struct FullReply {
 }
 
 impl Shard {
-    pub(super) fn answer_all(&mut self, context: RequestContext, details: Details) {
+    pub(super) fn respond_with_all_topics(
+        &mut self,
+        context: RequestContext,
+        options: ResponseOptions,
+    ) {
         let state_version = self.metadata_state_version();
         let endpoint = self.endpoint(context.connection);
-        let key = ReplyKey::new(context.to, &endpoint, details);
-        if let Some(kept) = self
+        let key = ReplyKey::new(context.to, &endpoint, options);
+        if let Some(cached) = self
             .requests
             .metadata_cache
             .get(&state_version, context.to, &key)
         {
-            return self.send_reply(context, Ok(kept));
+            return self.send_reply(context, Ok(cached));
         }
-        let mut making = self.requests.long.full_replies.0.iter_mut();
-        if let Some(same) =
-            making.find(|own| own.state_version == state_version && own.key.as_ref() == Some(&key))
-        {
+        let mut in_progress = self.requests.long.full_replies.0.iter_mut();
+        if let Some(same) = in_progress.find(|pending| {
+            pending.state_version == state_version && pending.key.as_ref() == Some(&key)
+        }) {
             return same.contexts.push(context);
         }
         let known = self.metadata.known().into_iter().flat_map(Metadata::topics);
         let topics = known.cloned().map(Entry::Topic).collect();
-        self.answer_in_slices(context, topics, details, Some(key));
+        self.respond_in_slices(context, topics, options, Some(key));
     }
 
-    pub(super) fn answer_in_slices(
+    pub(super) fn respond_in_slices(
         &mut self,
         context: RequestContext,
         topics: Vec<Entry>,
-        details: Details,
+        options: ResponseOptions,
         key: Option<ReplyKey>,
     ) {
-        let response = self.metadata_response(context, Vec::new(), details);
+        let response = self.metadata_response(context, Vec::new(), options);
         let reply = match MetadataReply::begin(context.to, &response, topics.len()) {
             Ok(reply) => reply,
             Err(error) => return self.send_reply(context, Err(error)),
@@ -102,7 +106,7 @@ impl Shard {
         let begun = FullReply {
             state_version: self.metadata_state_version(),
             key,
-            details,
+            options,
             contexts: vec![context],
             topics: topics.into_iter(),
             at: None,
@@ -122,83 +126,87 @@ impl Shard {
         while left > 0
             && let Some(mut first) = self.requests.long.full_replies.0.pop_front()
         {
-            let asked = &mut first.contexts;
-            asked.retain(|context| self.clients.connections.get(context.connection).is_some());
-            if !asked.is_empty() {
+            let waiting = &mut first.contexts;
+            waiting.retain(|context| self.clients.connections.get(context.connection).is_some());
+            if !waiting.is_empty() {
                 self.continue_reply(first, &mut left);
             }
         }
     }
 
-    fn continue_reply(&mut self, mut own: FullReply, left: &mut usize) {
-        match self.add_slice(&mut own, left) {
-            Ok(false) => self.requests.long.full_replies.0.push_back(own),
+    fn continue_reply(&mut self, mut pending: FullReply, left: &mut usize) {
+        match self.add_slice(&mut pending, left) {
+            Ok(false) => self.requests.long.full_replies.0.push_back(pending),
             Ok(true) => {
-                let pieces = own.reply.finish();
+                let pieces = pending.reply.finish();
                 // If the metadata changed meanwhile, the reply may have parts of both states: it is
                 // not cached.
-                if let (Ok(pieces), Some(key)) = (&pieces, own.key)
-                    && own.state_version == self.metadata_state_version()
+                if let (Ok(pieces), Some(key)) = (&pieces, pending.key)
+                    && pending.state_version == self.metadata_state_version()
                 {
                     self.requests
                         .metadata_cache
-                        .insert(own.state_version, key, pieces.clone());
+                        .insert(pending.state_version, key, pieces.clone());
                 }
-                self.answer_each(&own.contexts, &pieces);
+                self.respond_to_each(&pending.contexts, &pieces);
             }
-            Err(error) => self.answer_each(&own.contexts, &Err(error)),
+            Err(error) => self.respond_to_each(&pending.contexts, &Err(error)),
         }
     }
 
-    fn answer_each(&mut self, contexts: &[RequestContext], pieces: &Result<Vec<Bytes>, WireError>) {
+    fn respond_to_each(
+        &mut self,
+        contexts: &[RequestContext],
+        pieces: &Result<Vec<Bytes>, WireError>,
+    ) {
         for context in contexts {
-            let own = match pieces {
+            let frame = match pieces {
                 Ok(pieces) => with_correlation_id(pieces, context.to).ok_or(WireError::Unencodable),
                 Err(error) => Err(*error),
             };
-            self.send_reply(*context, own);
+            self.send_reply(*context, frame);
         }
     }
 
     /// Encodes `left` topics and partitions at most. True when the reply is complete.
-    fn add_slice(&self, own: &mut FullReply, left: &mut usize) -> Result<bool, WireError> {
+    fn add_slice(&self, pending: &mut FullReply, left: &mut usize) -> Result<bool, WireError> {
         loop {
             if *left == 0 {
                 return Ok(false);
             }
-            let Some((topic, first)) = own.at.take() else {
-                let (head, topic) = match own.topics.next() {
+            let Some((topic, first)) = pending.at.take() else {
+                let (head, topic) = match pending.topics.next() {
                     None => return Ok(true),
                     Some(Entry::Topic(topic)) => {
-                        (self.topic_head(&topic, own.details), Some(topic))
+                        (self.topic_head(&topic, pending.options), Some(topic))
                     }
                     Some(Entry::Unknown(response)) => (*response, None),
                 };
                 let partitions = topic.as_ref().map_or(0, |topic| topic.partition_count());
-                own.reply.topic(&head, partitions as usize)?;
+                pending.reply.topic(&head, partitions as usize)?;
                 *left -= 1;
-                own.at = topic.map(|topic| (topic, 0));
+                pending.at = topic.map(|topic| (topic, 0));
                 continue;
             };
             let mut next = first;
             for place in topic.partitions_from(first).take(*left) {
-                let partition = self.partition_response(place, own.details);
-                own.reply.partition(&partition)?;
+                let partition = self.partition_response(place, pending.options);
+                pending.reply.partition(&partition)?;
                 next += 1;
             }
             *left -= (next - first) as usize;
             if next < topic.partition_count() {
-                own.at = Some((topic, next));
+                pending.at = Some((topic, next));
             }
         }
     }
 
-    /// The state that replies with all topics are encoded from.
+    /// Returns the version of the state from which all-topics responses are encoded.
     fn metadata_state_version(&self) -> StateVersion {
         StateVersion {
             version: self.metadata.known().map_or(0, Metadata::version),
             failed_shards: self.metadata.failed.len(),
-            doubts: self.doubts(),
+            suspects: self.suspected_nodes(),
             hides_leaders: self.hides_leaders(),
             missed: self.metadata.quorum.missed.clone(),
             is_held_up: self.metadata.quorum.is_held_up,

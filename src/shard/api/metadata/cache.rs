@@ -9,10 +9,10 @@ use crate::base::NodeId;
 use crate::shard::config::address::Endpoint;
 use crate::wire::ReplyTo;
 
-use super::Details;
+use super::ResponseOptions;
 
-/// Cached replies; the next one beyond clears the cache. Each API version and advertised address
-/// has a reply of its own.
+/// The cache capacity; exceeding it clears the cache. Each API version and advertised address needs
+/// a separate entry.
 const REPLIES_MAX: usize = 32;
 /// Frame length and correlation id: what follows them is the same for every client.
 const PREFIX_BYTES: usize = 8;
@@ -24,27 +24,29 @@ pub struct StateVersion {
     pub version: u64,
     /// How many shards have a failed journal: their partitions have no leader.
     pub failed_shards: usize,
-    /// Which nodes are in doubt: what they led has no leader for a moment.
-    pub doubts: Vec<NodeId>,
-    /// A node has just died: librdkafka is not yet told the new leaders.
+    /// The nodes suspected to have failed, whose partitions are briefly reported without a leader.
+    pub suspects: Vec<NodeId>,
+    /// Whether new leaders are being withheld from librdkafka because a node has just died.
     pub hides_leaders: bool,
-    /// Without these nodes this one has lost the quorum: nothing that is replicated has a leader.
+    /// The unreachable nodes, if this node has lost the quorum. Replicated partitions then have no
+    /// leader.
     pub missed: Vec<NodeId>,
-    /// The same holds while this one can not follow the quorum.
+    /// Whether this node cannot persist metadata changes, which has the same effect as losing the
+    /// quorum.
     pub is_held_up: bool,
 }
 
-/// What a reply depends on besides that state.
+/// The request-specific part of the cache key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplyKey {
     version: i16,
     host: String,
     port: u16,
-    details: Details,
+    details: ResponseOptions,
 }
 
 impl ReplyKey {
-    pub fn new(to: ReplyTo, endpoint: &Endpoint, details: Details) -> Self {
+    pub fn new(to: ReplyTo, endpoint: &Endpoint, details: ResponseOptions) -> Self {
         Self {
             version: to.version,
             host: endpoint.host.to_string(),
@@ -62,7 +64,7 @@ pub struct MetadataCache {
 }
 
 impl MetadataCache {
-    /// The cached reply, with this client's correlation id.
+    /// Returns the cached response with this request's correlation id.
     pub fn get(
         &self,
         state_version: &StateVersion,
@@ -85,13 +87,13 @@ impl MetadataCache {
     }
 }
 
-/// The frame with another correlation id. All bytes after that are shared.
+/// Returns the frame with another correlation id, sharing all later bytes.
 pub fn with_correlation_id(frame: &[Bytes], to: ReplyTo) -> Option<Vec<Bytes>> {
     let (first, rest) = frame.split_first()?;
-    let mut own = BytesMut::with_capacity(PREFIX_BYTES);
-    own.put_slice(first.get(..4)?);
-    own.put_i32(to.correlation_id);
-    let mut pieces = vec![own.freeze(), first.slice(PREFIX_BYTES..)];
+    let mut prefix = BytesMut::with_capacity(PREFIX_BYTES);
+    prefix.put_slice(first.get(..4)?);
+    prefix.put_i32(to.correlation_id);
+    let mut pieces = vec![prefix.freeze(), first.slice(PREFIX_BYTES..)];
     pieces.extend_from_slice(rest);
     Some(pieces)
 }

@@ -1,12 +1,12 @@
-//! DescribeCluster 0-2: lists the node, never its shards, because tools choose replication factors
-//! by the number of brokers here. Who asks this sees the node in Metadata too (`connection::view`).
+//! DescribeCluster 0-2: lists nodes, never shards, because tools choose replication factors from
+//! this broker count. The client then sees only nodes in Metadata too (`connection::view`).
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use crate::base::NodeId;
-use crate::shard::api::fields::OF_THE_CLUSTER;
+use crate::shard::api::fields::CLUSTER_OPERATIONS;
 use crate::shard::config::awaited::{AWAITED_TAG, Awaited};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
@@ -32,13 +32,13 @@ impl Shard {
                 response.cluster_id = self.cluster_id();
                 response.controller_id = id.into();
                 if request.include_cluster_authorized_operations {
-                    response.cluster_authorized_operations = OF_THE_CLUSTER;
+                    response.cluster_authorized_operations = CLUSTER_OPERATIONS;
                 }
                 let mut brokers = match self.nodes.is_some() {
                     true => self.brokers(context.connection, false),
                     false => vec![(id, self.endpoint(context.connection))],
                 };
-                let there = brokers.len();
+                let live_count = brokers.len();
                 if request.include_fenced_brokers {
                     brokers.extend(self.missing_brokers(context.connection));
                     let never_seen = self.never_seen();
@@ -48,10 +48,10 @@ impl Shard {
                     }
                 }
                 let missed = &self.metadata.quorum.missed;
-                let brokers = (0..).zip(brokers).map(|(place, (id, endpoint))| {
+                let brokers = (0..).zip(brokers).map(|(index, (id, endpoint))| {
                     let is_missed = NodeId::named_by(id).is_some_and(|it| missed.contains(&it));
                     DescribeClusterBroker::default()
-                        .with_is_fenced(place >= there || is_missed)
+                        .with_is_fenced(index >= live_count || is_missed)
                         .with_broker_id(id.into())
                         .with_host(endpoint.host)
                         .with_port(i32::from(endpoint.port))
@@ -73,22 +73,22 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    /// What `thalweg cluster status` says of a node besides.
+    /// Returns the tagged fields with a node's extra status for `thalweg cluster status`.
     fn tags_of(&self, broker: i32) -> BTreeMap<i32, Bytes> {
         let (Some(node), Some(known)) = (NodeId::named_by(broker), self.metadata.known()) else {
             return BTreeMap::new();
         };
         let quorum = &self.metadata.quorum;
-        let is_troubled = known.member(node).is_some_and(|it| !it.troubled.is_empty());
-        let marks = [
-            (DISK_IN_TROUBLE, is_troubled),
+        let is_offline = known.member(node).is_some_and(|it| !it.troubled.is_empty());
+        let flags = [
+            (DISK_IN_TROUBLE, is_offline),
             (WITHOUT_VOTE, quorum.learners.contains(&node)),
             (EMPTY, quorum.empty.contains(&node)),
         ];
-        let marks = marks.into_iter().filter(|(_, is_so)| *is_so);
+        let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
         let needed = self.nodes.as_ref().and_then(|_| known.shards_needed(node));
         let needed = needed.map(|count| Bytes::copy_from_slice(&(count as i16).to_be_bytes()));
-        let marks = marks.map(|(tag, _)| (tag, Bytes::new()));
-        marks.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()
+        let flags = flags.map(|(tag, _)| (tag, Bytes::new()));
+        flags.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()
     }
 }

@@ -1,9 +1,9 @@
-//! DescribeQuorum 0-2 (KIP-595, KIP-836): a quorum of this node alone, or of several.
+//! DescribeQuorum 0-2 (KIP-595, KIP-836), for a standalone node or a cluster.
 
 use crate::cluster::Metadata;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
-use crate::wire::messages::describe_quorum_request::TopicData as AskedTopic;
+use crate::wire::messages::describe_quorum_request::TopicData as RequestedTopic;
 use crate::wire::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
@@ -13,7 +13,7 @@ use crate::wire::{ErrorCode, StrBytes, reply};
 /// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// From this version on errors have messages.
-const WORDS_SINCE: i16 = 2;
+const MESSAGES_SINCE: i16 = 2;
 /// From this version on voters have fetch timestamps.
 const TIMES_SINCE: i16 = 1;
 
@@ -26,7 +26,7 @@ impl Shard {
         // Kafka answers only if the request has this partition and no other.
         let is_known = match &request.topics[..] {
             [
-                AskedTopic {
+                RequestedTopic {
                     topic_name,
                     partitions,
                     ..
@@ -47,7 +47,7 @@ impl Shard {
                 .with_topic_name(topic.topic_name)
         });
         let mut response = DescribeQuorumResponse::default().with_topics(topics.collect());
-        if context.to.version >= WORDS_SINCE {
+        if context.to.version >= MESSAGES_SINCE {
             response.error_message = Some(StrBytes::default());
             if is_known {
                 response.nodes = match self.nodes.is_some() {
@@ -72,13 +72,13 @@ impl Shard {
             voter.last_caught_up_timestamp = self.turn.now.wall.0;
         }
         let mut partition = match self.nodes.is_some() {
-            true => self.quorum_of_several(version >= TIMES_SINCE),
+            true => self.describe_cluster_quorum(version >= TIMES_SINCE),
             false => PartitionData::default()
                 .with_leader_id(id.into())
                 .with_high_watermark(end)
                 .with_current_voters(vec![voter]),
         };
-        if version >= WORDS_SINCE {
+        if version >= MESSAGES_SINCE {
             partition.error_message = Some(StrBytes::default());
         }
         partition
@@ -100,7 +100,7 @@ fn unknown_partition(index: i32, version: i16) -> PartitionData {
     let mut partition = PartitionData::default()
         .with_partition_index(index)
         .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
-    if version >= WORDS_SINCE {
+    if version >= MESSAGES_SINCE {
         let message =
             "the only partition of the quorum is __cluster_metadata-0; ask for nothing else";
         partition.error_message = Some(StrBytes::from_static_str(message));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::limits::DESCRIBED_PARTITIONS_MAX;
-use crate::cluster::{PartitionPlace, Topic, Uuid, check_topic_name};
+use crate::cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::codes::UNCLEAN_CANDIDATE;
@@ -26,7 +26,7 @@ impl Shard {
         context: RequestContext,
         request: DescribeTopicPartitionsRequest,
     ) {
-        if !has_sound_cursor(&request) {
+        if !has_valid_cursor(&request) {
             return self.refuse_cursor(context, request);
         }
         let names = self.names_from(&request);
@@ -34,7 +34,7 @@ impl Shard {
         let mut response = DescribeTopicPartitionsResponse::default();
         let limit = request.response_partition_limit;
         let limit = usize::try_from(limit).unwrap_or(0);
-        let mut room = limit.clamp(1, DESCRIBED_PARTITIONS_MAX);
+        let mut remaining = limit.clamp(1, DESCRIBED_PARTITIONS_MAX);
         for name in names {
             let first = match &request.cursor {
                 Some(cursor) if *cursor.topic_name.0 == *name => {
@@ -43,18 +43,18 @@ impl Shard {
                 Some(_) | None => 0,
             };
             // The page is full: the next one begins with this topic.
-            if room == 0 {
+            if remaining == 0 {
                 response.next_cursor = Some(cursor(&name, 0));
                 break;
             }
             let page = Page {
                 first,
-                room,
+                remaining,
                 sees_shards,
             };
             let (topic, next) = self.topic_page(&name, page);
             // Unknown topics count as well, because a request may name very many.
-            room -= topic.partitions.len().clamp(1, room);
+            remaining -= topic.partitions.len().clamp(1, remaining);
             response.topics.push(topic);
             if let Some(next) = next {
                 response.next_cursor = Some(cursor(&name, next));
@@ -65,7 +65,7 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    /// As in Kafka, the error is repeated for every topic.
+    /// Rejects an invalid cursor. As in Kafka, the error is repeated for every topic.
     fn refuse_cursor(&mut self, context: RequestContext, request: DescribeTopicPartitionsRequest) {
         let topics = request.topics.into_iter().map(|topic| {
             DescribeTopicPartitionsResponseTopic::default()
@@ -77,7 +77,7 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    /// The requested topics, or all, from the cursor on.
+    /// Returns the names of the requested topics, or of all topics, starting at the cursor.
     fn names_from(&self, request: &DescribeTopicPartitionsRequest) -> Vec<String> {
         let from = request
             .cursor
@@ -97,7 +97,7 @@ impl Shard {
         requested.into_iter().map(str::to_owned).collect()
     }
 
-    /// One page of a topic, and where the next begins.
+    /// Returns one page of a topic, and the first partition of the next page.
     fn topic_page(
         &self,
         name: &str,
@@ -130,20 +130,20 @@ impl Shard {
         topic: &Topic,
         page: Page,
     ) -> Vec<DescribeTopicPartitionsResponsePartition> {
-        let places = topic.partitions_from(page.first).take(page.room);
+        let places = topic.partitions_from(page.first).take(page.remaining);
         let partitions = places.map(|place| {
-            let seen = self.seen(place, page.sees_shards);
+            let replicas = self.replica_view(place, page.sees_shards);
             let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
             let response = DescribeTopicPartitionsResponsePartition::default()
                 .with_partition_index(place.partition as i32)
-                .with_leader_epoch(seen.epoch)
-                .with_leader_id(seen.leader.into())
-                .with_replica_nodes(ids(seen.replicas))
-                .with_isr_nodes(ids(seen.in_sync))
-                .with_offline_replicas(ids(seen.offline))
-                .with_eligible_leader_replicas(Some(ids(seen.eligible)))
-                .with_last_known_elr(Some(ids(seen.suspect)));
-            match seen.leader {
+                .with_leader_epoch(replicas.epoch)
+                .with_leader_id(replicas.leader.into())
+                .with_replica_nodes(ids(replicas.replicas))
+                .with_isr_nodes(ids(replicas.isr))
+                .with_offline_replicas(ids(replicas.offline))
+                .with_eligible_leader_replicas(Some(ids(replicas.eligible)))
+                .with_last_known_elr(Some(ids(replicas.suspect)));
+            match replicas.leader {
                 -1 => self.without_leader(response, place),
                 _ => response,
             }
@@ -155,7 +155,7 @@ impl Shard {
     fn without_leader(
         &self,
         mut response: DescribeTopicPartitionsResponsePartition,
-        place: PartitionPlace,
+        place: PartitionLocation,
     ) -> DescribeTopicPartitionsResponsePartition {
         let known = self.metadata.known().filter(|_| self.nodes.is_some());
         if let Some(node) = known.and_then(|known| known.unclean_candidate(place).ok()) {
@@ -167,20 +167,20 @@ impl Shard {
     }
 }
 
-/// At most `room` partitions from `first` on.
+/// A page of at most `remaining` partitions, starting at `first`.
 #[derive(Clone, Copy, Debug)]
 struct Page {
     first: u32,
-    room: usize,
+    remaining: usize,
     sees_shards: bool,
 }
 
-/// A cursor must name a requested topic, and a partition from 0 on.
-fn has_sound_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
+/// Returns whether the cursor, if any, names a requested topic and a non-negative partition.
+fn has_valid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
     let topics = &request.topics;
     request.cursor.as_ref().is_none_or(|cursor| {
-        let is_asked = |topic: &TopicRequest| topic.name == cursor.topic_name;
-        cursor.partition_index >= 0 && (topics.is_empty() || topics.iter().any(is_asked))
+        let is_requested = |topic: &TopicRequest| topic.name == cursor.topic_name;
+        cursor.partition_index >= 0 && (topics.is_empty() || topics.iter().any(is_requested))
     })
 }
 

@@ -6,15 +6,15 @@ use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 
-use super::{Details, Refused};
+use super::{CreationErrors, ResponseOptions};
 
 /// A Metadata request that waits for the other nodes.
 #[derive(Debug)]
 pub struct HeldMetadata {
-    asked_at: Ticks,
+    received_at: Ticks,
     context: RequestContext,
     topics: Vec<MetadataRequestTopic>,
-    details: Details,
+    options: ResponseOptions,
 }
 
 impl Shard {
@@ -22,28 +22,33 @@ impl Shard {
         &mut self,
         context: RequestContext,
         topics: Vec<MetadataRequestTopic>,
-        details: Details,
+        options: ResponseOptions,
     ) {
-        let asked_at = self.turn.now.ticks;
+        let received_at = self.turn.now.ticks;
         if let Some(nodes) = &mut self.nodes {
-            nodes.peers.ask_for_life(asked_at);
+            nodes.peers.ping_all(received_at);
         }
         let held = HeldMetadata {
-            asked_at,
+            received_at,
             context,
             topics,
-            details,
+            options,
         };
         self.requests.held_metadata.push(held);
     }
 
-    /// Once per turn: answers the requests that need not wait any longer.
-    pub(in crate::shard) fn answer_held_metadata(&mut self) {
+    /// Answers the requests that need not wait any longer. Runs once per turn.
+    pub(in crate::shard) fn complete_held_metadata(&mut self) {
         for held in std::mem::take(&mut self.requests.held_metadata) {
-            if self.must_metadata_wait(held.context.connection, held.asked_at) {
+            if self.must_metadata_wait(held.context.connection, held.received_at) {
                 self.requests.held_metadata.push(held);
             } else {
-                self.answer_topics(held.context, &held.topics, &Refused::new(), held.details);
+                self.respond_with_topics(
+                    held.context,
+                    &held.topics,
+                    &CreationErrors::new(),
+                    held.options,
+                );
             }
         }
     }

@@ -3,23 +3,23 @@
 pub mod all;
 pub mod cache;
 
+mod cluster_quorum;
 mod describe_cluster;
 mod describe_quorum;
 mod describe_topic_partitions;
 pub mod held;
 pub mod nodes;
-mod quorum_of_several;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
 use crate::cluster::{
-    Command, INTERNAL_TOPICS, Metadata, PartitionPlace, Refusal, Topic, Uuid, check_topic_name,
+    Command, INTERNAL_TOPICS, Metadata, PartitionLocation, Refusal, Topic, Uuid, check_topic_name,
 };
 use crate::log::Overrides;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{OF_THE_CLUSTER, OF_TOPICS};
+use crate::shard::api::fields::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::shard::config::address::Endpoint;
 use crate::shard::machine::Shard;
 use crate::shard::message::{Outcome, RequestContext};
@@ -46,13 +46,13 @@ pub struct MetadataCall {
     topics: Vec<MetadataRequestTopic>,
     /// The topics that are being created, in the order of the proposed commands.
     created: Vec<StrBytes>,
-    details: Details,
+    options: ResponseOptions,
 }
 
-/// What a reply has besides its topics.
+/// The client-specific options of a Metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Details {
-    /// Each shard is a broker of its own.
+pub struct ResponseOptions {
+    /// Whether each shard is advertised as a separate broker.
     pub sees_shards: bool,
     /// The client's listener, which other nodes may lack.
     listener: Option<ListenerId>,
@@ -63,13 +63,14 @@ pub struct Details {
     is_rdkafka_producer: bool,
     /// `Workaround::OmitItselfIfLeftOut` applies.
     omits_itself: bool,
-    /// `authorized_operations` of the cluster (in versions 8 to 10 only), and of the topics.
+    /// Whether to include the authorized operations of the cluster (versions 8 to 10) and of
+    /// topics.
     cluster_operations: bool,
     topic_operations: bool,
 }
 
 /// The errors of topics that could not be created.
-type Refused = BTreeMap<StrBytes, ErrorCode>;
+type CreationErrors = BTreeMap<StrBytes, ErrorCode>;
 
 impl Shard {
     pub(super) fn metadata(
@@ -79,8 +80,8 @@ impl Shard {
         client_id: Option<StrBytes>,
     ) {
         let (connections, id) = (&self.clients.connections, context.connection);
-        let details = Details {
-            listener: connections.get(id).map(|own| own.listener),
+        let options = ResponseOptions {
+            listener: connections.get(id).map(|it| it.listener),
             delays_leaders: connections.needs(id, Workaround::DelayLeaders),
             is_rdkafka_producer: request.allow_auto_topic_creation
                 && connections.needs(id, Workaround::Disconnect),
@@ -97,19 +98,21 @@ impl Shard {
         let all = |topics: &Vec<_>| context.to.version == 0 && topics.is_empty();
         let topics = request.topics.filter(|topics| !all(topics));
         let Some(topics) = topics else {
-            return self.answer_all(context, details);
+            return self.respond_with_all_topics(context, options);
         };
-        let topics = each_once(topics);
+        let topics = deduplicate(topics);
         let mut created = Vec::new();
         if request.allow_auto_topic_creation && self.config.defaults.auto_create_topics {
-            // What is beyond the bound is unknown; clients ask again.
+            // Topics beyond the limit are reported as unknown, and clients retry.
             let wanted = topics.iter().filter_map(|topic| self.is_creatable(topic));
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
         }
         if created.is_empty() {
-            return match details.delays_leaders && self.nodes.is_some() {
-                true => self.hold_metadata(context, topics, details),
-                false => self.answer_topics(context, &topics, &Refused::new(), details),
+            return match options.delays_leaders && self.nodes.is_some() {
+                true => self.hold_metadata(context, topics, options),
+                false => {
+                    self.respond_with_topics(context, &topics, &CreationErrors::new(), options)
+                }
             };
         }
         let commands = created.iter().map(|name| self.auto_create(name)).collect();
@@ -117,18 +120,18 @@ impl Shard {
             context,
             topics,
             created,
-            details,
+            options,
         };
         self.propose_placed(commands, Call::Metadata(Box::new(call)));
     }
 
-    /// The topics exist now, or could not be created.
+    /// Responds to a Metadata request after auto-creation has succeeded or failed.
     pub(in crate::shard) fn topics_auto_created(
         &mut self,
         call: MetadataCall,
         outcomes: &[Outcome],
     ) {
-        let mut refused = Refused::new();
+        let mut refused = CreationErrors::new();
         for (name, outcome) in call.created.iter().zip(outcomes) {
             match outcome {
                 // Another client has created it meanwhile.
@@ -138,15 +141,15 @@ impl Shard {
                 }
             }
         }
-        self.answer_topics(call.context, &call.topics, &refused, call.details);
+        self.respond_with_topics(call.context, &call.topics, &refused, call.options);
     }
 
-    fn answer_topics(
+    fn respond_with_topics(
         &mut self,
         context: RequestContext,
         topics: &[MetadataRequestTopic],
-        refused: &Refused,
-        details: Details,
+        refused: &CreationErrors,
+        options: ResponseOptions,
     ) {
         let version = context.to.version;
         let found = topics.iter().map(|topic| {
@@ -158,14 +161,14 @@ impl Shard {
         });
         let found: Vec<Entry> = found.collect();
         if found.iter().map(Entry::size).sum::<usize>() > METADATA_ENTRIES_PER_TURN_MAX {
-            return self.answer_in_slices(context, found, details, None);
+            return self.respond_in_slices(context, found, options, None);
         }
         let topics = found.into_iter().map(|entry| match entry {
-            Entry::Topic(topic) => self.topic_response(&topic, details),
+            Entry::Topic(topic) => self.topic_response(&topic, options),
             Entry::Unknown(response) => *response,
         });
-        let response = self.metadata_response(context, topics.collect(), details);
-        self.note_metadata_response(context.connection, &response, details.is_rdkafka_producer);
+        let response = self.metadata_response(context, topics.collect(), options);
+        self.note_metadata_response(context.connection, &response, options.is_rdkafka_producer);
         let frame = reply::encode(context.to, &response);
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
@@ -174,17 +177,17 @@ impl Shard {
         &self,
         context: RequestContext,
         topics: Vec<MetadataResponseTopic>,
-        details: Details,
+        options: ResponseOptions,
     ) -> MetadataResponse {
-        let mut brokers = self.brokers(context.connection, details.sees_shards);
-        if details.delays_leaders {
-            brokers.extend(self.brokers_that(
+        let mut brokers = self.brokers(context.connection, options.sees_shards);
+        if options.delays_leaders {
+            brokers.extend(self.brokers_matching(
                 context.connection,
-                details.sees_shards,
+                options.sees_shards,
                 Metadata::is_leaving,
             ));
         }
-        if details.omits_itself {
+        if options.omits_itself {
             self.omit_itself_if_left_out(&mut brokers);
         }
         let brokers = brokers.into_iter().map(|(id, endpoint)| {
@@ -201,24 +204,28 @@ impl Shard {
         if context.to.version >= CONTROLLER_SINCE {
             response.controller_id = self.broker_id().into();
         }
-        if details.cluster_operations {
-            response.cluster_authorized_operations = OF_THE_CLUSTER;
+        if options.cluster_operations {
+            response.cluster_authorized_operations = CLUSTER_OPERATIONS;
         }
         response
     }
 
-    fn topic_response(&self, topic: &Topic, details: Details) -> MetadataResponseTopic {
+    fn topic_response(&self, topic: &Topic, options: ResponseOptions) -> MetadataResponseTopic {
         let partitions = topic.partitions();
-        let partitions = partitions.map(|place| self.partition_response(place, details));
-        self.topic_head(topic, details)
+        let partitions = partitions.map(|place| self.partition_response(place, options));
+        self.topic_head(topic, options)
             .with_partitions(partitions.collect())
     }
 
-    /// A topic without its partitions.
-    pub(super) fn topic_head(&self, topic: &Topic, details: Details) -> MetadataResponseTopic {
+    /// Builds a topic's response entry without its partitions.
+    pub(super) fn topic_head(
+        &self,
+        topic: &Topic,
+        options: ResponseOptions,
+    ) -> MetadataResponseTopic {
         let mut response = MetadataResponseTopic::default();
-        if details.topic_operations {
-            response.topic_authorized_operations = OF_TOPICS;
+        if options.topic_operations {
+            response.topic_authorized_operations = TOPIC_OPERATIONS;
         }
         response
             .with_name(Some(TopicName(StrBytes::from_string(
@@ -230,29 +237,29 @@ impl Shard {
 
     pub(super) fn partition_response(
         &self,
-        place: PartitionPlace,
-        details: Details,
+        place: PartitionLocation,
+        options: ResponseOptions,
     ) -> MetadataResponsePartition {
-        let mut seen = self.seen(place, details.sees_shards);
-        let is_hidden = details.delays_leaders && self.hides_leader_of(place);
-        if is_hidden || !self.is_reachable(seen.leader, details.listener) {
-            seen.leader = -1;
+        let mut replicas = self.replica_view(place, options.sees_shards);
+        let is_hidden = options.delays_leaders && self.hides_leader_of(place);
+        if is_hidden || !self.is_reachable(replicas.leader, options.listener) {
+            replicas.leader = -1;
         }
         let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
         let response = MetadataResponsePartition::default()
             .with_partition_index(place.partition as i32)
-            .with_leader_epoch(seen.epoch)
-            .with_leader_id(seen.leader.into())
-            .with_replica_nodes(ids(seen.replicas))
-            .with_isr_nodes(ids(seen.in_sync))
-            .with_offline_replicas(ids(seen.offline));
-        match seen.leader {
+            .with_leader_epoch(replicas.epoch)
+            .with_leader_id(replicas.leader.into())
+            .with_replica_nodes(ids(replicas.replicas))
+            .with_isr_nodes(ids(replicas.isr))
+            .with_offline_replicas(ids(replicas.offline));
+        match replicas.leader {
             -1 => response.with_error_code(ErrorCode::LeaderNotAvailable.code()),
             _ => response,
         }
     }
 
-    /// The topic's name, if it does not exist and can be created.
+    /// Returns the topic's name if the topic does not exist and can be created.
     fn is_creatable<'a>(&self, topic: &'a MetadataRequestTopic) -> Option<&'a StrBytes> {
         let name = &topic.name.as_ref()?.0;
         let missing = topic.topic_id.is_nil() && self.find_topic(name, Uuid::nil()).is_err();
@@ -265,15 +272,15 @@ impl Shard {
         }
         Command::CreateTopic {
             name: name.to_string(),
-            id: self.draw_id(),
+            id: self.new_topic_id(),
             partitions: self.config.defaults.partitions,
             placement: self.default_placement(false),
             configs: Overrides::new(),
         }
     }
 
-    /// A new topic id: a UUID of version 4.
-    pub(super) fn draw_id(&mut self) -> Uuid {
+    /// Generates a random topic id (a version 4 UUID).
+    pub(super) fn new_topic_id(&mut self) -> Uuid {
         let mut bytes = [0; 16];
         self.turn.random.fill(&mut bytes);
         bytes[6] = (bytes[6] & 0x0F) | 0x40;
@@ -281,10 +288,10 @@ impl Shard {
         Uuid::from_bytes(bytes)
     }
 
-    /// The advertised address of this node for one connection. Shards may have further ports.
+    /// Returns this node's advertised address for a connection. Shards may have further ports.
     pub(super) fn endpoint(&self, id: ConnectionId) -> Endpoint {
         let connection = self.clients.connections.get(id);
-        connection.map_or(Endpoint::new("", 0), |own| own.endpoint.clone())
+        connection.map_or(Endpoint::new("", 0), |it| it.endpoint.clone())
     }
 
     pub(super) fn cluster_id(&self) -> StrBytes {
@@ -293,22 +300,22 @@ impl Shard {
     }
 }
 
-/// Removes duplicate topics. Who gives an id means that, whatever the name beside it.
-fn each_once(topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
-    let mut seen = BTreeSet::new();
+/// Removes duplicate topics. A topic id takes precedence over the name given with it.
+fn deduplicate(topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+    let mut replicas = BTreeSet::new();
     let mut topics = topics;
     topics.retain(|topic| {
         let name = topic.name.as_ref().filter(|_| topic.topic_id.is_nil());
-        seen.insert((name.map(|name| name.0.clone()), topic.topic_id))
+        replicas.insert((name.map(|name| name.0.clone()), topic.topic_id))
     });
     topics
 }
 
-/// The answer about a topic that is not there.
+/// Builds the response entry for an unknown topic.
 fn unknown(
     topic: &MetadataRequestTopic,
     error: &ApiError,
-    refused: &Refused,
+    refused: &CreationErrors,
     version: i16,
 ) -> MetadataResponseTopic {
     let by_id = !topic.topic_id.is_nil();
@@ -329,7 +336,7 @@ fn unknown(
         .with_topic_id(topic.topic_id)
 }
 
-fn why_unknown(name: &StrBytes, refused: &Refused) -> ErrorCode {
+fn why_unknown(name: &StrBytes, refused: &CreationErrors) -> ErrorCode {
     if check_topic_name(name).is_err() {
         return ErrorCode::InvalidTopicException;
     }

@@ -1,8 +1,7 @@
-//! What clients are told of nodes and of a partition's replicas: one broker for each node, or one
-//! for each of its shards.
+//! The brokers and replicas reported to clients, with one broker per node or one per shard.
 
 use crate::base::{NodeId, ShardId};
-use crate::cluster::{ListenerAddress, Metadata, PartitionPlace};
+use crate::cluster::{ListenerAddress, Metadata, PartitionLocation};
 use crate::runtime::{ConnectionId, ListenerId};
 use crate::shard::config::address::Endpoint;
 use crate::shard::config::layout::Ids;
@@ -11,25 +10,26 @@ use crate::wire::StrBytes;
 
 /// A partition's replicas, by broker id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
-    /// -1: none can lead now.
+pub struct ReplicaView {
+    /// The leader's broker id, or -1 if there is no leader.
     pub leader: i32,
     pub epoch: i32,
     pub replicas: Vec<i32>,
-    pub in_sync: Vec<i32>,
-    /// They may lead, though they are not in sync (KIP-966).
+    pub isr: Vec<i32>,
+    /// The eligible leader replicas (ELR, KIP-966).
     pub eligible: Vec<i32>,
-    /// They were eligible, and may have lost records since (the last known ELR of KIP-966).
+    /// The last known ELR (KIP-966): formerly eligible replicas that may have lost records.
     pub suspect: Vec<i32>,
     pub offline: Vec<i32>,
 }
 
-impl Seen {
-    /// Names the shards in place of their nodes. All replicas are on shards of the same number.
+impl ReplicaView {
+    /// Converts node broker ids to shard broker ids. All replicas are on shards with the same
+    /// number.
     fn shift_ids(&mut self, by: i32) {
         let lists = [
             &mut self.replicas,
-            &mut self.in_sync,
+            &mut self.isr,
             &mut self.eligible,
             &mut self.suspect,
             &mut self.offline,
@@ -40,106 +40,110 @@ impl Seen {
         }
     }
 
-    /// Most nodes do not answer, these among them. What was known of them is old.
-    fn miss(&mut self, missed: &[NodeId]) {
+    /// Clears the leader and marks the `missed` nodes offline, after this node has lost the quorum.
+    fn mark_unreachable(&mut self, missed: &[NodeId]) {
         let is_missed = |id: &i32| NodeId::named_by(*id).is_some_and(|it| missed.contains(&it));
         self.leader = -1;
-        self.in_sync.retain(|id| !is_missed(id));
+        self.isr.retain(|id| !is_missed(id));
         let gone = self.replicas.iter().filter(|id| is_missed(id));
         self.offline = gone.copied().collect();
     }
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn seen(&self, place: PartitionPlace, sees_shards: bool) -> Seen {
+    pub(in crate::shard::api) fn replica_view(
+        &self,
+        place: PartitionLocation,
+        sees_shards: bool,
+    ) -> ReplicaView {
         let epoch = self.metadata.epoch_of(place).0;
         if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
-            let mut seen = seen_in_cluster(known, place, epoch);
-            if self.is_doubted(seen.leader) {
-                seen.leader = -1;
+            let mut view = cluster_replica_view(known, place, epoch);
+            if self.is_suspected(view.leader) {
+                view.leader = -1;
             }
             if self.metadata.is_cut_off(place) {
-                seen.miss(&self.metadata.quorum.missed);
+                view.mark_unreachable(&self.metadata.quorum.missed);
             }
-            seen.shift_ids(self.ids().of(place.shard, sees_shards) - self.broker_id());
-            return seen;
+            view.shift_ids(self.ids().of(place.shard, sees_shards) - self.broker_id());
+            return view;
         }
         let id = self.ids().of(place.shard, sees_shards);
         let replicas = vec![id];
         match self.metadata.is_leaderless(place.shard) {
-            true => Seen {
+            true => ReplicaView {
                 leader: -1,
                 epoch,
                 offline: replicas.clone(),
                 replicas,
-                ..Seen::default()
+                ..ReplicaView::default()
             },
-            false => Seen {
+            false => ReplicaView {
                 leader: id,
                 epoch,
-                in_sync: replicas.clone(),
+                isr: replicas.clone(),
                 replicas,
-                ..Seen::default()
+                ..ReplicaView::default()
             },
         }
     }
 
-    /// The link to this broker's node has just ended, or nothing comes from it. Another one may
-    /// lead in a moment: a client that is told so asks again soon. One that is sent to the old
-    /// leader once more waits for seconds.
-    fn is_doubted(&self, broker: i32) -> bool {
+    /// Returns whether the link to this broker's node has just closed or is silent, so that a
+    /// leader change is likely. A client that gets no leader retries soon, whereas one sent to a
+    /// dead leader waits for seconds.
+    fn is_suspected(&self, broker: i32) -> bool {
         let peers = self.nodes.as_ref().map(|nodes| &nodes.peers);
         let now = self.turn.now.ticks;
         let contact = peers.and_then(|peers| peers.contact(NodeId::named_by(broker)?));
-        contact.is_some_and(|contact| contact.is_in_doubt(now))
+        contact.is_some_and(|contact| contact.is_suspected(now))
     }
 
-    /// The nodes that are in doubt.
-    pub(super) fn doubts(&self) -> Vec<NodeId> {
+    /// Returns the nodes that are suspected to have failed.
+    pub(super) fn suspected_nodes(&self) -> Vec<NodeId> {
         let now = self.turn.now.ticks;
         let nodes = self.nodes.iter();
-        nodes.flat_map(|it| it.peers.doubted(now)).collect()
+        nodes.flat_map(|it| it.peers.suspected(now)).collect()
     }
 
-    /// The brokers and where this client reaches them: on the listener that it uses.
+    /// Returns the live brokers with their endpoints on this client's listener.
     pub(in crate::shard::api) fn brokers(
         &self,
         id: ConnectionId,
         sees_shards: bool,
     ) -> Vec<(i32, Endpoint)> {
-        let own = self.endpoint(id);
+        let local = self.endpoint(id);
         if self.nodes.is_some() && self.metadata.known().is_some() {
-            return self.brokers_that(id, sees_shards, Metadata::is_there);
+            return self.brokers_matching(id, sees_shards, Metadata::is_live);
         }
         let shards = self.config.shards.len();
         let ids = self.ids().shown(shards, sees_shards);
         let brokers = (0..).map(ShardId).zip(ids).map(|(shard, id)| {
-            let port = self.config.layout.port(own.port, shard);
-            let host = own.host.clone();
-            let port = u16::try_from(port).unwrap_or(own.port);
+            let port = self.config.layout.port(local.port, shard);
+            let host = local.host.clone();
+            let port = u16::try_from(port).unwrap_or(local.port);
             (id, Endpoint { host, port })
         });
         brokers.collect()
     }
 
-    /// Nodes of the cluster that are not there now.
+    /// Returns the brokers of the cluster's nodes that are not live.
     pub(in crate::shard::api) fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
-        self.brokers_that(id, false, |known, node| !known.is_there(node))
+        self.brokers_matching(id, false, |known, node| !known.is_live(node))
     }
 
-    /// The brokers of those nodes of which this is so, and where this client reaches them.
-    pub(super) fn brokers_that(
+    /// Returns the brokers of the nodes that match `filter`, with their endpoints for this client.
+    pub(super) fn brokers_matching(
         &self,
         id: ConnectionId,
         sees_shards: bool,
-        is_so: impl Fn(&Metadata, NodeId) -> bool,
+        filter: impl Fn(&Metadata, NodeId) -> bool,
     ) -> Vec<(i32, Endpoint)> {
         let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) else {
             return Vec::new();
         };
         let mut brokers = Vec::new();
-        for (node, shards) in known.nodes().filter(|(node, _)| is_so(known, *node)) {
-            if let Some(endpoint) = self.reach(id, node) {
+        for (node, shards) in known.nodes().filter(|(node, _)| filter(known, *node)) {
+            if let Some(endpoint) = self.endpoint_of(id, node) {
                 let ids = Ids { node, ..self.ids() }.shown(shards.len(), sees_shards);
                 brokers.extend(ids.map(|id| (id, endpoint.clone())));
             }
@@ -147,17 +151,21 @@ impl Shard {
         brokers
     }
 
-    /// Where this client reaches another node. None: the node lacks the client's listener.
-    pub(in crate::shard::api) fn reach(&self, id: ConnectionId, node: NodeId) -> Option<Endpoint> {
+    /// Returns a node's endpoint on this client's listener, or `None` if it lacks that listener.
+    pub(in crate::shard::api) fn endpoint_of(
+        &self,
+        id: ConnectionId,
+        node: NodeId,
+    ) -> Option<Endpoint> {
         if node == self.config.node {
             return Some(self.endpoint(id));
         }
-        let listener = self.clients.connections.get(id).map(|own| own.listener);
+        let listener = self.clients.connections.get(id).map(|it| it.listener);
         let address = self.address_of(node, listener)?;
         Some(Endpoint::new(&address.host, address.port))
     }
 
-    /// Whether a client on this listener can be told where the broker is.
+    /// Returns whether the broker has an endpoint for clients of this listener.
     pub(super) fn is_reachable(&self, broker: i32, listener: Option<ListenerId>) -> bool {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         self.nodes.is_none() || other.is_none_or(|node| self.address_of(node, listener).is_some())
@@ -168,12 +176,12 @@ impl Shard {
         let listener = listener.and_then(|listener| addresses.listener(listener));
         let name = listener.map_or("", |listener| &listener.name);
         let known = self.metadata.known()?;
-        let own = known.member(self.config.node);
-        let own = own.map_or(&[][..], |own| &own.listeners);
-        matching_listener(name, own, &known.member(node)?.listeners)
+        let local = known.member(self.config.node);
+        let local = local.map_or(&[][..], |local| &local.listeners);
+        matching_listener(name, local, &known.member(node)?.listeners)
     }
 
-    /// The `broker.rack` of the node that has this broker id.
+    /// Returns the `broker.rack` of the node with this broker id.
     pub(in crate::shard::api) fn rack_of(&self, broker: i32) -> Option<StrBytes> {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         let rack = match other.filter(|_| self.nodes.is_some()) {
@@ -184,23 +192,23 @@ impl Shard {
     }
 }
 
-/// The listener among another node's (`theirs`) for a client that uses `name` on this node.
+/// Selects the `remote` node's listener for a client that uses the listener `name` on this node.
 ///
-/// A node that lacks the listener is not reachable, as in Kafka. Its first listener is used only if
-/// names say nothing, because it has none in common with this node's (`own`).
+/// As in Kafka, a node without that listener is unreachable. Its first listener is used only if it
+/// has no name in common with the `local` listeners.
 fn matching_listener<'a>(
     name: &str,
-    own: &[ListenerAddress],
-    theirs: &'a [ListenerAddress],
+    local: &[ListenerAddress],
+    remote: &'a [ListenerAddress],
 ) -> Option<&'a ListenerAddress> {
-    let find = |name: &str| theirs.iter().find(|it| it.name == name);
+    let find = |name: &str| remote.iter().find(|it| it.name == name);
     find(name).or_else(|| {
-        let has_common_name = own.iter().any(|it| find(&it.name).is_some());
-        theirs.first().filter(|_| !has_common_name)
+        let has_common_name = local.iter().any(|it| find(&it.name).is_some());
+        remote.first().filter(|_| !has_common_name)
     })
 }
 
-fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen {
+fn cluster_replica_view(known: &Metadata, place: PartitionLocation, epoch: i32) -> ReplicaView {
     let ids = |nodes: &[NodeId]| {
         nodes
             .iter()
@@ -209,31 +217,31 @@ fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen 
     };
     let Some(set) = place.set.and_then(|set| known.set(set)) else {
         let founder: Vec<NodeId> = known.founder().into_iter().collect();
-        let is_there = founder.iter().all(|node| known.is_there(*node));
+        let is_there = founder.iter().all(|node| known.is_live(*node));
         let leads = is_there && !known.is_lost(place);
         let all = ids(&founder);
-        return Seen {
+        return ReplicaView {
             leader: all.first().copied().filter(|_| leads).unwrap_or(-1),
             epoch,
-            in_sync: if leads { all.clone() } else { Vec::new() },
+            isr: if leads { all.clone() } else { Vec::new() },
             offline: if is_there { Vec::new() } else { all.clone() },
             replicas: all,
-            ..Seen::default()
+            ..ReplicaView::default()
         };
     };
     let gone: Vec<NodeId> = (set.nodes.iter().copied())
-        .filter(|node| !known.is_there(*node))
+        .filter(|node| !known.is_live(*node))
         .collect();
     // As in Kafka, a replica that may have lost its page cache is only a last known ELR.
     let is_complete = |node: &NodeId| !set.is_relaxed || !set.candidates.restarted.contains(node);
     let (eligible, mut suspect): (Vec<_>, Vec<_>) =
         set.eligible.iter().copied().partition(is_complete);
     suspect.extend(&set.candidates.suspect);
-    Seen {
+    ReplicaView {
         leader: set.leader.map_or(-1, NodeId::broker_id),
         epoch,
         replicas: ids(&set.nodes),
-        in_sync: ids(&set.in_sync),
+        isr: ids(&set.in_sync),
         eligible: ids(&eligible),
         suspect: ids(&suspect),
         offline: ids(&gone),
@@ -244,14 +252,15 @@ fn seen_in_cluster(known: &Metadata, place: PartitionPlace, epoch: i32) -> Seen 
 mod tests {
     use super::*;
 
-    fn matching(name: &str, own: &[&str], theirs: &[&str]) -> Option<String> {
+    fn matching(name: &str, local: &[&str], remote: &[&str]) -> Option<String> {
         let address = |name: &&str| ListenerAddress {
             name: (*name).to_owned(),
             host: "node".to_owned(),
             port: 9092,
         };
-        let [own, theirs] = [own, theirs].map(|all| all.iter().map(address).collect::<Vec<_>>());
-        matching_listener(name, &own, &theirs).map(|it| it.name.clone())
+        let [local, remote] =
+            [local, remote].map(|all| all.iter().map(address).collect::<Vec<_>>());
+        matching_listener(name, &local, &remote).map(|it| it.name.clone())
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What is known of a Produce until it is answered.
+//! The state of an in-flight Produce request.
 
 use std::sync::Arc;
 use std::vec;
@@ -16,28 +16,28 @@ use crate::wire::messages::produce_request::{PartitionProduceData, TopicProduceD
 pub struct ProduceCall {
     pub context: RequestContext,
     pub topics: Vec<(TopicName, Uuid)>,
-    /// In the request's order, so those of one topic are adjacent.
+    /// The partitions in request order, so those of one topic are adjacent.
     pub parts: Vec<Part>,
-    /// Messages to owners without a reply yet.
+    /// The number of outstanding replies from owning shards.
     pub missing: usize,
-    /// The part that was not forwarded yet.
+    /// The batches not yet forwarded to their owners.
     pub unread: Unread,
 }
 
 impl ProduceCall {
-    /// True: batches are left that nobody has looked at.
+    /// Returns true if some batches have not been validated and forwarded yet.
     pub fn has_unread(&self) -> bool {
         self.unread.partitions.len() + self.unread.topics.len() > 0
     }
 
-    /// True: all of it was forwarded, and every owner has replied.
+    /// Returns true once all batches are forwarded and every owner has replied.
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && !self.has_unread()
     }
 }
 
 impl Part {
-    /// Another node leads it.
+    /// Returns true if the partition failed with NOT_LEADER_OR_FOLLOWER.
     pub fn is_led_elsewhere(&self) -> bool {
         let code = ErrorCode::NotLeaderOrFollower;
         matches!(&self.outcome, Some(Err(error)) if error.code == code)
@@ -56,12 +56,12 @@ pub struct Unread {
     pub partitions: vec::IntoIter<PartitionProduceData>,
 }
 
-/// One partition of it.
+/// One partition of a Produce request.
 #[derive(Debug)]
 pub struct Part {
     pub topic: usize,
     pub index: i32,
-    /// The size of its batch, if that was made anew and is not appended yet.
-    pub made: usize,
+    /// The size of the recompressed batch until it is appended; otherwise 0.
+    pub converted_bytes: usize,
     pub outcome: Option<Result<Appended, ApiError>>,
 }

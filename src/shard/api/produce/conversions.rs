@@ -1,8 +1,8 @@
-//! Batches that their topic stores in another codec than they came in (`compression.type`).
+//! Recompresses batches into their topic's `compression.type`.
 //!
-//! Another thread converts them: a MiB takes 3 to 50 ms. No later request of the connection is
-//! decoded before all batches of this one are forwarded, which keeps them in order. Those that came
-//! in the right codec wait with the others of their slice.
+//! Another thread does the work, because a MiB takes 3 to 50 ms. To keep batches in order, the
+//! connection's next request is not decoded until all batches of this one are forwarded. Batches
+//! that need no conversion wait with the rest of their slice.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,45 +11,45 @@ use crate::base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_MAX, CONVERTED_BYTES_
 use crate::log::LogError;
 use crate::shard::api::calls::Call;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Conversions, Product, RequestContext};
+use crate::shard::message::{Conversions, OffloadResult, RequestContext};
 use crate::shard::timers::Token;
 
 use super::call::ProduceCall;
-use super::{Slice, share_of};
+use super::{Slice, batches_for};
 
-/// Batches that wait for the other thread, and what came back from it.
+/// The queue and memory accounting of batch recompression.
 #[derive(Debug, Default)]
 pub struct WaitingConversions {
-    /// Each request in turn has a lot converted.
+    /// Requests that await recompression, served round-robin, one job at a time.
     waiting: VecDeque<(RequestContext, Conversions)>,
-    /// Lots that the other thread has.
-    under_way: usize,
-    /// The size of all batches that were made anew and are not appended yet.
-    made: usize,
+    /// The number of jobs handed to the worker thread.
+    in_flight: usize,
+    /// The total size of recompressed batches that are not appended yet.
+    converted_bytes: usize,
 }
 
 impl WaitingConversions {
     #[cfg(test)]
     pub fn held(&self) -> usize {
-        self.made + self.under_way + self.waiting.len()
+        self.converted_bytes + self.in_flight + self.waiting.len()
     }
 
-    /// The next ones, if there may be more.
-    fn begin(&mut self) -> Option<(RequestContext, Conversions)> {
-        let is_full = self.made >= CONVERTED_BYTES_MAX.as_usize();
-        if is_full || self.under_way >= CONVERSIONS_MAX {
+    /// Dequeues the next recompression job, if the memory and concurrency limits allow.
+    fn start_next(&mut self) -> Option<(RequestContext, Conversions)> {
+        let is_full = self.converted_bytes >= CONVERTED_BYTES_MAX.as_usize();
+        if is_full || self.in_flight >= CONVERSIONS_MAX {
             return None;
         }
         let next = self.waiting.pop_front()?;
-        self.under_way += 1;
+        self.in_flight += 1;
         Some(next)
     }
 }
 
 impl Shard {
-    /// Has a slice converted, and then forwarded.
+    /// Queues a slice to be recompressed and then forwarded.
     pub(super) fn convert_slice(&mut self, token: Token, mut call: ProduceCall, slice: Slice) {
-        // One reply is missing until the whole slice is forwarded.
+        // Count the slice as an outstanding reply until all of it is forwarded.
         call.missing += 1;
         let context = call.context;
         self.clients.hold_decoding(context.connection);
@@ -59,23 +59,23 @@ impl Shard {
         let conversions = conversions_of(token, slice);
         let waiting = &mut self.requests.conversions.waiting;
         waiting.push_back((context, conversions));
-        self.begin_conversions();
+        self.start_conversions();
     }
 
-    fn begin_conversions(&mut self) {
-        while let Some((context, next)) = self.requests.conversions.begin() {
-            // What it takes is bounded by `CONVERSIONS_MAX`, not by the memory for requests.
-            self.offload(context, 0, move || Product::Batches(convert(next)));
+    fn start_conversions(&mut self) {
+        while let Some((context, next)) = self.requests.conversions.start_next() {
+            // `CONVERSIONS_MAX` limits the jobs' memory, so no request memory is reserved.
+            self.offload(context, 0, move || OffloadResult::Batches(convert(next)));
         }
     }
 
-    /// Forwards what the other thread has done.
+    /// Forwards the batches that the worker thread has recompressed.
     pub(in crate::shard::api) fn batches_converted(
         &mut self,
         context: RequestContext,
         mut converted: Conversions,
     ) {
-        self.requests.conversions.under_way -= 1;
+        self.requests.conversions.in_flight -= 1;
         let token = converted.token;
         let Some(Call::Produce(call)) = self.requests.calls.get_mut(token) else {
             unreachable!("a request was answered before its batches were converted");
@@ -83,28 +83,31 @@ impl Shard {
         for (place, error) in converted.refused.drain(..) {
             call.parts[place.0 as usize].outcome = Some(Err(error.into()));
         }
-        let mut made = 0;
+        let mut converted_bytes = 0;
         for (place, bytes) in converted.made.drain(..) {
-            call.parts[place.0 as usize].made = bytes;
-            made += bytes;
+            call.parts[place.0 as usize].converted_bytes = bytes;
+            converted_bytes += bytes;
         }
-        let shares = std::mem::take(&mut converted.ready);
-        call.missing += shares.len();
+        let by_owner = std::mem::take(&mut converted.ready);
+        call.missing += by_owner.len();
         let wait = call.unread.wait;
-        self.tell_owners(token, context.connection, shares, wait);
-        // Fewer requests are read meanwhile.
-        self.clients.connections.request_memory.reserve(made);
-        self.requests.conversions.made += made;
+        self.send_to_owners(token, context.connection, by_owner, wait);
+        // Charge the new batches to request memory, for backpressure.
+        self.clients
+            .connections
+            .request_memory
+            .reserve(converted_bytes);
+        self.requests.conversions.converted_bytes += converted_bytes;
         if converted.waiting.is_empty() {
             self.slice_converted(token);
         } else {
             let waiting = &mut self.requests.conversions.waiting;
             waiting.push_back((context, converted));
         }
-        self.begin_conversions();
+        self.start_conversions();
     }
 
-    /// All batches of a slice were forwarded.
+    /// Continues or completes a Produce once all batches of a converted slice are forwarded.
     fn slice_converted(&mut self, token: Token) {
         let Some(Call::Produce(call)) = self.requests.calls.get_mut(token) else {
             return;
@@ -120,20 +123,20 @@ impl Shard {
         }
     }
 
-    /// Batches of this size were made anew, and have been appended or refused.
-    pub(super) fn converted_were_appended(&mut self, bytes: usize) {
+    /// Releases the memory of recompressed batches that were appended or rejected.
+    pub(super) fn release_converted(&mut self, bytes: usize) {
         self.clients.connections.request_memory.release(bytes);
-        self.requests.conversions.made -= bytes;
-        self.begin_conversions();
+        self.requests.conversions.converted_bytes -= bytes;
+        self.start_conversions();
     }
 }
 
 fn conversions_of(token: Token, slice: Slice) -> Conversions {
     let Slice {
-        shares,
+        by_owner,
         conversions,
     } = slice;
-    let parts = shares.into_iter().flat_map(|(owner, parts)| {
+    let parts = by_owner.into_iter().flat_map(|(owner, parts)| {
         let owned = parts.into_iter();
         owned.map(move |part| (owner, part))
     });
@@ -151,14 +154,14 @@ fn conversions_of(token: Token, slice: Slice) -> Conversions {
     }
 }
 
-/// Converts the next lot. On another thread.
+/// Recompresses waiting batches up to one job's byte limit. Runs on the worker thread.
 fn convert(mut batches: Conversions) -> Conversions {
     let mut cost = 0;
     while cost < CONVERTED_BYTES_PER_LOT_MAX.as_usize()
         && let Some((owner, mut part, conversion)) = batches.waiting.pop_front()
     {
         if let Some(conversion) = conversion {
-            // The codecs' libraries are not ours, and a panic would end the process.
+            // A panic in a third-party codec must not end the process.
             let convert = AssertUnwindSafe(|| conversion.convert(&part.batch, &mut cost));
             match catch_unwind(convert).unwrap_or(Err(LogError::NotConverted)) {
                 Ok(batch) => {
@@ -171,7 +174,7 @@ fn convert(mut batches: Conversions) -> Conversions {
                 }
             }
         }
-        share_of(&mut batches.ready, owner).push(part);
+        batches_for(&mut batches.ready, owner).push(part);
     }
     batches
 }

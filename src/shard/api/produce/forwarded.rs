@@ -1,24 +1,28 @@
-//! Answers nodes of metadata levels 4 to 7, which forward a client's batch to a partition's new
-//! leader. This version forwards nothing and appends nothing that is forwarded. The old node turns
-//! the refusal into NOT_LEADER_OR_FOLLOWER, and its client sends the batch to the leader itself.
+//! Responds to nodes of metadata versions 4 to 7, which forward a client's batch to a partition's
+//! new leader. This version forwards nothing and rejects forwarded batches. The old node turns the
+//! rejection into NOT_LEADER_OR_FOLLOWER, and its client sends the batch to the leader itself.
 
 use bytes::Bytes;
 
-use crate::shard::connection::peer_frames::First;
+use crate::shard::connection::peer_frames::PeerFrameType;
 
 /// The token (8 bytes) and the index (4) by which the sender identifies a forwarded batch.
 const REQUEST_ID_BYTES: usize = 12;
 
-/// Whether a peer's frame is a forwarded batch.
+/// Returns true if a peer's frame is a forwarded batch.
 pub fn is_forwarded(frame: &[u8]) -> bool {
-    frame.first() == Some(&(First::Batch as u8))
+    frame.first() == Some(&(PeerFrameType::Batch as u8))
 }
 
-/// The response to a forwarded batch: its request id without offsets, which means "not appended".
-/// None if the frame is malformed.
+/// Builds the response to a forwarded batch: its request id without offsets, which means "not
+/// appended". Returns `None` if the frame is malformed.
 pub fn refusal_of(frame: &[u8]) -> Option<Bytes> {
     let request_id = frame.get(1..=REQUEST_ID_BYTES)?;
-    Some([&[First::Appended as u8], request_id].concat().into())
+    Some(
+        [&[PeerFrameType::Appended as u8], request_id]
+            .concat()
+            .into(),
+    )
 }
 
 #[cfg(test)]

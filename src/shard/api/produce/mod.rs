@@ -14,14 +14,15 @@ use bytes::Bytes;
 
 use crate::base::limits::PRODUCE_BYTES_PER_TURN_MAX;
 use crate::base::{ShardId, Span};
-use crate::cluster::{PartitionPlace, Topic};
+use crate::cluster::{PartitionLocation, Topic};
 use crate::log::{Appended, Conversion, LogError};
 use crate::runtime::ConnectionId;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
 use crate::shard::message::{
-    AckWait, Message, Place, ProducePart, RequestContext, Shares, TransactionOf, Verification,
+    AckWait, Message, PartIndex, PartsByShard, ProducePart, RequestContext, TransactionOf,
+    Verification,
 };
 use crate::shard::timers::Token;
 use crate::shard::workarounds::Workaround;
@@ -36,14 +37,14 @@ use crate::wire::{ErrorCode, StrBytes, reply};
 
 use call::{Part, ProduceCall, Unread};
 
-/// From this version on batches may be compressed with zstd (KIP-110).
+/// The first version that allows zstd batches (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 
-/// From this version on there is a code for what the application may abort (KIP-890), and from the
-/// next one on the broker adds partitions to transactions.
+/// The first version with TRANSACTION_ABORTABLE (KIP-890). In later versions the broker also adds
+/// partitions to transactions implicitly.
 const ABORTABLE_SINCE: i16 = 11;
 
-/// The cost of a partition besides its records, in bytes.
+/// The fixed cost of a partition against the per-turn byte budget.
 const PART_BYTES: usize = 256;
 
 /// Requests that are being forwarded in slices, served round robin.
@@ -56,12 +57,12 @@ impl LongProduces {
     }
 }
 
-/// The next batches of a request.
+/// The batches of a Produce request that are forwarded in one turn.
 #[derive(Default)]
 struct Slice {
-    shares: Shares,
-    /// Those that are to be stored in another codec, in the request's order.
-    conversions: Vec<(Place, Conversion)>,
+    by_owner: PartsByShard,
+    /// The batches that need recompression, in request order.
+    conversions: Vec<(PartIndex, Conversion)>,
 }
 
 impl Shard {
@@ -117,15 +118,15 @@ impl Shard {
     /// Forwards one slice to the owners.
     fn forward_slice(&mut self, token: Token, mut call: ProduceCall, first: bool) {
         let slice = self.next_slice(&mut call);
-        let (shares, whole) = (&slice.shares, !call.has_unread());
+        let (by_owner, whole) = (&slice.by_owner, !call.has_unread());
         let id = call.context.connection;
         if first {
-            self.note_routed(id, shares.iter().map(|(owner, _)| *owner));
+            self.note_routed(id, by_owner.iter().map(|(owner, _)| *owner));
         }
         if !slice.conversions.is_empty() {
             return self.convert_slice(token, call, slice);
         }
-        call.missing += shares.len();
+        call.missing += by_owner.len();
         if whole && call.missing == 0 {
             if !first {
                 self.clients.resume_decoding(id);
@@ -136,7 +137,7 @@ impl Shard {
         self.requests
             .calls
             .open(token, Call::Produce(Box::new(call)));
-        self.tell_owners(token, id, slice.shares, wait);
+        self.send_to_owners(token, id, slice.by_owner, wait);
         if !whole {
             self.requests.long.produces.0.push_back(token);
             self.clients.hold_decoding(id);
@@ -145,15 +146,21 @@ impl Shard {
         }
     }
 
-    fn tell_owners(&mut self, token: Token, from: ConnectionId, shares: Shares, wait: AckWait) {
-        for (shard, parts) in shares {
+    fn send_to_owners(
+        &mut self,
+        token: Token,
+        from: ConnectionId,
+        by_owner: PartsByShard,
+        wait: AckWait,
+    ) {
+        for (shard, parts) in by_owner {
             let message = Message::Produce {
                 token,
                 connection: Some(from),
                 parts,
                 wait,
             };
-            self.turn.tell(shard, message);
+            self.turn.send(shard, message);
         }
     }
 
@@ -207,7 +214,7 @@ impl Shard {
                 })
             });
             let part = ProducePart {
-                place: Place(call.parts.len() as u32),
+                place: PartIndex(call.parts.len() as u32),
                 stream: place.stream,
                 batch,
                 unverified,
@@ -217,32 +224,32 @@ impl Shard {
         let mut part = Part {
             topic,
             index: partition.index,
-            made: 0,
+            converted_bytes: 0,
             outcome: None,
         };
         match checked {
             Ok((owner, part, conversion)) => {
                 let conversion = conversion.map(|conversion| (part.place, conversion));
                 slice.conversions.extend(conversion);
-                share_of(&mut slice.shares, owner).push(part);
+                batches_for(&mut slice.by_owner, owner).push(part);
             }
             Err(error) => part.outcome = Some(Err(error)),
         }
         call.parts.push(part);
     }
 
-    /// An owner has replied.
-    pub(in crate::shard) fn produced(
+    /// Handles the append results that an owning shard returns.
+    pub(in crate::shard) fn on_produced(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<Appended, LogError>)>,
+        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
     ) {
         let call = match self.requests.calls.get_mut(token) {
             Some(Call::Produce(call)) => call,
-            Some(Call::Markers(_)) => return self.markers_written(token, parts),
-            _ => return self.own_batch_appended(token, parts),
+            Some(Call::Markers(_)) => return self.on_markers_written(token, parts),
+            _ => return self.on_internal_append(token, parts),
         };
-        let mut made = 0;
+        let mut converted_bytes = 0;
         let knows_abortable = call.context.to.version >= ABORTABLE_SINCE;
         let (connections, id) = (&self.clients.connections, call.context.connection);
         let to_api_error = |error| match error {
@@ -251,23 +258,23 @@ impl Shard {
             {
                 ApiError::code_only(ErrorCode::DuplicateSequenceNumber)
             }
-            error => ApiError::from(error).known_to(knows_abortable),
+            error => ApiError::from(error).for_client(knows_abortable),
         };
         for (place, outcome) in parts {
             let part = &mut call.parts[place.0 as usize];
             part.outcome = Some(outcome.map_err(to_api_error));
-            made += std::mem::take(&mut part.made);
+            converted_bytes += std::mem::take(&mut part.converted_bytes);
         }
         call.missing -= 1;
         if call.is_complete() {
             self.end_produce(token);
         }
-        if made > 0 {
-            self.converted_were_appended(made);
+        if converted_bytes > 0 {
+            self.release_converted(converted_bytes);
         }
     }
 
-    /// Answers a request that is complete.
+    /// Removes a completed Produce from the in-flight calls and responds to it.
     fn end_produce(&mut self, token: Token) {
         if let Some(Call::Produce(call)) = self.requests.calls.close(token) {
             self.conclude_produce(call);
@@ -275,49 +282,49 @@ impl Shard {
         }
     }
 
-    pub(super) fn answer_produce(&mut self, call: &ProduceCall) {
+    pub(super) fn reply_to_produce(&mut self, call: &ProduceCall) {
         self.clients
             .connections
             .request_memory
             .release(call.context.bytes);
         if call.context.slot.is_none() {
-            return self.silent_produce_ended(call);
+            return self.complete_acks_zero(call);
         }
         if call.parts.iter().any(Part::is_led_elsewhere) {
-            return self.answer_elsewhere(call);
+            return self.reply_with_leader_hints(call);
         }
         let mut parts = &call.parts[..];
         let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
             let count = parts.iter().take_while(|part| part.topic == topic).count();
-            let (own, others) = parts.split_at(count);
+            let (of_topic, others) = parts.split_at(count);
             parts = others;
             TopicReply {
                 name,
                 id: id.into_bytes(),
-                partitions: own.iter().map(partition_reply),
+                partitions: of_topic.iter().map(partition_reply),
             }
         });
         let frame = produce_reply::encode(call.context.to, topics);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// Some partitions are led by other nodes: the reply says by which. That is rare, and the
-    /// crate's encoder knows how.
-    fn answer_elsewhere(&mut self, call: &ProduceCall) {
+    /// Sends a Produce response with leader hints (KIP-951). This is rare, so it uses the slower
+    /// `kafka-protocol` encoder.
+    fn reply_with_leader_hints(&mut self, call: &ProduceCall) {
         let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
-            let own = call.parts.iter().filter(|part| part.topic == topic);
+            let of_topic = call.parts.iter().filter(|part| part.topic == topic);
             TopicProduceResponse::default()
                 .with_name(name.clone())
                 .with_topic_id(*id)
-                .with_partition_responses(own.map(partition_response).collect())
+                .with_partition_responses(of_topic.map(partition_response).collect())
         });
         let mut response = ProduceResponse::default().with_responses(topics.collect());
-        self.tell_leaders_to_producer(call.context.connection, &mut response);
+        self.add_produce_leader_hints(call.context.connection, &mut response);
         let frame = reply::encode(call.context.to, &response);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// acks=0: frees the reply slot. The request still counts as in flight.
+    /// Frees the reply slot of an acks=0 request, which still counts as in flight.
     fn expect_no_reply(&mut self, context: &mut RequestContext) {
         let Some(slot) = context.slot.take() else {
             return;
@@ -328,8 +335,9 @@ impl Shard {
         }
     }
 
-    /// acks=0: as in Kafka, an error closes the connection, because there is no reply to report it.
-    fn silent_produce_ended(&mut self, call: &ProduceCall) {
+    /// Completes an acks=0 request. As in Kafka, an error closes the connection, because there is
+    /// no reply to report it.
+    fn complete_acks_zero(&mut self, call: &ProduceCall) {
         let id = call.context.connection;
         if let Some(connection) = self.clients.connections.get_mut(id) {
             connection.unacknowledged -= 1;
@@ -345,7 +353,12 @@ impl Shard {
         self.clients.connections.touch(id);
     }
 
-    fn check_part(&self, topic: &Topic, index: i32, acks: i16) -> Result<PartitionPlace, ApiError> {
+    fn check_part(
+        &self,
+        topic: &Topic,
+        index: i32,
+        acks: i16,
+    ) -> Result<PartitionLocation, ApiError> {
         if !(-1..=1).contains(&acks) {
             let message =
                 format!("invalid acks {acks}: it can be -1 (all), 1 (leader) or 0 (none)");
@@ -386,14 +399,14 @@ fn check_batch(
     Ok(batch)
 }
 
-/// The batches for `owner`.
-fn share_of(shares: &mut Shares, owner: ShardId) -> &mut Vec<ProducePart> {
-    let known = shares.iter().rposition(|(other, _)| *other == owner);
+/// Returns the list of batches for the shard `owner`, creating it if needed.
+fn batches_for(by_owner: &mut PartsByShard, owner: ShardId) -> &mut Vec<ProducePart> {
+    let known = by_owner.iter().rposition(|(other, _)| *other == owner);
     let place = known.unwrap_or_else(|| {
-        shares.push((owner, Vec::new()));
-        shares.len() - 1
+        by_owner.push((owner, Vec::new()));
+        by_owner.len() - 1
     });
-    &mut shares[place].1
+    &mut by_owner[place].1
 }
 
 fn partition_response(part: &Part) -> PartitionProduceResponse {

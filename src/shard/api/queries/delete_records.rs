@@ -1,5 +1,5 @@
-//! DeleteRecords 0-2: advances the log start offset, durably before the reply, or says that too few
-//! replicas had it in time.
+//! DeleteRecords 0-2: advances the log start offset. Responds once the change is durable, or with a
+//! timeout if too few replicas acknowledged it.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ use crate::wire::{ErrorCode, WireError, reply};
 
 use super::{QueryCall, QueryKind};
 
-/// `offset` of a request: the high watermark.
+/// The request `offset` that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 impl Shard {
@@ -40,15 +40,15 @@ impl Shard {
                 let query = PartitionQuery::DeleteRecords { before };
                 let found = self
                     .partition_query(&topic.name, index, Ok(query))
-                    .and_then(|found| self.may_lose_records(&topic.name).map(|()| found));
+                    .and_then(|found| self.check_deletion_policy(&topic.name).map(|()| found));
                 call.part(index, found);
             }
         }
         self.query(call);
     }
 
-    /// As in Kafka, a topic with cleanup.policy=compact alone allows no deletion.
-    fn may_lose_records(&self, name: &TopicName) -> Result<(), ApiError> {
+    /// Rejects the deletion if the topic has only `cleanup.policy=compact`, as Kafka does.
+    fn check_deletion_policy(&self, name: &TopicName) -> Result<(), ApiError> {
         let topic = self.find_topic(name, Uuid::nil())?;
         let cleanup = self.metadata.topic_configs.of(topic).cleanup;
         if cleanup.compact && !cleanup.delete {
@@ -81,6 +81,6 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
 fn log_start(outcome: Result<QueryResult, ApiError>) -> Result<Offset, ApiError> {
     match outcome? {
         QueryResult::LogStart(start) => Ok(start),
-        other => unreachable!("records were to be deleted: {other:?}"),
+        other => unreachable!("expected a log start offset: {other:?}"),
     }
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::limits::QUERIED_PARTITIONS_MAX;
 use crate::base::{ByteCount, ShardId};
-use crate::cluster::{Metadata, PartitionPlace, Topic};
+use crate::cluster::{Metadata, PartitionLocation, Topic};
 use crate::runtime::DiskSpace;
 use crate::shard::machine::Shard;
-use crate::shard::message::{PartitionQuery, Place, QueryPart, QueryResult, RequestContext};
+use crate::shard::message::{PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext};
 use crate::wire::codes::LOG_END_OFFSET;
 use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use crate::wire::messages::describe_log_dirs_response::{
@@ -18,9 +18,9 @@ use crate::wire::{ErrorCode, StrBytes, reply};
 
 use super::{QueryCall, QueryKind};
 
-/// From this version on the reply has total and free bytes of the file system.
+/// The first version whose response has the file system's total and usable bytes.
 const SIZES_SINCE: i16 = 4;
-/// From this version on the reply has tagged fields.
+/// The first version whose response has tagged fields.
 const TAGS_SINCE: i16 = 2;
 
 impl Shard {
@@ -37,7 +37,7 @@ impl Shard {
             }
             None => {
                 let topics = self.metadata.known().into_iter().flat_map(Metadata::topics);
-                topics.map(|topic| whole(topic)).collect()
+                topics.map(|topic| all_partitions(topic)).collect()
             }
         };
         for (name, partitions) in topics {
@@ -46,7 +46,7 @@ impl Shard {
                 let query = PartitionQuery::Facts;
                 let part = match self.local_replica(&name, index) {
                     Some(found) => {
-                        let (place, stream) = (Place(0), found.stream);
+                        let (place, stream) = (PartIndex(0), found.stream);
                         let part = QueryPart {
                             place,
                             stream,
@@ -63,9 +63,9 @@ impl Shard {
     }
 
     /// Finds a partition of a cluster that has a replica on this node, whichever node leads it.
-    fn local_replica(&self, name: &TopicName, index: i32) -> Option<PartitionPlace> {
-        let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
-        let place = known.partition(name, u32::try_from(index).ok()?)?;
+    fn local_replica(&self, name: &TopicName, index: i32) -> Option<PartitionLocation> {
+        let metadata = self.metadata.known().filter(|_| self.nodes.is_some())?;
+        let place = metadata.partition(name, u32::try_from(index).ok()?)?;
         self.has_replica(place).then_some(place)
     }
 
@@ -73,10 +73,10 @@ impl Shard {
     /// that an operator sees what an unclean election would keep.
     fn is_leaderless_replica(&self, name: &TopicName, index: i32) -> bool {
         let found = self.metadata.known().zip(self.local_replica(name, index));
-        found.is_some_and(|(known, place)| known.leader_of(place).is_none())
+        found.is_some_and(|(metadata, place)| metadata.leader_of(place).is_none())
     }
 
-    /// Goes on with requests about all partitions, as far as the memory for them goes.
+    /// Starts queued DescribeLogDirs requests for all partitions, as far as memory allows.
     pub(super) fn continue_log_dirs(&mut self) {
         while self.requests.calls.queried_parts() <= QUERIED_PARTITIONS_MAX
             && let Some(context) = self.requests.calls.waiting_log_dirs.pop_front()
@@ -88,8 +88,8 @@ impl Shard {
         }
     }
 
-    /// Each data directory with its partitions. Unknown ones are left out, as in Kafka.
-    pub(super) fn answer_describe_log_dirs(&mut self, call: QueryCall) {
+    /// Responds with each log directory and its partitions. As in Kafka, unknown ones are omitted.
+    pub(super) fn reply_to_describe_log_dirs(&mut self, call: QueryCall) {
         let version = call.context.to.version;
         let mut dirs = self.log_dirs(&call.topics);
         for part in call.parts {
@@ -117,7 +117,7 @@ impl Shard {
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// The directories that shards are kept in, by the first shard of each.
+    /// Returns the node's log directories, ordered by the first shard in each.
     fn log_dirs(&self, topics: &[TopicName]) -> Vec<LogDir> {
         let named = |name: &TopicName| DescribeLogDirsTopic::default().with_name(name.clone());
         let mut dirs: Vec<LogDir> = Vec::new();
@@ -148,10 +148,10 @@ impl Shard {
 struct LogDir {
     name: String,
     shards: Vec<ShardId>,
-    /// All shards in it have.
+    /// Whether all shards in this directory have failed.
     has_failed: bool,
-    /// As the file system said when it was last asked, at most some seconds ago. None if nobody
-    /// was asked whose shard is there.
+    /// The file system's space, at most seconds old. `None` if no shard in this directory was
+    /// queried.
     space: Option<DiskSpace>,
     topics: Vec<DescribeLogDirsTopic>,
 }
@@ -178,12 +178,12 @@ impl LogDir {
     }
 }
 
-fn whole(topic: &Topic) -> (TopicName, Vec<i32>) {
+fn all_partitions(topic: &Topic) -> (TopicName, Vec<i32>) {
     let name = TopicName(StrBytes::from_string(topic.name.to_string()));
     (name, (0..topic.partition_count() as i32).collect())
 }
 
-/// Each partition once, however often it is asked for: tools add the sizes up.
+/// Deduplicates the requested partitions, because tools add up the sizes.
 fn distinct(topics: Vec<DescribableLogDirTopic>) -> Vec<(TopicName, Vec<i32>)> {
     let mut merged: BTreeMap<TopicName, BTreeSet<i32>> = BTreeMap::new();
     for one in topics {

@@ -17,8 +17,8 @@ use crate::wire::{ErrorCode, WireError, reply};
 
 use super::{QueryCall, QueryKind};
 
-/// The same for each, because a request may repeat very many.
-const TWICE: &str = "the request names this partition more than once";
+/// The error message for a duplicate partition. Static, because there may be very many.
+const DUPLICATE_PARTITION: &str = "the request names this partition more than once";
 
 impl Shard {
     pub(in crate::shard::api) fn describe_producers(
@@ -34,10 +34,13 @@ impl Shard {
             let checked = check_topic_name(&topic.name);
             let checked = checked.map_err(|why| ApiError::from(&Refusal::from(why)));
             for index in topic.partition_indexes {
-                // A name that no topic can have is not compared: it may be 32 KB long.
+                // Invalid topic names are not compared: they may be 32 KB long.
                 let again = checked.is_ok() && !seen.insert((topic.name.clone(), index));
                 let found = match again {
-                    true => Err(ApiError::new(ErrorCode::InvalidRequest, TWICE)),
+                    true => Err(ApiError::new(
+                        ErrorCode::InvalidRequest,
+                        DUPLICATE_PARTITION,
+                    )),
                     false => checked.clone(),
                 };
                 let found = found.and_then(|()| {
@@ -61,7 +64,7 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
                 let producers = producers.into_iter().map(state);
                 response.with_active_producers(producers.collect())
             }
-            Ok(other) => unreachable!("producers were asked for: {other:?}"),
+            Ok(other) => unreachable!("expected producers: {other:?}"),
             Err(error) => response
                 .with_error_code(error.code.code())
                 .with_error_message(error.message),

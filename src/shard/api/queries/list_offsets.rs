@@ -11,7 +11,7 @@ use crate::log::{Isolation, OffsetSpec};
 use crate::shard::api::error::ApiError;
 use crate::shard::api::fields::{isolation, leader_epoch};
 use crate::shard::machine::Shard;
-use crate::shard::message::{OffsetAsk, PartitionQuery, QueryResult, RequestContext};
+use crate::shard::message::{ListOffsetsQuery, PartitionQuery, QueryResult, RequestContext};
 use crate::wire::codes::DEBUGGING_REPLICA_ID;
 use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::messages::list_offsets_response::{
@@ -20,50 +20,52 @@ use crate::wire::messages::list_offsets_response::{
 use crate::wire::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use crate::wire::{ErrorCode, WireError, reply};
 
-use super::questions::Question;
+use super::slices::QueryItem;
 use super::{QueryCall, QueryKind};
 
-/// From this version on replies have leader epochs.
+/// The first version whose response has leader epochs.
 const EPOCHS_SINCE: i16 = 4;
-/// Special timestamps and the versions that brought them: -3 (KIP-734), -4 (KIP-405), -5
-/// (KIP-1005), -6 (KIP-1023; 11, which is served as 10).
+/// Special timestamps and the versions that introduced them: -3 (KIP-734), -4 (KIP-405), -5
+/// (KIP-1005), -6 (KIP-1023; version 11, which is served as 10).
 const SPECIAL_SINCE: [(i64, i16); 4] = [(-3, 7), (-4, 8), (-5, 9), (-6, 10)];
 
-/// What a request asks, partition by partition.
-struct Questions {
-    /// The partitions that are named more than once, and whether that was answered.
-    often: BTreeMap<(TopicName, i32), bool>,
+/// An iterator over the topics and partitions of a ListOffsets request.
+struct RequestItems {
+    /// The duplicate partitions, and whether each already has its error in the response.
+    duplicates: BTreeMap<(TopicName, i32), bool>,
     isolation: Isolation,
     version: i16,
     topics: vec::IntoIter<ListOffsetsTopic>,
     topic: TopicName,
-    /// The rest of the topic's.
+    /// The remaining partitions of the current topic.
     partitions: vec::IntoIter<ListOffsetsPartition>,
 }
 
-impl Iterator for Questions {
-    type Item = Question;
+impl Iterator for RequestItems {
+    type Item = QueryItem;
 
-    fn next(&mut self) -> Option<Question> {
+    fn next(&mut self) -> Option<QueryItem> {
         let Some(partition) = self.partitions.next() else {
             let topic = self.topics.next()?;
             self.topic = topic.name;
             self.partitions = topic.partitions.into_iter();
-            return Some(Question::Topic(self.topic.clone()));
+            return Some(QueryItem::Topic(self.topic.clone()));
         };
         let index = partition.partition_index;
-        // As in Kafka, what is named more than once is refused, once.
-        Some(match self.often.get_mut(&(self.topic.clone(), index)) {
-            None => {
-                let ask = offset_ask(&partition, self.isolation, self.version);
-                Question::Partition(index, ask.map(PartitionQuery::Offset))
-            }
-            Some(true) => Question::Repeated,
-            Some(is_answered) => {
-                *is_answered = true;
-                Question::Refused(index, ApiError::code_only(ErrorCode::InvalidRequest))
-            }
-        })
+        // As in Kafka, a duplicate partition gets a single error.
+        Some(
+            match self.duplicates.get_mut(&(self.topic.clone(), index)) {
+                None => {
+                    let lookup = offset_lookup(&partition, self.isolation, self.version);
+                    QueryItem::Partition(index, lookup.map(PartitionQuery::Offset))
+                }
+                Some(true) => QueryItem::Repeated,
+                Some(is_answered) => {
+                    *is_answered = true;
+                    QueryItem::Refused(index, ApiError::code_only(ErrorCode::InvalidRequest))
+                }
+            },
+        )
     }
 }
 
@@ -74,17 +76,17 @@ impl Shard {
         request: ListOffsetsRequest,
     ) {
         let count = request.topics.iter().map(|it| it.partitions.len()).sum();
-        let questions = Questions {
-            often: named_often(&request),
+        let items = RequestItems {
+            duplicates: find_duplicates(&request),
             isolation: isolation(request.isolation_level),
             version: context.to.version,
             topics: request.topics.into_iter(),
             topic: TopicName::default(),
             partitions: Vec::new().into_iter(),
         };
-        let mut call = QueryCall::new(context, QueryKind::Offsets).of_partitions(count);
+        let mut call = QueryCall::new(context, QueryKind::Offsets).with_capacity(count);
         call.any_replica = request.replica_id.0 == DEBUGGING_REPLICA_ID;
-        self.ask(call, questions);
+        self.start_query(call, items);
     }
 }
 
@@ -100,7 +102,7 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
                     response.leader_epoch = found.leader_epoch;
                 }
             }
-            Ok(other) => unreachable!("an offset was asked for: {other:?}"),
+            Ok(other) => unreachable!("expected an offset: {other:?}"),
             Err(error) => {
                 response.error_code = error.code.code();
                 response.offset = -1;
@@ -118,9 +120,9 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
     reply::encode(to, &response).map(|frame| vec![frame])
 }
 
-/// The partitions that are named more than once, none of them answered yet. Sorting is nearly free
-/// where they are in order, as they mostly are: a map of 140,000 would hold up others.
-fn named_often(request: &ListOffsetsRequest) -> BTreeMap<(TopicName, i32), bool> {
+/// Returns the partitions that the request names more than once. Sorting is nearly free because
+/// requests are mostly ordered, while a map of 140,000 entries would stall the shard.
+fn find_duplicates(request: &ListOffsetsRequest) -> BTreeMap<(TopicName, i32), bool> {
     let mut all: Vec<(&TopicName, i32)> = Vec::new();
     let topics = request.topics.iter();
     for topic in topics.filter(|topic| topic.name.len() <= TOPIC_NAME_BYTES_MAX) {
@@ -128,21 +130,21 @@ fn named_often(request: &ListOffsetsRequest) -> BTreeMap<(TopicName, i32), bool>
         all.extend(partitions.map(|partition| (&topic.name, partition.partition_index)));
     }
     all.sort();
-    let often = all.windows(2).filter(|pair| pair[0] == pair[1]);
-    often
+    let duplicates = all.windows(2).filter(|pair| pair[0] == pair[1]);
+    duplicates
         .map(|pair| ((pair[0].0.clone(), pair[0].1), false))
         .collect()
 }
 
-fn offset_ask(
+fn offset_lookup(
     partition: &ListOffsetsPartition,
     isolation: Isolation,
     version: i16,
-) -> Result<OffsetAsk, ApiError> {
+) -> Result<ListOffsetsQuery, ApiError> {
     let early = |(special, since): &(i64, i16)| *special == partition.timestamp && version < *since;
     let spec = OffsetSpec::from_wire(partition.timestamp);
     let spec = spec.filter(|_| !SPECIAL_SINCE.iter().any(early));
-    Ok(OffsetAsk {
+    Ok(ListOffsetsQuery {
         spec: spec.ok_or(ApiError::code_only(ErrorCode::UnsupportedVersion))?,
         isolation,
         claimed: leader_epoch(partition.current_leader_epoch),

@@ -2,7 +2,7 @@
 //! OffsetForLeaderEpoch, DescribeProducers and DescribeLogDirs. Each encodes its reply in a file of
 //! its own.
 
-pub mod questions;
+pub mod slices;
 
 mod delete_records;
 mod describe_log_dirs;
@@ -18,21 +18,21 @@ use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
 use crate::shard::message::{
-    Message, PartitionQuery, Place, QueryAsk, QueryPart, QueryResult, RequestContext,
+    Message, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext, ShardQuery,
 };
 use crate::shard::timers::Token;
 use crate::wire::messages::TopicName;
 
-/// To build so many parts, and to encode what is said of them, takes as long as a small request.
+/// The number of partitions that cost as much CPU time as one small request.
 pub(super) const PARTS_PER_REQUEST: usize = 8;
 
-/// The memory of a part: here, and in the question to its owner.
+/// The memory per queried partition, in the call and in the message to its owner.
 const PART_BYTES: usize = size_of::<Part>() + size_of::<QueryPart>();
 
 /// The memory of a partition in a decoded request.
 const DECODED_BYTES: usize = 64;
 
-/// The request, which decides how the reply is encoded.
+/// The API of a query, which determines how the reply is encoded.
 #[derive(Clone, Copy, Debug)]
 pub enum QueryKind {
     Offsets,
@@ -48,32 +48,32 @@ pub struct QueryCall {
     pub context: RequestContext,
     pub kind: QueryKind,
     pub topics: Vec<TopicName>,
-    /// In the request's order.
+    /// The queried partitions, in request order.
     pub parts: Vec<Part>,
-    /// It is so long that its connection is not read until it is answered.
-    pub holds: bool,
-    /// When the client waits no longer. Only deletions wait, for replicas.
+    /// Whether the request is so large that its connection is paused until the response.
+    pub pauses_connection: bool,
+    /// The request's deadline. Only DeleteRecords waits, for replication.
     pub until: Ticks,
-    /// Followers answer it, too (`DEBUGGING_REPLICA_ID`).
+    /// Whether followers serve this query too (`DEBUGGING_REPLICA_ID`).
     pub any_replica: bool,
     missing: usize,
-    shares: BTreeMap<ShardId, Vec<QueryPart>>,
+    by_owner: BTreeMap<ShardId, Vec<QueryPart>>,
 }
 
-/// One partition.
+/// One partition of a query.
 #[derive(Debug)]
 pub struct Part {
-    /// An index of the call's `topics`.
+    /// An index into `QueryCall::topics`.
     pub topic: usize,
     pub index: i32,
     /// The shard that was queried; None if the partition is unknown.
     pub owner: Option<ShardId>,
-    /// None until its owner answers.
+    /// The partition's result, or `None` until its owner responds.
     outcome: Option<Result<QueryResult, ApiError>>,
 }
 
 impl Part {
-    /// Its result, once every owner has answered.
+    /// Returns the partition's result. Panics unless its owner has responded.
     pub fn into_outcome(self) -> Result<QueryResult, ApiError> {
         self.outcome.expect("every owner has answered every part")
     }
@@ -86,48 +86,50 @@ impl QueryCall {
             kind,
             topics: Vec::new(),
             parts: Vec::new(),
-            holds: false,
+            pauses_connection: false,
             until: Ticks::MAX,
             any_replica: false,
             missing: 0,
-            shares: BTreeMap::new(),
+            by_owner: BTreeMap::new(),
         }
     }
 
-    /// Makes room for so many partitions: a long list that grows is copied, all in one turn.
-    pub(super) fn of_partitions(mut self, count: usize) -> Self {
+    /// Reserves capacity for `count` partitions, to avoid a large reallocation within one turn.
+    pub(super) fn with_capacity(mut self, count: usize) -> Self {
         self.parts.reserve(count);
         self
     }
 
-    /// The memory that it will take, and that the decoded request takes until then.
+    /// Returns the expected memory of the fully built query plus its decoded request.
     pub(super) fn expected_bytes(&self) -> usize {
         self.parts.capacity() * (PART_BYTES + DECODED_BYTES)
     }
 
-    /// The memory that it takes while it is under way.
+    /// Returns the query's memory while it is in flight.
     fn bytes(&self) -> usize {
         self.parts.len() * PART_BYTES
     }
 
-    /// What `answer` makes of each partition, by topic, in the request's order. Every owner has
-    /// answered.
+    /// Maps each partition's result with `to_response`, grouped by topic in request order. All
+    /// owners must have responded.
     pub(super) fn by_topic<T>(
         self,
-        answer: impl Fn(i32, Result<QueryResult, ApiError>) -> T,
+        to_response: impl Fn(i32, Result<QueryResult, ApiError>) -> T,
     ) -> impl Iterator<Item = (TopicName, Vec<T>)> {
         let topics = self.topics.into_iter().map(|name| (name, Vec::new()));
         let mut topics: Vec<_> = topics.collect();
         for part in self.parts {
             let (topic, index) = (part.topic, part.index);
-            topics[topic].1.push(answer(index, part.into_outcome()));
+            topics[topic]
+                .1
+                .push(to_response(index, part.into_outcome()));
         }
         topics.into_iter()
     }
 
-    /// The shards that will be queried.
+    /// Returns the shards that will be queried.
     pub fn owners(&self) -> impl Iterator<Item = ShardId> + use<'_> {
-        self.shares.keys().copied()
+        self.by_owner.keys().copied()
     }
 
     /// Adds a topic; `part` adds partitions to the last one.
@@ -135,19 +137,19 @@ impl QueryCall {
         self.topics.push(name);
     }
 
-    /// The one that was added last.
+    /// Returns the topic that was added last.
     pub(super) fn last_topic(&self) -> &TopicName {
         self.topics.last().expect("a partition follows its topic")
     }
 
     /// Adds a partition of the last topic: its owner and the query, or the error to reply.
     pub fn part(&mut self, index: i32, found: Result<(ShardId, QueryPart), ApiError>) {
-        let place = Place(self.parts.len() as u32);
+        let place = PartIndex(self.parts.len() as u32);
         let owner = found.as_ref().ok().map(|(shard, _)| *shard);
         let outcome = match found {
             Ok((shard, part)) => {
                 let part = QueryPart { place, ..part };
-                self.shares.entry(shard).or_default().push(part);
+                self.by_owner.entry(shard).or_default().push(part);
                 None
             }
             Err(error) => Some(Err(error)),
@@ -163,8 +165,8 @@ impl QueryCall {
 }
 
 impl Shard {
-    /// A query about a partition, with the shard that owns it. An error in place of the query is
-    /// that of a partition that is there.
+    /// Resolves a partition that this node leads to its owning shard and query. A lookup error
+    /// takes precedence over an error in `query`.
     pub(super) fn partition_query(
         &self,
         name: &TopicName,
@@ -174,7 +176,7 @@ impl Shard {
         self.replica_query(name, index, query, false)
     }
 
-    /// As `partition_query`. With `any_replica`, also about a partition that this node follows.
+    /// Like `partition_query`, but `any_replica` also allows partitions that this node follows.
     fn replica_query(
         &self,
         name: &TopicName,
@@ -185,7 +187,7 @@ impl Shard {
         let topic = self.find_topic(name, crate::cluster::Uuid::nil())?;
         let place = self.served_partition(topic, index, any_replica)?;
         let part = QueryPart {
-            place: Place(0),
+            place: PartIndex(0),
             stream: place.stream,
             query: query?,
         };
@@ -193,11 +195,11 @@ impl Shard {
     }
 
     pub(super) fn query(&mut self, mut call: QueryCall) {
-        let shares = std::mem::take(&mut call.shares);
-        call.missing = shares.len();
+        let by_owner = std::mem::take(&mut call.by_owner);
+        call.missing = by_owner.len();
         self.clients.budget.requests += call.parts.len() / PARTS_PER_REQUEST;
-        if shares.is_empty() {
-            return self.answer_query(call);
+        if by_owner.is_empty() {
+            return self.complete_query(call);
         }
         self.clients
             .connections
@@ -205,21 +207,29 @@ impl Shard {
             .reserve(call.bytes());
         let (token, until) = (self.turn.next_token(), call.until);
         self.requests.calls.open(token, Call::Query(Box::new(call)));
-        for (shard, parts) in shares {
-            let ask = QueryAsk { parts, until };
-            self.turn.tell(shard, Message::Query { token, ask });
+        for (shard, parts) in by_owner {
+            let request = ShardQuery { parts, until };
+            self.turn.send(
+                shard,
+                Message::Query {
+                    token,
+                    ask: request,
+                },
+            );
         }
     }
 
-    /// An owner has answered.
-    pub(in crate::shard) fn queried(
+    /// Handles an owning shard's query results, and responds once all owners have replied.
+    pub(in crate::shard) fn on_queried(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<QueryResult, LogError>)>,
+        parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
     ) {
         let Some(Call::Query(call)) = self.requests.calls.get_mut(token) else {
             let (owner, turn) = (&self.owner, &mut self.turn);
-            return self.lending.offset_found(token, parts, owner, turn);
+            return self
+                .share_partitions
+                .on_start_offset(token, parts, owner, turn);
         };
         for (place, outcome) in parts {
             call.parts[place.0 as usize].outcome = Some(outcome.map_err(ApiError::from));
@@ -233,14 +243,14 @@ impl Shard {
                 .connections
                 .request_memory
                 .release(call.bytes());
-            self.answer_query(*call);
+            self.complete_query(*call);
             self.continue_log_dirs();
             self.after_brief_call();
         }
     }
 
-    fn answer_query(&mut self, call: QueryCall) {
-        if call.holds {
+    fn complete_query(&mut self, call: QueryCall) {
+        if call.pauses_connection {
             self.clients.resume_decoding(call.context.connection);
         }
         match call.kind {
@@ -248,7 +258,7 @@ impl Shard {
             QueryKind::DeleteRecords => self.reply_to_query(call, delete_records::encode),
             QueryKind::EpochEnds => self.reply_to_query(call, offset_for_leader_epoch::encode),
             QueryKind::Producers => self.reply_to_query(call, describe_producers::encode),
-            QueryKind::LogDirs => self.answer_describe_log_dirs(call),
+            QueryKind::LogDirs => self.reply_to_describe_log_dirs(call),
         }
     }
 }

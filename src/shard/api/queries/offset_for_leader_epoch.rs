@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch 2-4 (KIP-101, KIP-320): where an epoch ended.
+//! OffsetForLeaderEpoch 2-4 (KIP-101, KIP-320): the end offset of a leader epoch.
 
 use std::iter;
 
@@ -14,7 +14,7 @@ use crate::wire::messages::offset_for_leader_epoch_response::{
 use crate::wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use crate::wire::{WireError, reply};
 
-use super::questions::Question;
+use super::slices::QueryItem;
 use super::{QueryCall, QueryKind};
 
 impl Shard {
@@ -24,18 +24,18 @@ impl Shard {
         request: OffsetForLeaderEpochRequest,
     ) {
         let count = request.topics.iter().map(|it| it.partitions.len()).sum();
-        let questions = request.topics.into_iter().flat_map(|topic| {
+        let items = request.topics.into_iter().flat_map(|topic| {
             let partitions = topic.partitions.into_iter().map(|partition| {
                 let query = PartitionQuery::EpochEnd {
                     claimed: leader_epoch(partition.current_leader_epoch),
                     epoch: LeaderEpoch(partition.leader_epoch),
                 };
-                Question::Partition(partition.partition, Ok(query))
+                QueryItem::Partition(partition.partition, Ok(query))
             });
-            iter::once(Question::Topic(topic.topic)).chain(partitions)
+            iter::once(QueryItem::Topic(topic.topic)).chain(partitions)
         });
-        let call = QueryCall::new(context, QueryKind::EpochEnds).of_partitions(count);
-        self.ask(call, questions);
+        let call = QueryCall::new(context, QueryKind::EpochEnds).with_capacity(count);
+        self.start_query(call, items);
     }
 }
 
@@ -52,7 +52,7 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
             Ok(QueryResult::EpochEnd(epoch, end)) => {
                 unknown.with_leader_epoch(epoch.0).with_end_offset(end.0)
             }
-            Ok(other) => unreachable!("the end of an epoch was asked for: {other:?}"),
+            Ok(other) => unreachable!("expected an epoch end offset: {other:?}"),
             Err(error) => unknown.with_error_code(error.code.code()),
         }
     });

@@ -1,123 +1,148 @@
-//! An id belongs to one kind of group. Before a share group is made, its id is claimed where
-//! consumer groups are coordinated; clients send these requests there, as they do to Kafka.
+//! Reserves a share group's id with the group coordinator before the group is created, because all
+//! group types share one namespace. Clients send these requests to that coordinator, as with Kafka.
 //!
-//! Older versions let a consumer group and a share group have the same id: both go on.
+//! Older versions allowed a consumer group and a share group with the same id. Both keep working.
 
 use crate::base::Quoted;
 use crate::groups::{self, GroupError, OFFSETS_TOPIC};
 use crate::shard::api::calls::Call;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, RequestContext};
+use crate::shard::message::{Message, PartIndex, RequestContext};
 use crate::shard::timers::Token;
-use crate::shares::{Answer, Ask, SHARES_TOPIC, ShareError};
+use crate::shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-use super::groups::{Claim, Shape, ShareGroupCall};
+use super::groups::{Claim, ReplyKind, ShareGroupCall};
 
 impl Shard {
-    /// Whether an internal topic is there. If not, it is created: the client tries again soon.
-    pub(super) fn finds_or_creates(&mut self, topic: &str) -> bool {
+    /// Returns true if the internal topic exists. Otherwise starts creating it, and the client
+    /// retries.
+    pub(super) fn ensure_internal_topic(&mut self, topic: &str) -> bool {
         let known = self.metadata.known();
-        let is_there = known.is_none_or(|known| known.topic(topic).is_some());
-        if !is_there {
+        let exists = known.is_none_or(|known| known.topic(topic).is_some());
+        if !exists {
             let command = self.internal_topic_creation(topic);
             self.propose_placed(vec![command], Call::Detached);
         }
-        is_there
+        exists
     }
 
-    /// Asks the coordinator of a share group that may be new.
-    pub(super) fn ask_of_new_share_group(
+    /// Claims the group id, then routes a request that may create the share group.
+    pub(super) fn claim_share_group_id(
         &mut self,
         context: RequestContext,
-        shape: Shape,
-        ask: Ask,
+        shape: ReplyKind,
+        request: ShareRequest,
     ) {
-        let Some(group) = ask.group().filter(|group| !group.is_empty()).cloned() else {
-            return self.ask_about_shares(context, shape, vec![ask]);
+        let Some(group) = request.group().filter(|group| !group.is_empty()).cloned() else {
+            return self.route_share_requests(context, shape, vec![request]);
         };
-        let are_there = [OFFSETS_TOPIC, SHARES_TOPIC].map(|topic| self.finds_or_creates(topic));
-        if are_there.contains(&false) {
-            let refused = ask.refused(ShareError::NotAvailable);
-            return self.answer_with(context, shape, refused);
+        let exist = [OFFSETS_TOPIC, SHARES_TOPIC].map(|topic| self.ensure_internal_topic(topic));
+        if exist.contains(&false) {
+            let refused = request.refused(ShareError::NotAvailable);
+            return self.finish_share_call_with(context, shape, refused);
         }
         match self.coordinator_of(&group) {
             Ok((shard, partition)) => {
-                let shape = Shape::Claim(Box::new(Claim { shape, ask }));
+                let shape = ReplyKind::Claim(Box::new(Claim {
+                    kind: shape,
+                    request,
+                }));
                 let token = self.open_share_call(context, shape, 1);
                 let message = Message::Group {
                     token,
-                    place: Place(0),
+                    place: PartIndex(0),
                     partition,
-                    ask: Box::new(groups::Ask::Claim { group }),
+                    ask: Box::new(groups::GroupRequest::Claim { group }),
                     topic_ids: Box::default(),
                 };
-                self.turn.tell(shard, message);
+                self.turn.send(shard, message);
             }
             Err(error) => {
-                let refused = ask.refused(share_error(error));
-                self.answer_with(context, shape, refused);
+                let refused = request.refused(share_error(error));
+                self.finish_share_call_with(context, shape, refused);
             }
         }
     }
 
-    /// The coordinator of consumer groups has answered.
-    pub(in crate::shard::api) fn share_id_claimed(&mut self, token: Token, answer: groups::Answer) {
+    /// Handles the group coordinator's response to a claim.
+    pub(in crate::shard::api) fn on_share_id_claimed(
+        &mut self,
+        token: Token,
+        response: groups::GroupResponse,
+    ) {
         let Some(Call::ShareGroup(call)) = self.requests.calls.close(token) else {
             return;
         };
-        let ShareGroupCall { context, shape, .. } = *call;
-        let Shape::Claim(claim) = shape else {
+        let ShareGroupCall {
+            context,
+            kind: shape,
+            ..
+        } = *call;
+        let ReplyKind::Claim(claim) = shape else {
             return;
         };
-        let Claim { shape, ask } = *claim;
-        match answer {
-            groups::Answer::Claimed(Ok(())) => self.ask_about_shares(context, shape, vec![ask]),
-            groups::Answer::Claimed(Err(GroupError::OtherKind)) => {
-                let group = ask.group().cloned().unwrap_or_else(|| "".into());
-                let known = Shape::Known(Box::new(Claim { shape, ask }));
-                self.ask_about_shares(context, known, vec![Ask::Describe { group }]);
+        let Claim {
+            kind: shape,
+            request,
+        } = *claim;
+        match response {
+            groups::GroupResponse::Claimed(Ok(())) => {
+                self.route_share_requests(context, shape, vec![request])
             }
-            groups::Answer::Claimed(Err(error)) => {
-                let refused = ask.refused(share_error(error));
-                self.answer_with(context, shape, refused);
+            groups::GroupResponse::Claimed(Err(GroupError::OtherKind)) => {
+                let group = request.group().cloned().unwrap_or_else(|| "".into());
+                let known = ReplyKind::Conflict(Box::new(Claim {
+                    kind: shape,
+                    request,
+                }));
+                self.route_share_requests(context, known, vec![ShareRequest::Describe { group }]);
+            }
+            groups::GroupResponse::Claimed(Err(error)) => {
+                let refused = request.refused(share_error(error));
+                self.finish_share_call_with(context, shape, refused);
             }
             _ => {
-                let refused = ask.refused(ShareError::NotAvailable);
-                self.answer_with(context, shape, refused);
+                let refused = request.refused(ShareError::NotAvailable);
+                self.finish_share_call_with(context, shape, refused);
             }
         }
         self.after_brief_call();
     }
 
-    /// A consumer group has the id. A share group that had it already goes on.
-    pub(super) fn share_group_known(
+    /// Resolves an id conflict with another group type: only an existing share group may continue.
+    pub(super) fn on_share_id_conflict(
         &mut self,
         context: RequestContext,
         claim: Claim,
-        answer: Option<Answer>,
+        response: Option<ShareResponse>,
     ) {
-        let Claim { shape, ask } = claim;
-        match answer {
-            Some(Answer::Described(Ok(_))) => self.ask_about_shares(context, shape, vec![ask]),
-            Some(Answer::Described(Err(ShareError::GroupNotFound))) => {
-                let group = ask.group().map_or("", |group| group);
+        let Claim {
+            kind: shape,
+            request,
+        } = claim;
+        match response {
+            Some(ShareResponse::Described(Ok(_))) => {
+                self.route_share_requests(context, shape, vec![request])
+            }
+            Some(ShareResponse::Described(Err(ShareError::GroupNotFound))) => {
+                let group = request.group().map_or("", |group| group);
                 self.refuse_other_kind(context, &shape, group);
             }
             _ => {
-                let refused = ask.refused(ShareError::NotAvailable);
-                self.answer_with(context, shape, refused);
+                let refused = request.refused(ShareError::NotAvailable);
+                self.finish_share_call_with(context, shape, refused);
             }
         }
     }
 
-    fn refuse_other_kind(&mut self, context: RequestContext, shape: &Shape, group: &str) {
+    fn refuse_other_kind(&mut self, context: RequestContext, shape: &ReplyKind, group: &str) {
         let code = ErrorCode::GroupIdNotFound.code();
         let message = format!("Group {} is not a share group.", Quoted(group));
         let message = Some(StrBytes::from_string(message));
         let frame = match shape {
-            Shape::Beat(_) => {
+            ReplyKind::Heartbeat(_) => {
                 let response = ShareGroupHeartbeatResponse::default();
                 let response = response.with_error_code(code).with_error_message(message);
                 reply::encode(context.to, &response)
@@ -131,18 +156,23 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    fn answer_with(&mut self, context: RequestContext, shape: Shape, answer: Answer) {
+    fn finish_share_call_with(
+        &mut self,
+        context: RequestContext,
+        shape: ReplyKind,
+        response: ShareResponse,
+    ) {
         let call = ShareGroupCall {
             context,
-            shape,
-            answers: vec![Some(answer)],
+            kind: shape,
+            responses: vec![Some(response)],
             missing: 0,
         };
-        self.answer_about_shares(call);
+        self.finish_share_group_call(call);
     }
 }
 
-/// What a member of a share group hears of it.
+/// Maps a group coordinator error to the error returned to a share group member.
 fn share_error(error: GroupError) -> ShareError {
     match error {
         GroupError::NotCoordinator => ShareError::NotCoordinator,

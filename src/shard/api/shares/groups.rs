@@ -9,16 +9,18 @@ use crate::base::Quoted;
 use crate::cluster::Uuid;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::OF_GROUPS;
+use crate::shard::api::fields::GROUP_OPERATIONS;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Place, RequestContext};
+use crate::shard::message::{PartIndex, RequestContext};
 use crate::shard::timers::Token;
-use crate::shares::ask::{Beat, Beaten, Described, DescribedMember, JOINS, LEAVES};
-use crate::shares::{Answer, Ask, Reached, SHARES_TOPIC, ShareError};
+use crate::shares::request::{
+    Described, DescribedMember, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeat,
+};
+use crate::shares::{SHARES_TOPIC, ShareError, ShareProgress, ShareRequest, ShareResponse};
 use crate::wire::messages::alter_share_group_offsets_response as altered;
 use crate::wire::messages::delete_share_group_offsets_response as deleted;
 use crate::wire::messages::share_group_describe_response as described;
-use crate::wire::messages::share_group_heartbeat_response as beaten;
+use crate::wire::messages::share_group_heartbeat_response as heartbeat;
 use crate::wire::messages::*;
 use crate::wire::shares::{DescribeShareGroupOffsetsResponse, GroupToDescribe};
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
@@ -28,52 +30,52 @@ use super::text;
 /// The assignor's name, as Kafka has it.
 const ASSIGNOR: &str = "simple";
 
-/// A request that waits for coordinators.
+/// A share group request that is waiting for coordinator responses.
 #[derive(Debug)]
 pub struct ShareGroupCall {
     pub(super) context: RequestContext,
-    pub(super) shape: Shape,
-    pub(super) answers: Vec<Option<Answer>>,
+    pub(super) kind: ReplyKind,
+    pub(super) responses: Vec<Option<ShareResponse>>,
     pub(super) missing: usize,
 }
 
-/// The kind of reply, with the parts of the request that it repeats.
+/// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-pub(super) enum Shape {
-    Beat(StrBytes),
+pub(super) enum ReplyKind {
+    Heartbeat(StrBytes),
     /// The groups, and whether the reply has `authorized_operations`.
     Describe(Vec<Arc<str>>, bool),
     Offsets(Vec<GroupToDescribe>),
-    /// The reply is complete but for the lags of these partitions, by question.
-    Ends(DescribeShareGroupOffsetsResponse, Vec<Vec<Behind>>),
+    /// A response that lacks only the lags of these partitions, grouped by end offset request.
+    Ends(DescribeShareGroupOffsetsResponse, Vec<Vec<PendingLag>>),
     Alter(Vec<Altered>),
-    /// Topics, and their ids.
+    /// DeleteShareGroupOffsets, with each topic name and its id or lookup error.
     Delete(Vec<(TopicName, Result<Uuid, ApiError>)>),
-    /// These go on to the coordinators of consumer groups.
+    /// ListGroups, which (like DeleteGroups) continues to the group coordinators.
     List(ListGroupsRequest),
     DeleteGroups(DeleteGroupsRequest),
-    /// Its id is being claimed.
+    /// A request waiting for its group id to be claimed.
     Claim(Box<Claim>),
-    /// It has none, unless it was there before.
-    Known(Box<Claim>),
+    /// A request whose id belongs to another group type, allowed only if the share group exists.
+    Conflict(Box<Claim>),
 }
 
-/// A question that may make a share group, until it is known that it may.
+/// A request that may create a share group, held until its group id is claimed.
 #[derive(Debug)]
 pub(super) struct Claim {
-    pub shape: Shape,
-    pub ask: Ask,
+    pub kind: ReplyKind,
+    pub request: ShareRequest,
 }
 
-/// A partition that the reply lacks the lag of until it is known where it ends.
+/// A partition whose lag can be computed once its end offset is known.
 #[derive(Debug)]
-pub(super) struct Behind {
-    /// Its group, topic and partition in the reply.
+pub(super) struct PendingLag {
+    /// The group, topic and partition indexes in the response.
     pub at: [usize; 3],
-    pub reached: Reached,
+    pub reached: ShareProgress,
 }
 
-/// A topic, its id, and its partitions with what is wrong with each.
+/// A topic's name, id, and partitions with their validation errors.
 type Altered = (TopicName, Uuid, Vec<(i32, Option<ApiError>)>);
 
 impl Shard {
@@ -84,24 +86,24 @@ impl Shard {
         client_id: Option<StrBytes>,
     ) {
         let member = request.member_id;
-        let shape = Shape::Beat(member.clone());
+        let kind = ReplyKind::Heartbeat(member.clone());
         let refused = match (&request.subscribed_topic_names, request.member_epoch) {
             _ if request.group_id.is_empty() => Some("GroupId can't be empty."),
             _ if member.is_empty() => Some("MemberId can't be empty."),
-            (None, JOINS) => Some("SubscribedTopicNames must be set in first request."),
-            (_, epoch) if epoch < LEAVES => Some("MemberEpoch is invalid."),
+            (None, JOIN_EPOCH) => Some("SubscribedTopicNames must be set in first request."),
+            (_, epoch) if epoch < LEAVE_EPOCH => Some("MemberEpoch is invalid."),
             _ => None,
         };
-        if let Some(why) = refused {
+        if let Some(reason) = refused {
             let response = ShareGroupHeartbeatResponse::default()
                 .with_error_code(ErrorCode::InvalidRequest.code())
-                .with_error_message(Some(StrBytes::from_static_str(why)));
+                .with_error_message(Some(StrBytes::from_static_str(reason)));
             let frame = reply::encode(context.to, &response);
             return self.send_reply(context, frame.map(|frame| vec![frame]));
         }
         let topics = request.subscribed_topic_names;
-        let joins = request.member_epoch == JOINS;
-        let ask = Ask::Beat(Beat {
+        let joins = request.member_epoch == JOIN_EPOCH;
+        let routed = ShareRequest::Beat(ShareHeartbeat {
             group: request.group_id.as_str().into(),
             member: member.as_str().into(),
             epoch: request.member_epoch,
@@ -111,10 +113,10 @@ impl Shard {
             client_host: self.client_host(context.connection),
         });
         match joins {
-            true => self.ask_of_new_share_group(context, shape, ask),
+            true => self.claim_share_group_id(context, kind, routed),
             false => {
-                self.finds_or_creates(SHARES_TOPIC);
-                self.ask_about_shares(context, shape, vec![ask]);
+                self.ensure_internal_topic(SHARES_TOPIC);
+                self.route_share_requests(context, kind, vec![routed]);
             }
         }
     }
@@ -126,10 +128,12 @@ impl Shard {
     ) {
         let groups = request.group_ids.iter().map(|group| group.as_str().into());
         let groups: Vec<Arc<str>> = groups.collect();
-        let asks = groups.iter().cloned();
-        let asks = asks.map(|group| Ask::Describe { group }).collect();
-        let shape = Shape::Describe(groups, request.include_authorized_operations);
-        self.ask_about_shares(context, shape, asks);
+        let requests = groups.iter().cloned();
+        let requests = requests
+            .map(|group| ShareRequest::Describe { group })
+            .collect();
+        let kind = ReplyKind::Describe(groups, request.include_authorized_operations);
+        self.route_share_requests(context, kind, requests);
     }
 
     pub(in crate::shard::api) fn alter_share_group_offsets(
@@ -138,7 +142,7 @@ impl Shard {
         request: AlterShareGroupOffsetsRequest,
     ) {
         let mut offsets = Vec::new();
-        let mut told = Vec::new();
+        let mut results = Vec::new();
         for topic in request.topics {
             let found = self.find_topic(&topic.topic_name, Uuid::nil());
             let id = found.as_ref().map_or(Uuid::nil(), |found| found.id);
@@ -153,11 +157,11 @@ impl Shard {
                     Err(error) => (index, Some(error)),
                 }
             });
-            told.push((topic.topic_name, id, parts.collect()));
+            results.push((topic.topic_name, id, parts.collect()));
         }
         let group = request.group_id.as_str().into();
-        let ask = Ask::Reset { group, offsets };
-        self.ask_of_new_share_group(context, Shape::Alter(told), ask);
+        let routed = ShareRequest::Reset { group, offsets };
+        self.claim_share_group_id(context, ReplyKind::Alter(results), routed);
     }
 
     pub(in crate::shard::api) fn delete_share_group_offsets(
@@ -171,41 +175,41 @@ impl Shard {
         });
         let topics: Vec<_> = topics.collect();
         let ids = topics.iter().filter_map(|(_, id)| id.as_ref().ok());
-        let ask = Ask::Delete {
+        let routed = ShareRequest::Delete {
             group: request.group_id.as_str().into(),
             topics: Some(ids.copied().collect()),
         };
-        self.ask_about_shares(context, Shape::Delete(topics), vec![ask]);
+        self.route_share_requests(context, ReplyKind::Delete(topics), vec![routed]);
     }
 
-    pub(super) fn ask_about_shares(
+    pub(super) fn route_share_requests(
         &mut self,
         context: RequestContext,
-        shape: Shape,
-        asks: Vec<Ask>,
+        kind: ReplyKind,
+        requests: Vec<ShareRequest>,
     ) {
-        let token = self.open_share_call(context, shape, asks.len());
-        for (index, ask) in asks.into_iter().enumerate() {
-            self.seek_share_group(token, Place(index as u32), ask);
+        let token = self.open_share_call(context, kind, requests.len());
+        for (index, routed) in requests.into_iter().enumerate() {
+            self.route_share_request(token, PartIndex(index as u32), routed);
         }
     }
 
-    /// Answers at once if there is nobody to ask.
+    /// Registers a call that awaits `count` responses. Replies immediately if that is zero.
     pub(super) fn open_share_call(
         &mut self,
         context: RequestContext,
-        shape: Shape,
-        questions: usize,
+        kind: ReplyKind,
+        count: usize,
     ) -> Token {
         let call = ShareGroupCall {
             context,
-            shape,
-            answers: vec![None; questions],
-            missing: questions,
+            kind,
+            responses: vec![None; count],
+            missing: count,
         };
         let token = self.turn.next_token();
-        match questions {
-            0 => self.answer_about_shares(call),
+        match count {
+            0 => self.finish_share_group_call(call),
             _ => {
                 let call = Call::ShareGroup(Box::new(call));
                 self.requests.calls.open(token, call);
@@ -214,33 +218,42 @@ impl Shard {
         token
     }
 
-    pub(super) fn share_group_answered(&mut self, token: Token, place: Place, answer: Answer) {
+    pub(super) fn on_share_group_response(
+        &mut self,
+        token: Token,
+        place: PartIndex,
+        response: ShareResponse,
+    ) {
         let Some(Call::ShareGroup(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let slot = &mut call.answers[place.0 as usize];
-        if slot.replace(answer).is_none() {
+        let slot = &mut call.responses[place.0 as usize];
+        if slot.replace(response).is_none() {
             call.missing -= 1;
         }
         if call.missing > 0 {
             return;
         }
         if let Some(Call::ShareGroup(call)) = self.requests.calls.close(token) {
-            self.answer_about_shares(*call);
+            self.finish_share_group_call(*call);
             self.after_brief_call();
         }
     }
 
-    pub(super) fn answer_about_shares(&mut self, call: ShareGroupCall) {
+    pub(super) fn finish_share_group_call(&mut self, call: ShareGroupCall) {
         let to = call.context.to;
-        let mut answers = call.answers.into_iter().flatten();
-        let frame = match call.shape {
-            Shape::Beat(member) => beat_reply(to, member, answers.next()),
-            Shape::Describe(groups, operations) => {
-                let groups = groups.into_iter().zip(answers);
+        let mut responses = call.responses.into_iter().flatten();
+        let frame = match call.kind {
+            ReplyKind::Heartbeat(member) => heartbeat_reply(to, member, responses.next()),
+            ReplyKind::Describe(groups, operations) => {
+                let groups = groups.into_iter().zip(responses);
                 let groups =
-                    groups.map(|(group, answer)| self.described_share_group(group, answer));
-                let operations = if operations { OF_GROUPS } else { i32::MIN };
+                    groups.map(|(group, response)| self.described_share_group(group, response));
+                let operations = if operations {
+                    GROUP_OPERATIONS
+                } else {
+                    i32::MIN
+                };
                 let groups = groups.map(|group| match group.error_code {
                     0 => group.with_authorized_operations(operations),
                     _ => group.with_authorized_operations(i32::MIN),
@@ -248,25 +261,25 @@ impl Shard {
                 let response = ShareGroupDescribeResponse::default();
                 reply::encode(to, &response.with_groups(groups.collect()))
             }
-            Shape::Offsets(wanted) => {
-                return self.share_offsets_found(call.context, wanted, answers);
+            ReplyKind::Offsets(wanted) => {
+                return self.on_share_offsets(call.context, wanted, responses);
             }
-            Shape::Ends(response, asked) => {
-                return self.share_ends_found(call.context, response, asked, answers);
+            ReplyKind::Ends(response, pending) => {
+                return self.on_share_end_offsets(call.context, response, pending, responses);
             }
-            Shape::Alter(topics) => altered_reply(to, topics, answers.next()),
-            Shape::Delete(topics) => deleted_reply(to, topics, answers.next()),
-            Shape::List(request) => {
-                return self.share_groups_listed(call.context, request, answers);
+            ReplyKind::Alter(topics) => altered_reply(to, topics, responses.next()),
+            ReplyKind::Delete(topics) => deleted_reply(to, topics, responses.next()),
+            ReplyKind::List(request) => {
+                return self.share_groups_listed(call.context, request, responses);
             }
-            Shape::DeleteGroups(request) => {
-                return self.share_groups_deleted(call.context, request, answers);
+            ReplyKind::DeleteGroups(request) => {
+                return self.share_groups_deleted(call.context, request, responses);
             }
-            Shape::Known(claim) => {
-                return self.share_group_known(call.context, *claim, answers.next());
+            ReplyKind::Conflict(claim) => {
+                return self.on_share_id_conflict(call.context, *claim, responses.next());
             }
-            // `share_id_claimed` has its answer.
-            Shape::Claim(_) => return,
+            // Handled by `on_share_id_claimed`.
+            ReplyKind::Claim(_) => return,
         };
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
@@ -276,36 +289,40 @@ impl Shard {
         Some(TopicName(text(&topic.name)))
     }
 
-    fn described_share_group(&self, id: Arc<str>, answer: Answer) -> described::DescribedGroup {
-        let shown = described::DescribedGroup::default().with_group_id(GroupId(text(&id)));
-        let found = match answer {
-            Answer::Described(found) => found,
+    fn described_share_group(
+        &self,
+        id: Arc<str>,
+        response: ShareResponse,
+    ) -> described::DescribedGroup {
+        let entry = described::DescribedGroup::default().with_group_id(GroupId(text(&id)));
+        let found = match response {
+            ShareResponse::Described(found) => found,
             _ => Err(ShareError::NotAvailable),
         };
         let found: Described = match found {
             Ok(found) => found,
             Err(ShareError::GroupNotFound) => {
                 let message = format!("Group {} not found.", Quoted(&id));
-                return shown
+                return entry
                     .with_error_code(ErrorCode::GroupIdNotFound.code())
                     .with_error_message(Some(StrBytes::from_string(message)));
             }
-            Err(error) => return shown.with_error_code(ApiError::from(error).code.code()),
+            Err(error) => return entry.with_error_code(ApiError::from(error).code.code()),
         };
         let members = found.members.into_iter();
-        shown
+        entry
             .with_group_state(StrBytes::from_static_str(found.state.name()))
             .with_group_epoch(found.epoch)
             .with_assignment_epoch(found.epoch)
             .with_assignor_name(StrBytes::from_static_str(ASSIGNOR))
             .with_members(
                 members
-                    .map(|member| self.described_sharer(member))
+                    .map(|member| self.described_share_member(member))
                     .collect(),
             )
     }
 
-    fn described_sharer(&self, member: DescribedMember) -> described::Member {
+    fn described_share_member(&self, member: DescribedMember) -> described::Member {
         let topics = member
             .assignment
             .into_iter()
@@ -330,25 +347,29 @@ impl Shard {
     }
 }
 
-fn beat_reply(to: ReplyTo, member: StrBytes, answer: Option<Answer>) -> Result<Bytes, WireError> {
-    let beaten: Result<Beaten, ShareError> = match answer {
-        Some(Answer::Beaten(beaten)) => beaten,
+fn heartbeat_reply(
+    to: ReplyTo,
+    member: StrBytes,
+    response: Option<ShareResponse>,
+) -> Result<Bytes, WireError> {
+    let result: Result<HeartbeatResult, ShareError> = match response {
+        Some(ShareResponse::Beaten(result)) => result,
         _ => Err(ShareError::NotAvailable),
     };
-    let response = match beaten {
-        Ok(told) => {
-            let assignment = told.assignment.map(|topics| {
+    let response = match result {
+        Ok(heartbeat) => {
+            let assignment = heartbeat.assignment.map(|topics| {
                 let topics = topics.into_iter().map(|(id, partitions)| {
-                    beaten::TopicPartitions::default()
+                    heartbeat::TopicPartitions::default()
                         .with_topic_id(id)
                         .with_partitions(partitions)
                 });
-                beaten::Assignment::default().with_topic_partitions(topics.collect())
+                heartbeat::Assignment::default().with_topic_partitions(topics.collect())
             });
             ShareGroupHeartbeatResponse::default()
                 .with_member_id(Some(member))
-                .with_member_epoch(told.epoch)
-                .with_heartbeat_interval_ms(told.interval_ms)
+                .with_member_epoch(heartbeat.epoch)
+                .with_heartbeat_interval_ms(heartbeat.interval_ms)
                 .with_assignment(assignment)
         }
         Err(error) => {
@@ -364,9 +385,9 @@ fn beat_reply(to: ReplyTo, member: StrBytes, answer: Option<Answer>) -> Result<B
 fn altered_reply(
     to: ReplyTo,
     topics: Vec<Altered>,
-    answer: Option<Answer>,
+    response: Option<ShareResponse>,
 ) -> Result<Bytes, WireError> {
-    if let Err(error) = done(answer) {
+    if let Err(error) = done(response) {
         let response = AlterShareGroupOffsetsResponse::default()
             .with_error_code(error.code.code())
             .with_error_message(error.message);
@@ -392,19 +413,19 @@ fn altered_reply(
 fn deleted_reply(
     to: ReplyTo,
     topics: Vec<(TopicName, Result<Uuid, ApiError>)>,
-    answer: Option<Answer>,
+    response: Option<ShareResponse>,
 ) -> Result<Bytes, WireError> {
-    if let Err(error) = done(answer) {
+    if let Err(error) = done(response) {
         let response = DeleteShareGroupOffsetsResponse::default()
             .with_error_code(error.code.code())
             .with_error_message(error.message);
         return reply::encode(to, &response);
     }
     let topics = topics.into_iter().map(|(name, id)| {
-        let told = deleted::DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(name);
+        let entry = deleted::DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(name);
         match id {
-            Ok(id) => told.with_topic_id(id),
-            Err(error) => told
+            Ok(id) => entry.with_topic_id(id),
+            Err(error) => entry
                 .with_error_code(error.code.code())
                 .with_error_message(error.message),
         }
@@ -413,9 +434,9 @@ fn deleted_reply(
     reply::encode(to, &response)
 }
 
-fn done(answer: Option<Answer>) -> Result<(), ApiError> {
-    match answer {
-        Some(Answer::Done(result)) => result.map_err(ApiError::from),
+fn done(response: Option<ShareResponse>) -> Result<(), ApiError> {
+    match response {
+        Some(ShareResponse::Done(result)) => result.map_err(ApiError::from),
         _ => Err(ShareError::NotAvailable.into()),
     }
 }

@@ -1,82 +1,87 @@
-//! Questions to the coordinators of share groups, wherever they are. A group has one coordinator,
-//! which is asked through the links between nodes if another leads its partition of
-//! `__share_group_state`: members may ask any node, and so may leaders of partitions.
+//! Routes requests to share coordinators. Members and partition leaders may be on any node, so a
+//! request is sent over a peer link if another node leads the group's `__share_group_state`
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::base::{NodeId, Seldom, ShardId};
+use crate::base::{LogThrottle, NodeId, ShardId};
 use crate::shard::api::calls::Call;
 use crate::shard::api::transactions::relay::with_token;
-use crate::shard::connection::peer_frames::First;
+use crate::shard::connection::peer_frames::PeerFrameType;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, ShareMessage};
+use crate::shard::message::{Message, PartIndex, ShareMessage};
 use crate::shard::timers::Token;
-use crate::shares::{Answer, Ask, SHARES_TOPIC, ShareError, ask};
+use crate::shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse, request};
 
-/// The first bytes of the frames: a question, and its answer.
-const ASK: u8 = First::Ask as u8;
-const ANSWER: u8 = First::Answer as u8;
-/// A batch of dead letters, answered the same. Nodes know it that know configurations of groups.
-pub(super) const LETTERS: u8 = First::DeadLetters as u8;
-/// Where partitions end. Nodes know it from `ENDS_LEVEL` on.
-pub(super) const ENDS: u8 = First::Ends as u8;
+/// The frame types of a share coordinator request and its response.
+const REQUEST: u8 = PeerFrameType::ShareRequest as u8;
+const RESPONSE: u8 = PeerFrameType::ShareResponse as u8;
+/// The frame type of a dead-letter batch. Supported by nodes that support group configs.
+pub(super) const DEAD_LETTERS: u8 = PeerFrameType::DeadLetters as u8;
+/// The frame type of an end offsets request. Supported from `END_OFFSETS_VERSION` on.
+pub(super) const END_OFFSETS: u8 = PeerFrameType::Ends as u8;
 
-/// Questions between this shard and those of its number on other nodes.
+/// In-flight share requests between this shard and the same shard on other nodes.
 #[derive(Debug, Default)]
 pub struct ShareLinks {
-    /// Those that other nodes answer, and the answer if the link is lost.
-    sent: BTreeMap<(Token, Place), (NodeId, Answer)>,
-    /// Those that are answered here, and the token under which the other node knows them.
-    asked: BTreeMap<Token, (NodeId, Token)>,
-    /// Shard 0: those of `sent` that are another shard's, and that shard's token.
+    /// Outgoing requests, each with the response to use if the link is lost.
+    sent: BTreeMap<(Token, PartIndex), (NodeId, ShareResponse)>,
+    /// Incoming requests, each with the sender and its token.
+    received: BTreeMap<Token, (NodeId, Token)>,
+    /// Requests that shard 0 relays for another shard, with that shard's token.
     relayed: BTreeMap<Token, (ShardId, Token)>,
     /// Dead letters that are being appended here.
     pub(super) letters: BTreeSet<Token>,
-    /// When the log last said that a group's dead letters are given up.
-    pub(super) complaints: BTreeMap<Arc<str>, Seldom>,
+    /// The per-group throttle for warnings about dropped dead letters.
+    pub(super) warnings: BTreeMap<Arc<str>, LogThrottle>,
 }
 
 impl ShareLinks {
-    pub fn are_meant(frame: &[u8]) -> bool {
-        matches!(frame.first(), Some(&(ASK..=ENDS)))
+    pub fn handles(frame: &[u8]) -> bool {
+        matches!(frame.first(), Some(&(REQUEST..=END_OFFSETS)))
     }
 }
 
 impl Shard {
-    /// Asks the coordinator of a group. `share_answered` gets the answer.
-    pub(in crate::shard) fn seek_share_group(&mut self, token: Token, place: Place, ask: Ask) {
-        let group = ask.group().map_or("", |group| group);
-        let Some(home) = self.place_of(SHARES_TOPIC, group) else {
-            // The first share group makes the topic. Who only asks for one need not wait for that.
+    /// Sends a request to the group's share coordinator. The result goes to `on_share_response`.
+    pub(in crate::shard) fn route_share_request(
+        &mut self,
+        token: Token,
+        place: PartIndex,
+        request: ShareRequest,
+    ) {
+        let group = request.group().map_or("", |group| group);
+        let Some(home) = self.coordinator_partition(SHARES_TOPIC, group) else {
+            // The first share group creates the topic. Until then, Describe can fail immediately.
             let is_known = self.metadata.known().is_some();
-            let error = match is_known && matches!(ask, Ask::Describe { .. }) {
+            let error = match is_known && matches!(request, ShareRequest::Describe { .. }) {
                 true => ShareError::GroupNotFound,
                 false => ShareError::NotAvailable,
             };
-            return self.share_answered(token, place, ask.refused(error));
+            return self.on_share_response(token, place, request.refused(error));
         };
         if self.metadata.is_led_here(home) {
             let target = (home.shard, home.partition);
-            return self.ask_share_coordinator((token, place), target, ask);
+            return self.send_to_share_coordinator((token, place), target, request);
         }
         let known = self.metadata.known();
         let leader = known.and_then(|known| known.leader_of(home));
-        let refusal = ask.refused(ShareError::NotAvailable);
+        let refusal = request.refused(ShareError::NotAvailable);
         let leader = leader.map(|(leader, _)| leader);
-        let frame = encode(ASK, token, place, &ask);
-        self.send_of_shares(leader, (token, place), frame, refusal);
+        let frame = encode(REQUEST, token, place, &request);
+        self.send_share_frame(leader, (token, place), frame, refusal);
     }
 
-    /// Sends a question to another node. `refusal` is the answer if it can not be had.
-    pub(super) fn send_of_shares(
+    /// Sends a request to another node. Completes it with `refusal` if the node is unreachable.
+    pub(super) fn send_share_frame(
         &mut self,
         to: Option<NodeId>,
-        (token, place): (Token, Place),
+        (token, place): (Token, PartIndex),
         frame: Option<Bytes>,
-        refusal: Answer,
+        refusal: ShareResponse,
     ) {
         let request = to.zip(frame);
         if let Some((to, frame)) = request.clone().filter(|(to, _)| self.needs_relay(*to)) {
@@ -87,7 +92,7 @@ impl Shard {
                 frame,
                 refusal: Box::new(refusal),
             };
-            return self.turn.tell(ShardId::ZERO, Message::Share(message));
+            return self.turn.send(ShardId::ZERO, Message::Share(message));
         }
         let now = self.turn.now.ticks;
         let sent = request.and_then(|(to, frame)| {
@@ -101,60 +106,65 @@ impl Shard {
                 let links = &mut self.requests.share_links;
                 links.sent.insert((token, place), (leader, refusal));
             }
-            None => self.share_answered(token, place, refusal),
+            None => self.on_share_response(token, place, refusal),
         }
     }
 
-    /// Shard 0: sends the request of another shard to a node that lacks that shard.
-    pub(in crate::shard) fn relay_of_shares(
+    /// Relays another shard's request from shard 0 to a node that lacks that shard.
+    pub(in crate::shard) fn relay_share_frame(
         &mut self,
-        (from, asked, place): (ShardId, Token, Place),
+        (from, origin, place): (ShardId, Token, PartIndex),
         to: NodeId,
         frame: &[u8],
-        refusal: Answer,
+        refusal: ShareResponse,
     ) {
         let token = self.turn.next_token();
         let links = &mut self.requests.share_links;
-        links.relayed.insert(token, (from, asked));
+        links.relayed.insert(token, (from, origin));
         let frame = with_token(frame, token);
-        self.send_of_shares(Some(to), (token, place), Some(frame), refusal);
+        self.send_share_frame(Some(to), (token, place), Some(frame), refusal);
     }
 
-    pub(super) fn ask_share_coordinator(
+    pub(super) fn send_to_share_coordinator(
         &mut self,
-        (token, place): (Token, Place),
+        (token, place): (Token, PartIndex),
         (shard, partition): (ShardId, u32),
-        ask: Ask,
+        request: ShareRequest,
     ) {
         if self.metadata.is_leaderless(shard) {
-            let answer = ask.refused(ShareError::NotAvailable);
-            return self.share_answered(token, place, answer);
+            let response = request.refused(ShareError::NotAvailable);
+            return self.on_share_response(token, place, response);
         }
         let message = ShareMessage::Ask {
             token,
             place,
             partition,
-            ask: Box::new(ask),
+            ask: Box::new(request),
         };
-        self.turn.tell(shard, Message::Share(message));
+        self.turn.send(shard, Message::Share(message));
     }
 
-    /// A coordinator has answered a request, a leader of partitions, or another node.
-    pub(in crate::shard) fn share_answered(&mut self, token: Token, place: Place, answer: Answer) {
+    /// Routes a response to its origin: a client call, another shard or node, or a share partition.
+    pub(in crate::shard) fn on_share_response(
+        &mut self,
+        token: Token,
+        place: PartIndex,
+        response: ShareResponse,
+    ) {
         if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
-            return self.share_group_answered(token, place, answer);
+            return self.on_share_group_response(token, place, response);
         }
         if let Some((shard, token)) = self.requests.share_links.relayed.remove(&token) {
             let message = ShareMessage::Answer {
                 token,
                 place,
-                answer: Box::new(answer),
+                answer: Box::new(response),
             };
-            return self.turn.tell(shard, Message::Share(message));
+            return self.turn.send(shard, Message::Share(message));
         }
-        if let Some((node, asked)) = self.requests.share_links.asked.remove(&token) {
+        if let Some((node, origin)) = self.requests.share_links.received.remove(&token) {
             if let Some(nodes) = &mut self.nodes
-                && let Some(frame) = encode(ANSWER, asked, place, &answer)
+                && let Some(frame) = encode(RESPONSE, origin, place, &response)
             {
                 let now = self.turn.now.ticks;
                 nodes.peers.send_to(node, vec![frame], now);
@@ -162,64 +172,74 @@ impl Shard {
             return;
         }
         let (owner, turn) = (&self.owner, &mut self.turn);
-        self.lending.answered(token, answer, owner, turn);
+        self.share_partitions
+            .on_response(token, response, owner, turn);
     }
 
-    /// Another node asks, or answers. False: no sound node says that.
-    pub(in crate::shard) fn hear_of_shares(&mut self, from: NodeId, frame: &[u8]) -> bool {
-        self.heard_of_shares(from, frame).is_some()
+    /// Handles a peer's share request or response. Returns false if it is malformed.
+    pub(in crate::shard) fn on_share_frame(&mut self, from: NodeId, frame: &[u8]) -> bool {
+        self.handle_share_frame(from, frame).is_some()
     }
 
-    fn heard_of_shares(&mut self, from: NodeId, mut frame: &[u8]) -> Option<()> {
+    fn handle_share_frame(&mut self, from: NodeId, mut frame: &[u8]) -> Option<()> {
         let kind = frame.try_get_u8().ok()?;
         let token = Token(frame.try_get_u64().ok()?);
-        let place = Place(frame.try_get_u32().ok()?);
-        if kind == ANSWER {
-            let answer: Answer = serde_json::from_slice(frame).ok()?;
-            // Who asked may have given up.
+        let place = PartIndex(frame.try_get_u32().ok()?);
+        if kind == RESPONSE {
+            let response: ShareResponse = serde_json::from_slice(frame).ok()?;
+            // The request may already have been failed.
             let links = &mut self.requests.share_links;
             if links.sent.remove(&(token, place)).is_some() {
-                self.share_answered(token, place, answer);
+                self.on_share_response(token, place, response);
             }
             return Some(());
         }
-        let own = self.turn.next_token();
-        if kind == LETTERS {
-            self.requests.share_links.asked.insert(own, (from, token));
-            return self.letters_came(own, frame);
+        let local = self.turn.next_token();
+        if kind == DEAD_LETTERS {
+            self.requests
+                .share_links
+                .received
+                .insert(local, (from, token));
+            return self.on_peer_dlq_batch(local, frame);
         }
-        if kind == ENDS {
-            let places: Vec<ask::Place> = serde_json::from_slice(frame).ok()?;
-            self.requests.share_links.asked.insert(own, (from, token));
-            self.ask_for_ends((own, place), &places);
+        if kind == END_OFFSETS {
+            let places: Vec<request::TopicIdPartition> = serde_json::from_slice(frame).ok()?;
+            self.requests
+                .share_links
+                .received
+                .insert(local, (from, token));
+            self.query_local_end_offsets((local, place), &places);
             return Some(());
         }
-        let ask: Ask = serde_json::from_slice(frame).ok()?;
-        self.requests.share_links.asked.insert(own, (from, token));
-        let group = ask.group().map_or("", |group| group);
-        let home = self.place_of(SHARES_TOPIC, group);
+        let request: ShareRequest = serde_json::from_slice(frame).ok()?;
+        self.requests
+            .share_links
+            .received
+            .insert(local, (from, token));
+        let group = request.group().map_or("", |group| group);
+        let home = self.coordinator_partition(SHARES_TOPIC, group);
         match home.filter(|home| self.metadata.is_led_here(*home)) {
             Some(home) => {
                 let target = (home.shard, home.partition);
-                self.ask_share_coordinator((own, place), target, ask);
+                self.send_to_share_coordinator((local, place), target, request);
             }
-            // One of the two does not know yet who leads it.
+            // The two nodes' metadata disagree about the leader.
             None => {
-                let answer = ask.refused(ShareError::NotAvailable);
-                self.share_answered(own, place, answer);
+                let response = request.refused(ShareError::NotAvailable);
+                self.on_share_response(local, place, response);
             }
         }
         Some(())
     }
 
-    /// The link to a node is gone, and answers with it.
+    /// Fails the share requests in flight to a node whose link was lost.
     pub(in crate::shard) fn share_link_lost(&mut self, to: NodeId) {
         let links = &mut self.requests.share_links;
-        links.asked.retain(|_, (node, _)| *node != to);
+        links.received.retain(|_, (node, _)| *node != to);
         let lost = links.sent.extract_if(.., |_, (node, _)| *node == to);
         let lost: Vec<_> = lost.collect();
         for ((token, place), (_, refusal)) in lost {
-            self.share_answered(token, place, refusal);
+            self.on_share_response(token, place, refusal);
         }
     }
 }
@@ -227,12 +247,12 @@ impl Shard {
 pub(super) fn encode(
     kind: u8,
     token: Token,
-    place: Place,
-    what: &impl serde::Serialize,
+    place: PartIndex,
+    body: &impl serde::Serialize,
 ) -> Option<Bytes> {
     let mut frame = vec![kind];
     frame.put_u64(token.0);
     frame.put_u32(place.0);
-    serde_json::to_writer(&mut frame, what).ok()?;
+    serde_json::to_writer(&mut frame, body).ok()?;
     Some(frame.into())
 }

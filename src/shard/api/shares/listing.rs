@@ -1,50 +1,54 @@
-//! Share groups among all others: ListGroups and DeleteGroups. Their coordinators are asked first,
-//! and what they say goes with the request to those of consumer groups.
+//! The share group step of ListGroups and DeleteGroups. Share coordinators are queried first, and
+//! their results are passed on with the request to the group coordinators.
 
 use crate::shard::api::error::ApiError;
 use crate::shard::api::groups::describe::Deleted;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Place, RequestContext};
-use crate::shares::{Answer, Ask, SHARES_TOPIC, ShareError};
+use crate::shard::message::{PartIndex, RequestContext};
+use crate::shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
 use crate::wire::messages::delete_groups_response::DeletableGroupResult;
 use crate::wire::messages::list_groups_response::ListedGroup;
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-use super::groups::Shape;
+use super::groups::ReplyKind;
 use super::text;
 
-/// The type of these groups, and of their protocol.
+/// The group type and protocol type of share groups.
 const SHARE: &str = "share";
 
 impl Shard {
-    /// Asks every shard that coordinates share groups.
+    /// Handles ListGroups, starting with every shard that coordinates share groups.
     pub(in crate::shard::api) fn list_all_groups(
         &mut self,
         context: RequestContext,
         request: ListGroupsRequest,
     ) {
-        let homes = self.homes_of(SHARES_TOPIC);
-        let opened = self.open_share_call(context, Shape::List(request), homes.len());
+        let homes = self.coordinator_shards(SHARES_TOPIC);
+        let opened = self.open_share_call(context, ReplyKind::List(request), homes.len());
         for (index, target) in homes.into_iter().enumerate() {
-            self.ask_share_coordinator((opened, Place(index as u32)), target, Ask::List);
+            self.send_to_share_coordinator(
+                (opened, PartIndex(index as u32)),
+                target,
+                ShareRequest::List,
+            );
         }
     }
 
-    /// The coordinators of share groups have said which they have.
+    /// Filters the listed share groups, then continues with the other group types.
     pub(super) fn share_groups_listed(
         &mut self,
         context: RequestContext,
         request: ListGroupsRequest,
-        answers: impl Iterator<Item = Answer>,
+        responses: impl Iterator<Item = ShareResponse>,
     ) {
         let passes = |filter: &[StrBytes], name: &str| {
             filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(name))
         };
-        let mut shown = Vec::new();
-        for answer in answers {
-            let listed = match answer {
-                Answer::Listed(listed) => listed,
+        let mut entries = Vec::new();
+        for response in responses {
+            let listed = match response {
+                ShareResponse::Listed(listed) => listed,
                 _ => Err(ShareError::NotAvailable),
             };
             let groups = match listed {
@@ -56,11 +60,11 @@ impl Shard {
                     return self.send_reply(context, frame.map(|frame| vec![frame]));
                 }
             };
-            let is_meant = passes(&request.types_filter, SHARE);
+            let type_matches = passes(&request.types_filter, SHARE);
             let groups = groups.into_iter();
             let groups = groups
-                .filter(|group| is_meant && passes(&request.states_filter, group.state.name()));
-            shown.extend(groups.map(|group| {
+                .filter(|group| type_matches && passes(&request.states_filter, group.state.name()));
+            entries.extend(groups.map(|group| {
                 ListedGroup::default()
                     .with_group_id(GroupId(text(&group.group)))
                     .with_protocol_type(StrBytes::from_static_str(SHARE))
@@ -68,7 +72,7 @@ impl Shard {
                     .with_group_type(StrBytes::from_static_str(SHARE))
             }));
         }
-        self.list_groups(context, request, shown);
+        self.list_groups(context, request, entries);
     }
 
     pub(in crate::shard::api) fn delete_all_groups(
@@ -81,34 +85,37 @@ impl Shard {
             return self.delete_groups(context, request, Deleted::default());
         }
         let groups = request.groups_names.iter();
-        let asks = groups.map(|group| Ask::Delete {
+        let requests = groups.map(|group| ShareRequest::Delete {
             group: group.as_str().into(),
             topics: None,
         });
-        let asks = asks.collect();
-        self.ask_about_shares(context, Shape::DeleteGroups(request), asks);
+        let requests = requests.collect();
+        self.route_share_requests(context, ReplyKind::DeleteGroups(request), requests);
     }
 
-    /// What is no share group may be another.
+    /// Collects the deletion results, and passes ids that are not share groups to the group
+    /// coordinators.
     pub(super) fn share_groups_deleted(
         &mut self,
         context: RequestContext,
         mut request: DeleteGroupsRequest,
-        answers: impl Iterator<Item = Answer>,
+        responses: impl Iterator<Item = ShareResponse>,
     ) {
         let mut deleted = Deleted::default();
         let mut others = Vec::new();
-        for (group, answer) in request.groups_names.into_iter().zip(answers) {
-            let code = match answer {
-                Answer::Done(Err(ShareError::GroupNotFound | ShareError::InvalidGroupId)) => {
+        for (group, response) in request.groups_names.into_iter().zip(responses) {
+            let code = match response {
+                ShareResponse::Done(Err(
+                    ShareError::GroupNotFound | ShareError::InvalidGroupId,
+                )) => {
                     others.push(group);
                     continue;
                 }
-                Answer::Done(Ok(())) => {
-                    deleted.gone.push(group.as_str().into());
+                ShareResponse::Done(Ok(())) => {
+                    deleted.removed.push(group.as_str().into());
                     continue;
                 }
-                Answer::Done(Err(error)) => ApiError::from(error).code,
+                ShareResponse::Done(Err(error)) => ApiError::from(error).code,
                 _ => ErrorCode::CoordinatorNotAvailable,
             };
             let result = DeletableGroupResult::default().with_group_id(group);

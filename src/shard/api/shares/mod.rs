@@ -1,23 +1,23 @@
-//! What share groups ask (KIP-932). Members fetch and acknowledge (`lend`, `told`); the rest is
-//! about groups (`groups`, `offsets`, `listing`, `letters`), whose coordinators may be on other
-//! nodes (`links`).
+//! Share group APIs (KIP-932). `fetch`, `acks` and `responses` handle ShareFetch and
+//! ShareAcknowledge. `groups`, `offsets` and `listing` handle membership and administration,
+//! `dead_letters` writes the dead-letter topic, and `links` routes to remote coordinators.
 
+pub mod fetch;
 pub mod groups;
-pub mod lend;
 pub mod links;
 
+mod acks;
 mod claims;
-mod letters;
+mod dead_letters;
 mod listing;
 mod offsets;
-mod told;
-mod verdicts;
+mod responses;
 
 use std::collections::BTreeMap;
 
 use crate::cluster::Uuid;
 use crate::shard::api::error::ApiError;
-use crate::shard::message::LendError;
+use crate::shard::message::AcquireError;
 use crate::shares::ShareError;
 use crate::wire::{ErrorCode, StrBytes};
 
@@ -37,7 +37,7 @@ impl From<ShareError> for ApiError {
                 Code::CoordinatorNotAvailable,
                 "the share group has no coordinator now; try again",
             ),
-            ShareError::InvalidGroupId => (Code::InvalidGroupId, "a group's id is not empty"),
+            ShareError::InvalidGroupId => (Code::InvalidGroupId, "the group id must not be empty"),
             ShareError::UnknownMember => (
                 Code::UnknownMemberId,
                 "the share group has no such member; it has to join again",
@@ -54,33 +54,33 @@ impl From<ShareError> for ApiError {
             ShareError::NotEmpty => (Code::NonEmptyGroup, "the share group has members"),
             ShareError::Fenced => (
                 Code::FencedStateEpoch,
-                "another leader goes on with the share partition",
+                "another leader has taken over the share partition",
             ),
         };
         Self::new(code, message)
     }
 }
 
-impl From<LendError> for ApiError {
-    fn from(error: LendError) -> Self {
+impl From<AcquireError> for ApiError {
+    fn from(error: AcquireError) -> Self {
         match error {
-            LendError::NotHeld => Self::new(
+            AcquireError::NotHeld => Self::new(
                 ErrorCode::InvalidRecordState,
-                "the member does not have these records, or no longer",
+                "the member holds no acquisition lock on these records",
             ),
-            LendError::Coordinator(error) => error.into(),
-            LendError::Log(error) => error.into(),
+            AcquireError::Coordinator(error) => error.into(),
+            AcquireError::Log(error) => error.into(),
         }
     }
 }
 
-/// By topic, in the order in which they come first.
+/// Groups items by topic id, in order of first appearance.
 fn by_topic<T>(parts: impl IntoIterator<Item = (Uuid, T)>) -> Vec<(Uuid, Vec<T>)> {
-    let mut places = BTreeMap::new();
+    let mut indexes = BTreeMap::new();
     let mut topics: Vec<(Uuid, Vec<T>)> = Vec::new();
     for (id, part) in parts {
-        let place = *places.entry(id).or_insert(topics.len());
-        match topics.get_mut(place) {
+        let index = *indexes.entry(id).or_insert(topics.len());
+        match topics.get_mut(index) {
             Some((_, parts)) => parts.push(part),
             None => topics.push((id, vec![part])),
         }

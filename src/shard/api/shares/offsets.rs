@@ -1,18 +1,18 @@
-//! DescribeShareGroupOffsets 0-1: how far share groups have come, and how far they are behind.
+//! DescribeShareGroupOffsets 0-1: the start offset and lag of each share partition.
 //!
-//! A group's coordinator knows the one. The lag (KIP-1226) also depends on where a partition ends:
-//! its leader is asked for that, on this node or another. If it does not answer, the lag is not
-//! known; Kafka would hide what is known of the partition behind an error.
+//! The coordinator has the start offset. The lag (KIP-1226) also needs the end offset, which is
+//! requested from the partition leader. If the leader does not respond, the lag is reported as
+//! unknown, whereas Kafka would fail the whole partition.
 
 use std::collections::BTreeMap;
 
 use crate::base::{NodeId, ShardId};
-use crate::cluster::{ENDS_LEVEL, PartitionPlace, Uuid};
+use crate::cluster::{END_OFFSETS_VERSION, PartitionLocation, Uuid};
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, RequestContext, ShareMessage};
+use crate::shard::message::{Message, PartIndex, RequestContext, ShareMessage};
 use crate::shard::timers::Token;
-use crate::shares::{Answer, Ask, Reached, ShareError, ask};
+use crate::shares::{ShareError, ShareProgress, ShareRequest, ShareResponse, request};
 use crate::wire::reply;
 use crate::wire::shares::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets,
@@ -20,17 +20,17 @@ use crate::wire::shares::{
 };
 
 use super::by_topic;
-use super::groups::{Behind, Shape};
-use super::links::{ENDS, encode};
+use super::groups::{PendingLag, ReplyKind};
+use super::links::{END_OFFSETS, encode};
 
-/// From this version on replies have lags.
+/// The first version that reports the lag.
 const LAGS_SINCE: i16 = 1;
 
-/// What a coordinator knows of a group.
-type Known = BTreeMap<ask::Place, Reached>;
+/// A group's progress by partition, as reported by its coordinator.
+type GroupProgress = BTreeMap<request::TopicIdPartition, ShareProgress>;
 
-/// The shard that has a partition, and the node that leads it; None: this one.
-type Home = (Option<NodeId>, ShardId);
+/// A partition's leader (`None` for this node) and owning shard.
+type Location = (Option<NodeId>, ShardId);
 
 impl Shard {
     pub(in crate::shard::api) fn describe_share_group_offsets(
@@ -38,53 +38,57 @@ impl Shard {
         context: RequestContext,
         request: DescribeShareGroupOffsetsRequest,
     ) {
-        let asks = request.groups.iter().map(|group| Ask::Offsets {
+        let requests = request.groups.iter().map(|group| ShareRequest::Offsets {
             group: group.group_id.as_str().into(),
             counts: true,
         });
-        let asks = asks.collect();
-        self.ask_about_shares(context, Shape::Offsets(request.groups), asks);
+        let requests = requests.collect();
+        self.route_share_requests(context, ReplyKind::Offsets(request.groups), requests);
     }
 
-    /// The coordinators have said how far the groups have come.
-    pub(super) fn share_offsets_found(
+    /// Builds the response from the coordinators' start offsets, then queries the lags.
+    pub(super) fn on_share_offsets(
         &mut self,
         context: RequestContext,
         wanted: Vec<GroupToDescribe>,
-        answers: impl Iterator<Item = Answer>,
+        responses: impl Iterator<Item = ShareResponse>,
     ) {
         let mut response = DescribeShareGroupOffsetsResponse::default();
-        let mut behind = Vec::new();
-        for (group, answer) in wanted.into_iter().zip(answers) {
-            let mut told = GroupOffsets {
+        let mut lags = Vec::new();
+        for (group, outcome) in wanted.into_iter().zip(responses) {
+            let mut entry = GroupOffsets {
                 group_id: group.group_id,
                 ..Default::default()
             };
-            let found = match answer {
-                Answer::Offsets(found) => found,
+            let found = match outcome {
+                ShareResponse::Offsets(found) => found,
                 _ => Err(ShareError::NotAvailable),
             };
             match found {
                 Ok(found) => {
-                    let known = found.into_iter().map(|reached| (reached.0, reached));
+                    let known = found.into_iter().map(|progress| (progress.0, progress));
                     let known = known.collect();
-                    told.topics = self.offsets_of(group.topics, &known);
-                    behind.extend(all_behind(response.groups.len(), &told.topics, &known));
+                    entry.topics = self.offsets_of(group.topics, &known);
+                    lags.extend(pending_lags(response.groups.len(), &entry.topics, &known));
                 }
-                Err(error) => told.error_code = ApiError::from(error).code.code(),
+                Err(error) => entry.error_code = ApiError::from(error).code.code(),
             }
-            response.groups.push(told);
+            response.groups.push(entry);
         }
         if context.to.version < LAGS_SINCE {
-            behind.clear();
+            lags.clear();
         }
-        self.seek_lags(context, response, behind);
+        self.query_lags(context, response, lags);
     }
 
-    fn offsets_of(&self, wanted: Option<Vec<TopicToDescribe>>, known: &Known) -> Vec<TopicOffsets> {
+    fn offsets_of(
+        &self,
+        wanted: Option<Vec<TopicToDescribe>>,
+        known: &GroupProgress,
+    ) -> Vec<TopicOffsets> {
         let part = |id, index| {
             let found = known.get(&(id, index));
-            let (start, epoch) = found.map_or((-1, 0), |reached| (reached.1, reached.2));
+            let (start, epoch) = found.map_or((-1, 0), |progress| (progress.1, progress.2));
             PartitionOffsets {
                 partition_index: index,
                 start_offset: start,
@@ -114,46 +118,45 @@ impl Shard {
         topics.collect()
     }
 
-    /// Asks where the partitions end, each leader once, and replies after that.
-    fn seek_lags(
+    /// Requests the end offsets, with one request per leader and shard.
+    fn query_lags(
         &mut self,
         context: RequestContext,
         response: DescribeShareGroupOffsetsResponse,
-        behind: Vec<Behind>,
+        lags: Vec<PendingLag>,
     ) {
-        let mut homes: BTreeMap<Home, Vec<Behind>> = BTreeMap::new();
-        for one in behind {
+        let mut homes: BTreeMap<Location, Vec<PendingLag>> = BTreeMap::new();
+        for one in lags {
             if let Some(home) = self.partition_home(one.reached.0) {
                 homes.entry(home).or_default().push(one);
             }
         }
-        let (homes, asked): (Vec<Home>, Vec<Vec<Behind>>) = homes.into_iter().unzip();
-        let questions = asked.iter().map(|parts| {
+        let (homes, pending): (Vec<Location>, Vec<Vec<PendingLag>>) = homes.into_iter().unzip();
+        let queries = pending.iter().map(|parts| {
             let places = parts.iter().map(|one| one.reached.0);
             places.collect::<Vec<_>>()
         });
-        let questions: Vec<_> = questions.collect();
-        let token = self.open_share_call(context, Shape::Ends(response, asked), homes.len());
-        for (index, ((leader, _), places)) in homes.into_iter().zip(questions).enumerate() {
-            let at = (token, Place(index as u32));
+        let queries: Vec<_> = queries.collect();
+        let token = self.open_share_call(context, ReplyKind::Ends(response, pending), homes.len());
+        for (index, ((leader, _), places)) in homes.into_iter().zip(queries).enumerate() {
+            let at = (token, PartIndex(index as u32));
             match leader {
-                Some(leader) => self.seek_ends(at, leader, &places),
-                None => self.ask_for_ends(at, &places),
+                Some(leader) => self.query_remote_end_offsets(at, leader, &places),
+                None => self.query_local_end_offsets(at, &places),
             }
         }
     }
 
-    /// The leaders have said where the partitions end. `asked` and `answers` are in the order of
-    /// the questions.
-    pub(super) fn share_ends_found(
+    /// Fills in the lags and replies. `pending` and `responses` are in request order.
+    pub(super) fn on_share_end_offsets(
         &mut self,
         context: RequestContext,
         mut response: DescribeShareGroupOffsetsResponse,
-        asked: Vec<Vec<Behind>>,
-        answers: impl Iterator<Item = Answer>,
+        pending: Vec<Vec<PendingLag>>,
+        responses: impl Iterator<Item = ShareResponse>,
     ) {
-        for (parts, answer) in asked.into_iter().zip(answers) {
-            let Answer::Ends(ends) = answer else {
+        for (parts, outcome) in pending.into_iter().zip(responses) {
+            let ShareResponse::Ends(ends) = outcome else {
                 continue;
             };
             for (one, end) in parts.iter().zip(ends) {
@@ -166,14 +169,17 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    /// None: there is no such partition.
-    fn partition_place(&self, (topic, index): ask::Place) -> Option<PartitionPlace> {
+    /// Looks up a partition's placement by topic id and index.
+    fn partition_place(
+        &self,
+        (topic, index): request::TopicIdPartition,
+    ) -> Option<PartitionLocation> {
         let topic = self.metadata.known()?.topic_by_id(topic)?;
         topic.partition(u32::try_from(index).ok()?)
     }
 
-    /// None: the partition has no leader now, or is gone.
-    fn partition_home(&self, at: ask::Place) -> Option<Home> {
+    /// Returns where a partition is led, or `None` if it has no leader or was deleted.
+    fn partition_home(&self, at: request::TopicIdPartition) -> Option<Location> {
         let place = self.partition_place(at)?;
         if self.metadata.is_led_here(place) {
             return Some((None, place.shard));
@@ -182,26 +188,36 @@ impl Shard {
         Some((Some(leader), place.shard))
     }
 
-    /// Asks another node where partitions end that one of its shards leads.
-    fn seek_ends(&mut self, at: (Token, Place), leader: NodeId, places: &[ask::Place]) {
+    /// Requests the end offsets of partitions led by one shard of another node.
+    fn query_remote_end_offsets(
+        &mut self,
+        at: (Token, PartIndex),
+        leader: NodeId,
+        places: &[request::TopicIdPartition],
+    ) {
         let known = self.metadata.known();
-        let is_understood = known.is_some_and(|known| known.level() >= ENDS_LEVEL);
-        let frame = match is_understood {
-            true => encode(ENDS, at.0, at.1, &places),
+        let is_supported =
+            known.is_some_and(|known| known.metadata_version() >= END_OFFSETS_VERSION);
+        let frame = match is_supported {
+            true => encode(END_OFFSETS, at.0, at.1, &places),
             false => None,
         };
-        self.send_of_shares(Some(leader), at, frame, Answer::Ends(Vec::new()));
+        self.send_share_frame(Some(leader), at, frame, ShareResponse::Ends(Vec::new()));
     }
 
-    /// Asks a shard of this node, which leads the partitions. `share_answered` gets the answer.
-    pub(super) fn ask_for_ends(&mut self, (token, place): (Token, Place), places: &[ask::Place]) {
+    /// Requests end offsets from a local shard. The result goes to `on_share_response`.
+    pub(super) fn query_local_end_offsets(
+        &mut self,
+        (token, place): (Token, PartIndex),
+        places: &[request::TopicIdPartition],
+    ) {
         let homes = places.iter().map(|at| {
             let home = self.partition_place(*at);
             home.filter(|home| self.metadata.is_led_here(*home))
         });
         let homes: Vec<_> = homes.collect();
         let Some(shard) = homes.iter().flatten().next().map(|home| home.shard) else {
-            return self.share_answered(token, place, Answer::Ends(Vec::new()));
+            return self.on_share_response(token, place, ShareResponse::Ends(Vec::new()));
         };
         let streams = homes.into_iter();
         let streams = streams.map(|home| Some(home.filter(|home| home.shard == shard)?.stream));
@@ -210,22 +226,22 @@ impl Shard {
             place,
             streams: streams.collect(),
         };
-        self.turn.tell(shard, Message::Share(message));
+        self.turn.send(shard, Message::Share(message));
     }
 }
 
-/// The partitions of a group's topics of which a lag can be told.
-fn all_behind(group: usize, topics: &[TopicOffsets], known: &Known) -> Vec<Behind> {
-    let mut behind = Vec::new();
-    for (topic, told) in topics.iter().enumerate() {
-        for (index, part) in told.partitions.iter().enumerate() {
-            let reached = known.get(&(told.topic_id, part.partition_index));
-            let reached = reached.filter(|reached| reached.lag(0).is_some());
-            behind.extend(reached.map(|reached| Behind {
+/// Returns the partitions of a group for which a lag can be computed.
+fn pending_lags(group: usize, topics: &[TopicOffsets], known: &GroupProgress) -> Vec<PendingLag> {
+    let mut lags = Vec::new();
+    for (topic, entry) in topics.iter().enumerate() {
+        for (index, part) in entry.partitions.iter().enumerate() {
+            let progress = known.get(&(entry.topic_id, part.partition_index));
+            let progress = progress.filter(|progress| progress.lag(0).is_some());
+            lags.extend(progress.map(|progress| PendingLag {
                 at: [group, topic, index],
-                reached: *reached,
+                reached: *progress,
             }));
         }
     }
-    behind
+    lags
 }

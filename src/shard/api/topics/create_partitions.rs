@@ -6,7 +6,7 @@ use crate::base::Quoted;
 use crate::cluster::Command;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{Named, once_each};
+use crate::shard::api::fields::{Named, dedup_by_name};
 use crate::shard::machine::Shard;
 use crate::shard::message::{Outcome, RequestContext};
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
@@ -35,13 +35,13 @@ impl Shard {
             proposed: Vec::new(),
         };
         let mut commands = Vec::new();
-        for named in once_each(request.topics, |topic| topic.name.0.clone()) {
+        for named in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
             let (topic, command) = match named {
                 Named::Once(topic) => {
-                    let command = self.growth(&topic);
+                    let command = self.create_partitions_command(&topic);
                     (topic, command)
                 }
-                Named::Often(topic) => {
+                Named::Repeatedly(topic) => {
                     let name = format!("topic {}", Quoted(&topic.name));
                     (topic, Err(ApiError::duplicate(name)))
                 }
@@ -53,22 +53,25 @@ impl Shard {
                     call.proposed.push(call.results.len());
                     commands.push(command);
                 }
-                Err(error) => refuse(&mut result, error),
+                Err(error) => set_error(&mut result, error),
             }
             call.results.push(result);
         }
         if commands.is_empty() {
-            return self.answer_create_partitions(call);
+            return self.reply_to_create_partitions(call);
         }
         self.propose_placed(commands, Call::CreatePartitions(Box::new(call)));
     }
 
-    /// The command, validated against this shard's copy of the metadata.
-    fn growth(&self, topic: &CreatePartitionsTopic) -> Result<Command, ApiError> {
+    /// Builds the command that adds partitions, validated against this shard's metadata.
+    fn create_partitions_command(
+        &self,
+        topic: &CreatePartitionsTopic,
+    ) -> Result<Command, ApiError> {
         let message = "this broker is starting and has no metadata yet; try again";
-        let none = ApiError::new(ErrorCode::CoordinatorLoadInProgress, message);
-        let known = self.metadata.known().ok_or(none)?;
-        let found = known.topic(&topic.name);
+        let not_ready = ApiError::new(ErrorCode::CoordinatorLoadInProgress, message);
+        let metadata = self.metadata.known().ok_or(not_ready)?;
+        let found = metadata.topic(&topic.name);
         if let Some(internal) = found.filter(|topic| topic.is_internal()) {
             let message = format!(
                 "{} is an internal topic and keeps its partitions: groups would lose their offsets",
@@ -76,35 +79,40 @@ impl Shard {
             );
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
-        let command = growth(topic, known, self.config.site(), self.several());
+        let command = growth(
+            topic,
+            metadata,
+            self.config.site(),
+            self.placement_context(),
+        );
         let command = command.map_err(|error| ApiError::from(&error))?;
-        let decided = self.foreseen(known, &command);
+        let decided = self.dry_run(metadata, &command);
         decided.map_err(|refusal| ApiError::from(&refusal))?;
         Ok(command)
     }
 
-    /// The controller has decided, and every shard has applied the changes.
+    /// Responds to CreatePartitions once the controller has decided and all shards have applied it.
     pub(in crate::shard) fn partitions_created(
         &mut self,
         mut call: CreatePartitionsCall,
         outcomes: &[Outcome],
     ) {
-        for (place, outcome) in call.proposed.iter().zip(outcomes) {
+        for (index, outcome) in call.proposed.iter().zip(outcomes) {
             if let Err(refusal) = outcome {
-                refuse(&mut call.results[*place], refusal.into());
+                set_error(&mut call.results[*index], refusal.into());
             }
         }
-        self.answer_create_partitions(call);
+        self.reply_to_create_partitions(call);
     }
 
-    fn answer_create_partitions(&mut self, call: CreatePartitionsCall) {
+    fn reply_to_create_partitions(&mut self, call: CreatePartitionsCall) {
         let response = CreatePartitionsResponse::default().with_results(call.results);
         let frame = reply::encode(call.context.to, &response);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 }
 
-fn refuse(result: &mut CreatePartitionsTopicResult, error: ApiError) {
+fn set_error(result: &mut CreatePartitionsTopicResult, error: ApiError) {
     result.error_code = error.code.code();
     result.error_message = error.message;
 }

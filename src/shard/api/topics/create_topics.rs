@@ -9,7 +9,7 @@ use crate::base::limits::CREATED_TOPICS_MAX;
 use crate::cluster::{Change, ChangeKind, Command, Metadata, Refusal, Topic};
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{Named, once_each, text_of};
+use crate::shard::api::fields::{Named, dedup_by_name, text_of};
 use crate::shard::config::awaited::Awaited;
 use crate::shard::machine::Shard;
 use crate::shard::message::{Outcome, RequestContext};
@@ -18,7 +18,7 @@ use crate::wire::messages::create_topics_response::{CreatableTopicConfigs, Creat
 use crate::wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-/// From this version on the reply has partition count, replication factor and configs.
+/// The first version whose response has partition count, replication factor and configs.
 const DETAILS_SINCE: i16 = 5;
 
 /// A CreateTopics that waits for the controller.
@@ -43,7 +43,7 @@ impl Shard {
         };
         let mut commands = Vec::new();
         let too_many = request.topics.len() > CREATED_TOPICS_MAX;
-        for named in once_each(request.topics, |topic| topic.name.0.clone()) {
+        for named in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
             let (topic, decided) = match named {
                 Named::Once(topic) if too_many => {
                     let message = format!("more than {CREATED_TOPICS_MAX} topics in one request");
@@ -51,10 +51,10 @@ impl Shard {
                     (topic, Err(error))
                 }
                 Named::Once(topic) => {
-                    let decided = self.creation(&topic);
+                    let decided = self.create_topic_command(&topic);
                     (topic, decided)
                 }
-                Named::Often(topic) => {
+                Named::Repeatedly(topic) => {
                     let name = format!("topic {}", Quoted(&topic.name));
                     (topic, Err(ApiError::duplicate(name)))
                 }
@@ -64,23 +64,23 @@ impl Shard {
                 .with_error_message(None);
             match decided {
                 Ok((_, kind)) if request.validate_only => {
-                    self.show(&mut result, &kind, context.to.version);
+                    self.describe_created(&mut result, &kind, context.to.version);
                 }
                 Ok((command, _)) => {
                     call.proposed.push(call.results.len());
                     commands.push(command);
                 }
-                Err(error) => refuse(&mut result, error),
+                Err(error) => set_error(&mut result, error),
             }
             call.results.push(result);
         }
         if commands.is_empty() {
-            return self.answer_create_topics(call);
+            return self.reply_to_create_topics(call);
         }
         self.propose_placed(commands, Call::CreateTopics(Box::new(call)));
     }
 
-    /// The controller has decided, and every shard has applied the changes.
+    /// Responds to CreateTopics once the controller has decided and all shards have applied it.
     pub(in crate::shard) fn topics_created(
         &mut self,
         mut call: CreateTopicsCall,
@@ -90,80 +90,89 @@ impl Shard {
         for (place, outcome) in call.proposed.iter().zip(outcomes) {
             let result = &mut call.results[*place];
             match outcome {
-                Ok(change) => self.show(result, &change.kind, version),
-                Err(refusal) => refuse(result, refusal.into()),
+                Ok(change) => self.describe_created(result, &change.kind, version),
+                Err(refusal) => set_error(result, refusal.into()),
             }
         }
-        self.answer_create_topics(call);
+        self.reply_to_create_topics(call);
     }
 
-    fn answer_create_topics(&mut self, call: CreateTopicsCall) {
+    fn reply_to_create_topics(&mut self, call: CreateTopicsCall) {
         let response = CreateTopicsResponse::default().with_topics(call.results);
         let frame = reply::encode(call.context.to, &response);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// The command that creates the topic, and its outcome by this shard's copy of the metadata.
-    /// The controller decides.
-    pub(in crate::shard::api) fn creation(
+    /// Builds the command that creates the topic, and predicts its outcome from this shard's
+    /// metadata. The controller has the final decision.
+    pub(in crate::shard::api) fn create_topic_command(
         &mut self,
         topic: &CreatableTopic,
     ) -> Result<(Command, ChangeKind), ApiError> {
-        let id = self.draw_id();
+        let id = self.new_topic_id();
         let message = "this broker is starting and has no metadata yet; try again";
-        let none = ApiError::new(ErrorCode::CoordinatorLoadInProgress, message);
-        let known = self.metadata.known().ok_or(none)?;
-        // As in Kafka, first of all: who creates what may be there passes over this error only.
-        let named = known.check_new_name(&topic.name);
+        let not_ready = ApiError::new(ErrorCode::CoordinatorLoadInProgress, message);
+        let metadata = self.metadata.known().ok_or(not_ready)?;
+        // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
+        let named = metadata.check_new_name(&topic.name);
         named.map_err(|refusal| ApiError::from(&refusal))?;
-        let command = creation(topic, id, self.config.site(), self.several());
+        let command = creation(topic, id, self.config.site(), self.placement_context());
         let command = command.map_err(|error| ApiError::from(&error))?;
-        let change = self.foreseen(known, &command);
+        let change = self.dry_run(metadata, &command);
         let change = change.map_err(|refusal| self.explain_refusal(&refusal))?;
         Ok((command, change.kind))
     }
 
-    /// What a command would do once the replica sets are there that it needs.
-    pub(super) fn foreseen(&self, known: &Metadata, command: &Command) -> Result<Change, Refusal> {
+    /// Predicts a command's outcome, assuming that the replica sets it needs are created first.
+    pub(super) fn dry_run(
+        &self,
+        metadata: &Metadata,
+        command: &Command,
+    ) -> Result<Change, Refusal> {
         let Some(sets) = self.missing_sets(command) else {
-            let decided = known.decide(command);
-            // There are no replica sets for it, because there can be none.
-            let is_homeless = matches!(decided, Err(Refusal::UnknownShard { shard: None }));
-            let why = self.sets_of(command).filter(|_| is_homeless);
-            let why = why.and_then(|sets| known.decide(&sets).err());
+            let decided = metadata.decide(command);
+            // If no replica set can be created for lack of nodes, report that cause.
+            let has_no_set = matches!(decided, Err(Refusal::UnknownShard { shard: None }));
+            let why = self.sets_of(command).filter(|_| has_no_set);
+            let why = why.and_then(|sets| metadata.decide(&sets).err());
             let why = why.filter(|why| matches!(why, Refusal::TooFewNodes { .. }));
             return why.map_or(decided, Err);
         };
-        let mut ahead = known.clone();
+        let mut ahead = metadata.clone();
         ahead.apply(&sets)?;
         ahead.decide(command)
     }
 
-    /// A topic can not have more replicas than there are nodes: who has never been there is named.
+    /// Converts a refusal to an API error. If nodes are too few, names those that never registered.
     fn explain_refusal(&self, refusal: &Refusal) -> ApiError {
         let never_seen = self.never_seen();
         match refusal {
             Refusal::TooFewNodes { found, live } if !never_seen.is_empty() => {
                 let missing = Awaited::list(&never_seen);
-                let words = format!(
+                let message = format!(
                     "{found} replicas need as many nodes, and there are {live}: start {missing}, \
                      or ask for fewer replicas"
                 );
-                ApiError::new(ErrorCode::InvalidReplicationFactor, words)
+                ApiError::new(ErrorCode::InvalidReplicationFactor, message)
             }
             _ => refusal.into(),
         }
     }
 
-    fn show(&self, result: &mut CreatableTopicResult, made: &ChangeKind, version: i16) {
-        match made {
+    fn describe_created(
+        &self,
+        result: &mut CreatableTopicResult,
+        created: &ChangeKind,
+        version: i16,
+    ) {
+        match created {
             ChangeKind::Topic { topic, .. } => {
-                let several = self.metadata.known().filter(|_| self.nodes.is_some());
+                let cluster = self.metadata.known().filter(|_| self.nodes.is_some());
                 let set = topic.partition(0).and_then(|place| place.set);
-                let set = several.and_then(|known| known.set(set?));
+                let set = cluster.and_then(|metadata| metadata.set(set?));
                 let replicas = set.map_or(1, |set| set.nodes.len() as i16);
-                let broker = self.metadata.in_force(&self.config);
-                show(result, (topic, replicas), broker, version)
+                let broker = self.metadata.broker_config(&self.config);
+                describe_created(result, (topic, replicas), broker, version)
             }
             ChangeKind::Moved { .. }
             | ChangeKind::BrokerConfig { .. }
@@ -175,13 +184,13 @@ impl Shard {
             | ChangeKind::RetentionClock { .. }
             | ChangeKind::QuorumMoved
             | ChangeKind::Membership(_) => {
-                unreachable!("a topic was to be created: {made:?}")
+                unreachable!("expected a topic creation: {created:?}")
             }
         }
     }
 }
 
-fn refuse(result: &mut CreatableTopicResult, error: ApiError) {
+fn set_error(result: &mut CreatableTopicResult, error: ApiError) {
     result.error_code = error.code.code();
     result.error_message = error.message;
     result.num_partitions = -1;
@@ -189,19 +198,19 @@ fn refuse(result: &mut CreatableTopicResult, error: ApiError) {
     result.configs = Some(Vec::new());
 }
 
-fn show(
+fn describe_created(
     result: &mut CreatableTopicResult,
-    (made, replicas): (&Topic, i16),
+    (created, replicas): (&Topic, i16),
     broker: InForce<'_>,
     version: i16,
 ) {
-    result.topic_id = made.id;
+    result.topic_id = created.id;
     if version < DETAILS_SINCE {
         return;
     }
-    result.num_partitions = made.partition_count() as i32;
+    result.num_partitions = created.partition_count() as i32;
     result.replication_factor = replicas;
-    let configs = describe_topic(&made.overrides, broker, None).map(|one| {
+    let configs = describe_topic(&created.overrides, broker, None).map(|one| {
         CreatableTopicConfigs::default()
             .with_name(text_of(one.name))
             .with_value(one.value.map(StrBytes::from_string))

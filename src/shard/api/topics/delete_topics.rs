@@ -4,7 +4,7 @@ use crate::base::Quoted;
 use crate::cluster::{Command, Uuid};
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{Named, once_each};
+use crate::shard::api::fields::{Named, dedup_by_name};
 use crate::shard::machine::Shard;
 use crate::shard::message::{Outcome, RequestContext};
 use crate::wire::messages::delete_topics_request::DeleteTopicState;
@@ -12,7 +12,7 @@ use crate::wire::messages::delete_topics_response::DeletableTopicResult;
 use crate::wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-/// From this version on the request has `topics`, before `topic_names`.
+/// The first version whose request has `topics` instead of `topic_names`.
 const IDS_SINCE: i16 = 6;
 
 /// A DeleteTopics that waits for the controller.
@@ -41,13 +41,13 @@ impl Shard {
             proposed: Vec::new(),
         };
         let mut commands = Vec::new();
-        for named in once_each(topics, name_or_id) {
+        for named in dedup_by_name(topics, name_or_id) {
             let (topic, deletion) = match named {
                 Named::Once(topic) => {
-                    let deletion = self.deletion(&topic);
+                    let deletion = self.check_topic_deletion(&topic);
                     (topic, deletion)
                 }
-                Named::Often(topic) => {
+                Named::Repeatedly(topic) => {
                     let error = match &topic.name {
                         Some(name) => ApiError::duplicate(format_args!("topic {}", Quoted(name))),
                         None => ApiError::duplicate(format_args!("topic id {}", topic.topic_id)),
@@ -65,37 +65,40 @@ impl Shard {
                     call.proposed.push(call.results.len());
                     commands.push(Command::DeleteTopic { id });
                 }
-                Err(error) => refuse(&mut result, error),
+                Err(error) => set_error(&mut result, error),
             }
             call.results.push(result);
         }
         if commands.is_empty() {
-            return self.answer_delete_topics(call);
+            return self.reply_to_delete_topics(call);
         }
         self.propose(commands, Call::DeleteTopics(Box::new(call)));
     }
 
-    /// The controller has decided, and every shard has deleted the topics.
+    /// Responds to DeleteTopics once the controller has decided and all shards have applied it.
     pub(in crate::shard) fn topics_deleted(
         &mut self,
         mut call: DeleteTopicsCall,
         outcomes: &[Outcome],
     ) {
-        for (place, outcome) in call.proposed.iter().zip(outcomes) {
+        for (index, outcome) in call.proposed.iter().zip(outcomes) {
             if let Err(refusal) = outcome {
-                refuse(&mut call.results[*place], refusal.into());
+                set_error(&mut call.results[*index], refusal.into());
             }
         }
-        self.answer_delete_topics(call);
+        self.reply_to_delete_topics(call);
     }
 
-    fn answer_delete_topics(&mut self, call: DeleteTopicsCall) {
+    fn reply_to_delete_topics(&mut self, call: DeleteTopicsCall) {
         let response = DeleteTopicsResponse::default().with_responses(call.results);
         let frame = reply::encode(call.context.to, &response);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    fn deletion(&self, topic: &DeleteTopicState) -> Result<(TopicName, Uuid), ApiError> {
+    fn check_topic_deletion(
+        &self,
+        topic: &DeleteTopicState,
+    ) -> Result<(TopicName, Uuid), ApiError> {
         if !self.config.defaults.delete_topics {
             let message = "delete.topic.enable is false on this broker";
             return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
@@ -123,7 +126,7 @@ fn name_or_id(topic: &DeleteTopicState) -> StrBytes {
     name.unwrap_or_else(|| StrBytes::from_string(format!("id {}", topic.topic_id)))
 }
 
-fn refuse(result: &mut DeletableTopicResult, error: ApiError) {
+fn set_error(result: &mut DeletableTopicResult, error: ApiError) {
     result.error_code = error.code.code();
     result.error_message = error.message;
 }

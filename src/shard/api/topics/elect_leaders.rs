@@ -1,11 +1,12 @@
-//! ElectLeaders 0-2 (KIP-460). A preferred election happens by itself as soon as the first replica
-//! is in sync; a request only hastens it. An unclean election happens on request only.
+//! ElectLeaders 0-2 (KIP-460). A preferred election happens automatically once the preferred
+//! replica is in the ISR; a request only makes it happen sooner. Unclean elections happen only on
+//! request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::cluster::{
-    Command, Metadata, NoCandidate, PartitionPlace, REPAIR_LEVEL, ReplicaSet, Topic, Uuid,
+    Command, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION, ReplicaSet, Topic, Uuid,
 };
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
@@ -15,10 +16,10 @@ use crate::wire::messages::elect_leaders_response::{PartitionResult, ReplicaElec
 use crate::wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-/// `election_type`.
+/// The `election_type` of a preferred leader election.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// From this version on the reply has a top-level error code.
+/// The first version whose response has a top-level error code.
 const ERROR_SINCE: i16 = 1;
 
 /// An ElectLeaders that waits for the controller.
@@ -26,7 +27,7 @@ const ERROR_SINCE: i16 = 1;
 pub struct ElectLeadersCall {
     context: RequestContext,
     kind: i8,
-    /// Partitions that wait for their election have no error in it yet.
+    /// The response so far. Partitions with a pending election have no error yet.
     response: ElectLeadersResponse,
 }
 
@@ -44,7 +45,7 @@ impl Shard {
                 .collect(),
             None => self.all_to_elect(kind),
         };
-        let mut wanted = BTreeMap::<Uuid, Vec<PartitionPlace>>::new();
+        let mut wanted = BTreeMap::<Uuid, Vec<PartitionLocation>>::new();
         let results = topics.into_iter().map(|(topic, partitions)| {
             let found = self.topic_named(&topic);
             let results = partitions.into_iter().map(|index| {
@@ -75,7 +76,7 @@ impl Shard {
             response,
         };
         if wanted.is_empty() {
-            return self.answer_elect_leaders(call);
+            return self.reply_to_elect_leaders(call);
         }
         self.propose(commands(kind, wanted), Call::ElectLeaders(Box::new(call)));
     }
@@ -83,22 +84,22 @@ impl Shard {
     /// Lists the partitions of a request that names none. Kafka reports every topic then, with only
     /// the partitions that needed an election.
     fn all_to_elect(&self, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
-        let Some(known) = self.metadata.known() else {
+        let Some(metadata) = self.metadata.known() else {
             return Vec::new();
         };
         let is_unclean = kind == UNCLEAN && self.nodes.is_some();
         let listed = |topic: &Arc<Topic>| {
             let places = topic.partitions().take_while(|_| is_unclean);
-            let leaderless = places.filter(|place| known.leader_of(*place).is_none());
+            let leaderless = places.filter(|place| metadata.leader_of(*place).is_none());
             let name = TopicName(StrBytes::from_string(topic.name.to_string()));
             (name, leaderless.map(|it| it.partition as i32).collect())
         };
-        known.topics().map(listed).collect()
+        metadata.topics().map(listed).collect()
     }
 
-    /// The controller has decided. If it refuses a preferred election, the leaders are those that
-    /// were asked for by now, or the replicas have left the ISR.
-    pub(in crate::shard) fn leaders_preferred(
+    /// Responds to ElectLeaders once the controller has decided. A rejected preferred election
+    /// means that the preferred replicas already lead or have left the ISR.
+    pub(in crate::shard) fn on_elect_leaders_decided(
         &mut self,
         mut call: ElectLeadersCall,
         outcomes: &[Outcome],
@@ -118,7 +119,7 @@ impl Shard {
                 }
             }
         }
-        self.answer_elect_leaders(call);
+        self.reply_to_elect_leaders(call);
     }
 
     /// Returns why a partition has no leader after its unclean election, if it has none.
@@ -138,34 +139,34 @@ impl Shard {
         }
     }
 
-    fn answer_elect_leaders(&mut self, call: ElectLeadersCall) {
+    fn reply_to_elect_leaders(&mut self, call: ElectLeadersCall) {
         let frame = reply::encode(call.context.to, &call.response);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// Returns the partition if it is to have an election, or else why it is not.
+    /// Returns the partition if an election is needed and possible, or else the error to report.
     fn check_election(
         &self,
         topic: &Result<&Arc<Topic>, ApiError>,
         index: i32,
         kind: i8,
-    ) -> Result<PartitionPlace, ApiError> {
+    ) -> Result<PartitionLocation, ApiError> {
         if !matches!(kind, PREFERRED | UNCLEAN) {
             let message = "unknown election type: preferred is 0, unclean is 1";
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         let found = topic.clone();
         let place = found.and_then(|topic| self.find_partition(topic, index))?;
-        let known = self.metadata.known().filter(|_| self.nodes.is_some());
-        if let Some(known) = known.filter(|_| kind == UNCLEAN) {
-            return check_unclean(known, place).map(|()| place);
+        let metadata = self.metadata.known().filter(|_| self.nodes.is_some());
+        if let Some(metadata) = metadata.filter(|_| kind == UNCLEAN) {
+            return check_unclean(metadata, place).map(|()| place);
         }
-        if let Some(known) = known
-            && let Some(set) = place.set.and_then(|set| known.set(set))
+        if let Some(metadata) = metadata
+            && let Some(set) = place.set.and_then(|set| metadata.set(set))
         {
-            return check_preferred(known, set).map(|()| place);
+            return check_preferred(metadata, set).map(|()| place);
         }
-        if known.is_some_and(|known| known.is_lost(place)) {
+        if metadata.is_some_and(|metadata| metadata.is_lost(place)) {
             let message = "the only disk that had the partition was lost";
             return Err(ApiError::new(
                 ErrorCode::EligibleLeadersNotAvailable,
@@ -186,27 +187,27 @@ impl Shard {
     }
 }
 
-/// The commands that elect leaders of these partitions, which are listed by topic id.
-fn commands(kind: i8, wanted: BTreeMap<Uuid, Vec<PartitionPlace>>) -> Vec<Command> {
+/// Builds the election commands for the given partitions, which are keyed by topic id.
+fn commands(kind: i8, wanted: BTreeMap<Uuid, Vec<PartitionLocation>>) -> Vec<Command> {
     if kind == PREFERRED {
         let sets = wanted.values().flatten().filter_map(|place| place.set);
         let of = Some(sets.collect());
         return vec![Command::PreferLeaders { of }];
     }
-    let command = |(id, places): (Uuid, Vec<PartitionPlace>)| Command::ElectUnclean {
+    let command = |(id, places): (Uuid, Vec<PartitionLocation>)| Command::ElectUnclean {
         id,
         partitions: places.iter().map(|place| place.partition).collect(),
     };
     wanted.into_iter().map(command).collect()
 }
 
-fn check_preferred(known: &Metadata, set: &ReplicaSet) -> Result<(), ApiError> {
+fn check_preferred(metadata: &Metadata, set: &ReplicaSet) -> Result<(), ApiError> {
     let first = set.nodes[0];
     if set.leader == Some(first) {
         let message = "the preferred replica is the leader";
         return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
     }
-    if !set.is_in_sync(first) || !known.is_there(first) {
+    if !set.is_in_sync(first) || !metadata.is_live(first) {
         let message = "the preferred replica is not in sync";
         let code = ErrorCode::PreferredLeaderNotAvailable;
         return Err(ApiError::new(code, message));
@@ -214,15 +215,17 @@ fn check_preferred(known: &Metadata, set: &ReplicaSet) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_unclean(known: &Metadata, place: PartitionPlace) -> Result<(), ApiError> {
-    let message = match known.unclean_candidate(place) {
+fn check_unclean(metadata: &Metadata, place: PartitionLocation) -> Result<(), ApiError> {
+    let message = match metadata.unclean_candidate(place) {
         Err(NoCandidate::HasLeader) => {
             let message = "the partition has a leader";
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
         }
         Err(NoCandidate::AllOffline) => "no replica of the partition is running",
-        _ if known.level() < REPAIR_LEVEL => "some nodes run a version without unclean elections",
-        Err(NoCandidate::ReportMissing) => "the replicas are comparing their logs: try again",
+        _ if metadata.metadata_version() < REPAIR_VERSION => {
+            "some nodes run a version without unclean elections"
+        }
+        Err(NoCandidate::ReportMissing) => "the replicas are reconciling their logs: try again",
         Ok(_) => return Ok(()),
     };
     let code = ErrorCode::EligibleLeadersNotAvailable;

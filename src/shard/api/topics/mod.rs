@@ -1,4 +1,4 @@
-//! Requests that shard 0, the controller, decides: they change topics or who leads partitions.
+//! Requests that the controller on shard 0 decides: changes of topics and partition leaders.
 
 pub mod create_partitions;
 pub mod create_topics;

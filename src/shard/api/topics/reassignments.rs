@@ -1,12 +1,12 @@
-//! AlterPartitionReassignments 0-1 and ListPartitionReassignments 0 (KIP-455): partitions of a
-//! cluster get more replicas. None is moved or taken away yet.
+//! AlterPartitionReassignments 0-1 and ListPartitionReassignments 0 (KIP-455). Replicas can be
+//! added, but not yet moved or removed.
 
 use std::sync::Arc;
 
 use crate::base::limits::REASSIGNED_AT_ONCE_MAX;
 use crate::base::{NodeId, ShardId};
 use crate::cluster::{
-    Command, Metadata, PartitionPlace, Placement, Refusal, ReplicaSet, Replicas, Topic, Uuid,
+    Command, Metadata, PartitionLocation, Placement, Refusal, ReplicaSet, Replicas, Topic, Uuid,
 };
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
@@ -25,7 +25,7 @@ use crate::wire::messages::{
 };
 use crate::wire::{ErrorCode, StrBytes, reply};
 
-/// From this version on the reply repeats `allow_replication_factor_change`.
+/// The first version whose response echoes `allow_replication_factor_change`.
 const FACTOR_SINCE: i16 = 1;
 
 /// An AlterPartitionReassignments that waits for the controller.
@@ -33,20 +33,20 @@ const FACTOR_SINCE: i16 = 1;
 pub struct ReassignCall {
     context: RequestContext,
     response: AlterPartitionReassignmentsResponse,
-    /// Of each proposed command the results in the response, by topic and partition.
+    /// For each proposed command, the (topic, partition) indexes of its results in the response.
     proposed: Vec<Vec<(usize, usize)>>,
 }
 
-/// Partitions that follow each other and get equally many replicas: one command.
-struct Stretch {
+/// Consecutive partitions with the same target replication factor, proposed as one command.
+struct PartitionRange {
     topic: Arc<Topic>,
     first: i32,
     replicas: Vec<Vec<NodeId>>,
     results: Vec<(usize, usize)>,
 }
 
-impl Stretch {
-    fn goes_on_with(&self, id: Uuid, index: i32, nodes: &[NodeId]) -> bool {
+impl PartitionRange {
+    fn can_extend(&self, id: Uuid, index: i32, nodes: &[NodeId]) -> bool {
         let count = self.replicas.len();
         self.topic.id == id
             && self.first + count as i32 == index
@@ -62,7 +62,7 @@ impl Shard {
         request: AlterPartitionReassignmentsRequest,
     ) {
         let may_grow = request.allow_replication_factor_change;
-        let mut stretches: Vec<Stretch> = Vec::new();
+        let mut ranges: Vec<PartitionRange> = Vec::new();
         let mut responses = Vec::with_capacity(request.topics.len());
         for (at, topic) in request.topics.into_iter().enumerate() {
             let found = self.topic_named(&topic.name);
@@ -77,10 +77,10 @@ impl Shard {
                 let nodes = nodes.and_then(|topic| self.reassign(topic, partition, may_grow));
                 match (nodes, &found) {
                     (Ok(Some(nodes)), Ok(topic)) => {
-                        extend(&mut stretches, topic, (index, nodes), place);
+                        extend(&mut ranges, topic, (index, nodes), place);
                     }
                     (Ok(_), _) => {}
-                    (Err(error), _) => refuse(&mut result, error),
+                    (Err(error), _) => set_error(&mut result, error),
                 }
                 results.push(result);
             }
@@ -96,44 +96,44 @@ impl Shard {
         if context.to.version >= FACTOR_SINCE {
             response.allow_replication_factor_change = may_grow;
         }
-        self.propose_replicas(context, response, stretches);
+        self.propose_replicas(context, response, ranges);
     }
 
     fn propose_replicas(
         &mut self,
         context: RequestContext,
         response: AlterPartitionReassignmentsResponse,
-        stretches: Vec<Stretch>,
+        ranges: Vec<PartitionRange>,
     ) {
         let mut call = ReassignCall {
             context,
             response,
-            proposed: Vec::with_capacity(stretches.len()),
+            proposed: Vec::with_capacity(ranges.len()),
         };
-        let mut commands = Vec::with_capacity(stretches.len());
-        for stretch in stretches {
-            let topic = &stretch.topic;
-            let factor = Replicas::Factor(stretch.replicas[0].len() as u16);
+        let mut commands = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            let topic = &range.topic;
+            let factor = Replicas::Factor(range.replicas[0].len() as u16);
             let placement = self
-                .several()
-                .map(|several| several.placement(factor, &topic.overrides, topic.is_internal()));
+                .placement_context()
+                .map(|cluster| cluster.placement(factor, &topic.overrides, topic.is_internal()));
             if let Some(Placement::Replicated { kind, .. }) = placement {
-                call.proposed.push(stretch.results);
+                call.proposed.push(range.results);
                 commands.push(Command::AddReplicas {
                     id: topic.id,
-                    first: stretch.first as u32,
-                    replicas: stretch.replicas,
+                    first: range.first as u32,
+                    replicas: range.replicas,
                     kind,
                 });
             }
         }
         match commands.is_empty() {
-            true => self.answer_reassignments(call),
+            true => self.reply_to_reassignments(call),
             false => self.propose(commands, Call::Reassign(Box::new(call))),
         }
     }
 
-    /// The controller has decided. The replicas are filled from now on.
+    /// Responds to a reassignment that the controller has decided. The new replicas catch up later.
     pub(in crate::shard) fn replicas_added(
         &mut self,
         mut call: ReassignCall,
@@ -146,18 +146,18 @@ impl Shard {
             }
             for (topic, partition) in places {
                 let results = &mut call.response.responses[*topic].partitions;
-                refuse(&mut results[*partition], refusal.into());
+                set_error(&mut results[*partition], refusal.into());
             }
         }
-        self.answer_reassignments(call);
+        self.reply_to_reassignments(call);
     }
 
-    fn answer_reassignments(&mut self, call: ReassignCall) {
+    fn reply_to_reassignments(&mut self, call: ReassignCall) {
         let frame = reply::encode(call.context.to, &call.response);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
-    /// The nodes that a partition is to be on. None: it is there already.
+    /// Validates a reassignment and returns the target nodes, or `None` if nothing changes.
     fn reassign(
         &self,
         topic: &Topic,
@@ -165,17 +165,17 @@ impl Shard {
         may_grow: bool,
     ) -> Result<Option<Vec<NodeId>>, ApiError> {
         let place = self.find_partition(topic, wanted.partition_index)?;
-        let several = self.several();
-        let set = several.and_then(|several| several.known.set(place.set?));
+        let cluster = self.placement_context();
+        let set = cluster.and_then(|cluster| cluster.known.set(place.set?));
         let Some(replicas) = &wanted.replicas else {
-            return Err(why_not_cancelled(set.map(Arc::as_ref)));
+            return Err(cancellation_error(set.map(Arc::as_ref)));
         };
-        let Some(several) = several else {
+        let Some(cluster) = cluster else {
             return self.reassign_shard(place.shard, replicas).map(|()| None);
         };
-        let nodes = several.named(replicas);
+        let nodes = cluster.resolve_nodes(replicas);
         let nodes = nodes.map_err(|error| ApiError::from(&error))?;
-        let before = self.seen(place, false).replicas;
+        let before = self.replica_view(place, false).replicas;
         let ids = nodes.iter().map(|node| node.broker_id());
         if ids.eq(before.iter().copied()) {
             return Ok(None);
@@ -185,17 +185,17 @@ impl Shard {
             let message = format!("the replication factor would change from {before} to {after}");
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
         }
-        let possible = several.known.check_replicas(place, &nodes);
+        let possible = cluster.known.check_replicas(place, &nodes);
         possible.map_err(|refusal| ApiError::from(&refusal))?;
         Ok(Some(nodes))
     }
 
-    /// Of a single node, whose shards clients may take for brokers.
-    fn reassign_shard(&self, own: ShardId, replicas: &[BrokerId]) -> Result<(), ApiError> {
+    /// Validates a reassignment on a single node, whose shards clients may see as brokers.
+    fn reassign_shard(&self, current: ShardId, replicas: &[BrokerId]) -> Result<(), ApiError> {
         let shard = self.config.site().replica(replicas);
         let shard = shard.map_err(|error| ApiError::from(&error))?;
-        // The first id also means the node, which has the partition already.
-        if shard == own || shard == ShardId::ZERO {
+        // Shard 0's broker id also identifies the node, which already has the partition.
+        if shard == current || shard == ShardId::ZERO {
             return Ok(());
         }
         let message = "partitions cannot be moved between the shards of a node yet";
@@ -207,22 +207,24 @@ impl Shard {
         context: RequestContext,
         request: ListPartitionReassignmentsRequest,
     ) {
-        let known = self.metadata.known().filter(|_| self.nodes.is_some());
-        // Nearly always there are none, and 140,000 partitions need not be looked at.
-        let known = known.filter(|known| known.sets().any(|set| set.joining.is_some()));
-        let topics = known.into_iter().flat_map(|known| match &request.topics {
-            None => known
-                .topics()
-                .map(|topic| under_way(known, topic, None))
-                .collect(),
-            Some(topics) => {
-                let named = topics.iter().filter_map(|asked| {
-                    let indexes = Some(&asked.partition_indexes[..]);
-                    Some(under_way(known, known.topic(&asked.name)?, indexes))
-                });
-                named.collect::<Vec<_>>()
-            }
-        });
+        let metadata = self.metadata.known().filter(|_| self.nodes.is_some());
+        // Usually no reassignment is in progress, so avoid scanning up to 140,000 partitions.
+        let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.joining.is_some()));
+        let topics = metadata
+            .into_iter()
+            .flat_map(|metadata| match &request.topics {
+                None => metadata
+                    .topics()
+                    .map(|topic| ongoing(metadata, topic, None))
+                    .collect(),
+                Some(topics) => {
+                    let named = topics.iter().filter_map(|requested| {
+                        let indexes = Some(&requested.partition_indexes[..]);
+                        Some(ongoing(metadata, metadata.topic(&requested.name)?, indexes))
+                    });
+                    named.collect::<Vec<_>>()
+                }
+            });
         let topics = topics.filter(|topic| !topic.partitions.is_empty());
         let response = ListPartitionReassignmentsResponse::default()
             .with_error_message(None)
@@ -232,20 +234,20 @@ impl Shard {
     }
 }
 
-/// A partition is to be on these nodes. `result`: where the response tells of it.
+/// Adds a partition to the last range, or starts a new one. `result` is its index in the response.
 fn extend(
-    stretches: &mut Vec<Stretch>,
+    ranges: &mut Vec<PartitionRange>,
     topic: &Arc<Topic>,
     (index, nodes): (i32, Vec<NodeId>),
     result: (usize, usize),
 ) {
-    let last = stretches.last_mut();
-    match last.filter(|it| it.goes_on_with(topic.id, index, &nodes)) {
-        Some(stretch) => {
-            stretch.replicas.push(nodes);
-            stretch.results.push(result);
+    let last = ranges.last_mut();
+    match last.filter(|it| it.can_extend(topic.id, index, &nodes)) {
+        Some(range) => {
+            range.replicas.push(nodes);
+            range.results.push(result);
         }
-        None => stretches.push(Stretch {
+        None => ranges.push(PartitionRange {
             topic: topic.clone(),
             first: index,
             replicas: vec![nodes],
@@ -254,11 +256,11 @@ fn extend(
     }
 }
 
-/// Partitions of a topic, or these of them, to which replicas are being added.
-fn under_way(known: &Metadata, topic: &Topic, among: Option<&[i32]>) -> OngoingTopicReassignment {
+/// Returns a topic's ongoing reassignments, limited to the partitions in `among` if given.
+fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> OngoingTopicReassignment {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|it| it.broker_id().into()).collect();
-    let under_way = |place: PartitionPlace| {
-        let set = known.set(place.set?)?;
+    let ongoing = |place: PartitionLocation| {
+        let set = metadata.set(place.set?)?;
         let joining = set.joining.as_ref()?;
         let partition = OngoingPartitionReassignment::default()
             .with_partition_index(place.partition as i32)
@@ -267,11 +269,11 @@ fn under_way(known: &Metadata, topic: &Topic, among: Option<&[i32]>) -> OngoingT
         Some(partition)
     };
     let partitions: Vec<_> = match among {
-        None => topic.partitions().filter_map(under_way).collect(),
+        None => topic.partitions().filter_map(ongoing).collect(),
         Some(among) => {
             let indexes = among.iter().filter_map(|index| u32::try_from(*index).ok());
             let places = indexes.filter_map(|index| topic.partition(index));
-            places.filter_map(under_way).collect()
+            places.filter_map(ongoing).collect()
         }
     };
     OngoingTopicReassignment::default()
@@ -279,11 +281,11 @@ fn under_way(known: &Metadata, topic: &Topic, among: Option<&[i32]>) -> OngoingT
         .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
 }
 
-fn why_not_cancelled(set: Option<&ReplicaSet>) -> ApiError {
+fn cancellation_error(set: Option<&ReplicaSet>) -> ApiError {
     match set.is_some_and(|set| set.joining.is_some()) {
         true => ApiError::new(
             ErrorCode::InvalidRequest,
-            "replicas that are being added can not be taken back yet",
+            "replicas that are being added cannot be removed yet",
         ),
         false => ApiError::new(
             ErrorCode::NoReassignmentInProgress,
@@ -292,7 +294,7 @@ fn why_not_cancelled(set: Option<&ReplicaSet>) -> ApiError {
     }
 }
 
-fn refuse(result: &mut ReassignablePartitionResponse, error: ApiError) {
+fn set_error(result: &mut ReassignablePartitionResponse, error: ApiError) {
     result.error_code = error.code.code();
     result.error_message = error.message;
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{FENCED_SINCE, Shape, code_of, owned};
+use super::{FENCED_SINCE, ReplyKind, code_of, owned};
 use crate::cluster::Uuid;
 use crate::shard::machine::Shard;
 use crate::shard::message::RequestContext;
-use crate::txn::{Answer, Ask, Producer};
+use crate::txn::{Producer, TxnRequest, TxnResponse};
 use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use crate::wire::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -28,8 +28,8 @@ pub(in crate::shard::api) struct Addition {
 }
 
 impl Addition {
-    /// One request to the coordinator for all partitions, or one for each that is to be verified.
-    fn asks(&self) -> Vec<Ask> {
+    /// Builds the coordinator requests: one to add all partitions, or one per partition to verify.
+    fn requests(&self) -> Vec<TxnRequest> {
         let transaction = &self.transaction;
         let id = owned(&transaction.transactional_id);
         let producer = Producer {
@@ -43,13 +43,13 @@ impl Addition {
         match (&self.refused, transaction.verify_only) {
             (Some(_), _) => Vec::new(),
             (None, true) => places
-                .map(|place| Ask::Verify {
+                .map(|place| TxnRequest::Verify {
                     id: id.clone(),
                     producer,
                     place,
                 })
                 .collect(),
-            (None, false) => vec![Ask::Add {
+            (None, false) => vec![TxnRequest::Add {
                 id,
                 producer,
                 places: places.collect(),
@@ -57,13 +57,13 @@ impl Addition {
         }
     }
 
-    /// Takes the answers to `asks` from `answers`.
+    /// Builds this transaction's result, consuming one response for each of its `requests`.
     fn into_result(
         self,
         version: i16,
-        answers: &mut impl Iterator<Item = Answer>,
+        responses: &mut impl Iterator<Item = TxnResponse>,
     ) -> AddPartitionsToTxnResult {
-        let mut next = || code_of(answers.next(), version >= FENCED_SINCE);
+        let mut next = || code_of(responses.next(), version >= FENCED_SINCE);
         let is_shared = self.refused.is_none() && !self.transaction.verify_only;
         let shared = is_shared.then(&mut next);
         let mut refused = self.refused.into_iter().flatten();
@@ -107,8 +107,8 @@ impl Shard {
         }
         let additions = transactions.into_iter().map(|it| self.check_addition(it));
         let additions: Vec<_> = additions.collect();
-        let asks = additions.iter().flat_map(Addition::asks).collect();
-        self.ask_about_transactions(context, Shape::Add(additions), asks);
+        let requests = additions.iter().flat_map(Addition::requests).collect();
+        self.route_txn_requests(context, ReplyKind::Add(additions), requests);
     }
 
     fn check_addition(&self, transaction: AddPartitionsToTxnTransaction) -> Addition {
@@ -133,10 +133,10 @@ impl Shard {
 pub(super) fn response(
     to: ReplyTo,
     additions: Vec<Addition>,
-    mut answers: impl Iterator<Item = Answer>,
+    mut responses: impl Iterator<Item = TxnResponse>,
 ) -> Result<Bytes, WireError> {
     let additions = additions.into_iter();
-    let results = additions.map(|it| it.into_result(to.version, &mut answers));
+    let results = additions.map(|it| it.into_result(to.version, &mut responses));
     let mut response = AddPartitionsToTxnResponse::default();
     if to.version >= SEVERAL_SINCE {
         response.results_by_transaction = results.collect();

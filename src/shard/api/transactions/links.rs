@@ -1,6 +1,6 @@
-//! What coordinators of transactions and leaders of partitions ask of each other, on this node or
-//! between two: the one a marker where a transaction ends, the other whether a batch belongs to
-//! one, or that its partition be added to it.
+//! Traffic between transaction coordinators and partition leaders, local or remote. Coordinators
+//! send transaction markers (Kafka's WriteTxnMarkers). Leaders verify that a partition is in a
+//! transaction, or add it (AddPartitionsToTxn, KIP-890).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,186 +8,216 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::base::{NodeId, ShardId};
-use crate::cluster::{PartitionPlace, REPAIR_LEVEL};
+use crate::cluster::{PartitionLocation, REPAIR_VERSION};
 use crate::journal::StreamId;
 use crate::log::{Appended, LogError};
-use crate::shard::connection::peer_frames::First;
-use crate::shard::coordinator::transactions::is_settled;
-use crate::shard::partitions::unverified::Doubt;
-use crate::txn::{Answer, Ask, Mark, Producer, TRANSACTIONS_TOPIC, TxnError};
+use crate::shard::connection::peer_frames::PeerFrameType;
+use crate::shard::coordinator::transactions::is_marker_done;
+use crate::shard::partitions::unverified::VerificationError;
+use crate::txn::{Producer, TRANSACTIONS_TOPIC, TxnError, TxnMarker, TxnRequest, TxnResponse};
 use crate::wire::batch::Marker;
 
 use crate::shard::api::produce::forwarded;
 use crate::shard::api::shares::links::ShareLinks;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PeerReply, Place, ProducePart};
+use crate::shard::message::{Message, PartIndex, PeerReply, ProducePart};
 use crate::shard::timers::Token;
 
-/// The first bytes of the frames: questions, and the answers to them.
-const MARK: u8 = First::Mark as u8;
-const MARKED: u8 = First::Marked as u8;
-const VERIFY: u8 = First::Verify as u8;
-const VERIFIED: u8 = First::Verified as u8;
-/// As `VERIFY`, and answered the same. Nodes know it from `RENEWING_LEVEL` on.
-const JOIN: u8 = First::Join as u8;
-/// A token, the newest stream that the request is about, and a whole `VERIFY` or `JOIN`. Nodes know
-/// it from `REPAIR_LEVEL` on.
-const VERIFY_AT: u8 = First::VerifyAt as u8;
+/// The frame types of the requests and their responses.
+const WRITE_MARKER: u8 = PeerFrameType::WriteMarker as u8;
+const MARKER_WRITTEN: u8 = PeerFrameType::MarkerWritten as u8;
+const VERIFY: u8 = PeerFrameType::Verify as u8;
+const VERIFIED: u8 = PeerFrameType::Verified as u8;
+/// The frame type that adds partitions; its response is `VERIFIED`. Supported from
+/// `EPOCH_BUMP_VERSION` on.
+const ADD_PARTITIONS: u8 = PeerFrameType::Join as u8;
+/// The frame type that wraps a `VERIFY` or `ADD_PARTITIONS` frame with a token and the newest
+/// stream it refers to. Supported from `REPAIR_VERSION` on.
+const VERIFY_AT: u8 = PeerFrameType::VerifyAt as u8;
 
-/// Questions between this shard and those of its number on other nodes.
+/// In-flight transaction requests between this shard and the same shard on other nodes.
 #[derive(Debug, Default)]
 pub struct TxnLinks {
-    /// Those that other nodes answer.
+    /// Outgoing requests and their destination nodes.
     pub(super) sent: BTreeMap<Token, NodeId>,
-    /// Shard 0: those of `sent` that are another shard's, and that shard's token.
+    /// Requests that shard 0 relays for another shard, with that shard's token.
     pub(super) relayed: BTreeMap<Token, (ShardId, Token)>,
-    /// Those that are answered here, and the token under which the other node knows them.
-    asked: BTreeMap<Token, (NodeId, Token)>,
+    /// Incoming requests, each with the sender and its token.
+    received: BTreeMap<Token, (NodeId, Token)>,
 }
 
-/// Another node asks something that concerns no replicas, or answers.
-pub fn is_question(frame: &[u8]) -> bool {
-    TxnLinks::are_meant(frame) || ShareLinks::are_meant(frame) || forwarded::is_forwarded(frame)
+/// Returns true for transaction, share and forwarded produce frames, as opposed to replication.
+pub fn is_coordinator_frame(frame: &[u8]) -> bool {
+    TxnLinks::handles(frame) || ShareLinks::handles(frame) || forwarded::is_forwarded(frame)
 }
 
 impl TxnLinks {
-    pub fn are_meant(frame: &[u8]) -> bool {
-        matches!(frame.first(), Some(&(MARK..=JOIN | VERIFY_AT)))
+    pub fn handles(frame: &[u8]) -> bool {
+        matches!(
+            frame.first(),
+            Some(&(WRITE_MARKER..=ADD_PARTITIONS | VERIFY_AT))
+        )
     }
 }
 
 impl Shard {
-    /// A coordinator of this shard wants a transaction to be ended in one partition.
-    pub(in crate::shard) fn mark(&mut self, token: Token, mark: &Mark) {
+    /// Sends a transaction marker from this shard's coordinator to the partition's leader.
+    pub(in crate::shard) fn send_txn_marker(&mut self, token: Token, pending: &TxnMarker) {
         let Some(known) = self.metadata.known() else {
             return;
         };
-        let (topic, index) = (&mark.place.0, mark.place.1);
+        let (topic, index) = (&pending.place.0, pending.place.1);
         let found = u32::try_from(index).ok();
         let Some(found) = found.and_then(|index| known.partition(topic, index)) else {
-            // The topic was deleted: `coordinator_asked` admits only partitions that are known.
-            self.transactions.marked(token, true, &mut self.turn);
+            // The topic was deleted, since `on_txn_request` admits only known partitions.
+            self.transactions
+                .on_marker_result(token, true, &mut self.turn);
             return;
         };
-        let home = known.partition(TRANSACTIONS_TOPIC, mark.partition);
+        let home = known.partition(TRANSACTIONS_TOPIC, pending.partition);
         let marker = Marker {
-            producer_id: mark.producer.id,
-            producer_epoch: mark.producer.epoch,
-            commits: mark.commits,
+            producer_id: pending.producer.id,
+            producer_epoch: pending.producer.epoch,
+            commits: pending.commits,
             coordinator_epoch: home.map_or(0, |home| self.metadata.epoch_of(home).0),
         };
         if self.metadata.is_led_here(found) {
-            return self.write_marker(token, found, marker);
+            return self.write_txn_marker(token, found, marker);
         }
-        let frame = encode_mark(token, marker, topic, index);
-        self.ask_leader(found, token, frame);
+        let frame = encode_marker(token, marker, topic, index);
+        self.send_to_partition_leader(found, token, frame);
     }
 
-    /// Sends a request to the node that leads a partition. `peer_replied` follows in any case.
-    fn ask_leader(&mut self, place: PartitionPlace, token: Token, frame: Bytes) {
+    /// Sends a request to a partition's leader. Always results in a call to `on_txn_peer_reply`.
+    fn send_to_partition_leader(&mut self, place: PartitionLocation, token: Token, frame: Bytes) {
         let known = self.metadata.known();
         match known.and_then(|known| known.leader_of(place)) {
             Some((leader, _)) => self.send_request(leader, token, frame),
-            None => self.peer_replied(token, PeerReply::Unreachable),
+            None => self.on_txn_peer_reply(token, PeerReply::Unreachable),
         }
     }
 
-    fn write_marker(&mut self, token: Token, place: PartitionPlace, marker: Marker) {
+    /// Writes a transaction marker (a COMMIT or ABORT control batch) to a partition led by this
+    /// node.
+    fn write_txn_marker(&mut self, token: Token, place: PartitionLocation, marker: Marker) {
         let Ok(batch) = marker.batch(self.turn.now.wall.0) else {
             return;
         };
         let parts = vec![ProducePart {
-            place: Place(0),
+            place: PartIndex(0),
             stream: place.stream,
             batch,
             unverified: None,
         }];
         self.turn
-            .tell(place.shard, Message::own_batches(token, parts));
+            .send(place.shard, Message::internal_produce(token, parts));
     }
 
-    /// A batch of the broker's own is durable, or could not be appended.
-    pub(in crate::shard) fn own_batch_appended(
+    /// Dispatches the append result of a broker-generated batch to the component that wrote it.
+    pub(in crate::shard) fn on_internal_append(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<Appended, LogError>)>,
+        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
     ) {
         let first = parts.into_iter().next();
         let outcome = first.map_or(Err(LogError::UnknownPartition), |(_, it)| it);
         let result = outcome.map(|_| ());
         let turn = &mut self.turn;
-        if !self.coordinator.appended(token, result, turn)
-            && !self.transactions.appended(token, result, turn)
-            && !self.shares.appended(token, result, turn)
-            && !self.letters_appended(token, result)
+        if !self.coordinator.on_appended(token, result, turn)
+            && !self.transactions.on_appended(token, result, turn)
+            && !self.shares.on_appended(token, result, turn)
+            && !self.on_dlq_appended(token, result)
         {
-            self.answer_node(token, MARKED, u8::from(is_settled(result)));
+            self.respond_to_peer(token, MARKER_WRITTEN, u8::from(is_marker_done(result)));
         }
     }
 
-    /// Sends the request of a partition of this shard to the coordinator of a batch's transaction.
-    /// `newest` is the newest of the partitions that the request names.
-    pub(in crate::shard) fn verify(&mut self, token: Token, ask: Ask, newest: StreamId) {
-        let id = ask.id().map_or("", |id| id);
-        let home = self.place_of(TRANSACTIONS_TOPIC, id);
-        let Some(home) = home.filter(|home| !self.is_superseded(*home, &ask, newest)) else {
-            return (self.owner).verified(token, Err(Doubt::NoAnswer), &mut self.turn);
+    /// Sends a partition's verification request to the transaction coordinator (KIP-890). `newest`
+    /// is the most recently created of the partitions in the request.
+    pub(in crate::shard) fn verify_txn_partition(
+        &mut self,
+        token: Token,
+        request: TxnRequest,
+        newest: StreamId,
+    ) {
+        let id = request.id().map_or("", |id| id);
+        let home = self.coordinator_partition(TRANSACTIONS_TOPIC, id);
+        let Some(home) = home.filter(|home| !self.is_superseded(*home, &request, newest)) else {
+            return (self.owner).verified(
+                token,
+                Err(VerificationError::Unavailable),
+                &mut self.turn,
+            );
         };
         if self.metadata.is_led_here(home) {
             let coordinator = (home.shard, home.partition);
-            return self.ask_coordinator((token, Place(0)), coordinator, ask, Some(newest));
+            return self.send_to_txn_coordinator(
+                (token, PartIndex(0)),
+                coordinator,
+                request,
+                Some(newest),
+            );
         }
-        let mut frame = encode_ask(token, &ask);
+        let mut frame = encode_request(token, &request);
         let known = self.metadata.known();
-        if known.is_some_and(|known| known.level() >= REPAIR_LEVEL) {
+        if known.is_some_and(|known| known.metadata_version() >= REPAIR_VERSION) {
             frame = encode_verify_at(token, newest, &frame);
         }
-        self.ask_leader(home, token, frame);
+        self.send_to_partition_leader(home, token, frame);
     }
 
-    /// Whether the partition has a marker of a later coordinator than the one that this shard's
-    /// metadata names. The deposed one may still take the ended transaction for open. `Ask::Add`
-    /// needs no such check, as its markers fence the producer's epoch.
-    fn is_superseded(&self, home: PartitionPlace, ask: &Ask, stream: StreamId) -> bool {
-        let (Ask::Verify { producer, .. }, Some(_)) = (ask, &self.nodes) else {
+    /// Returns true if the partition has a marker with a higher coordinator epoch than this shard's
+    /// metadata shows. The deposed coordinator may still consider the ended transaction open.
+    /// `TxnRequest::Add` needs no such check, as its markers fence the producer epoch.
+    fn is_superseded(
+        &self,
+        home: PartitionLocation,
+        request: &TxnRequest,
+        stream: StreamId,
+    ) -> bool {
+        let (TxnRequest::Verify { producer, .. }, Some(_)) = (request, &self.nodes) else {
             return false;
         };
         let last = self.owner.partitions.coordinator_epoch(stream, producer.id);
         last.is_some_and(|last| last > self.metadata.epoch_of(home))
     }
 
-    /// A coordinator has answered a question of `verify`, or of another node.
-    pub(in crate::shard) fn verified(&mut self, token: Token, answer: Answer) {
-        let result = match answer {
-            Answer::Done(Ok(())) => Ok(()),
-            Answer::Done(Err(TxnError::Fenced)) => Err(Doubt::Fenced),
-            Answer::Done(Err(TxnError::InvalidState)) => Err(Doubt::NotOfIt),
-            Answer::Done(Err(TxnError::InvalidMapping)) => Err(Doubt::OfAnother),
-            _ => Err(Doubt::NoAnswer),
+    /// Passes a verification result to the local partition or the peer that requested it.
+    pub(in crate::shard) fn on_txn_verified(&mut self, token: Token, response: TxnResponse) {
+        let result = match response {
+            TxnResponse::Done(Ok(())) => Ok(()),
+            TxnResponse::Done(Err(TxnError::Fenced)) => Err(VerificationError::Fenced),
+            TxnResponse::Done(Err(TxnError::InvalidState)) => {
+                Err(VerificationError::NotInTransaction)
+            }
+            TxnResponse::Done(Err(TxnError::InvalidMapping)) => {
+                Err(VerificationError::InvalidMapping)
+            }
+            _ => Err(VerificationError::Unavailable),
         };
-        if !self.answer_node(token, VERIFIED, Doubt::encode(result)) {
+        if !self.respond_to_peer(token, VERIFIED, VerificationError::encode(result)) {
             self.owner.verified(token, result, &mut self.turn);
         }
     }
 
-    /// Answers another node, if it was one that asked.
-    fn answer_node(&mut self, token: Token, kind: u8, answer: u8) -> bool {
+    /// Sends a response if `token` belongs to a peer's request. Returns false otherwise.
+    fn respond_to_peer(&mut self, token: Token, kind: u8, response: u8) -> bool {
         let Some(nodes) = &mut self.nodes else {
             return false;
         };
-        let Some((node, asked)) = nodes.txn_links.asked.remove(&token) else {
+        let Some((node, origin)) = nodes.txn_links.received.remove(&token) else {
             return false;
         };
         let mut frame = vec![kind];
-        frame.put_u64(asked.0);
-        frame.put_u8(answer);
+        frame.put_u64(origin.0);
+        frame.put_u8(response);
         let now = self.turn.now.ticks;
         nodes.peers.send_to(node, vec![frame.into()], now);
         true
     }
 
-    /// Links that were lost, and frames that came.
-    pub(in crate::shard) fn hear_txn_links(
+    /// Handles lost links and incoming coordinator frames. Disconnects a peer on a malformed frame.
+    pub(in crate::shard) fn on_coordinator_frames(
         &mut self,
         lost: Vec<NodeId>,
         frames: Vec<(NodeId, Bytes)>,
@@ -197,13 +227,13 @@ impl Shard {
             self.share_link_lost(node);
         }
         for (node, frame) in frames {
-            let is_sound = match &frame {
-                shares if ShareLinks::are_meant(shares) => self.hear_of_shares(node, shares),
+            let is_valid = match &frame {
+                shares if ShareLinks::handles(shares) => self.on_share_frame(node, shares),
                 batch if forwarded::is_forwarded(batch) => self.refuse_forwarded(node, batch),
-                other => self.hear_of_transactions(node, other),
+                other => self.on_txn_frame(node, other),
             };
-            if !is_sound && let Some(nodes) = &mut self.nodes {
-                nodes.peers.break_off(node);
+            if !is_valid && let Some(nodes) = &mut self.nodes {
+                nodes.peers.disconnect(node);
             }
         }
     }
@@ -220,70 +250,78 @@ impl Shard {
     }
 
     /// Handles a peer's transaction request or response. Returns false if it is malformed.
-    fn hear_of_transactions(&mut self, from: NodeId, frame: &[u8]) -> bool {
+    fn on_txn_frame(&mut self, from: NodeId, frame: &[u8]) -> bool {
         let Some((&kind, mut rest)) = frame.split_first() else {
             return false;
         };
         match kind {
-            MARK => return self.marker_asked(from, rest).is_some(),
-            VERIFY | JOIN | VERIFY_AT => return self.verification_asked(from, frame).is_some(),
+            WRITE_MARKER => return self.on_peer_marker(from, rest).is_some(),
+            VERIFY | ADD_PARTITIONS | VERIFY_AT => {
+                return self.on_peer_verification(from, frame).is_some();
+            }
             _ => {}
         }
-        let (Ok(token), Ok(answer)) = (rest.try_get_u64(), rest.try_get_u8()) else {
+        let (Ok(token), Ok(response)) = (rest.try_get_u64(), rest.try_get_u8()) else {
             return false;
         };
         let token = Token(token);
         let links = self.nodes.as_mut().map(|nodes| &mut nodes.txn_links);
-        // Who asked may have given up.
-        if links.is_some_and(|own| own.sent.remove(&token) == Some(from)) {
-            let is_done = answer == 1;
+        // The request may already have been failed.
+        if links.is_some_and(|links| links.sent.remove(&token) == Some(from)) {
+            let is_done = response == 1;
             let reply = match kind {
-                MARKED => PeerReply::Marked { is_done },
-                _ => PeerReply::Verified(answer),
+                MARKER_WRITTEN => PeerReply::Marked { is_done },
+                _ => PeerReply::Verified(response),
             };
-            self.peer_replied(token, reply);
+            self.on_txn_peer_reply(token, reply);
         }
         true
     }
 
-    /// The token under which the question of another node is answered.
-    fn note_asked(&mut self, from: NodeId, asked: Token) -> Token {
+    /// Registers a peer's request and returns the local token for it.
+    fn track_peer_request(&mut self, from: NodeId, origin: Token) -> Token {
         let token = self.turn.next_token();
         if let Some(nodes) = &mut self.nodes {
-            nodes.txn_links.asked.insert(token, (from, asked));
+            nodes.txn_links.received.insert(token, (from, origin));
         }
         token
     }
 
-    fn marker_asked(&mut self, from: NodeId, frame: &[u8]) -> Option<()> {
-        let (asked, marker, topic, index) = decode_mark(frame)?;
-        let token = self.note_asked(from, asked);
+    fn on_peer_marker(&mut self, from: NodeId, frame: &[u8]) -> Option<()> {
+        let (origin, marker, topic, index) = decode_marker(frame)?;
+        let token = self.track_peer_request(from, origin);
         let known = self.metadata.known();
         let found = known.and_then(|known| known.partition(topic, index));
         match found.filter(|place| self.metadata.is_led_here(*place)) {
-            Some(place) => self.write_marker(token, place, marker),
-            // One of the two does not know yet who leads it.
+            Some(place) => self.write_txn_marker(token, place, marker),
+            // The two nodes' metadata disagree about the leader.
             None => {
-                self.answer_node(token, MARKED, 0);
+                self.respond_to_peer(token, MARKER_WRITTEN, 0);
             }
         }
         Some(())
     }
 
-    fn verification_asked(&mut self, from: NodeId, frame: &[u8]) -> Option<()> {
-        let (asked, ask, newest) = decode_request(frame)?;
-        let token = self.note_asked(from, asked);
-        let id = ask.id().map_or("", |id| id);
-        match self.home_of(TRANSACTIONS_TOPIC, id) {
-            Ok(coordinator) => self.ask_coordinator((token, Place(0)), coordinator, ask, newest),
+    fn on_peer_verification(&mut self, from: NodeId, frame: &[u8]) -> Option<()> {
+        let (origin, request, newest) = decode_request(frame)?;
+        let token = self.track_peer_request(from, origin);
+        let id = request.id().map_or("", |id| id);
+        match self.local_coordinator(TRANSACTIONS_TOPIC, id) {
+            Ok(coordinator) => {
+                self.send_to_txn_coordinator((token, PartIndex(0)), coordinator, request, newest)
+            }
             Err(_) => {
-                self.answer_node(token, VERIFIED, Doubt::encode(Err(Doubt::NoAnswer)));
+                self.respond_to_peer(
+                    token,
+                    VERIFIED,
+                    VerificationError::encode(Err(VerificationError::Unavailable)),
+                );
             }
         }
         Some(())
     }
 
-    /// The link to a node is gone, and answers with it.
+    /// Fails the transaction requests in flight to a node whose link was lost.
     fn txn_link_lost(&mut self, to: NodeId) {
         let Some(nodes) = &mut self.nodes else {
             return;
@@ -291,13 +329,13 @@ impl Shard {
         let sent = nodes.txn_links.sent.extract_if(.., |_, node| *node == to);
         let lost: Vec<Token> = sent.map(|(token, _)| token).collect();
         for token in lost {
-            self.peer_replied(token, PeerReply::Unreachable);
+            self.on_txn_peer_reply(token, PeerReply::Unreachable);
         }
     }
 }
 
-fn encode_mark(token: Token, marker: Marker, topic: &str, index: i32) -> Bytes {
-    let mut frame = vec![MARK];
+fn encode_marker(token: Token, marker: Marker, topic: &str, index: i32) -> Bytes {
+    let mut frame = vec![WRITE_MARKER];
     frame.put_u64(token.0);
     frame.put_i64(marker.producer_id);
     frame.put_i16(marker.producer_epoch);
@@ -308,8 +346,8 @@ fn encode_mark(token: Token, marker: Marker, topic: &str, index: i32) -> Bytes {
     frame.into()
 }
 
-/// What follows the first byte.
-fn decode_mark(mut frame: &[u8]) -> Option<(Token, Marker, &str, u32)> {
+/// Decodes the body of a `WRITE_MARKER` frame.
+fn decode_marker(mut frame: &[u8]) -> Option<(Token, Marker, &str, u32)> {
     let token = Token(frame.try_get_u64().ok()?);
     let marker = Marker {
         producer_id: frame.try_get_i64().ok()?,
@@ -321,34 +359,34 @@ fn decode_mark(mut frame: &[u8]) -> Option<(Token, Marker, &str, u32)> {
     Some((token, marker, std::str::from_utf8(frame).ok()?, index))
 }
 
-/// A question of the leader of a partition: `Ask::Verify`, or `Ask::Add`.
-fn encode_ask(token: Token, ask: &Ask) -> Bytes {
+/// Encodes a partition leader's `TxnRequest::Verify` or `TxnRequest::Add`.
+fn encode_request(token: Token, request: &TxnRequest) -> Bytes {
     let mut frame = Vec::new();
-    match ask {
-        Ask::Verify {
+    match request {
+        TxnRequest::Verify {
             id,
             producer,
             place,
         } => {
-            put_asked(&mut frame, VERIFY, token, *producer);
+            put_header(&mut frame, VERIFY, token, *producer);
             frame.put_i32(place.1);
             frame.put_u32(id.len() as u32);
             frame.put_slice(id.as_bytes());
             frame.put_slice(place.0.as_bytes());
         }
-        Ask::Add {
+        TxnRequest::Add {
             id,
             producer,
             places,
         } => {
-            put_asked(&mut frame, JOIN, token, *producer);
+            put_header(&mut frame, ADD_PARTITIONS, token, *producer);
             put_text(&mut frame, id);
             for (topic, index) in places {
                 frame.put_i32(*index);
                 put_text(&mut frame, topic);
             }
         }
-        _ => unreachable!("{ask:?} is no question of a partition"),
+        _ => unreachable!("{request:?} is not a partition leader's request"),
     }
     frame.into()
 }
@@ -361,8 +399,8 @@ fn encode_verify_at(token: Token, newest: StreamId, request: &[u8]) -> Bytes {
     frame.into()
 }
 
-/// Decodes a `VERIFY` or `JOIN`, alone or within a `VERIFY_AT`.
-fn decode_request(mut frame: &[u8]) -> Option<(Token, Ask, Option<StreamId>)> {
+/// Decodes a `VERIFY` or `ADD_PARTITIONS` frame, alone or within a `VERIFY_AT`.
+fn decode_request(mut frame: &[u8]) -> Option<(Token, TxnRequest, Option<StreamId>)> {
     let mut kind = frame.try_get_u8().ok()?;
     let mut outer = None;
     if kind == VERIFY_AT {
@@ -370,16 +408,16 @@ fn decode_request(mut frame: &[u8]) -> Option<(Token, Ask, Option<StreamId>)> {
         outer = Some((token, StreamId(frame.try_get_u64().ok()?)));
         kind = frame.try_get_u8().ok()?;
     }
-    let (inner, ask) = match kind {
+    let (inner, request) = match kind {
         VERIFY => decode_verify(frame)?,
-        JOIN => decode_join(frame)?,
+        ADD_PARTITIONS => decode_add(frame)?,
         _ => return None,
     };
     let (token, newest) = outer.unzip();
-    Some((token.unwrap_or(inner), ask, newest))
+    Some((token.unwrap_or(inner), request, newest))
 }
 
-fn put_asked(frame: &mut Vec<u8>, kind: u8, token: Token, producer: Producer) {
+fn put_header(frame: &mut Vec<u8>, kind: u8, token: Token, producer: Producer) {
     frame.put_u8(kind);
     frame.put_u64(token.0);
     frame.put_i64(producer.id);
@@ -398,7 +436,7 @@ fn take_text(frame: &mut &[u8]) -> Option<Arc<str>> {
     std::str::from_utf8(text).ok().map(Arc::from)
 }
 
-fn decode_join(mut frame: &[u8]) -> Option<(Token, Ask)> {
+fn decode_add(mut frame: &[u8]) -> Option<(Token, TxnRequest)> {
     let at = &mut frame;
     let token = Token(at.try_get_u64().ok()?);
     let producer = Producer {
@@ -411,15 +449,15 @@ fn decode_join(mut frame: &[u8]) -> Option<(Token, Ask)> {
         let index = at.try_get_i32().ok()?;
         places.push((take_text(at)?, index));
     }
-    let ask = Ask::Add {
+    let request = TxnRequest::Add {
         id,
         producer,
         places,
     };
-    Some((token, ask))
+    Some((token, request))
 }
 
-fn decode_verify(mut frame: &[u8]) -> Option<(Token, Ask)> {
+fn decode_verify(mut frame: &[u8]) -> Option<(Token, TxnRequest)> {
     let token = Token(frame.try_get_u64().ok()?);
     let producer = Producer {
         id: frame.try_get_i64().ok()?,
@@ -428,12 +466,12 @@ fn decode_verify(mut frame: &[u8]) -> Option<(Token, Ask)> {
     let index = frame.try_get_i32().ok()?;
     let length = frame.try_get_u32().ok()? as usize;
     let (id, topic) = frame.split_at_checked(length)?;
-    let ask = Ask::Verify {
+    let request = TxnRequest::Verify {
         id: std::str::from_utf8(id).ok()?.into(),
         producer,
         place: (std::str::from_utf8(topic).ok()?.into(), index),
     };
-    Some((token, ask))
+    Some((token, request))
 }
 
 #[cfg(test)]
@@ -441,45 +479,45 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_to_other_nodes_come_back_and_shorter_frames_are_refused() {
+    fn peer_requests_round_trip_and_truncated_frames_are_rejected() {
         let marker = Marker {
             producer_id: 9,
             producer_epoch: 2,
             commits: true,
             coordinator_epoch: 7,
         };
-        let ask = Ask::Verify {
+        let request = TxnRequest::Verify {
             id: "tx".into(),
             producer: Producer { id: 9, epoch: 2 },
             place: ("topic".into(), 3),
         };
 
-        let mark = encode_mark(Token(5), marker, "topic", 3);
-        let verify = encode_ask(Token(6), &ask);
-        let join_ask = Ask::Add {
+        let mark = encode_marker(Token(5), marker, "topic", 3);
+        let verify = encode_request(Token(6), &request);
+        let add_request = TxnRequest::Add {
             id: "tx".into(),
             producer: Producer { id: 9, epoch: 2 },
             places: vec![("topic".into(), 3), ("b".into(), 0)],
         };
-        let join = encode_ask(Token(7), &join_ask);
+        let add = encode_request(Token(7), &add_request);
 
-        assert!(TxnLinks::are_meant(&mark) && TxnLinks::are_meant(&verify));
+        assert!(TxnLinks::handles(&mark) && TxnLinks::handles(&verify));
         assert_eq!(
-            decode_mark(&mark[1..]),
+            decode_marker(&mark[1..]),
             Some((Token(5), marker, "topic", 3))
         );
-        assert_eq!(decode_verify(&verify[1..]), Some((Token(6), ask)));
-        assert!(TxnLinks::are_meant(&join));
-        let join_at = encode_verify_at(Token(8), StreamId(40), &join);
-        assert!(TxnLinks::are_meant(&join_at));
-        let expected = (Token(8), join_ask.clone(), Some(StreamId(40)));
-        assert_eq!(decode_request(&join_at), Some(expected));
-        assert_eq!(decode_request(&join), Some((Token(7), join_ask, None)));
+        assert_eq!(decode_verify(&verify[1..]), Some((Token(6), request)));
+        assert!(TxnLinks::handles(&add));
+        let add_at = encode_verify_at(Token(8), StreamId(40), &add);
+        assert!(TxnLinks::handles(&add_at));
+        let expected = (Token(8), add_request.clone(), Some(StreamId(40)));
+        assert_eq!(decode_request(&add_at), Some(expected));
+        assert_eq!(decode_request(&add), Some((Token(7), add_request, None)));
         for length in 1..28 {
-            assert_eq!(decode_mark(&mark[1..length]), None, "{length}");
-            assert_eq!(decode_request(&join_at[..length]), None, "{length}");
+            assert_eq!(decode_marker(&mark[1..length]), None, "{length}");
+            assert_eq!(decode_request(&add_at[..length]), None, "{length}");
             assert_eq!(decode_verify(&verify[1..length]), None, "{length}");
-            assert_eq!(decode_join(&join[1..length.min(24)]), None, "{length}");
+            assert_eq!(decode_add(&add[1..length.min(24)]), None, "{length}");
         }
     }
 }

@@ -1,15 +1,16 @@
-//! WriteTxnMarkers 1-2: ends the transaction of a producer in the partitions that are named.
-//! Operators send it, with `kafka-transactions abort`, for one that its coordinator has forgotten.
+//! WriteTxnMarkers 1-2: writes transaction markers on a client's request. Operators send it with
+//! `kafka-transactions abort` to end a hanging transaction. The coordinator's markers go through
+//! `Shard::write_txn_marker` instead.
 
 use std::collections::BTreeMap;
 
 use crate::base::ShardId;
-use crate::cluster::{PartitionPlace, Uuid};
+use crate::cluster::{PartitionLocation, Uuid};
 use crate::log::{Appended, LogError};
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, ProducePart, RequestContext};
+use crate::shard::message::{Message, PartIndex, ProducePart, RequestContext};
 use crate::shard::timers::Token;
 use crate::wire::batch::Marker;
 use crate::wire::messages::write_txn_markers_request::WritableTxnMarker;
@@ -24,9 +25,9 @@ use crate::wire::{ErrorCode, reply};
 pub struct MarkersCall {
     context: RequestContext,
     markers: Vec<WritableTxnMarker>,
-    /// For each partition, in the request's order.
+    /// The error code of each partition, in request order.
     codes: Vec<ErrorCode>,
-    /// Messages to owners without a reply yet.
+    /// The number of owner shards that have not responded yet.
     missing: usize,
 }
 
@@ -36,7 +37,7 @@ impl Shard {
         context: RequestContext,
         request: WriteTxnMarkersRequest,
     ) {
-        let mut shares: BTreeMap<ShardId, Vec<ProducePart>> = BTreeMap::new();
+        let mut by_shard: BTreeMap<ShardId, Vec<ProducePart>> = BTreeMap::new();
         let mut codes = Vec::new();
         for one in &request.markers {
             let marker = Marker {
@@ -47,7 +48,7 @@ impl Shard {
             };
             for topic in &one.topics {
                 for index in &topic.partition_indexes {
-                    let place = Place(codes.len() as u32);
+                    let place = PartIndex(codes.len() as u32);
                     let part = self.marker_part(&topic.name, *index, place, marker);
                     let (owner, part) = match part {
                         Ok(found) => found,
@@ -57,7 +58,7 @@ impl Shard {
                         }
                     };
                     codes.push(ErrorCode::None);
-                    shares.entry(owner).or_default().push(part);
+                    by_shard.entry(owner).or_default().push(part);
                 }
             }
         }
@@ -65,17 +66,18 @@ impl Shard {
             context,
             markers: request.markers,
             codes,
-            missing: shares.len(),
+            missing: by_shard.len(),
         };
-        if shares.is_empty() {
-            return self.answer_markers(call);
+        if by_shard.is_empty() {
+            return self.finish_write_txn_markers(call);
         }
         let token = self.turn.next_token();
         self.requests
             .calls
             .open(token, Call::Markers(Box::new(call)));
-        for (owner, parts) in shares {
-            self.turn.tell(owner, Message::own_batches(token, parts));
+        for (owner, parts) in by_shard {
+            self.turn
+                .send(owner, Message::internal_produce(token, parts));
         }
     }
 
@@ -83,11 +85,11 @@ impl Shard {
         &self,
         topic: &TopicName,
         index: i32,
-        place: Place,
+        place: PartIndex,
         marker: Marker,
     ) -> Result<(ShardId, ProducePart), ApiError> {
         let topic = self.find_topic(topic, Uuid::nil())?;
-        let found: PartitionPlace = self.led_partition(topic, index)?;
+        let found: PartitionLocation = self.led_partition(topic, index)?;
         let part = ProducePart {
             place,
             stream: found.stream,
@@ -97,11 +99,11 @@ impl Shard {
         Ok((found.shard, part))
     }
 
-    /// An owner has replied.
-    pub(in crate::shard::api) fn markers_written(
+    /// Records one shard's append results, and replies once all shards have responded.
+    pub(in crate::shard::api) fn on_markers_written(
         &mut self,
         token: Token,
-        parts: Vec<(Place, Result<Appended, LogError>)>,
+        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
     ) {
         let Some(Call::Markers(call)) = self.requests.calls.get_mut(token) else {
             return;
@@ -115,12 +117,12 @@ impl Shard {
         if call.missing == 0
             && let Some(Call::Markers(call)) = self.requests.calls.close(token)
         {
-            self.answer_markers(*call);
+            self.finish_write_txn_markers(*call);
             self.after_brief_call();
         }
     }
 
-    fn answer_markers(&mut self, call: MarkersCall) {
+    fn finish_write_txn_markers(&mut self, call: MarkersCall) {
         let mut codes = call.codes.into_iter();
         let markers = call.markers.into_iter().map(|one| {
             let topics = one.topics.into_iter().map(|topic| {

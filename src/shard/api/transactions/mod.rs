@@ -1,7 +1,8 @@
-//! Requests about transactions: AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5,
-//! DescribeTransactions 0 and ListTransactions 0-2, and InitProducerId with a transactional id.
+//! Transaction APIs: AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5, DescribeTransactions
+//! 0, ListTransactions 0-2, and InitProducerId with a transactional id.
 //!
-//! Each goes to the coordinators of the ids that it names, and is answered when all have replied.
+//! A request is routed to the coordinators of its ids and completes when all have responded.
+//! Transaction markers are written by `Shard::write_txn_marker` in `links`.
 
 mod add_partitions;
 pub mod links;
@@ -21,41 +22,43 @@ use crate::journal::StreamId;
 use crate::shard::api::calls::Call;
 use crate::shard::api::error::ApiError;
 use crate::shard::machine::Shard;
-use crate::shard::message::{Message, Place, RequestContext, TxnMessage};
+use crate::shard::message::{Message, PartIndex, RequestContext, TxnMessage};
 use crate::shard::timers::Token;
-use crate::txn::ask::{Described, Filter, Listed};
-use crate::txn::{Answer, Ask, CLIENT_TAG, Producer, TRANSACTIONS_TOPIC, Then, TxnError};
+use crate::txn::request::{Described, Filter, Listed};
+use crate::txn::{
+    CLIENT_TAG, EpochPolicy, Producer, TRANSACTIONS_TOPIC, TxnError, TxnRequest, TxnResponse,
+};
 use crate::wire::messages::describe_transactions_response::{TopicData, TransactionState};
 use crate::wire::messages::*;
 use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-/// Before these versions a producer that was shut out knows another code for it (KIP-588).
+/// The first version with PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH (KIP-588).
 const FENCED_SINCE: i16 = 2;
 const INIT_FENCED_SINCE: i16 = 4;
-/// From this version on EndTxn answers with the producer as it goes on (KIP-890).
-const RENEWED_SINCE: i16 = 5;
+/// The first EndTxn version that bumps and returns the producer epoch (KIP-890).
+const EPOCH_BUMP_SINCE: i16 = 5;
 
-/// States that no transaction has here for long enough to be seen.
+/// Kafka states that are valid in a filter but never observable here.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// A request that waits for coordinators.
+/// A transaction request that is waiting for coordinator responses.
 #[derive(Debug)]
 pub struct TransactionCall {
     context: RequestContext,
-    shape: Shape,
-    answers: Vec<Option<Answer>>,
+    kind: ReplyKind,
+    responses: Vec<Option<TxnResponse>>,
     missing: usize,
 }
 
-/// The kind of reply, with the parts of the request that it repeats.
+/// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-pub(in crate::shard::api) enum Shape {
-    Begin,
+pub(in crate::shard::api) enum ReplyKind {
+    InitProducerId,
     Add(Vec<add_partitions::Addition>),
     AddOffsets,
     End,
     Describe(Vec<TransactionalId>),
-    /// Unknown states, and what ids must look like.
+    /// ListTransactions, with the unknown state filters and the transactional id pattern.
     List(Vec<StrBytes>, Option<Regex>),
 }
 
@@ -67,14 +70,14 @@ impl Shard {
         context: RequestContext,
         request: AddOffsetsToTxnRequest,
     ) {
-        let Some(place) = self.place_of(OFFSETS_TOPIC, &request.group_id) else {
-            // Who commits offsets has looked for the group's coordinator, which makes the topic.
+        let Some(place) = self.coordinator_partition(OFFSETS_TOPIC, &request.group_id) else {
+            // The client's FindCoordinator for the group creates the topic.
             let code = ErrorCode::CoordinatorNotAvailable.code();
             let response = AddOffsetsToTxnResponse::default().with_error_code(code);
             let frame = reply::encode(context.to, &response);
             return self.send_reply(context, frame.map(|frame| vec![frame]));
         };
-        let ask = Ask::Add {
+        let routed = TxnRequest::Add {
             id: owned(&request.transactional_id),
             producer: Producer {
                 id: request.producer_id.0,
@@ -82,7 +85,7 @@ impl Shard {
             },
             places: vec![(OFFSETS_TOPIC.into(), place.partition as i32)],
         };
-        self.ask_about_transactions(context, Shape::AddOffsets, vec![ask]);
+        self.route_txn_requests(context, ReplyKind::AddOffsets, vec![routed]);
     }
 
     pub(in crate::shard::api) fn end_txn(
@@ -94,25 +97,25 @@ impl Shard {
             id: request.producer_id.0,
             epoch: request.producer_epoch,
         };
-        let is_renewed = context.to.version >= RENEWED_SINCE;
-        let ask = Ask::End {
+        let bumps_epoch = context.to.version >= EPOCH_BUMP_SINCE;
+        let routed = TxnRequest::End {
             id: owned(&request.transactional_id),
             producer,
             commits: request.committed,
-            then: match is_renewed {
-                true => Then::NextEpoch { fresh: -1 },
-                false => Then::SameEpoch,
+            then: match bumps_epoch {
+                true => EpochPolicy::NextEpoch { fresh: -1 },
+                false => EpochPolicy::SameEpoch,
             },
         };
-        match is_renewed && producer.needs_fresh() {
-            true => self.ask_with_fresh_id(context, Shape::End, ask),
-            false => self.ask_about_transactions(context, Shape::End, vec![ask]),
+        match bumps_epoch && producer.is_epoch_exhausted() {
+            true => self.route_with_new_producer_id(context, ReplyKind::End, routed),
+            false => self.route_txn_requests(context, ReplyKind::End, vec![routed]),
         }
     }
 
-    /// There is no id with which the producer could go on: it asks again.
-    pub(in crate::shard::api) fn refuse_end(&mut self, context: RequestContext) {
-        let frame = ended(context.to, None);
+    /// Fails EndTxn with a retriable error because no new producer id is available.
+    pub(in crate::shard::api) fn refuse_end_txn(&mut self, context: RequestContext) {
+        let frame = end_txn_reply(context.to, None);
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
@@ -122,19 +125,19 @@ impl Shard {
         request: DescribeTransactionsRequest,
     ) {
         let ids = request.transactional_ids;
-        let asks = ids.iter().map(|id| Ask::Describe { id: owned(id) });
-        let asks = asks.collect();
-        self.ask_about_transactions(context, Shape::Describe(ids), asks);
+        let requests = ids.iter().map(|id| TxnRequest::Describe { id: owned(id) });
+        let requests = requests.collect();
+        self.route_txn_requests(context, ReplyKind::Describe(ids), requests);
     }
 
-    /// Asks every shard that coordinates transactions.
+    /// Sends ListTransactions to every shard that coordinates transactions.
     pub(in crate::shard::api) fn list_transactions(
         &mut self,
         context: RequestContext,
         request: ListTransactionsRequest,
     ) {
         let state_of = |name: &StrBytes| {
-            let mut states = crate::txn::ask::State::ALL.into_iter();
+            let mut states = crate::txn::request::State::ALL.into_iter();
             states.find(|state| state.name() == name.as_str())
         };
         let wanted = request.state_filters;
@@ -150,7 +153,7 @@ impl Shard {
             return self.send_reply(context, frame.map(|frame| vec![frame]));
         };
         let pattern = (!pattern.is_empty()).then_some(regex);
-        let ask = Ask::List(Filter {
+        let routed = TxnRequest::List(Filter {
             states,
             producers: request.producer_id_filters.iter().map(|id| id.0).collect(),
             longer_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
@@ -158,119 +161,125 @@ impl Shard {
         let unknown = wanted.into_iter().filter(is_unknown).collect();
         let homes = match is_none {
             true => Vec::new(),
-            false => self.homes_of(TRANSACTIONS_TOPIC),
+            false => self.coordinator_shards(TRANSACTIONS_TOPIC),
         };
         let homes = homes.into_iter();
-        let asks = homes.map(|target| (ask.clone(), Ok(target))).collect();
-        self.ask_transactions_of(context, Shape::List(unknown, pattern), asks);
+        let requests = homes.map(|target| (routed.clone(), Ok(target))).collect();
+        self.send_txn_requests(context, ReplyKind::List(unknown, pattern), requests);
     }
 
-    /// Sends each question to the coordinator of its id.
-    pub(in crate::shard::api) fn ask_about_transactions(
+    /// Routes each request to the coordinator of its transactional id.
+    pub(in crate::shard::api) fn route_txn_requests(
         &mut self,
         context: RequestContext,
-        shape: Shape,
-        asks: Vec<Ask>,
+        kind: ReplyKind,
+        requests: Vec<TxnRequest>,
     ) {
-        let target = |ask: &Ask| {
-            let id = ask.id().map_or("", |id| id);
-            let home = self.home_of(TRANSACTIONS_TOPIC, id);
+        let target = |routed: &TxnRequest| {
+            let id = routed.id().map_or("", |id| id);
+            let home = self.local_coordinator(TRANSACTIONS_TOPIC, id);
             home.map_err(|error| match error {
                 _ if id.is_empty() => TxnError::NoId,
                 GroupError::NotAvailable => TxnError::NotAvailable,
                 _ => TxnError::NotCoordinator,
             })
         };
-        let targets: Vec<Target> = asks.iter().map(target).collect();
+        let targets: Vec<Target> = requests.iter().map(target).collect();
         let shards = targets.iter().flatten().map(|(shard, _)| *shard);
         self.note_routed(context.connection, shards);
-        self.ask_transactions_of(context, shape, asks.into_iter().zip(targets).collect());
+        self.send_txn_requests(context, kind, requests.into_iter().zip(targets).collect());
     }
 
-    fn ask_transactions_of(
+    fn send_txn_requests(
         &mut self,
         context: RequestContext,
-        shape: Shape,
-        asks: Vec<(Ask, Target)>,
+        kind: ReplyKind,
+        requests: Vec<(TxnRequest, Target)>,
     ) {
         let mut call = TransactionCall {
             context,
-            shape,
-            answers: vec![None; asks.len()],
+            kind,
+            responses: vec![None; requests.len()],
             missing: 0,
         };
-        let mut questions = Vec::new();
-        for (index, (ask, target)) in asks.into_iter().enumerate() {
+        let mut routable = Vec::new();
+        for (index, (routed, target)) in requests.into_iter().enumerate() {
             match target {
-                Ok(target) => questions.push((Place(index as u32), target, ask)),
-                Err(error) => call.answers[index] = Some(ask.refused(error)),
+                Ok(target) => routable.push((PartIndex(index as u32), target, routed)),
+                Err(error) => call.responses[index] = Some(routed.refused(error)),
             }
         }
-        call.missing = questions.len();
-        if questions.is_empty() {
-            return self.answer_about_transactions(call);
+        call.missing = routable.len();
+        if routable.is_empty() {
+            return self.finish_txn_call(call);
         }
         let token = self.turn.next_token();
         self.requests
             .calls
             .open(token, Call::Transaction(Box::new(call)));
-        for (place, coordinator, ask) in questions {
-            self.ask_coordinator((token, place), coordinator, ask, None);
+        for (place, coordinator, routed) in routable {
+            self.send_to_txn_coordinator((token, place), coordinator, routed, None);
         }
     }
 
-    /// `coordinator`: the shard, and the id's partition there. The answer comes to `transacted`.
-    pub(in crate::shard) fn ask_coordinator(
+    /// Sends a request to the coordinator on `shard`. The result goes to `on_txn_response`.
+    pub(in crate::shard) fn send_to_txn_coordinator(
         &mut self,
-        (token, place): (Token, Place),
+        (token, place): (Token, PartIndex),
         (shard, partition): (ShardId, u32),
-        ask: Ask,
+        routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
         let message = TxnMessage::Ask {
             token,
             place,
             partition,
-            ask: Box::new(ask),
+            ask: Box::new(routed),
             newest,
         };
-        self.turn.tell(shard, Message::Txn(message));
+        self.turn.send(shard, Message::Txn(message));
     }
 
-    /// Hands a request to this shard's coordinator. A partition that this shard's metadata does not
-    /// have yet is not admitted to a transaction, because `mark` takes an unknown partition for
-    /// deleted and writes no marker. The error is retriable.
-    pub(in crate::shard) fn coordinator_asked(
+    /// Passes a request to this shard's coordinator. A partition missing from this shard's metadata
+    /// is rejected with a retriable error, because `send_txn_marker` treats an unknown partition as
+    /// deleted and writes no marker.
+    pub(in crate::shard) fn on_txn_request(
         &mut self,
-        (from, token, place): (ShardId, Token, Place),
+        (from, token, place): (ShardId, Token, PartIndex),
         partition: u32,
-        ask: Ask,
+        routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
-        if self.knows_partitions(&ask, newest) {
-            let asked = (from, token, place);
+        if self.knows_partitions(&routed, newest) {
+            let origin = (from, token, place);
             let known = self.metadata.known();
             let home = known.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
-            let is_shared = home.is_some_and(|it| self.metadata.is_shared(it));
-            return (self.transactions).asked(asked, (partition, is_shared), ask, &mut self.turn);
+            let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
+            return (self.transactions).on_request(
+                origin,
+                (partition, is_replicated),
+                routed,
+                &mut self.turn,
+            );
         }
         let message = TxnMessage::Answer {
             token,
             place,
-            answer: Box::new(ask.refused(TxnError::Concurrent)),
+            answer: Box::new(routed.refused(TxnError::Concurrent)),
         };
-        self.turn.tell(from, Message::Txn(message));
+        self.turn.send(from, Message::Txn(message));
     }
 
-    /// `newest` tells a topic that was created again from the deleted one of the same name.
-    fn knows_partitions(&self, ask: &Ask, newest: Option<StreamId>) -> bool {
+    /// Returns true if this shard's metadata has the request's partitions. `newest` distinguishes a
+    /// recreated topic from its deleted predecessor.
+    fn knows_partitions(&self, routed: &TxnRequest, newest: Option<StreamId>) -> bool {
         let Some(known) = self.metadata.known() else {
             return true;
         };
         if newest.is_some_and(|stream| stream >= known.next_stream()) {
             return false;
         }
-        let Ask::Add { places, .. } = ask else {
+        let TxnRequest::Add { places, .. } = routed else {
             return true;
         };
         places.iter().all(|(topic, index)| {
@@ -278,50 +287,59 @@ impl Shard {
         })
     }
 
-    /// A coordinator has replied.
-    pub(in crate::shard) fn transacted(&mut self, token: Token, place: Place, answer: Answer) {
+    /// Handles a coordinator's response, and replies to the client once all have arrived.
+    pub(in crate::shard) fn on_txn_response(
+        &mut self,
+        token: Token,
+        place: PartIndex,
+        outcome: TxnResponse,
+    ) {
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
-            return self.verified(token, answer);
+            return self.on_txn_verified(token, outcome);
         };
-        let slot = &mut call.answers[place.0 as usize];
-        if slot.replace(answer).is_none() {
+        let slot = &mut call.responses[place.0 as usize];
+        if slot.replace(outcome).is_none() {
             call.missing -= 1;
         }
         if call.missing > 0 {
             return;
         }
         if let Some(Call::Transaction(call)) = self.requests.calls.close(token) {
-            self.answer_about_transactions(*call);
+            self.finish_txn_call(*call);
             self.after_brief_call();
         }
     }
 
-    fn answer_about_transactions(&mut self, call: TransactionCall) {
+    fn finish_txn_call(&mut self, call: TransactionCall) {
         let to = call.context.to;
-        let mut answers = call.answers.into_iter().flatten();
-        let frame = match call.shape {
-            Shape::Begin => begun(to, answers.next()),
-            Shape::Add(additions) => add_partitions::response(to, additions, answers),
-            Shape::AddOffsets => {
-                let code = code_of(answers.next(), to.version >= FENCED_SINCE).code();
+        let mut responses = call.responses.into_iter().flatten();
+        let frame = match call.kind {
+            ReplyKind::InitProducerId => init_producer_id_reply(to, responses.next()),
+            ReplyKind::Add(additions) => add_partitions::response(to, additions, responses),
+            ReplyKind::AddOffsets => {
+                let code = code_of(responses.next(), to.version >= FENCED_SINCE).code();
                 reply::encode(
                     to,
                     &AddOffsetsToTxnResponse::default().with_error_code(code),
                 )
             }
-            Shape::End => ended(to, answers.next()),
-            Shape::Describe(ids) => described(to, ids, answers),
-            Shape::List(unknown, pattern) => listed(to, unknown, pattern.as_ref(), answers),
+            ReplyKind::End => end_txn_reply(to, responses.next()),
+            ReplyKind::Describe(ids) => describe_reply(to, ids, responses),
+            ReplyKind::List(unknown, pattern) => {
+                list_reply(to, unknown, pattern.as_ref(), responses)
+            }
         };
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 }
 
-fn code_of(answer: Option<Answer>, knows_fenced: bool) -> ErrorCode {
-    let error = match answer {
-        Some(Answer::Begun(result) | Answer::Ended(result)) => result.err(),
-        Some(Answer::Done(result)) => result.err(),
-        Some(Answer::Described(_) | Answer::Listed(_)) | None => Some(TxnError::NotAvailable),
+fn code_of(outcome: Option<TxnResponse>, knows_fenced: bool) -> ErrorCode {
+    let error = match outcome {
+        Some(TxnResponse::Begun(result) | TxnResponse::Ended(result)) => result.err(),
+        Some(TxnResponse::Done(result)) => result.err(),
+        Some(TxnResponse::Described(_) | TxnResponse::Listed(_)) | None => {
+            Some(TxnError::NotAvailable)
+        }
     };
     match error {
         None => ErrorCode::None,
@@ -330,41 +348,41 @@ fn code_of(answer: Option<Answer>, knows_fenced: bool) -> ErrorCode {
     }
 }
 
-fn begun(to: ReplyTo, answer: Option<Answer>) -> Result<Bytes, WireError> {
-    let response = match answer {
-        Some(Answer::Begun(Ok(producer))) => InitProducerIdResponse::default()
+fn init_producer_id_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<Bytes, WireError> {
+    let response = match outcome {
+        Some(TxnResponse::Begun(Ok(producer))) => InitProducerIdResponse::default()
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch),
-        answer => InitProducerIdResponse::default()
-            .with_error_code(code_of(answer, to.version >= INIT_FENCED_SINCE).code())
+        outcome => InitProducerIdResponse::default()
+            .with_error_code(code_of(outcome, to.version >= INIT_FENCED_SINCE).code())
             .with_producer_id((-1).into())
             .with_producer_epoch(-1),
     };
     reply::encode(to, &response)
 }
 
-fn ended(to: ReplyTo, answer: Option<Answer>) -> Result<Bytes, WireError> {
-    let producer = match answer {
-        Some(Answer::Ended(Ok(producer))) if to.version >= RENEWED_SINCE => producer,
+fn end_txn_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<Bytes, WireError> {
+    let producer = match outcome {
+        Some(TxnResponse::Ended(Ok(producer))) if to.version >= EPOCH_BUMP_SINCE => producer,
         _ => Producer { id: -1, epoch: -1 },
     };
     let response = EndTxnResponse::default()
-        .with_error_code(code_of(answer, to.version >= FENCED_SINCE).code())
+        .with_error_code(code_of(outcome, to.version >= FENCED_SINCE).code())
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch);
     reply::encode(to, &response)
 }
 
-fn described(
+fn describe_reply(
     to: ReplyTo,
     ids: Vec<TransactionalId>,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = TxnResponse>,
 ) -> Result<Bytes, WireError> {
-    let states = ids.into_iter().zip(answers).map(|(id, answer)| {
+    let states = ids.into_iter().zip(responses).map(|(id, outcome)| {
         let state = TransactionState::default().with_transactional_id(id);
-        match answer {
-            Answer::Described(Ok(found)) => state_of(state, *found),
-            Answer::Described(Err(error)) => {
+        match outcome {
+            TxnResponse::Described(Ok(found)) => state_of(state, *found),
+            TxnResponse::Described(Err(error)) => {
                 state.with_error_code(ApiError::from(error).code.code())
             }
             _ => state.with_error_code(ErrorCode::CoordinatorNotAvailable.code()),
@@ -396,18 +414,18 @@ fn state_of(state: TransactionState, found: Described) -> TransactionState {
         .with_topics(topics.collect())
 }
 
-fn listed(
+fn list_reply(
     to: ReplyTo,
     unknown: Vec<StrBytes>,
     pattern: Option<&Regex>,
-    answers: impl Iterator<Item = Answer>,
+    responses: impl Iterator<Item = TxnResponse>,
 ) -> Result<Bytes, WireError> {
     let mut response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
-    for answer in answers {
-        match answer {
-            Answer::Listed(Ok(found)) => {
-                let is_meant = |one: &Listed| pattern.is_none_or(|it| it.is_match(&one.id));
-                let found = found.into_iter().filter(is_meant).map(|one: Listed| {
+    for outcome in responses {
+        match outcome {
+            TxnResponse::Listed(Ok(found)) => {
+                let is_match = |one: &Listed| pattern.is_none_or(|it| it.is_match(&one.id));
+                let found = found.into_iter().filter(is_match).map(|one: Listed| {
                     list_transactions_response::TransactionState::default()
                         .with_transactional_id(StrBytes::from_string(one.id.to_string()).into())
                         .with_producer_id(one.producer.into())
@@ -421,7 +439,7 @@ fn listed(
     reply::encode(to, &response)
 }
 
-/// Copied, so that what is kept does not keep the receive buffer alive.
+/// Copies the id, so that storing it does not keep the receive buffer alive.
 fn owned(id: &TransactionalId) -> Arc<str> {
     id.as_str().into()
 }

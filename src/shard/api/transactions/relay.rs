@@ -8,35 +8,35 @@ use bytes::Bytes;
 use crate::base::{NodeId, ShardId};
 use crate::shard::machine::Shard;
 use crate::shard::message::{Message, PeerReply, TxnMessage};
-use crate::shard::partitions::unverified::Doubt;
+use crate::shard::partitions::unverified::VerificationError;
 use crate::shard::timers::Token;
 
 impl Shard {
-    /// Whether requests to `node` must go through shard 0, as that node lacks this shard.
+    /// Returns true if requests to `node` must go through shard 0, as that node lacks this shard.
     pub(in crate::shard) fn needs_relay(&self, node: NodeId) -> bool {
         let mut nodes = self.metadata.known().into_iter().flat_map(|it| it.nodes());
         self.id != ShardId::ZERO
             && nodes.any(|(other, shards)| other == node && !shards.contains(&self.id))
     }
 
-    /// Sends a request to another node. `peer_replied` follows in any case.
+    /// Sends a request to another node. Always results in a call to `on_txn_peer_reply`.
     pub(super) fn send_request(&mut self, to: NodeId, token: Token, frame: Bytes) {
         if self.needs_relay(to) {
             let message = TxnMessage::Relay { token, to, frame };
-            return self.turn.tell(ShardId::ZERO, Message::Txn(message));
+            return self.turn.send(ShardId::ZERO, Message::Txn(message));
         }
         let linked = self.nodes.as_mut().filter(|nodes| {
             let contact = nodes.peers.contact(to);
             contact.is_some_and(|contact| contact.link.is_some())
         });
         let Some(nodes) = linked else {
-            return self.peer_replied(token, PeerReply::Unreachable);
+            return self.on_txn_peer_reply(token, PeerReply::Unreachable);
         };
         nodes.txn_links.sent.insert(token, to);
         nodes.peers.send_to(to, vec![frame], self.turn.now.ticks);
     }
 
-    /// Shard 0: sends the request of another shard.
+    /// Relays another shard's request. Runs on shard 0.
     pub(in crate::shard) fn relay_request(
         &mut self,
         origin: (ShardId, Token),
@@ -50,30 +50,33 @@ impl Shard {
         self.send_request(to, token, with_token(frame, token));
     }
 
-    /// Hands the outcome of `send_request` to the coordinator, partition or shard that asked.
-    pub(in crate::shard) fn peer_replied(&mut self, token: Token, reply: PeerReply) {
+    /// Passes the outcome of `send_request` to the originating coordinator, partition or shard.
+    pub(in crate::shard) fn on_txn_peer_reply(&mut self, token: Token, reply: PeerReply) {
         let turn = &mut self.turn;
         let links = self.nodes.as_mut().map(|nodes| &mut nodes.txn_links);
         if let Some((shard, token)) = links.and_then(|links| links.relayed.remove(&token)) {
-            return turn.tell(shard, Message::Txn(TxnMessage::Relayed { token, reply }));
+            return turn.send(shard, Message::Txn(TxnMessage::Relayed { token, reply }));
         }
         match reply {
             PeerReply::Marked { is_done } => {
-                self.transactions.marked(token, is_done, turn);
+                self.transactions.on_marker_result(token, is_done, turn);
             }
-            PeerReply::Verified(code) => self.owner.verified(token, Doubt::decode(code), turn),
+            PeerReply::Verified(code) => {
+                self.owner
+                    .verified(token, VerificationError::decode(code), turn)
+            }
             // A coordinator sends its marker again, and a producer its batch.
             PeerReply::Unreachable => {
-                if !self.transactions.marked(token, false, turn) {
-                    self.owner.verified(token, Err(Doubt::NoAnswer), turn);
+                if !self.transactions.on_marker_result(token, false, turn) {
+                    self.owner
+                        .verified(token, Err(VerificationError::Unavailable), turn);
                 }
             }
         }
     }
 }
 
-/// A request of this node with another token, which follows the first byte. Tokens are unique only
-/// within a shard.
+/// Copies a request frame and replaces its token, because tokens are unique only within a shard.
 pub fn with_token(frame: &[u8], token: Token) -> Bytes {
     let mut frame = frame.to_vec();
     frame[1..=size_of::<u64>()].copy_from_slice(&token.0.to_be_bytes());

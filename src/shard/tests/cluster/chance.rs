@@ -1,19 +1,19 @@
-//! Three nodes, clients, and whatever may befall them, from one seed. With an odd seed each node
-//! has two shards.
+//! Seeded random faults on three nodes with clients. With an odd seed each node has two shards.
 //!
-//!     cargo test --features faults --lib shard::tests::cluster::chance     a few seeds
-//!     THALWEG_SIM_SEEDS=500 cargo test ...     more
-//!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     the next ones
-//!     THALWEG_SIM_SEED=17 cargo test ...     this one
+//! `cargo test --features faults --lib shard::tests::cluster::chance` runs a few seeds.
+//!
+//! - `THALWEG_SIM_SEEDS=500` sets the number of seeds.
+//! - `THALWEG_SIM_FIRST=500` sets the first seed.
+//! - `THALWEG_SIM_SEED=17` runs only that seed.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::acks_one::AcksOneProducer;
 use super::clients::{Committer, Consumer, Producer};
-use super::owners::Owners;
-use super::replicas::finding;
+use super::consumer_group::SimGroup;
+use super::replicas::panic_message;
 use super::transactions::{self, Reader, Transactor};
-use super::trusting::Trusting;
 use super::{Cluster, NODES};
 use crate::base::plant::plant;
 use crate::base::random::Random;
@@ -24,20 +24,20 @@ const TOPIC: &str = "a-topic";
 const PARTITIONS: i32 = 3;
 const OWNERS: usize = 3;
 const STEP: Span = Span::millis(10);
-/// Seeds that have shown a fault, which is mended. They keep the story in which they did: one shard
-/// per node, and sound disks.
-const FOUND: [u64; 2] = [235, 964];
-/// How long things go wrong.
+/// Seeds that once exposed a bug. They keep their original setup: one shard per node, and no disk
+/// faults.
+const REGRESSION_SEEDS: [u64; 2] = [235, 964];
+/// The number of steps during which faults are injected.
 const STEPS: u64 = 600;
-/// A full disk is felt only when a segment is: clients fill several of these in a run. Checkpoints,
-/// cleaning and compaction come with them.
+/// A small segment size, because a full disk only shows when a segment rolls. Clients fill several
+/// per run, which also triggers checkpoints, cleaning and compaction.
 const SEGMENT_BYTES: ByteCount = ByteCount::kib(256);
-/// No file finds room, not even in place of one that is removed.
+/// A disk with no space for a new file, even after another is deleted.
 pub const FULL: DiskFaults = DiskFaults {
     capacity: ByteCount(0),
     ..DiskFaults::NONE
 };
-/// Most answers take longer than the 1.5 s that a disk is given; all come within the run.
+/// A disk on which most I/O exceeds the 1.5 s timeout, but completes within the run.
 pub const HANGS: DiskFaults = DiskFaults {
     latency_max: Span::seconds(6),
     ..DiskFaults::NONE
@@ -46,44 +46,44 @@ pub const HANGS: DiskFaults = DiskFaults {
 struct Run {
     cluster: Cluster,
     random: Random,
-    /// Decides what befalls disks. None: nothing does.
-    disk_luck: Option<Random>,
+    /// The generator for disk faults, or `None` if they are disabled.
+    disk_random: Option<Random>,
     producers: Vec<Producer>,
-    trusting: Trusting,
+    trusting: AcksOneProducer,
     consumers: Vec<Consumer>,
     committer: Committer,
-    owners: Owners,
+    owners: SimGroup,
     transactor: Transactor,
     readers: Vec<Reader>,
-    /// What has happened, for whoever looks into a failure.
-    story: Vec<String>,
-    is_well: bool,
+    /// The event log, printed on failure.
+    events: Vec<String>,
+    has_passed: bool,
 }
 
-pub fn number_from(name: &str) -> Option<u64> {
+pub fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
 }
 
 #[test]
-fn a_cluster_keeps_what_it_acknowledged_whatever_happens() {
-    if let Some(seed) = number_from("THALWEG_SIM_SEED") {
+fn a_cluster_keeps_acknowledged_records_under_random_faults() {
+    if let Some(seed) = env_number("THALWEG_SIM_SEED") {
         return Run::new(seed).run();
     }
-    let first = number_from("THALWEG_SIM_FIRST").unwrap_or(0);
-    let seeds = first..first + number_from("THALWEG_SIM_SEEDS").unwrap_or(3);
-    let seeds = seeds.chain(FOUND);
+    let first = env_number("THALWEG_SIM_FIRST").unwrap_or(0);
+    let seeds = first..first + env_number("THALWEG_SIM_SEEDS").unwrap_or(3);
+    let seeds = seeds.chain(REGRESSION_SEEDS);
     let fails = |seed: &u64| {
         println!("seed {seed}");
-        fault(*seed).is_some()
+        failure(*seed).is_some()
     };
     let failed: Vec<u64> = seeds.filter(fails).collect();
     assert!(failed.is_empty(), "THALWEG_SIM_SEED = one of {failed:?}");
 }
 
-/// What is wrong with a run, if anything is.
-fn fault(seed: u64) -> Option<String> {
+/// Runs a seed, and returns its panic message if it fails.
+fn failure(seed: u64) -> Option<String> {
     let payload = catch_unwind(AssertUnwindSafe(|| Run::new(seed).run())).err()?;
     let text = payload.downcast_ref::<String>().cloned();
     let constant = || payload.downcast_ref::<&str>().map(|it| it.to_string());
@@ -91,21 +91,21 @@ fn fault(seed: u64) -> Option<String> {
 }
 
 #[test]
-fn clients_notice_what_a_bug_does_to_them_within_a_few_seeds() {
-    for (bug, words) in [
+fn clients_detect_planted_bugs_within_a_few_seeds() {
+    for (bug, message) in [
         ("partition given away before it is free", "owned twice"),
         ("open transactions are read", "aborted or uncommitted read"),
     ] {
         let _planted = plant(bug);
-        let is_noticed = |seed| fault(seed).is_some_and(|fault| fault.contains(words));
+        let is_noticed = |seed| failure(seed).is_some_and(|failure| failure.contains(message));
         assert!((0..6).any(is_noticed), "not noticed: {bug}");
     }
 }
 
-/// One seed in forty asks at the right moment. Here slow disks make the moment long.
+/// Only one seed in forty hits this race, so slow disks widen the window here.
 #[test]
 fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
-    let story = || {
+    let scenario = || {
         let mut cluster = Cluster::formed(431);
         cluster.create_topic(0, TOPIC, 1);
         let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(431));
@@ -121,17 +121,17 @@ fn a_client_notices_a_coordinator_that_answers_before_it_has_loaded() {
         (0..NODES).for_each(|node| cluster.boot(node));
         committer.commit_up_to(&mut cluster, 2);
     };
-    story();
+    scenario();
 
     let _planted = plant("coordinator answers before it has loaded");
-    let found = finding(story).expect("it is noticed");
+    let found = panic_message(scenario).expect("it is noticed");
 
     assert!(found.contains("the offset of"), "{found}");
 }
 
-/// A whole cluster with the topics of a run, which lie on all of its shards.
+/// Starts a healthy cluster with the test topics spread over all shards.
 pub fn cluster_of(seed: u64) -> Cluster {
-    let is_plain = FOUND.contains(&seed);
+    let is_plain = REGRESSION_SEEDS.contains(&seed);
     let shards = if is_plain { 1 } else { 1 + (seed % 2) as u16 };
     let mut cluster = Cluster::down(seed, shards);
     if !is_plain {
@@ -140,7 +140,7 @@ pub fn cluster_of(seed: u64) -> Cluster {
         cluster.journal.chunk_bytes = ByteCount::kib(64);
     }
     (0..NODES).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
     if shards > 1 {
         // Else the three partitions of each topic would all go to the emptiest shard.
         cluster.create_topic(0, "unused", 1);
@@ -170,28 +170,29 @@ impl Run {
             producers,
             consumers,
             readers: readers.collect(),
-            owners: Owners::new(TOPIC, OWNERS, fork()),
+            owners: SimGroup::new(TOPIC, OWNERS, fork()),
             transactor: Transactor::new(fork(), seed / 2 % 2 == 1),
             committer: Committer::new(TOPIC, "a-group", fork()),
-            trusting: Trusting::new(TOPIC, (seed % PARTITIONS as u64) as i32, fork()),
+            trusting: AcksOneProducer::new(TOPIC, (seed % PARTITIONS as u64) as i32, fork()),
             cluster: cluster_of(seed),
-            disk_luck: (!FOUND.contains(&seed)).then(|| Random::with_seed(seed).fork(12)),
+            disk_random: (!REGRESSION_SEEDS.contains(&seed))
+                .then(|| Random::with_seed(seed).fork(12)),
             random,
-            story: Vec::new(),
-            is_well: false,
+            events: Vec::new(),
+            has_passed: false,
         }
     }
 
     fn run(mut self) {
         for _ in 0..STEPS {
             self.step();
-            self.befall();
-            self.befall_disk();
+            self.inject_fault();
+            self.inject_disk_fault();
         }
-        self.tell("all is well again");
+        self.log_event("all faults are cleared");
         self.cluster.net.heal();
-        (0..NODES).for_each(|node| self.cluster.mend_disks(node));
-        self.until("nobody is about to stop", |run| {
+        (0..NODES).for_each(|node| self.cluster.clear_disk_faults(node));
+        self.until("no node is shutting down", |run| {
             run.cluster.stopping.is_empty()
         });
         for node in 0..NODES {
@@ -202,29 +203,29 @@ impl Run {
         let acked: Vec<i32> = self.producers.iter().map(|it| it.acked).collect();
         let (committed, trusted) = (self.committer.acked, self.trusting.acked());
         let (ended, owned) = (self.transactor.ended(), self.owners.acked());
-        self.until("everybody goes on", |run| {
+        self.until("all clients make progress", |run| {
             let mut producers = run.producers.iter().zip(&acked);
             producers.all(|(it, before)| it.acked >= before + 3)
                 && run.trusting.acked() >= trusted + 3
                 && run.committer.acked >= committed + 3
                 && run.transactor.ended() >= ended + 3
                 && run.owners.acked() >= owned + 3
-                && run.owners.have_all(PARTITIONS)
+                && run.owners.owns_all(PARTITIONS)
         });
-        self.until("the cluster is whole", |run| run.cluster.is_whole());
+        self.until("the cluster is whole", |run| run.cluster.is_healthy());
         self.check_transactions();
         self.cluster.check_replicas();
         self.check_records();
         let acked: Vec<i32> = self.producers.iter().map(|it| it.acked).collect();
         let offsets = self.committer.acked;
-        self.tell(&format!(
+        self.log_event(&format!(
             "acknowledged: {acked:?} records, {offsets} offsets"
         ));
-        self.is_well = true;
+        self.has_passed = true;
     }
 
     fn step(&mut self) {
-        self.cluster.pass(STEP);
+        self.cluster.advance(STEP);
         let cluster = &mut self.cluster;
         self.producers.iter_mut().for_each(|it| it.step(cluster));
         self.consumers.iter_mut().for_each(|it| it.step(cluster));
@@ -233,13 +234,13 @@ impl Run {
         self.readers.iter_mut().for_each(|it| it.step(cluster));
         self.transactor.step(cluster);
         self.trusting.step(cluster);
-        // Later batches would cover up what a cut has left wrong.
+        // Later batches would mask producer state that a truncation left wrong.
         cluster.check_producers(TOPIC);
     }
 
-    fn until(&mut self, what: &str, is_so: impl Fn(&mut Self) -> bool) {
+    fn until(&mut self, what: &str, condition: impl Fn(&mut Self) -> bool) {
         let mut steps = 0;
-        while !is_so(self) {
+        while !condition(self) {
             self.step();
             steps += 1;
             if steps > 4_000 {
@@ -249,13 +250,13 @@ impl Run {
         }
     }
 
-    fn tell(&mut self, what: &str) {
+    fn log_event(&mut self, what: &str) {
         let time = self.cluster.net.now().0 / 1_000_000;
-        self.story.push(format!("{time} ms: {what}"));
+        self.events.push(format!("{time} ms: {what}"));
     }
 
-    /// Something goes wrong, or is mended.
-    fn befall(&mut self) {
+    /// Randomly injects or clears a node or network fault.
+    fn inject_fault(&mut self) {
         let node = self.random.below(NODES as u64) as usize;
         let other = (node + 1 + self.random.below(2) as usize) % NODES;
         let is_up = self.cluster.is_up(node);
@@ -275,31 +276,31 @@ impl Run {
             }
             3 => {
                 self.cluster.net.cut(node, other);
-                "cut from another"
+                "partitioned from a peer"
             }
             4 => {
                 self.cluster.net.cut_one_way(node, other);
-                "not heard by another"
+                "partitioned one way"
             }
             5 => {
                 self.cluster.net.reset(node, other);
                 "has lost a link"
             }
-            // All others have what it had.
-            6 if is_up && self.cluster.is_whole() => {
+            // The other nodes have all of this node's records.
+            6 if is_up && self.cluster.is_healthy() => {
                 self.cluster.kill(node);
                 self.cluster.wipe(node);
                 "killed, with a new disk"
             }
-            // Soon enough that two are down now and then, and all three.
+            // At this restart rate, two or all three nodes are sometimes down together.
             7..=14 if !is_up => {
                 let others = (0..NODES).filter(|other| *other != node);
-                others.for_each(|other| self.cluster.net.mend(node, other));
+                others.for_each(|other| self.cluster.net.heal_link(node, other));
                 self.cluster.boot(node);
                 "starts"
             }
             15..=18 => {
-                self.cluster.net.mend(node, other);
+                self.cluster.net.heal_link(node, other);
                 return;
             }
             19 => {
@@ -312,18 +313,18 @@ impl Run {
             }
             _ => return,
         };
-        self.tell(&format!("node {node} {what} ({other})"));
+        self.log_event(&format!("node {node} {what} ({other})"));
     }
 
-    /// The disk of one shard gets into trouble, or those of a node are well again.
-    fn befall_disk(&mut self) {
-        let Some(luck) = &mut self.disk_luck else {
+    /// Randomly injects a fault into one shard's disk, or clears a node's disk faults.
+    fn inject_disk_fault(&mut self) {
+        let Some(random) = &mut self.disk_random else {
             return;
         };
-        let node = luck.below(NODES as u64) as usize;
-        let shard = luck.below(self.cluster.shards(node).len() as u64) as u16;
-        let what = match luck.below(500) {
-            // A disk that is new needs room for its first files.
+        let node = random.below(NODES as u64) as usize;
+        let shard = random.below(self.cluster.shards(node).len() as u64) as u16;
+        let what = match random.below(500) {
+            // Only on a running node, because a new disk needs space for its first files.
             0 if self.cluster.is_up(node) => {
                 self.cluster.set_faults(node, shard, FULL);
                 format!("the disk of shard {shard} is full")
@@ -333,20 +334,21 @@ impl Run {
                 format!("the disk of shard {shard} hangs")
             }
             2..=5 => {
-                self.cluster.mend_disks(node);
-                "its disks are well".to_owned()
+                self.cluster.clear_disk_faults(node);
+                "disk faults are cleared".to_owned()
             }
             _ => return,
         };
-        self.tell(&format!("node {node}: {what}"));
+        self.log_event(&format!("node {node}: {what}"));
     }
 
-    /// What consumers of committed records saw stays committed, and nothing is torn.
+    /// Asserts that transactions are atomic, and that `read_committed` consumers saw only committed
+    /// data.
     fn check_transactions(&mut self) {
-        self.until("no transaction is open", |run| run.transactor.is_between());
-        // Nodes that are back get their partitions again, and a new leader shows nothing at first.
-        self.cluster.pass(Span::seconds(1));
-        // A producer hears of the end before the markers are written.
+        self.until("no transaction is open", |run| run.transactor.is_idle());
+        // Restarted nodes regain leadership, and a new leader's high watermark lags at first.
+        self.cluster.advance(Span::seconds(1));
+        // EndTxn is answered before the markers are written.
         (self.cluster).until("the last markers are written", transactions::are_ended);
         let committed = self.transactor.check(&mut self.cluster);
         for reader in &self.readers {
@@ -358,7 +360,7 @@ impl Run {
         }
     }
 
-    /// The replicas, which are equal, have what clients were promised and have seen.
+    /// Asserts that the log contains every record that was acknowledged or consumed.
     fn check_records(&mut self) {
         for partition in 0..PARTITIONS {
             let stream = self.cluster.place(TOPIC, partition as u32).stream;
@@ -372,8 +374,8 @@ impl Run {
                 .iter()
                 .filter(|it| it.partition() == partition)
             {
-                let own = producer.value(0);
-                let prefix = &own[..own.len() - 1];
+                let first_value = producer.value(0);
+                let prefix = &first_value[..first_value.len() - 1];
                 let found = values.iter().filter(|value| value.starts_with(prefix));
                 let found: Vec<&Vec<u8>> = found.collect();
                 let count = found.len() as i32;
@@ -404,8 +406,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if !self.is_well || number_from("THALWEG_SIM_SEED").is_some() {
-            println!("{}", self.story.join("\n"));
+        if !self.has_passed || env_number("THALWEG_SIM_SEED").is_some() {
+            println!("{}", self.events.join("\n"));
         }
     }
 }

@@ -1,11 +1,10 @@
-//! Clients that go on through all that happens: they follow leaders, ask again, and remember what
-//! they were promised.
+//! Simulated clients that follow leader changes, retry, and track what was acknowledged.
 
 use std::fmt::Debug;
 
 use kafka_protocol::protocol::Request;
 
-use super::{Asked, Cluster, End, Reply, after};
+use super::{ClientSocket, Cluster, Reply, SentRequest, after};
 use crate::base::random::Random;
 use crate::base::{Span, Ticks};
 use crate::shard::tests::{fetch_of, name, produce_of, text, values_in};
@@ -17,141 +16,141 @@ use crate::wire::messages::offset_commit_request::{
 use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use crate::wire::messages::*;
 
-/// After this a client gives its connection up.
+/// The request timeout, after which a client closes its connection.
 const REPLY_WAIT: Span = Span::seconds(3);
 const RETRY_WAIT: Span = Span::millis(30);
 
-/// One question at a time, on a connection to the node that should answer it.
-pub struct Line {
+/// A client connection with at most one request in flight.
+pub struct ClientChannel {
     pub random: Random,
-    /// Who should answer; None: it is to be found out.
+    /// The target node, or `None` if it must be discovered.
     pub node: Option<usize>,
-    end: Option<End>,
-    asked: Option<(Asked, Ticks)>,
-    rests_until: Ticks,
+    end: Option<ClientSocket>,
+    in_flight: Option<(SentRequest, Ticks)>,
+    backoff_until: Ticks,
 }
 
-/// What came of a question.
-pub enum Answer<R> {
-    /// It was only sent now, or nothing has come.
-    None,
+/// The result of polling a request.
+pub enum RequestState<R> {
+    /// No response has arrived yet.
+    Pending,
     Failed,
-    Came(R),
+    Received(R),
 }
 
-impl Line {
+impl ClientChannel {
     pub fn new(random: Random) -> Self {
         Self {
             random,
             node: None,
             end: None,
-            asked: None,
-            rests_until: Ticks(0),
+            in_flight: None,
+            backoff_until: Ticks(0),
         }
     }
 
-    /// Asks, or goes on to wait for the reply to the same question.
-    pub fn ask<R: Request<Response: Debug> + Debug>(
+    /// Sends the request, or polls for its response if it is already in flight.
+    pub fn poll_request<R: Request<Response: Debug> + Debug>(
         &mut self,
         cluster: &mut Cluster,
         request: impl FnOnce() -> R,
         version: i16,
-    ) -> Answer<R::Response> {
+    ) -> RequestState<R::Response> {
         let now = cluster.net.now();
-        if let Some((asked, until)) = self.asked {
-            return match cluster.reply::<R>(asked) {
-                Reply::Came(response) => {
+        if let Some((in_flight, until)) = self.in_flight {
+            return match cluster.reply::<R>(in_flight) {
+                Reply::Received(response) => {
                     tracing::trace!(
                         "{} ms: from {:?}: {response:?}",
                         now.0 / 1_000_000,
-                        asked.end
+                        in_flight.end
                     );
-                    self.asked = None;
-                    Answer::Came(response)
+                    self.in_flight = None;
+                    RequestState::Received(response)
                 }
-                Reply::Pending if now < until => Answer::None,
+                Reply::Pending if now < until => RequestState::Pending,
                 Reply::Pending | Reply::Lost => {
-                    self.give_up(cluster);
-                    Answer::Failed
+                    self.disconnect(cluster);
+                    RequestState::Failed
                 }
             };
         }
-        if now < self.rests_until {
-            return Answer::None;
+        if now < self.backoff_until {
+            return RequestState::Pending;
         }
         let node = self
             .node
             .unwrap_or(self.random.below(cluster.nodes as u64) as usize);
         if self.end.is_none_or(|end| end.0 != node) {
             if let Some(end) = self.end.take() {
-                cluster.hang_up(end);
+                cluster.disconnect(end);
             }
             let socket = cluster.net.world(node).connect();
             self.end = socket.map(|socket| (node, socket));
         }
         let Some(end) = self.end else {
-            self.give_up(cluster);
-            return Answer::Failed;
+            self.disconnect(cluster);
+            return RequestState::Failed;
         };
         let request = request();
         tracing::trace!("{} ms: to {end:?}: {request:?}", now.0 / 1_000_000);
-        let asked = cluster.ask_on(end, &request, version);
-        self.asked = Some((asked, after(cluster, REPLY_WAIT)));
-        Answer::None
+        let in_flight = cluster.send_on(end, &request, version);
+        self.in_flight = Some((in_flight, after(cluster, REPLY_WAIT)));
+        RequestState::Pending
     }
 
-    /// Another node is asked next, after a moment.
-    pub fn give_up(&mut self, cluster: &mut Cluster) {
+    /// Closes the connection, clears the target node, and backs off.
+    pub fn disconnect(&mut self, cluster: &mut Cluster) {
         if let Some(end) = self.end.take() {
-            cluster.hang_up(end);
+            cluster.disconnect(end);
         }
-        self.asked = None;
+        self.in_flight = None;
         self.node = None;
-        self.rests_until = after(cluster, RETRY_WAIT);
+        self.backoff_until = after(cluster, RETRY_WAIT);
     }
 
-    /// True if a question is not answered yet.
-    pub fn waits(&self) -> bool {
-        self.asked.is_some()
+    /// Returns true if a request is in flight.
+    pub fn is_waiting(&self) -> bool {
+        self.in_flight.is_some()
     }
 
-    /// Nothing is asked for a while.
-    pub fn rest(&mut self, cluster: &Cluster, span: Span) {
-        self.rests_until = after(cluster, span);
+    /// Delays the next request by `span`.
+    pub fn back_off(&mut self, cluster: &Cluster, span: Span) {
+        self.backoff_until = after(cluster, span);
     }
 
-    /// Finds out who coordinates a group (kind 0) or a transactional id (1).
+    /// Discovers the coordinator of a group (kind 0) or of a transactional id (kind 1).
     pub fn find_coordinator(&mut self, cluster: &mut Cluster, key: &str, kind: i8) {
         let request = || {
             FindCoordinatorRequest::default()
                 .with_key(text(key))
                 .with_key_type(kind)
         };
-        if let Answer::Came(response) = self.ask(cluster, request, 3) {
+        if let RequestState::Received(response) = self.poll_request(cluster, request, 3) {
             if response.error_code != 0 {
-                assert_may_pass(response.error_code, &response);
+                assert_retriable(response.error_code, &response);
             }
-            self.give_up(cluster);
+            self.disconnect(cluster);
             if response.error_code == 0 {
                 self.node = Some(node_of(&response.host));
             }
         }
     }
 
-    /// Finds out who leads a partition.
+    /// Discovers the leader of a partition.
     pub fn find_leader(&mut self, cluster: &mut Cluster, topic: &str, partition: i32) {
         let request = || {
             let topic = MetadataRequestTopic::default().with_name(Some(name(topic)));
             MetadataRequest::default().with_topics(Some(vec![topic]))
         };
-        let Answer::Came(response) = self.ask(cluster, request, 9) else {
+        let RequestState::Received(response) = self.poll_request(cluster, request, 9) else {
             return;
         };
         let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
         let mut parts = parts.filter(|part| part.partition_index == partition);
         let leader = parts.next().map_or(-1, |part| part.leader_id.0);
         let broker = response.brokers.iter().find(|it| it.node_id.0 == leader);
-        self.give_up(cluster);
+        self.disconnect(cluster);
         self.node = broker.map(|broker| node_of(&broker.host));
     }
 }
@@ -161,29 +160,29 @@ pub fn node_of(host: &str) -> usize {
     number.unwrap_or_else(|| panic!("not a node: {host}"))
 }
 
-/// Leaders change and nodes are busy; anything else is an odd answer.
-pub fn assert_may_pass(code: i16, response: &impl Debug) {
+/// Asserts that an error code is one of the retriable errors expected during a failover.
+pub fn assert_retriable(code: i16, response: &impl Debug) {
     // Unknown topic, no leader, not the leader, timed out, not enough replicas (before and after
     // the append), no coordinator (loading, none, another), storage error, offset not available.
-    const PASSING: [i16; 11] = [3, 5, 6, 7, 14, 15, 16, 19, 20, 56, 78];
-    assert!(PASSING.contains(&code), "{code}: {response:?}");
+    const RETRIABLE: [i16; 11] = [3, 5, 6, 7, 14, 15, 16, 19, 20, 56, 78];
+    assert!(RETRIABLE.contains(&code), "{code}: {response:?}");
 }
 
-/// Writes numbered values to one partition, each until it is acknowledged.
+/// An idempotent producer that writes numbered values to one partition, retrying each until acked.
 pub struct Producer {
-    line: Line,
+    channel: ClientChannel,
     topic: String,
     partition: i32,
-    /// Its id, once it has one.
+    /// The producer id and epoch, once initialized.
     pub id: Option<(i64, i16)>,
-    /// This many are acknowledged.
+    /// The number of acknowledged records.
     pub acked: i32,
 }
 
 impl Producer {
     pub fn new(topic: &str, partition: i32, random: Random) -> Self {
         Self {
-            line: Line::new(random),
+            channel: ClientChannel::new(random),
             topic: topic.to_owned(),
             partition,
             id: None,
@@ -203,17 +202,20 @@ impl Producer {
     pub fn step(&mut self, cluster: &mut Cluster) {
         let Some((id, epoch)) = self.id else {
             let request = || InitProducerIdRequest::default().with_transactional_id(None);
-            if let Answer::Came(response) = self.line.ask(cluster, request, 3) {
+            if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 3)
+            {
                 match response.error_code {
                     0 => self.id = Some((response.producer_id.0, response.producer_epoch)),
-                    code => assert_may_pass(code, &response),
+                    code => assert_retriable(code, &response),
                 }
-                self.line.give_up(cluster);
+                self.channel.disconnect(cluster);
             }
             return;
         };
-        if self.line.node.is_none() {
-            return self.line.find_leader(cluster, &self.topic, self.partition);
+        if self.channel.node.is_none() {
+            return self
+                .channel
+                .find_leader(cluster, &self.topic, self.partition);
         }
         let (topic, partition, number) = (&self.topic, self.partition, self.acked);
         let value = self.value(number);
@@ -222,24 +224,24 @@ impl Producer {
             let batch = batch.value(1_760_000_000_000, &value).build();
             produce_of(topic, partition, -1, batch)
         };
-        if let Answer::Came(response) = self.line.ask(cluster, request, 9) {
+        if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 9) {
             match response.responses[0].partition_responses[0].error_code {
                 0 => {
                     self.acked += 1;
-                    self.line.rests_until = after(cluster, RETRY_WAIT);
+                    self.channel.backoff_until = after(cluster, RETRY_WAIT);
                 }
                 code => {
-                    assert_may_pass(code, &response);
-                    self.line.give_up(cluster);
+                    assert_retriable(code, &response);
+                    self.channel.disconnect(cluster);
                 }
             }
         }
     }
 }
 
-/// Reads one partition from its beginning.
+/// A consumer that reads one partition from the beginning.
 pub struct Consumer {
-    line: Line,
+    channel: ClientChannel,
     topic: String,
     partition: i32,
     pub seen: Vec<Vec<u8>>,
@@ -248,7 +250,7 @@ pub struct Consumer {
 impl Consumer {
     pub fn new(topic: &str, partition: i32, random: Random) -> Self {
         Self {
-            line: Line::new(random),
+            channel: ClientChannel::new(random),
             topic: topic.to_owned(),
             partition,
             seen: Vec::new(),
@@ -260,38 +262,40 @@ impl Consumer {
     }
 
     pub fn step(&mut self, cluster: &mut Cluster) {
-        if self.line.node.is_none() {
-            return self.line.find_leader(cluster, &self.topic, self.partition);
+        if self.channel.node.is_none() {
+            return self
+                .channel
+                .find_leader(cluster, &self.topic, self.partition);
         }
         let parts = [(self.topic.as_str(), self.partition, self.seen.len() as i64)];
         let request = || fetch_of(&parts, 100, 1);
-        if let Answer::Came(response) = self.line.ask(cluster, request, 11) {
+        if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 11) {
             let part = &response.responses[0].partitions[0];
             match part.error_code {
                 0 => self.seen.extend(values_in(part.records.as_ref())),
                 code => {
-                    assert_may_pass(code, &response);
-                    self.line.give_up(cluster);
+                    assert_retriable(code, &response);
+                    self.channel.disconnect(cluster);
                 }
             }
         }
     }
 }
 
-/// Commits rising offsets of a group, and asks for them.
+/// A client that commits increasing offsets for a group, and verifies each with OffsetFetch.
 pub struct Committer {
-    line: Line,
+    channel: ClientChannel,
     topic: String,
     group: String,
     pub acked: i64,
-    /// What was asked for last may have been committed without an answer.
+    /// Whether the next request verifies the last acknowledged commit.
     is_checking: bool,
 }
 
 impl Committer {
     pub fn new(topic: &str, group: &str, random: Random) -> Self {
         Self {
-            line: Line::new(random),
+            channel: ClientChannel::new(random),
             topic: topic.to_owned(),
             group: group.to_owned(),
             acked: 0,
@@ -299,14 +303,14 @@ impl Committer {
         }
     }
 
-    /// The node that answered last.
+    /// Returns the last known group coordinator.
     pub fn coordinator(&self) -> Option<usize> {
-        self.line.node
+        self.channel.node
     }
 
     pub fn step(&mut self, cluster: &mut Cluster) {
-        match (self.line.node, self.is_checking) {
-            (None, _) => self.line.find_coordinator(cluster, &self.group, 0),
+        match (self.channel.node, self.is_checking) {
+            (None, _) => self.channel.find_coordinator(cluster, &self.group, 0),
             (Some(_), false) => self.commit(cluster),
             (Some(_), true) => self.check(cluster),
         }
@@ -332,15 +336,15 @@ impl Committer {
                 .with_generation_id_or_member_epoch(-1)
                 .with_topics(vec![topic])
         };
-        if let Answer::Came(response) = self.line.ask(cluster, request, 7) {
+        if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 7) {
             match response.topics[0].partitions[0].error_code {
                 0 => {
                     self.acked += 1;
                     self.is_checking = true;
                 }
                 code => {
-                    assert_may_pass(code, &response);
-                    self.line.give_up(cluster);
+                    assert_retriable(code, &response);
+                    self.channel.disconnect(cluster);
                 }
             }
         }
@@ -355,10 +359,10 @@ impl Committer {
                 .with_group_id(GroupId(text(&self.group)))
                 .with_topics(Some(vec![topic]))
         };
-        if let Answer::Came(response) = self.line.ask(cluster, request, 5) {
+        if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 5) {
             if response.error_code != 0 {
-                assert_may_pass(response.error_code, &response);
-                return self.line.give_up(cluster);
+                assert_retriable(response.error_code, &response);
+                return self.channel.disconnect(cluster);
             }
             let found = response.topics[0].partitions[0].committed_offset;
             assert_eq!(found, self.acked, "the offset of {}", self.group);

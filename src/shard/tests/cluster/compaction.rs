@@ -1,8 +1,9 @@
-//! Each replica compacts by itself, and one that is filled anew gets what its leader has left.
+//! Tests of compaction in a cluster. Each replica compacts independently, and an empty replica
+//! copies the leader's compacted log.
 
 use bytes::Bytes;
 
-use super::{Cluster, NODES, creation};
+use super::{Cluster, NODES, create_topic_request};
 use crate::base::plant::plant;
 use crate::base::{ShardId, Span};
 use crate::runtime::sim::logged;
@@ -39,29 +40,29 @@ impl Cluster {
             ("max.compaction.lag.ms", "1000"),
             ("delete.retention.ms", retention_ms),
         ];
-        let mut request = creation(TOPIC, 1, &configs);
+        let mut request = create_topic_request(TOPIC, 1, &configs);
         request.topics[0].replication_factor = nodes;
-        let created = self.ask(0, &request, 7);
+        let created = self.call(0, &request, 7);
         assert_eq!(created.topics[0].error_code, 0);
     }
 
-    /// The followers get all they have anew, and one of them leads.
+    /// Wipes each follower and lets it catch up, then kills the leader.
     fn replace_all(&mut self) {
         let leader = self.leads();
         for victim in (0..NODES).filter(|node| *node != leader) {
             self.kill(victim);
             self.wipe(victim);
             self.boot(victim);
-            self.until("it is filled", Cluster::is_whole);
+            self.until("the replica has caught up", Cluster::is_healthy);
         }
         self.kill(leader);
     }
 
-    /// Returns the offset.
+    /// Produces a batch, and returns its base offset.
     fn send(&mut self, batch: &Bytes) -> i64 {
         let leader = self.leads();
         let request = produce_of(TOPIC, 0, -1, batch.clone());
-        let reply: ProduceResponse = self.ask(leader, &request, 9);
+        let reply: ProduceResponse = self.call(leader, &request, 9);
         let part = &reply.responses[0].partition_responses[0];
         assert_eq!(part.error_code, 0, "{part:?}");
         part.base_offset
@@ -74,7 +75,7 @@ impl Cluster {
         }
     }
 
-    /// None: the key is deleted.
+    /// Produces one record, which is a tombstone if `value` is `None`.
     fn write_one(&mut self, key: &str, value: Option<&str>) {
         let record = NewRecord {
             timestamp: 1_000,
@@ -93,12 +94,12 @@ impl Cluster {
         }
     }
 
-    /// All that a consumer gets.
+    /// Consumes the whole partition from its leader.
     fn consume(&mut self) -> Vec<Found> {
         let leader = self.leads();
         let (mut found, mut from) = (Vec::new(), 0);
         loop {
-            let reply = self.ask(leader, &fetch_of(&[(TOPIC, 0, from)], 0, 0), 11);
+            let reply = self.call(leader, &fetch_of(&[(TOPIC, 0, from)], 0, 0), 11);
             let part = &reply.responses[0].partitions[0];
             assert_eq!(part.error_code, 0, "from {from}");
             let mut rest = part.records.clone().unwrap_or_default();
@@ -121,13 +122,13 @@ impl Cluster {
 }
 
 #[test]
-fn a_replica_that_is_filled_after_compaction_has_what_is_left_and_can_lead() {
+fn a_replica_that_catches_up_after_compaction_has_the_compacted_log_and_can_lead() {
     let mut cluster = Cluster::formed(91);
     cluster.create_compacted("86400000");
     cluster.write(0..300);
     let newest: Vec<Found> = (295..300).map(|it| (it, it.to_string())).collect();
 
-    cluster.pass(Span::seconds(40));
+    cluster.advance(Span::seconds(40));
 
     cluster.check_one_record_per_key();
     assert_eq!(cluster.consume(), newest);
@@ -146,7 +147,7 @@ fn a_round_of_compaction_logs_nothing_at_info() {
 
     let lines = logged(|| {
         cluster.write(0..50);
-        cluster.pass(Span::seconds(40));
+        cluster.advance(Span::seconds(40));
     });
 
     cluster.check_one_record_per_key();
@@ -158,23 +159,23 @@ fn a_compacted_topic_of_one_node_is_copied_as_it_is() {
     let mut cluster = Cluster::formed(94);
     cluster.create_compacted_on(1, "86400000");
     cluster.write(0..300);
-    cluster.pass(Span::seconds(40));
+    cluster.advance(Span::seconds(40));
     let mut expected = cluster.consume();
     assert_eq!(expected.len(), KEYS);
     let leader = cluster.leads();
 
-    cluster.raise(TOPIC, &[(0, &[0, 1000, 2000])]);
-    cluster.until("the others have it", Cluster::is_whole);
+    cluster.add_replicas(TOPIC, &[(0, &[0, 1000, 2000])]);
+    cluster.until("the others have it", Cluster::is_healthy);
     cluster.kill(leader);
-    // Once it is acknowledged, the next leader shows all that came before.
+    // Once this write is acknowledged, the new leader's high watermark covers all earlier records.
     cluster.write(300..301);
 
     expected.push((300, "300".to_owned()));
     assert_eq!(cluster.consume(), expected);
 }
 
-/// The offsets and error codes that a producer is told when it resends its five batches in flight:
-/// it did not get the first responses, and the records have been compacted away on all nodes since.
+/// Returns the offsets and error codes for a producer that retries its five in-flight batches,
+/// after compaction has removed their records on all nodes.
 fn results_of_resent_batches() -> Vec<(i64, i16)> {
     let mut cluster = Cluster::formed(93);
     cluster.create_compacted("86400000");
@@ -194,13 +195,13 @@ fn results_of_resent_batches() -> Vec<(i64, i16)> {
         assert_eq!(cluster.send(&batch(sequence)), i64::from(sequence));
     }
     cluster.write(0..50);
-    cluster.pass(Span::seconds(40));
+    cluster.advance(Span::seconds(40));
     cluster.replace_all();
     cluster.write(50..51);
 
     let leader = cluster.leads();
     let resend = |sequence| {
-        let reply = cluster.ask(leader, &produce_of(TOPIC, 0, -1, batch(sequence)), 9);
+        let reply = cluster.call(leader, &produce_of(TOPIC, 0, -1, batch(sequence)), 9);
         let part = &reply.responses[0].partition_responses[0];
         (part.base_offset, part.error_code)
     };
@@ -208,7 +209,7 @@ fn results_of_resent_batches() -> Vec<(i64, i16)> {
 }
 
 #[test]
-fn compacted_batches_are_still_known_to_replicas_that_were_filled_since() {
+fn rebuilt_replicas_still_deduplicate_compacted_batches() {
     assert_eq!(
         results_of_resent_batches(),
         [0, 1, 2, 3, 4].map(|it| (it, 0))
@@ -222,36 +223,36 @@ fn compacted_batches_are_still_known_to_replicas_that_were_filled_since() {
     );
 }
 
-/// The disk had the deletion once, and so the others have forgotten that there was such a key.
+/// The replica had the tombstone before the rollback, so the others have already dropped it.
 #[test]
-fn a_deleted_key_does_not_come_back_with_a_disk_that_was_put_back() {
-    check_disk_put_back(|_, _| {});
+fn a_deleted_key_does_not_reappear_after_a_disk_rollback() {
+    check_disk_rollback(|_, _| {});
 }
 
 #[test]
 fn a_leader_that_was_restarted_still_knows_that_it_has_dropped_tombstones() {
-    check_disk_put_back(|cluster, victim| {
+    check_disk_rollback(|cluster, victim| {
         for node in (0..NODES).filter(|it| *it != victim) {
             cluster.kill(node);
             cluster.boot(node);
         }
-        cluster.pass(Span::seconds(10));
+        cluster.advance(Span::seconds(10));
     });
 }
 
-/// `meanwhile` runs while the node whose disk is put back is down.
-fn check_disk_put_back(meanwhile: impl FnOnce(&mut Cluster, usize)) {
+/// Asserts that a disk rollback restores no deleted key. `meanwhile` runs while the node is down.
+fn check_disk_rollback(meanwhile: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::formed(93);
     cluster.create_compacted("0");
     let stream = cluster.place(TOPIC, 0).stream;
     cluster.write_one("a key", Some("deleted"));
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     let victim = (cluster.leads() + 1) % NODES;
-    let former = cluster.disk_now(victim);
+    let former = cluster.snapshot_disk(victim);
     cluster.write_one("a key", None);
     for round in 0..3 {
         cluster.write(100 * round..100 * (round + 1));
-        cluster.pass(Span::seconds(40));
+        cluster.advance(Span::seconds(40));
     }
     let left = cluster.consume();
     assert_eq!(left.len(), KEYS, "nothing is left of the key: {left:?}");
@@ -260,8 +261,8 @@ fn check_disk_put_back(meanwhile: impl FnOnce(&mut Cluster, usize)) {
     meanwhile(&mut cluster, victim);
     *cluster.net.world(victim).disk(ShardId::ZERO) = former;
     cluster.boot(victim);
-    cluster.until("it is filled", Cluster::is_whole);
-    cluster.pass(Span::seconds(40));
+    cluster.until("the replica has caught up", Cluster::is_healthy);
+    cluster.advance(Span::seconds(40));
 
     let found = cluster.values_on_disk(victim, stream);
     assert!(!found.contains(&b"deleted".to_vec()), "{found:?}");
@@ -289,20 +290,20 @@ fn is_key_back_after_repair(compacts_value: bool) -> bool {
     let victim = (cluster.leads() + 1) % NODES;
     cluster.write_one("a key", Some("deleted"));
     if compacts_value {
-        cluster.pass(Span::seconds(40));
+        cluster.advance(Span::seconds(40));
     }
     let machine = cluster.net.world(victim).machine_mut(ShardId::ZERO);
     let owner = &mut machine.expect("it is up").owner;
-    let own = (owner.partitions).compaction_state(&owner.journal, stream, &[]);
-    assert_eq!(own.until.0, i64::from(compacts_value));
+    let state = (owner.partitions).compaction_state(&owner.journal, stream, &[]);
+    assert_eq!(state.until.0, i64::from(compacts_value));
     // Without its clock the shard compacts nothing.
     owner.retention = None;
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     cluster.write_one("a key", None);
     for round in 0..3 {
-        cluster.pass(Span::seconds(1));
+        cluster.advance(Span::seconds(1));
         cluster.write(20 * round..20 * (round + 1));
-        cluster.pass(Span::seconds(40));
+        cluster.advance(Span::seconds(40));
     }
     assert_eq!(cluster.consume().len(), KEYS, "the tombstone was dropped");
     let batches = cluster.stored_batches(victim, stream);
@@ -327,9 +328,9 @@ fn a_follower_keeps_the_only_good_copy_until_the_leader_has_repaired_its_own() {
             cluster.kill(leader);
             damage_the_only_value(cluster, leader);
             cluster.boot(leader);
-            cluster.pass(Span::seconds(5));
-            cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 0, 0), 11);
-            cluster.pass(Span::millis(away_ms));
+            cluster.advance(Span::seconds(5));
+            cluster.call(leader, &fetch_of(&[(TOPIC, 0, 0)], 0, 0), 11);
+            cluster.advance(Span::millis(away_ms));
         });
     }
 }
@@ -339,7 +340,7 @@ fn a_follower_keeps_the_only_good_copy_of_a_record_whose_damage_was_not_known() 
     check_repair_from_a_returning_follower(|cluster, leader| {
         cluster.kill(leader);
         cluster.boot(leader);
-        cluster.pass(Span::seconds(5));
+        cluster.advance(Span::seconds(5));
         damage_the_only_value(cluster, leader);
     });
 }
@@ -351,15 +352,16 @@ fn damage_the_only_value(cluster: &mut Cluster, node: usize) {
     while disk.rot_bytes(b"the only value") {}
 }
 
-/// `damage` gets the leader, and runs just before the follower returns.
+/// Asserts that the leader repairs a record from a returning follower. `damage` is called with the
+/// leader just before the follower restarts.
 fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::formed(97);
     cluster.create_compacted_on(2, "0");
     let stream = cluster.place(TOPIC, 0).stream;
     let request = edit_of(2, TOPIC, &[("min.insync.replicas", 0, Some("1"))]);
-    assert_eq!(cluster.ask(0, &request, 1).responses[0].error_code, 0);
+    assert_eq!(cluster.call(0, &request, 1).responses[0].error_code, 0);
     cluster.write_one("a key", Some("the only value"));
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     let leader = cluster.leads();
     let nodes = cluster.set_of(TOPIC, 0).nodes.clone();
     let follower = nodes
@@ -368,16 +370,16 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
         .find(|it| *it != leader);
     let follower = follower.expect("there are two");
     cluster.kill(follower);
-    cluster.pass(Span::seconds(3));
+    cluster.advance(Span::seconds(3));
     cluster.write_one("another key", None);
     for round in 0..3 {
         cluster.write(20 * round..20 * (round + 1));
-        cluster.pass(Span::seconds(40));
+        cluster.advance(Span::seconds(40));
     }
     damage(&mut cluster, leader);
 
     cluster.boot(follower);
-    cluster.until_whole();
+    cluster.until_healthy();
     cluster.until_repaired();
 
     for node in [leader, follower] {
@@ -386,33 +388,33 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
     }
 }
 
-/// Its clients come to the others at the same moment as the news that it is gone.
+/// Clients reach the other nodes just as those detect the leader's failure.
 #[test]
-fn a_client_is_not_sent_back_to_a_leader_that_has_just_gone() {
+fn metadata_does_not_name_a_leader_that_has_just_failed() {
     let mut cluster = Cluster::formed(92);
     cluster.create_topic(0, TOPIC, 1);
     let leader = cluster.leads();
     let other = (leader + 1) % NODES;
     let topic = MetadataRequestTopic::default().with_name(Some(crate::shard::tests::name(TOPIC)));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    let told = |cluster: &mut Cluster| {
-        let reply = cluster.ask(other, &request, 9);
+    let reported_leader = |cluster: &mut Cluster| {
+        let reply = cluster.call(other, &request, 9);
         let part = &reply.topics[0].partitions[0];
         (part.leader_id.0, part.error_code)
     };
-    let before = told(&mut cluster);
+    let before = reported_leader(&mut cluster);
 
     cluster.kill(leader);
     let mut next = before;
     for _ in 0..200 {
-        next = told(&mut cluster);
+        next = reported_leader(&mut cluster);
         if next != before {
             break;
         }
     }
 
     assert_eq!(next, (-1, 5), "no leader for now");
-    cluster.pass(Span::seconds(2));
-    let (after, error) = told(&mut cluster);
+    cluster.advance(Span::seconds(2));
+    let (after, error) = reported_leader(&mut cluster);
     assert!(error == 0 && after != before.0 && after > 0);
 }

@@ -2,13 +2,13 @@
 //! command, and after `cluster recover`. Five nodes, so that the metadata outlives the replicas.
 
 use super::Cluster;
-use super::placing::MINIMUM;
+use super::placement::MIN_ISR;
 use super::repair::IN_BATCH;
 use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::{Recovery, ReplicaSet};
 use crate::runtime::sim::SimDisk;
-use crate::shard::tests::answers::deletion_of;
-use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, values_in};
+use crate::shard::tests::admin_apis::deletion_of;
+use crate::shard::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, values_in};
 use crate::wire::ErrorCode;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
 use crate::wire::messages::elect_leaders_request::TopicPartitions;
@@ -16,27 +16,27 @@ use crate::wire::messages::{BrokerId, ElectLeadersRequest};
 
 const TOPIC: &str = "t";
 
-/// Five nodes and a topic with a partition on each list of nodes. Node 0 answers questions about
-/// the metadata.
+/// Starts five nodes and creates a topic with one partition per replica list. Tests read the
+/// metadata from node 0.
 fn with_topic(seed: u64, shards: u16, lists: &[&[u16]], minimum: &str) -> Cluster {
-    with_configs(seed, shards, lists, &[(MINIMUM, minimum)])
+    with_configs(seed, shards, lists, &[(MIN_ISR, minimum)])
 }
 
 pub fn with_configs(seed: u64, shards: u16, lists: &[&[u16]], configs: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::down_of(seed, &[shards; 5]);
     (0..5).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
     let assignment = |(index, nodes): (i32, &&[u16])| {
         let brokers = nodes.iter().map(|node| BrokerId(NodeId(*node).broker_id()));
         CreatableReplicaAssignment::default()
             .with_partition_index(index)
             .with_broker_ids(brokers.collect())
     };
-    let mut request = creation(TOPIC, -1, configs);
+    let mut request = create_topic_request(TOPIC, -1, configs);
     request.topics[0].assignments = (0..).zip(lists).map(assignment).collect();
     request.topics[0].replication_factor = -1;
     cluster.create(&request).expect("it is created");
-    cluster.until_whole();
+    cluster.until_healthy();
     cluster
 }
 
@@ -55,7 +55,7 @@ pub fn write(cluster: &mut Cluster, partition: u32, value: &str) {
     let request = produce_of(TOPIC, partition as i32, -1, batch_of(value.as_bytes()));
     cluster.until("a record is acknowledged", |cluster| {
         let response = leader(cluster, partition)
-            .and_then(|node| cluster.ask_within(Span::seconds(10), node, &request, 9));
+            .and_then(|node| cluster.call_within(Span::seconds(10), node, &request, 9));
         response.is_some_and(|it| it.responses[0].partition_responses[0].error_code == 0)
     });
 }
@@ -72,7 +72,7 @@ pub fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
     let request = fetch_of(&[(TOPIC, partition as i32, 0)], 0, 0);
     cluster.until("a consumer reads all of it", |cluster| {
         let response = leader(cluster, partition)
-            .and_then(|node| cluster.ask_within(Span::seconds(1), node, &request, 11));
+            .and_then(|node| cluster.call_within(Span::seconds(1), node, &request, 11));
         response.is_some_and(|response| {
             values_in(response.responses[0].partitions[0].records.as_ref()) == expected
         })
@@ -81,7 +81,7 @@ pub fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
 
 fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId, SimDisk)> {
     let copy = |shard: ShardId| {
-        let mut disk = cluster.net.world(node).disk(shard).copy_with_fate(3);
+        let mut disk = cluster.net.world(node).disk(shard).copy_with_crash_seed(3);
         disk.cut_power();
         (shard, disk)
     };
@@ -96,8 +96,8 @@ fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>
 
 pub fn kill_and_wait(cluster: &mut Cluster, node: usize) {
     cluster.kill(node);
-    cluster.until_given_up(node as u16);
-    cluster.pass(Span::millis(300));
+    cluster.until_fenced(node as u16);
+    cluster.advance(Span::millis(300));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_rolled_back_disk_is_not_elected_while_a_complete_replica_is_away() {
         if restarts {
             kill_and_wait(&mut cluster, 2);
             cluster.boot(2);
-            cluster.until_whole();
+            cluster.until_healthy();
         }
 
         kill_and_wait(&mut cluster, 4);
@@ -119,21 +119,21 @@ fn a_rolled_back_disk_is_not_elected_while_a_complete_replica_is_away() {
         cluster.kill(2);
         restore(&mut cluster, 2, former);
         [2, 4].into_iter().for_each(|node| cluster.boot(node));
-        cluster.pass(Span::seconds(10));
+        cluster.advance(Span::seconds(10));
 
         for partition in 0..2 {
             let is_rolled_back = shards.contains(&cluster.place(TOPIC, partition).shard.0);
             assert_eq!(leader(&mut cluster, partition).is_none(), is_rolled_back);
         }
         cluster.boot(3);
-        cluster.until_whole();
+        cluster.until_healthy();
         (0..2).for_each(|partition| check(&mut cluster, partition, &["old", "new"]));
     }
 }
 
-/// The metadata has no position that reveals it, and one replica alone could commit new records.
+/// No flushed position in the metadata reveals the rollback, and min ISR is one.
 #[test]
-fn a_rollback_by_a_moment_loses_the_comparison_of_logs() {
+fn a_slightly_rolled_back_replica_loses_the_election_to_a_longer_log() {
     let mut cluster = with_topic(4, 1, &[&[2, 3, 4]], "1");
     write(&mut cluster, 0, "old");
     let former = snapshot(&mut cluster, 2, &[0]);
@@ -147,9 +147,9 @@ fn a_rollback_by_a_moment_loses_the_comparison_of_logs() {
         let set = set_of(cluster, 0);
         set.is_some_and(|set| !set.is_in_sync(NodeId(3)))
     });
-    cluster.pass(Span::seconds(2));
+    cluster.advance(Span::seconds(2));
     (3..5).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
 
     check(&mut cluster, 0, &["old", "new"]);
 }
@@ -172,16 +172,16 @@ fn roll_back_a_truncation(restarts: usize) {
     write(&mut cluster, partition, "old");
     cluster.net.cut(2, 3);
     let request = produce_of(TOPIC, partition as i32, 1, batch_of(b"truncated"));
-    cluster.ask(2, &request, 9);
-    cluster.cut_off(2);
-    cluster.until_given_up(2);
+    cluster.call(2, &request, 9);
+    cluster.isolate(2);
+    cluster.until_fenced(2);
     [0, 1, 4]
         .into_iter()
-        .for_each(|node| cluster.net.mend(2, node));
-    cluster.pass(Span::seconds(3));
+        .for_each(|node| cluster.net.heal_link(2, node));
+    cluster.advance(Span::seconds(3));
     let former = snapshot(&mut cluster, 2, &[1]);
     cluster.net.heal();
-    cluster.until_whole();
+    cluster.until_healthy();
     write(&mut cluster, partition, "new");
 
     (0..5).for_each(|node| cluster.cut_power(node));
@@ -189,12 +189,12 @@ fn roll_back_a_truncation(restarts: usize) {
     restore(&mut cluster, 2, former);
     for _ in 0..restarts {
         cluster.boot(2);
-        cluster.pass(Span::millis(100));
+        cluster.advance(Span::millis(100));
         cluster.stop(2);
         cluster.until("it has stopped", |it| !it.is_up(2));
     }
     (0..5).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
 
     check(&mut cluster, partition, &["old", "new"]);
 }
@@ -206,13 +206,13 @@ fn a_damaged_record_that_was_never_committed_is_truncated_and_leaves_no_gap() {
         let mut cluster = with_topic(12, 1, &[&[2, 3, 4]], "2");
         write(&mut cluster, 0, "old");
         (3..5).for_each(|node| cluster.kill(node));
-        cluster.ask_later(2, &produce_of(TOPIC, 0, -1, batch_of(b"uncommitted")), 9);
-        cluster.pass(Span::millis(300));
+        cluster.send_request(2, &produce_of(TOPIC, 0, -1, batch_of(b"uncommitted")), 9);
+        cluster.advance(Span::millis(300));
         cluster.kill(2);
         cluster.flip_bit(2, b"uncommitted", IN_BATCH);
 
         cluster.boot(2);
-        cluster.pass(followers_late_by);
+        cluster.advance(followers_late_by);
         (3..5).for_each(|node| cluster.boot(node));
         cluster.until_repaired();
 
@@ -224,7 +224,7 @@ fn a_damaged_record_that_was_never_committed_is_truncated_and_leaves_no_gap() {
 #[test]
 fn a_rolled_back_replica_does_not_prove_that_a_damaged_record_was_never_committed() {
     let mut cluster = with_topic(13, 1, &[&[2, 3, 4]], "2");
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     let former = snapshot(&mut cluster, 3, &[0]);
     let values = ["a damaged value", "an intact value"];
     values
@@ -235,14 +235,14 @@ fn a_rolled_back_replica_does_not_prove_that_a_damaged_record_was_never_committe
     cluster.flip_bit(2, values[0].as_bytes(), IN_BATCH);
 
     (0..4).for_each(|node| cluster.boot(node));
-    cluster.pass(Span::seconds(15));
+    cluster.advance(Span::seconds(15));
     cluster.boot(4);
     cluster.until_repaired();
 
     check(&mut cluster, 0, &values);
 }
 
-/// Node 0 and the rolled-back node 2 are a majority that has never heard of the topic.
+/// Node 0 and the rolled-back node 2 form a majority whose logs lack the topic.
 #[test]
 fn the_longest_metadata_log_wins_when_all_nodes_return_together() {
     for seed in 0..6 {
@@ -250,25 +250,23 @@ fn the_longest_metadata_log_wins_when_all_nodes_return_together() {
         let former = snapshot(&mut cluster, 2, &[0]);
         cluster.kill(0);
         cluster.until("node 0 is fenced", |cluster| {
-            cluster
-                .metadata(1)
-                .is_some_and(|it| !it.is_there(NodeId(0)))
+            cluster.metadata(1).is_some_and(|it| !it.is_live(NodeId(0)))
         });
-        let mut request = creation(TOPIC, 1, &[]);
+        let mut request = create_topic_request(TOPIC, 1, &[]);
         request.topics[0].replication_factor = 2;
-        assert_eq!(cluster.ask(1, &request, 7).topics[0].error_code, 0);
+        assert_eq!(cluster.call(1, &request, 7).topics[0].error_code, 0);
         (1..3).for_each(|node| cluster.kill(node));
         restore(&mut cluster, 2, former);
 
         (0..3).for_each(|node| cluster.boot(node));
-        cluster.until_whole();
+        cluster.until_healthy();
 
         assert!(set_of(&mut cluster, 0).is_some(), "seed {seed}");
     }
 }
 
 #[test]
-fn every_whole_replica_can_lead_after_all_nodes_lost_power() {
+fn every_complete_replica_can_lead_after_all_nodes_lost_power() {
     let rings: [&[u16]; 3] = [&[2, 3, 4], &[3, 4, 0], &[4, 1, 3]];
     for (seed, stagger_ms) in [(5, 0), (6, 200)] {
         let mut cluster = with_topic(seed, 1, &rings, "2");
@@ -276,11 +274,11 @@ fn every_whole_replica_can_lead_after_all_nodes_lost_power() {
 
         (0..5).for_each(|node| cluster.cut_power(node));
         cluster.net.heal();
-        // The machines of the others stay silent.
-        (3..5).for_each(|node| cluster.cut_off(node));
+        // The other machines stay unreachable.
+        (3..5).for_each(|node| cluster.isolate(node));
         for node in 0..3 {
             cluster.boot(node);
-            cluster.pass(Span::millis(stagger_ms));
+            cluster.advance(Span::millis(stagger_ms));
         }
         cluster.until("the survivors lead", |cluster| {
             [0, 1, 2].map(|partition| leader(cluster, partition)) == [2, 0, 1].map(Some)
@@ -290,31 +288,31 @@ fn every_whole_replica_can_lead_after_all_nodes_lost_power() {
             cluster.wipe(node);
             cluster.boot(node);
         }
-        cluster.until_whole();
+        cluster.until_healthy();
 
         (0..3).for_each(|partition| check(&mut cluster, partition, &["one"]));
     }
 }
 
-/// The controller lives, and their last heartbeats came at different times.
+/// The controller stays up, and the replicas' last heartbeats arrive at different times.
 #[test]
-fn replicas_that_fall_silent_together_all_stay_eligible() {
+fn replicas_that_time_out_together_all_join_the_elr() {
     let mut cluster = with_topic(7, 1, &[&[0, 1, 2]], "1");
-    let controller = cluster.quorum_leader();
+    let controller = cluster.controller_node();
     let victims: Vec<usize> = (1..5).filter(|node| *node != controller).take(2).collect();
     let ids = victims.iter().map(|node| NodeId(*node as u16).broker_id());
     let assigned =
         CreatableReplicaAssignment::default().with_broker_ids(ids.map(BrokerId).collect());
-    let mut request = creation("pair", -1, &[(MINIMUM, "1")]);
+    let mut request = create_topic_request("pair", -1, &[(MIN_ISR, "1")]);
     request.topics[0].assignments = vec![assigned];
     cluster.create(&request).expect("it is created");
-    cluster.until_whole();
+    cluster.until_healthy();
 
     for node in victims.iter().copied() {
         cluster.cut_power(node);
-        cluster.pass(Span::millis(300));
+        cluster.advance(Span::millis(300));
     }
-    (victims.iter()).for_each(|node| cluster.until_given_up(*node as u16));
+    (victims.iter()).for_each(|node| cluster.until_fenced(*node as u16));
 
     let set = cluster.place("pair", 0).set.expect("it is replicated");
     let known = cluster.metadata(0).expect("it is up");
@@ -322,13 +320,13 @@ fn replicas_that_fall_silent_together_all_stay_eligible() {
 }
 
 fn elect_unclean(cluster: &mut Cluster, partition: i32) -> Option<ErrorCode> {
-    let asked = TopicPartitions::default()
+    let partitions = TopicPartitions::default()
         .with_topic(name(TOPIC))
         .with_partitions(vec![partition]);
     let request = ElectLeadersRequest::default()
         .with_election_type(1)
-        .with_topic_partitions(Some(vec![asked]));
-    let response = cluster.ask(0, &request, 2);
+        .with_topic_partitions(Some(vec![partitions]));
+    let response = cluster.call(0, &request, 2);
     ErrorCode::from_i16(response.replica_election_results[0].partition_result[0].error_code)
 }
 
@@ -340,27 +338,27 @@ fn after_an_unclean_election_the_complete_replica_truncates_to_the_new_leader() 
         kill_and_wait(&mut cluster, 3);
         (0..2).for_each(|partition| write(&mut cluster, partition, "only on 2"));
         match is_only_cut_off {
-            true => cluster.cut_off(2),
+            true => cluster.isolate(2),
             false => cluster.kill(2),
         }
-        cluster.until_given_up(2);
+        cluster.until_fenced(2);
         let refused = elect_unclean(&mut cluster, 0);
         assert_eq!(refused, Some(ErrorCode::EligibleLeadersNotAvailable));
         cluster.boot(3);
-        cluster.pass(Span::seconds(8));
+        cluster.advance(Span::seconds(8));
         assert_eq!(leader(&mut cluster, 0), None);
 
-        let answers = [0, 0].map(|partition| elect_unclean(&mut cluster, partition));
+        let codes = [0, 0].map(|partition| elect_unclean(&mut cluster, partition));
 
         let expected = [ErrorCode::None, ErrorCode::ElectionNotNeeded];
-        assert_eq!(answers, expected.map(Some));
+        assert_eq!(codes, expected.map(Some));
         assert_eq!([0, 1].map(|it| leader(&mut cluster, it)), [Some(3), None]);
         write(&mut cluster, 0, "later");
         match is_only_cut_off {
             true => cluster.net.heal(),
             false => cluster.boot(2),
         }
-        cluster.until_whole();
+        cluster.until_healthy();
         check(&mut cluster, 0, &["both", "later"]);
         check(&mut cluster, 1, &["both", "only on 2"]);
     }
@@ -372,7 +370,7 @@ fn a_log_start_from_before_an_unclean_election_deletes_no_later_record() {
     write(&mut cluster, 0, "both");
     kill_and_wait(&mut cluster, 3);
     (0..3).for_each(|_| write(&mut cluster, 0, "only on 2"));
-    let deleted = cluster.ask(2, &deletion_of(TOPIC, &[(0, 3)]).with_timeout_ms(5_000), 2);
+    let deleted = cluster.call(2, &deletion_of(TOPIC, &[(0, 3)]).with_timeout_ms(5_000), 2);
     assert_eq!(deleted.topics[0].partitions[0].low_watermark, 3);
     kill_and_wait(&mut cluster, 2);
     cluster.boot(3);
@@ -385,7 +383,7 @@ fn a_log_start_from_before_an_unclean_election_deletes_no_later_record() {
         .for_each(|value| write(&mut cluster, 0, value));
 
     cluster.boot(2);
-    cluster.until_whole();
+    cluster.until_healthy();
 
     check(&mut cluster, 0, &values);
 }
@@ -417,11 +415,11 @@ fn a_second_survivor_joins_a_recovered_cluster_with_its_partitions() {
         cluster.boot(node);
     }
     (2..5).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
-    // The order has no effect at the next start.
+    cluster.until_healthy();
+    // The recovery request has no effect at the next start.
     kill_and_wait(&mut cluster, 1);
     cluster.boot(1);
-    cluster.until_whole();
+    cluster.until_healthy();
 
     (0..3).for_each(|partition| check(&mut cluster, partition, &["one"]));
 }

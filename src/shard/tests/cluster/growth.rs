@@ -1,5 +1,5 @@
-//! A single node with data becomes the first of three: whatever the newcomers do meanwhile, it goes
-//! on with all that it did alone.
+//! Tests that a single node with data stays fully available while it grows into a cluster of three,
+//! whatever the new nodes do.
 
 use super::clients::{Committer, Producer};
 use super::scripted::TOPIC;
@@ -9,15 +9,15 @@ use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::QuorumLog;
 use crate::shard::clients::listeners::ListenState;
 use crate::shard::metadata::controller::Controller;
-use crate::shard::tests::{creation, name};
+use crate::shard::tests::{create_topic_request, name};
 use crate::wire::messages::DeleteTopicsRequest;
 
 impl Cluster {
-    /// Node 0 was alone for a while, and starts as the first of three.
+    /// Runs node 0 standalone for a while, then restarts it as the first of three.
     fn of_a_single_node(seed: u64) -> Self {
         let mut cluster = Self::down(seed, 1);
         cluster.boot_as(0, false);
-        cluster.pass(Span::seconds(1));
+        cluster.advance(Span::seconds(1));
         cluster.create_topic(0, TOPIC, 1);
         cluster.kill(0);
         cluster.boot(0);
@@ -31,17 +31,17 @@ impl Cluster {
         });
     }
 
-    /// Does everything that a client of a single node can do.
+    /// Asserts that node 0 serves topic creation and deletion, produces and offset commits.
     #[track_caller]
-    fn is_served_alone(&mut self, what: &str) {
+    fn assert_serves_alone(&mut self, what: &str) {
         let random = || Random::with_seed(9);
         let new = format!("made-{what}");
         self.until_ready();
         // By default it would have three replicas, and there are not as many nodes.
-        let mut request = creation(&new, 2, &[]);
+        let mut request = create_topic_request(&new, 2, &[]);
         request.topics[0].replication_factor = 1;
-        let made = self.ask(0, &request, 7);
-        assert_eq!(made.topics[0].error_code, 0, "{made:?}");
+        let created = self.call(0, &request, 7);
+        assert_eq!(created.topics[0].error_code, 0, "{created:?}");
         for topic in [TOPIC, &new] {
             let mut producer = Producer::new(topic, 0, random());
             self.until("an idempotent producer writes", |cluster| {
@@ -55,90 +55,90 @@ impl Cluster {
             committer.acked >= 3
         });
         let request = DeleteTopicsRequest::default().with_topic_names(vec![name(&new)]);
-        let deleted = self.ask(0, &request, 5);
+        let deleted = self.call(0, &request, 5);
         assert_eq!(deleted.responses[0].error_code, 0, "{deleted:?}");
     }
 }
 
-/// Node 1 is there for three seconds. Returns whether node 0 decides after that.
-fn lose_a_newcomer(cluster: &mut Cluster, is_hasty: bool) -> bool {
+/// Runs node 1 for three seconds and kills it. Returns whether node 0 can still commit metadata.
+fn add_and_kill_a_node(cluster: &mut Cluster, promotes_early: bool) -> bool {
     cluster.until_ready();
     let machine = cluster.net.world(0).machine(ShardId::ZERO);
     let nodes = machine.and_then(|machine| machine.nodes.as_ref());
     nodes
-        .expect("it is one of several")
+        .expect("the node is clustered")
         .growth
-        .is_hasty
-        .set(is_hasty);
+        .promotes_early
+        .set(promotes_early);
     cluster.boot(1);
-    cluster.until("the newcomer is there", |cluster| {
-        let known = cluster.metadata(0);
-        known.is_some_and(|known| known.is_there(NodeId(1)))
+    cluster.until("the new node is live", |cluster| {
+        let metadata = cluster.metadata(0);
+        metadata.is_some_and(|metadata| metadata.is_live(NodeId(1)))
     });
-    cluster.pass(Span::seconds(3));
+    cluster.advance(Span::seconds(3));
     cluster.kill(1);
-    cluster.pass(Span::seconds(3));
+    cluster.advance(Span::seconds(3));
     let machine = cluster.net.world(0).machine(ShardId::ZERO);
     let controller = machine.and_then(|machine| machine.controller.as_ref());
-    let quorum = controller.and_then(Controller::seen_quorum);
-    quorum.is_some_and(QuorumLog::decides)
+    let quorum = controller.and_then(Controller::quorum_ref);
+    quorum.is_some_and(QuorumLog::is_active_controller)
 }
 
 #[test]
-fn a_newcomer_that_comes_and_goes_takes_nothing_from_a_single_node() {
+fn a_new_node_that_joins_and_dies_leaves_a_single_node_available() {
     let mut cluster = Cluster::of_a_single_node(91);
-    cluster.is_served_alone("before");
+    cluster.assert_serves_alone("before");
 
-    assert!(lose_a_newcomer(&mut cluster, false));
+    assert!(add_and_kill_a_node(&mut cluster, false));
 
-    cluster.is_served_alone("after");
+    cluster.assert_serves_alone("after");
     cluster.kill(0);
     cluster.boot(0);
-    cluster.is_served_alone("again");
+    cluster.assert_serves_alone("again");
     (1..NODES).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
 }
 
 #[test]
-fn a_vote_that_is_given_at_once_would_take_the_single_node_down() {
+fn promoting_a_new_voter_immediately_would_make_the_single_node_unavailable() {
     let mut cluster = Cluster::of_a_single_node(92);
 
-    assert!(!lose_a_newcomer(&mut cluster, true));
+    assert!(!add_and_kill_a_node(&mut cluster, true));
 }
 
-/// Both are there, and neither is in the quorum yet.
+/// Both new nodes are registered, and neither is a voter yet.
 #[test]
-fn a_single_node_serves_beside_newcomers_and_without_them() {
+fn a_single_node_survives_the_loss_of_both_new_nodes() {
     let mut cluster = Cluster::of_a_single_node(93);
     cluster.until_ready();
     (1..NODES).for_each(|node| cluster.boot(node));
-    cluster.until("the newcomers are there", |cluster| {
-        let known = cluster.metadata(0).expect("it is up");
-        (0..NODES).all(|node| known.is_there(NodeId(node as u16)))
+    cluster.until("the new nodes are live", |cluster| {
+        let metadata = cluster.metadata(0).expect("it is up");
+        (0..NODES).all(|node| metadata.is_live(NodeId(node as u16)))
     });
-    cluster.pass(Span::seconds(5));
+    cluster.advance(Span::seconds(5));
 
     (1..NODES).for_each(|node| cluster.kill(node));
-    // Until they are given up, a new topic may be on one of them.
-    cluster.pass(Span::seconds(1));
+    // Until the dead nodes are fenced, a new topic may be placed on one of them.
+    cluster.advance(Span::seconds(1));
 
-    cluster.is_served_alone("after");
+    cluster.assert_serves_alone("after");
 }
 
-/// They have nothing to lose, and are ready at once.
+/// Empty nodes have no data at risk, so they are promoted without delay.
 #[test]
 fn three_empty_nodes_all_vote_within_seconds() {
     let mut cluster = Cluster::start(94);
-    let begun = cluster.net.now();
+    let start = cluster.net.now();
 
-    cluster.until_whole();
+    cluster.until_healthy();
 
-    let waited = cluster.net.now().since(begun);
+    let waited = cluster.net.now().since(start);
     assert!(waited < Span::seconds(5), "{waited:?}");
 }
 
 #[test]
-fn a_new_cluster_takes_a_topic_for_all_nodes_as_soon_as_any_node_serves() {
+fn a_new_cluster_accepts_a_replicated_topic_as_soon_as_any_node_serves() {
     for seed in 0..4 {
         let mut cluster = Cluster::start(seed);
         let mut serving = None;
@@ -151,8 +151,8 @@ fn a_new_cluster_takes_a_topic_for_all_nodes_as_soon_as_any_node_serves() {
         });
         let serving = serving.expect("a node");
 
-        let known = cluster.metadata(serving).expect("metadata");
-        assert_eq!(known.nodes().len(), NODES, "seed {seed}");
+        let metadata = cluster.metadata(serving).expect("metadata");
+        assert_eq!(metadata.nodes().len(), NODES, "seed {seed}");
         cluster.create_topic(serving, "first", 1);
     }
 }

@@ -1,8 +1,8 @@
-//! What librdkafka's idempotent producer is told by a node that hands its partitions over.
+//! Tests of the responses to librdkafka's idempotent producer during a leadership handover.
 
 use std::collections::VecDeque;
 
-use super::{Asked, Cluster, End, NODES, Reply};
+use super::{ClientSocket, Cluster, NODES, Reply, SentRequest};
 use crate::base::{NodeId, Span};
 use crate::shard::tests::{produce_of, text};
 use crate::wire::ErrorCode;
@@ -10,47 +10,50 @@ use crate::wire::batch::BatchBuilder;
 use crate::wire::messages::produce_response::PartitionProduceResponse;
 use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
 
-pub(super) fn introduce(cluster: &mut Cluster, end: End) {
-    introduce_as(cluster, end, "librdkafka");
+pub(super) fn identify(cluster: &mut Cluster, end: ClientSocket) {
+    identify_as(cluster, end, "librdkafka");
 }
 
-pub(super) fn introduce_as(cluster: &mut Cluster, end: End, software: &str) {
+pub(super) fn identify_as(cluster: &mut Cluster, end: ClientSocket, software: &str) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(software))
         .with_client_software_version(text("2.12.0"));
-    let asked = cluster.ask_on(end, &request, 3);
+    let sent = cluster.send_on(end, &request, 3);
     cluster.until("it is known", |cluster| {
-        matches!(cluster.reply::<ApiVersionsRequest>(asked), Reply::Came(_))
+        matches!(
+            cluster.reply::<ApiVersionsRequest>(sent),
+            Reply::Received(_)
+        )
     });
 }
 
-fn send(cluster: &mut Cluster, end: End, number: i32) -> Asked {
+fn send(cluster: &mut Cluster, end: ClientSocket, number: i32) -> SentRequest {
     let batch = BatchBuilder::new().producer(9, 0, number);
     let batch = batch.value(1_760_000_000_000, number.to_string().as_bytes());
     let request = produce_of("t", 0, -1, batch.build());
-    cluster.ask_on(end, &request, 10)
+    cluster.send_on(end, &request, 10)
 }
 
-/// None: the connection has ended.
-fn answer_to(cluster: &mut Cluster, asked: Asked) -> Option<PartitionProduceResponse> {
+/// Waits for a Produce response. Returns `None` if the connection closes first.
+fn await_response(cluster: &mut Cluster, sent: SentRequest) -> Option<PartitionProduceResponse> {
     loop {
-        match cluster.reply::<ProduceRequest>(asked) {
-            Reply::Pending => cluster.pass(Span::millis(1)),
+        match cluster.reply::<ProduceRequest>(sent) {
+            Reply::Pending => cluster.advance(Span::millis(1)),
             Reply::Lost => return None,
-            Reply::Came(mut response) => {
+            Reply::Received(mut response) => {
                 return response.responses[0].partition_responses.pop();
             }
         }
     }
 }
 
-/// A cluster with a topic, who leads it, and a client's connection to that node.
-fn start(seed: u64) -> (Cluster, usize, End) {
+/// Returns a cluster with a topic, the topic's leader, and a client connection to that node.
+fn start(seed: u64) -> (Cluster, usize, ClientSocket) {
     let mut cluster = Cluster::formed(seed);
     cluster.create_topic(0, "t", 1);
     let leader = cluster.leader(0, "t", 0).expect("it is led");
     let socket = cluster.net.world(leader).connect().expect("it is up");
-    introduce(&mut cluster, (leader, socket));
+    identify(&mut cluster, (leader, socket));
     (cluster, leader, (leader, socket))
 }
 
@@ -64,7 +67,7 @@ fn numbers_on_disk(cluster: &mut Cluster, node: usize) -> Vec<i32> {
 }
 
 #[test]
-fn a_busy_producer_is_told_the_next_leader_and_goes_on_there_without_a_gap_or_a_duplicate() {
+fn a_busy_producer_follows_the_leader_hint_without_a_gap_or_a_duplicate() {
     for seed in 0..5 {
         let (mut cluster, leader, end) = start(seed);
         let (mut in_flight, mut acked) = (VecDeque::new(), 0);
@@ -75,9 +78,9 @@ fn a_busy_producer_is_told_the_next_leader_and_goes_on_there_without_a_gap_or_a_
                 in_flight.push_back(send(&mut cluster, end, acked + in_flight.len() as i32));
             }
             let oldest = in_flight.pop_front().expect("five are in flight");
-            let answer = answer_to(&mut cluster, oldest).expect("the node serves on");
-            if answer.error_code != ErrorCode::None.code() {
-                break answer;
+            let produced = await_response(&mut cluster, oldest).expect("the node serves on");
+            if produced.error_code != ErrorCode::None.code() {
+                break produced;
             }
             acked += 1;
         };
@@ -86,7 +89,7 @@ fn a_busy_producer_is_told_the_next_leader_and_goes_on_there_without_a_gap_or_a_
         assert_eq!(refusal.error_code, not_leader, "seed {seed}");
         for later in in_flight {
             // The replies leave together, or librdkafka would stall.
-            let Reply::Came(response) = cluster.reply::<ProduceRequest>(later) else {
+            let Reply::Received(response) = cluster.reply::<ProduceRequest>(later) else {
                 panic!("seed {seed}: a request is in flight after the refusal");
             };
             let code = response.responses[0].partition_responses[0].error_code;
@@ -96,9 +99,9 @@ fn a_busy_producer_is_told_the_next_leader_and_goes_on_there_without_a_gap_or_a_
         let next = usize::from(next.0);
         let end = (next, cluster.net.world(next).connect().expect("it is up"));
         for number in acked..acked + 5 {
-            let asked = send(&mut cluster, end, number);
-            let answer = answer_to(&mut cluster, asked).expect("it is connected");
-            assert_eq!(answer.error_code, 0, "seed {seed}");
+            let sent = send(&mut cluster, end, number);
+            let produced = await_response(&mut cluster, sent).expect("it is connected");
+            assert_eq!(produced.error_code, 0, "seed {seed}");
         }
         let numbers = numbers_on_disk(&mut cluster, next);
         assert_eq!(numbers, Vec::from_iter(0..acked + 5), "seed {seed}");
@@ -110,16 +113,16 @@ fn a_follower_forwards_nothing_and_keeps_the_connection() {
     let (mut cluster, leader, _) = start(3);
     let other = (leader + 1) % NODES;
     let end = (other, cluster.net.world(other).connect().expect("it is up"));
-    introduce(&mut cluster, end);
-    cluster.pass(Span::seconds(10));
+    identify(&mut cluster, end);
+    cluster.advance(Span::seconds(10));
 
-    let asked = send(&mut cluster, end, 0);
-    let answer = answer_to(&mut cluster, asked).expect("it is answered");
-    cluster.pass(Span::millis(200));
+    let sent = send(&mut cluster, end, 0);
+    let produced = await_response(&mut cluster, sent).expect("it is answered");
+    cluster.advance(Span::millis(200));
 
-    assert_eq!(answer.error_code, ErrorCode::NotLeaderOrFollower.code());
-    let told = answer.current_leader.leader_id;
-    assert_eq!(told, NodeId(leader as u16).broker_id());
+    assert_eq!(produced.error_code, ErrorCode::NotLeaderOrFollower.code());
+    let hint = produced.current_leader.leader_id;
+    assert_eq!(hint, NodeId(leader as u16).broker_id());
     assert!(!cluster.closed.contains(&end));
     assert!(numbers_on_disk(&mut cluster, leader).is_empty());
 }

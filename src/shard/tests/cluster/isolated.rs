@@ -1,9 +1,11 @@
-//! A leader that its clients reach, and the other nodes do not.
+//! Tests of a leader that clients can reach but the other nodes cannot.
 
-use super::{Asked, Cluster, NODES, Reply};
+use super::{Cluster, NODES, Reply, SentRequest};
 use crate::base::{NodeId, ShardId, Span};
-use crate::shard::tests::epochs::{asking_end, end_in};
-use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, text, values_in};
+use crate::shard::tests::epochs::{epoch_end_in, epoch_end_request};
+use crate::shard::tests::{
+    batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in,
+};
 use crate::wire::ErrorCode;
 use crate::wire::batch::BatchBuilder;
 use crate::wire::codes::EMPTY;
@@ -14,8 +16,8 @@ use crate::wire::messages::{
     ProduceRequest, ProduceResponse,
 };
 
-/// Without the others for this long, a node serves no producers, and a little for its ticks.
-const IN_TIME: Span = Span::millis(1_620);
+/// The time after which an isolated node rejects produces, with a margin for its tick interval.
+const ISOLATION_TIMEOUT: Span = Span::millis(1_620);
 
 fn produce(topic: &str, value: &[u8]) -> ProduceRequest {
     produce_of(topic, 0, -1, batch_of(value))
@@ -31,12 +33,12 @@ fn code_of(response: &ProduceResponse) -> ErrorCode {
 }
 
 #[track_caller]
-fn answer(cluster: &mut Cluster, asked: Asked) -> ErrorCode {
+fn await_code(cluster: &mut Cluster, sent: SentRequest) -> ErrorCode {
     loop {
-        match cluster.reply::<ProduceRequest>(asked) {
-            Reply::Pending => cluster.pass(Span::millis(1)),
+        match cluster.reply::<ProduceRequest>(sent) {
+            Reply::Pending => cluster.advance(Span::millis(1)),
             Reply::Lost => panic!("the connection has ended"),
-            Reply::Came(response) => break code_of(&response),
+            Reply::Received(response) => break code_of(&response),
         }
     }
 }
@@ -44,74 +46,77 @@ fn answer(cluster: &mut Cluster, asked: Asked) -> ErrorCode {
 fn describe(cluster: &mut Cluster, node: usize, topic: &str) -> MetadataResponse {
     let topic = MetadataRequestTopic::default().with_name(Some(name(topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    cluster.ask(node, &request, 12)
+    cluster.call(node, &request, 12)
 }
 
 fn values(cluster: &mut Cluster, node: usize, topic: &str) -> Vec<Vec<u8>> {
-    let response = cluster.ask(node, &fetch_of(&[(topic, 0, 0)], 100, 1), 11);
+    let response = cluster.call(node, &fetch_of(&[(topic, 0, 0)], 100, 1), 11);
     let part = &response.responses[0].partitions[0];
     assert_eq!(part.error_code, 0, "{response:?}");
     values_in(part.records.as_ref())
 }
 
-/// Writes to whoever leads.
+/// Produces to the current leader, retrying until that succeeds.
 #[track_caller]
 fn write(cluster: &mut Cluster, request: &ProduceRequest) {
     cluster.until("it is written", |cluster| {
         let leader = (0..NODES).find_map(|node| cluster.leader(node, "t", 0));
-        let response = leader.map(|leader| cluster.ask(leader, request, 9));
+        let response = leader.map(|leader| cluster.call(leader, request, 9));
         response.is_some_and(|response| code_of(&response) == ErrorCode::None)
     });
 }
 
-/// A cluster and who leads the only partition of `t`, which has one record.
+/// Returns a cluster and the leader of the only partition of `t`, which has one record.
 fn start(seed: u64) -> (Cluster, usize) {
     let mut cluster = Cluster::formed(seed);
     cluster.create_topic(0, "t", 1);
     let leader = cluster.set_of("t", 0).leader.expect("it is led");
     let leader = usize::from(leader.0);
-    let first = cluster.ask(leader, &produce("t", b"first"), 9);
+    let first = cluster.call(leader, &produce("t", b"first"), 9);
     assert_eq!(code_of(&first), ErrorCode::None);
     (cluster, leader)
 }
 
-/// The node leads again in the end: who writes while it takes over may hear of an error, and write
-/// twice.
-fn mend(cluster: &mut Cluster, node: usize) {
+/// Restores a node's links and waits until it leads again. A write during that handover could fail
+/// and be duplicated by its retry.
+fn heal(cluster: &mut Cluster, node: usize) {
     let others = (0..NODES).filter(|other| *other != node);
-    others.for_each(|other| cluster.net.mend(node, other));
-    cluster.until("the cluster is whole, and led as before", |cluster| {
-        cluster.is_whole() && cluster.leader(node, "t", 0) == Some(node)
+    others.for_each(|other| cluster.net.heal_link(node, other));
+    cluster.until("the cluster is healthy, and led as before", |cluster| {
+        cluster.is_healthy() && cluster.leader(node, "t", 0) == Some(node)
     });
 }
 
 #[test]
-fn a_leader_without_the_others_refuses_in_time_and_nothing_acknowledged_is_lost() {
+fn an_isolated_leader_rejects_writes_in_time_and_loses_nothing_acknowledged() {
     for seed in 0..8 {
         let (mut cluster, old) = start(seed);
         let other = (old + 1) % NODES;
 
-        cluster.cut_off(old);
-        let begun = cluster.net.now();
-        let waits = cluster.ask_later(old, &produce("t", b"waits"), 9);
-        let waits = answer(&mut cluster, waits.expect("it is up"));
-        let waited = cluster.net.now().since(begun);
-        let comes = cluster.ask(old, &produce("t", b"comes"), 9);
-        let told = describe(&mut cluster, old, "t");
+        cluster.isolate(old);
+        let start_time = cluster.net.now();
+        let waits = cluster.send_request(old, &produce("t", b"waits"), 9);
+        let waits = await_code(&mut cluster, waits.expect("it is up"));
+        let waited = cluster.net.now().since(start_time);
+        let later = cluster.call(old, &produce("t", b"comes"), 9);
+        let described = describe(&mut cluster, old, "t");
         let read = values(&mut cluster, old, "t");
         cluster.until("another leads", |cluster| {
             let leader = cluster.leader(other, "t", 0);
             leader.is_some_and(|leader| leader != old)
         });
         let next = cluster.leader(other, "t", 0).expect("it is led");
-        let second = cluster.ask(next, &produce("t", b"second"), 9);
-        mend(&mut cluster, old);
+        let second = cluster.call(next, &produce("t", b"second"), 9);
+        heal(&mut cluster, old);
         write(&mut cluster, &produce("t", b"third"));
 
         let refused = ErrorCode::NotLeaderOrFollower;
-        assert_eq!((waits, code_of(&comes)), (refused, refused), "seed {seed}");
-        assert!(waited <= IN_TIME, "seed {seed}: {waited:?}");
-        assert_eq!(told.topics[0].partitions[0].leader_id.0, -1, "seed {seed}");
+        assert_eq!((waits, code_of(&later)), (refused, refused), "seed {seed}");
+        assert!(waited <= ISOLATION_TIMEOUT, "seed {seed}: {waited:?}");
+        assert_eq!(
+            described.topics[0].partitions[0].leader_id.0, -1,
+            "seed {seed}"
+        );
         assert_eq!(read, [b"first"], "seed {seed}");
         assert_eq!(code_of(&second), ErrorCode::None, "seed {seed}");
         let stream = cluster.place("t", 0).stream;
@@ -126,13 +131,13 @@ fn a_leader_without_the_others_refuses_in_time_and_nothing_acknowledged_is_lost(
     }
 }
 
-/// The third node hears both, and so knows what is decided.
+/// The third node still reaches both, and so has current metadata.
 #[test]
-fn a_leader_without_the_one_that_leads_the_metadata_sends_its_clients_to_the_third_node() {
+fn a_leader_cut_off_from_the_controller_redirects_clients_to_the_third_node() {
     for seed in 0..4 {
         let mut cluster = Cluster::formed(seed);
         cluster.create_topic(0, "t", NODES as i32);
-        let controller = cluster.quorum_leader();
+        let controller = cluster.controller_node();
         let (old, third) = ((controller + 1) % NODES, (controller + 2) % NODES);
         let mut partitions = 0..NODES as u32;
         let partition =
@@ -141,13 +146,13 @@ fn a_leader_without_the_one_that_leads_the_metadata_sends_its_clients_to_the_thi
         let request = produce_of("t", partition, -1, batch_of(b"waits"));
 
         cluster.net.cut(old, controller);
-        let begun = cluster.net.now();
-        let waits = cluster.ask_later(old, &request, 9).expect("it is up");
-        let waits = answer(&mut cluster, waits);
-        let waited = cluster.net.now().since(begun);
-        let told = describe(&mut cluster, old, "t");
-        cluster.net.mend(old, controller);
-        cluster.until("the cluster is whole", Cluster::is_whole);
+        let start_time = cluster.net.now();
+        let waits = cluster.send_request(old, &request, 9).expect("it is up");
+        let waits = await_code(&mut cluster, waits);
+        let waited = cluster.net.now().since(start_time);
+        let described = describe(&mut cluster, old, "t");
+        cluster.net.heal_link(old, controller);
+        cluster.until("the cluster is healthy", Cluster::is_healthy);
         cluster.until("it is a broker again", |cluster| {
             describe(cluster, old, "t").brokers.len() == NODES
         });
@@ -155,7 +160,8 @@ fn a_leader_without_the_one_that_leads_the_metadata_sends_its_clients_to_the_thi
         assert_eq!(waits, ErrorCode::NotLeaderOrFollower, "seed {seed}");
         assert!(waited < Span::millis(1_750), "seed {seed}: {waited:?}");
         let is_listed = |node| {
-            told.brokers
+            described
+                .brokers
                 .iter()
                 .any(|it| it.node_id.0 == broker_of(node))
         };
@@ -163,33 +169,33 @@ fn a_leader_without_the_one_that_leads_the_metadata_sends_its_clients_to_the_thi
     }
 }
 
-/// acks=1 is answered without the others, and acks=all is not: only the first can be lost.
+/// An isolated leader acknowledges acks=1 but not acks=all, so only acks=1 writes can be lost.
 #[test]
-fn a_failover_loses_only_what_the_leader_alone_has_promised_and_counts_it() {
+fn a_failover_loses_only_acks_1_writes_and_counts_the_truncation() {
     for seed in 50..54 {
         let (mut cluster, old) = start(seed);
         let other = (old + 1) % NODES;
-        let trusting = produce_of("t", 0, 1, batch_of(b"trusting"));
+        let acks_one = produce_of("t", 0, 1, batch_of(b"trusting"));
         let epoch = describe(&mut cluster, old, "t").topics[0].partitions[0].leader_epoch;
 
-        cluster.cut_off(old);
-        let begun = cluster.net.now();
-        let promised = cluster.ask(old, &trusting, 9);
-        let waited = cluster.net.now().since(begun);
-        let careful = cluster.ask(old, &produce("t", b"careful"), 9);
+        cluster.isolate(old);
+        let start_time = cluster.net.now();
+        let acked = cluster.call(old, &acks_one, 9);
+        let waited = cluster.net.now().since(start_time);
+        let acks_all = cluster.call(old, &produce("t", b"careful"), 9);
         cluster.until("another leads", |cluster| {
             let leader = cluster.leader(other, "t", 0);
             leader.is_some_and(|leader| leader != old)
         });
         let next = cluster.leader(other, "t", 0).expect("it is led");
-        let told = end_in(&cluster.ask(next, &asking_end("t", epoch), 4));
-        mend(&mut cluster, old);
+        let epoch_end = epoch_end_in(&cluster.call(next, &epoch_end_request("t", epoch), 4));
+        heal(&mut cluster, old);
 
-        // Who has read further knows so that it read what is lost.
-        assert_eq!(told, (epoch, 1), "seed {seed}");
-        assert_eq!(code_of(&promised), ErrorCode::None, "seed {seed}");
+        // A consumer that read beyond this offset detects the truncation.
+        assert_eq!(epoch_end, (epoch, 1), "seed {seed}");
+        assert_eq!(code_of(&acked), ErrorCode::None, "seed {seed}");
         assert!(waited < Span::millis(50), "seed {seed}: {waited:?}");
-        assert_eq!(code_of(&careful), ErrorCode::NotLeaderOrFollower);
+        assert_eq!(code_of(&acks_all), ErrorCode::NotLeaderOrFollower);
         let stream = cluster.place("t", 0).stream;
         assert_eq!(
             cluster.values_on_disk(old, stream),
@@ -202,11 +208,11 @@ fn a_failover_loses_only_what_the_leader_alone_has_promised_and_counts_it() {
     }
 }
 
-/// Nobody could take over: the same node leads on, in the same epoch.
+/// No other node can take over, so the leader and its epoch stay the same.
 #[test]
-fn a_leader_goes_on_as_soon_as_the_others_are_back_and_all_the_time_with_what_it_has_alone() {
+fn the_last_node_serves_unreplicated_topics_and_resumes_when_its_peers_return() {
     let (mut cluster, leader) = start(40);
-    let mut request = creation("own", 1, &[]);
+    let mut request = create_topic_request("own", 1, &[]);
     let assigned =
         CreatableReplicaAssignment::default().with_broker_ids(vec![broker_of(leader).into()]);
     request.topics[0].assignments = vec![assigned];
@@ -219,23 +225,23 @@ fn a_leader_goes_on_as_soon_as_the_others_are_back_and_all_the_time_with_what_it
     let others: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
 
     others.iter().for_each(|node| cluster.kill(*node));
-    cluster.pass(IN_TIME);
-    let refused = cluster.ask(leader, &produce("t", b"refused"), 9);
-    let own = cluster.ask(leader, &produce("own", b"taken"), 9);
+    cluster.advance(ISOLATION_TIMEOUT);
+    let refused = cluster.call(leader, &produce("t", b"refused"), 9);
+    let unreplicated = cluster.call(leader, &produce("own", b"taken"), 9);
     let group = FindCoordinatorRequest::default().with_key(text("g"));
-    let sought = cluster.ask(leader, &group, 1);
+    let found = cluster.call(leader, &group, 1);
     let described = DescribeClusterRequest::default()
         .with_endpoint_type(1)
         .with_include_fenced_brokers(true);
-    let seen = cluster.ask(leader, &described, 2);
+    let seen = cluster.call(leader, &described, 2);
     others.iter().for_each(|node| cluster.boot(*node));
-    cluster.until("the cluster is whole", Cluster::is_whole);
+    cluster.until("the cluster is healthy", Cluster::is_healthy);
     write(&mut cluster, &produce("t", b"taken"));
 
     assert_eq!(code_of(&refused), ErrorCode::NotLeaderOrFollower);
-    assert_eq!(code_of(&own), ErrorCode::None);
-    let nobody = ErrorCode::CoordinatorNotAvailable.code();
-    assert_eq!(sought.error_code, nobody);
+    assert_eq!(code_of(&unreplicated), ErrorCode::None);
+    let unavailable = ErrorCode::CoordinatorNotAvailable.code();
+    assert_eq!(found.error_code, unavailable);
     let fenced = seen.brokers.iter().filter(|broker| broker.is_fenced);
     let fenced: Vec<i32> = fenced.map(|broker| broker.broker_id.0).collect();
     let missed: Vec<i32> = others.iter().map(|node| broker_of(*node)).collect();
@@ -246,21 +252,24 @@ fn a_leader_goes_on_as_soon_as_the_others_are_back_and_all_the_time_with_what_it
     assert_eq!(values(&mut cluster, leader, "own"), [b"taken"]);
 }
 
-/// What was refused may have been written, as with any leader that is replaced. Not twice.
+/// As with any replaced leader, a rejected batch may have been written, but never twice.
 #[test]
-fn an_idempotent_producer_that_was_refused_goes_on_without_a_gap() {
+fn a_rejected_idempotent_producer_continues_without_a_gap() {
     let (mut cluster, leader) = start(41);
     let numbered = |number: i32| {
         let batch = BatchBuilder::new().producer(9, 0, number);
         let batch = batch.value(1_760_000_000_000, &[number as u8]).build();
         produce_of("t", 0, -1, batch)
     };
-    cluster.cut_off(leader);
+    cluster.isolate(leader);
     let waits = cluster
-        .ask_later(leader, &numbered(0), 9)
+        .send_request(leader, &numbered(0), 9)
         .expect("it is up");
-    assert_eq!(answer(&mut cluster, waits), ErrorCode::NotLeaderOrFollower);
-    mend(&mut cluster, leader);
+    assert_eq!(
+        await_code(&mut cluster, waits),
+        ErrorCode::NotLeaderOrFollower
+    );
+    heal(&mut cluster, leader);
 
     for number in 0..3 {
         write(&mut cluster, &numbered(number));
@@ -271,9 +280,9 @@ fn an_idempotent_producer_that_was_refused_goes_on_without_a_gap() {
     assert_eq!(kept, [&b"first"[..], &[0], &[1], &[2]]);
 }
 
-/// They answer, and can decide nothing.
+/// The wiped nodes respond, but cannot vote.
 #[test]
-fn a_node_whose_others_are_back_with_empty_disks_has_lost_the_majority_and_says_why() {
+fn a_node_whose_peers_return_with_empty_disks_reports_the_lost_majority() {
     let (mut cluster, leader) = start(451);
     for other in (0..NODES).filter(|other| *other != leader) {
         cluster.kill(other);
@@ -281,14 +290,14 @@ fn a_node_whose_others_are_back_with_empty_disks_has_lost_the_majority_and_says_
     }
     let others = (0..NODES).filter(|other| *other != leader);
     others.for_each(|other| cluster.boot(other));
-    cluster.pass(Span::seconds(3));
+    cluster.advance(Span::seconds(3));
 
-    let refused = cluster.ask(leader, &produce("t", b"second"), 9);
+    let refused = cluster.call(leader, &produce("t", b"second"), 9);
     assert_eq!(code_of(&refused), ErrorCode::NotLeaderOrFollower);
     let request = DescribeClusterRequest::default().with_endpoint_type(1);
-    let told = cluster.ask(leader, &request.with_include_fenced_brokers(true), 2);
-    assert_eq!(told.brokers.len(), NODES);
-    for broker in told.brokers {
+    let described = cluster.call(leader, &request.with_include_fenced_brokers(true), 2);
+    assert_eq!(described.brokers.len(), NODES);
+    for broker in described.brokers {
         let is_other = broker.broker_id.0 != broker_of(leader);
         let is_empty = broker.unknown_tagged_fields.contains_key(&EMPTY);
         assert_eq!([broker.is_fenced, is_empty], [is_other; 2], "{broker:?}");

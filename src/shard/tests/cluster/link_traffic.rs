@@ -1,14 +1,14 @@
-//! What links carry: large frames, heartbeats beside records on a slow network, and the redial of
-//! many shards.
+//! Tests of link traffic: large frames, heartbeats among records on a slow network, and the
+//! reconnect of many shards.
 
 use super::scripted::TOPIC;
-use super::{Asked, Cluster, NODES, Reply};
+use super::{Cluster, NODES, Reply, SentRequest};
 use crate::base::limits::{FRAME_BYTES_MAX_BUT_PRODUCE, LINK_FRAME_BYTES_MAX};
 use crate::base::plant::plant;
 use crate::base::scale::scale_down;
 use crate::base::{ByteCount, NodeId, ShardId, Span};
 use crate::runtime::sim::LinkSpeed;
-use crate::shard::tests::{batch_of, creation, produce_of};
+use crate::shard::tests::{batch_of, create_topic_request, produce_of};
 use crate::wire::messages::ProduceRequest;
 
 fn set_links(cluster: &mut Cluster, speed: LinkSpeed) {
@@ -17,23 +17,25 @@ fn set_links(cluster: &mut Cluster, speed: LinkSpeed) {
     }
 }
 
-/// Epoch and version of every replica set: any election or ISR change shows in them.
+/// Returns the epoch and version of every replica set, which any election or ISR change bumps.
 fn leaderships(cluster: &mut Cluster) -> Vec<(i32, u32)> {
     let sets = cluster.metadata(0).expect("it is up").sets();
     sets.map(|set| (set.epoch.0, set.version)).collect()
 }
 
 /// Sends a batch with `acks=all` to the leader of a partition of `TOPIC`.
-fn produce(cluster: &mut Cluster, partition: u32, bytes: usize) -> Asked {
+fn produce(cluster: &mut Cluster, partition: u32, bytes: usize) -> SentRequest {
     let leader = cluster.leader(0, TOPIC, partition).expect("it is led");
     let request = produce_of(TOPIC, partition as i32, -1, batch_of(&vec![7; bytes]));
-    cluster.ask_later(leader, &request, 9).expect("it listens")
+    cluster
+        .send_request(leader, &request, 9)
+        .expect("it listens")
 }
 
-fn error_code(cluster: &mut Cluster, asked: Asked) -> i16 {
+fn error_code(cluster: &mut Cluster, sent: SentRequest) -> i16 {
     let mut code = None;
     cluster.until("the batch is answered", |cluster| {
-        if let Reply::Came(response) = cluster.reply::<ProduceRequest>(asked) {
+        if let Reply::Received(response) = cluster.reply::<ProduceRequest>(sent) {
             code = Some(response.responses[0].partition_responses[0].error_code);
         }
         code.is_some()
@@ -41,14 +43,14 @@ fn error_code(cluster: &mut Cluster, asked: Asked) -> i16 {
     code.expect("it was answered")
 }
 
-/// A cluster with a topic that allows large batches, and of which each node leads one partition.
+/// Boots the cluster and creates a topic that allows large batches, with one leader on each node.
 fn with_large_topic(mut cluster: Cluster) -> Cluster {
     (0..NODES).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
-    let topic = creation(TOPIC, NODES as i32, &[("max.message.bytes", "20000000")]);
-    assert_eq!(cluster.ask(0, &topic, 7).topics[0].error_code, 0);
-    cluster.until_whole();
-    cluster.pass(Span::seconds(1));
+    cluster.until_healthy();
+    let topic = create_topic_request(TOPIC, NODES as i32, &[("max.message.bytes", "20000000")]);
+    assert_eq!(cluster.call(0, &topic, 7).topics[0].error_code, 0);
+    cluster.until_healthy();
+    cluster.advance(Span::seconds(1));
     cluster
 }
 
@@ -60,9 +62,9 @@ fn a_batch_above_the_limit_of_other_requests_is_replicated() {
     let mut cluster = with_large_topic(cluster);
     let before = leaderships(&mut cluster);
 
-    let asked = produce(&mut cluster, 0, FRAME_BYTES_MAX_BUT_PRODUCE.as_usize() + 1);
+    let sent = produce(&mut cluster, 0, FRAME_BYTES_MAX_BUT_PRODUCE.as_usize() + 1);
 
-    assert_eq!(error_code(&mut cluster, asked), 0);
+    assert_eq!(error_code(&mut cluster, sent), 0);
     assert_eq!(leaderships(&mut cluster), before);
 }
 
@@ -79,7 +81,7 @@ fn an_empty_node_gets_a_snapshot_that_is_larger_than_a_frame() {
     cluster.wipe(2);
     cluster.boot(2);
 
-    cluster.until_whole();
+    cluster.until_healthy();
     scale_down(None);
 }
 
@@ -100,10 +102,15 @@ fn is_undisturbed_by(batches: &[(u32, usize)]) -> bool {
     for (partition, bytes) in batches {
         all.push(produce(&mut cluster, *partition, *bytes));
     }
-    cluster.pass(Span::millis(500));
-    let created = cluster.ask_within(Span::millis(300), 1, &creation("another", 1, &[]), 7);
+    cluster.advance(Span::millis(500));
+    let created = cluster.call_within(
+        Span::millis(300),
+        1,
+        &create_topic_request("another", 1, &[]),
+        7,
+    );
     let codes: Vec<i16> = all.iter().map(|it| error_code(&mut cluster, *it)).collect();
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
 
     scale_down(None);
     let is_created = created.is_some_and(|it| it.topics[0].error_code == 0);
@@ -126,11 +133,11 @@ fn one_batch_that_takes_seconds_to_arrive_shrinks_no_isr_in_either_direction() {
 }
 
 #[test]
-fn a_follower_that_falls_silent_on_a_slow_link_leaves_the_isr_as_soon_as_on_a_fast_one() {
+fn a_silent_follower_leaves_the_isr_as_soon_on_a_slow_link_as_on_a_fast_one() {
     scale_down(Some(false));
     let mut cluster = with_large_topic(Cluster::down(804, 1));
-    // Not the leader of the metadata, which would fence the follower by itself.
-    let controller = cluster.quorum_leader();
+    // The leader must not be the controller, which would fence the follower anyway.
+    let controller = cluster.controller_node();
     let (leader, follower) = ((controller + 1) % NODES, (controller + 2) % NODES);
     let led = (0..NODES as u32).find(|it| cluster.leader(0, TOPIC, *it) == Some(leader));
     let partition = led.expect("each node leads one");
@@ -139,14 +146,14 @@ fn a_follower_that_falls_silent_on_a_slow_link_leaves_the_isr_as_soon_as_on_a_fa
         ..LinkSpeed::default()
     };
     cluster.net.set_link(leader, follower, speed);
-    let asked = produce(&mut cluster, partition, 2_000_000);
-    cluster.pass(Span::seconds(4));
-    assert!(cluster.is_whole());
+    let sent = produce(&mut cluster, partition, 2_000_000);
+    cluster.advance(Span::seconds(4));
+    assert!(cluster.is_healthy());
 
     let began = cluster.net.now();
     cluster.net.cut(leader, follower);
 
-    assert_eq!(error_code(&mut cluster, asked), 0);
+    assert_eq!(error_code(&mut cluster, sent), 0);
     assert!(cluster.net.now().since(began) < Span::millis(1_700));
     scale_down(None);
 }
@@ -154,13 +161,13 @@ fn a_follower_that_falls_silent_on_a_slow_link_leaves_the_isr_as_soon_as_on_a_fa
 #[test]
 fn after_a_reset_all_of_sixteen_shards_have_their_link_again_within_one_dial() {
     let mut cluster = Cluster::start_with(805, 16);
-    cluster.until_whole();
+    cluster.until_healthy();
     let speed = LinkSpeed {
         delay: Span::millis(5),
         ..LinkSpeed::default()
     };
     set_links(&mut cluster, speed);
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     let links = |cluster: &mut Cluster| {
         let link = |shard| {
             let nodes = cluster.net.world(1).machine(shard)?.nodes.as_ref()?;
@@ -171,10 +178,10 @@ fn after_a_reset_all_of_sixteen_shards_have_their_link_again_within_one_dial() {
     let before = (links(&mut cluster), leaderships(&mut cluster));
 
     cluster.net.reset(0, 1);
-    cluster.pass(Span::millis(40));
+    cluster.advance(Span::millis(40));
 
     let mut pairs = links(&mut cluster).into_iter().zip(before.0);
     assert!(pairs.all(|(new, old)| new.is_some() && new != old));
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     assert_eq!(leaderships(&mut cluster), before.1);
 }

@@ -1,7 +1,7 @@
-//! Members of a consumer group whose coordinator's node goes: another takes over, and they stay.
+//! Tests that consumer group members keep their membership through a coordinator failover.
 
 use super::clients::node_of;
-use super::{Asked, Cluster, Reply};
+use super::{Cluster, Reply, SentRequest};
 use crate::base::Span;
 use crate::shard::tests::text;
 use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
@@ -16,27 +16,27 @@ fn group() -> GroupId {
 }
 
 impl Cluster {
-    /// None: whoever was asked does not know now.
-    fn coordinator(&mut self, asked: usize) -> Option<usize> {
+    /// Returns the group's coordinator according to `node`, or `None` if FindCoordinator fails.
+    fn coordinator(&mut self, node: usize) -> Option<usize> {
         let request = FindCoordinatorRequest::default().with_key(text(GROUP));
-        let response = self.ask(asked, &request, 3);
+        let response = self.call(node, &request, 3);
         (response.error_code == 0).then(|| node_of(&response.host))
     }
 
-    fn wait_for<R: kafka_protocol::protocol::Request>(&mut self, asked: Asked) -> R::Response {
-        let mut came = None;
+    fn wait_for<R: kafka_protocol::protocol::Request>(&mut self, sent: SentRequest) -> R::Response {
+        let mut received = None;
         self.until("a reply comes", |cluster| {
-            match cluster.reply::<R>(asked) {
-                Reply::Came(response) => came = Some(response),
+            match cluster.reply::<R>(sent) {
+                Reply::Received(response) => received = Some(response),
                 Reply::Pending => {}
                 Reply::Lost => panic!("the connection is lost"),
             }
-            came.is_some()
+            received.is_some()
         });
-        came.expect("it came")
+        received.expect("it came")
     }
 
-    /// Two members of one generation, each with its part.
+    /// Joins and syncs two members. Returns their ids and the generation.
     fn join(&mut self, node: usize) -> (Vec<StrBytes>, i32) {
         let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
         let join = JoinGroupRequest::default()
@@ -45,29 +45,33 @@ impl Cluster {
             .with_rebalance_timeout_ms(20_000)
             .with_protocol_type(text("consumer"))
             .with_protocols(vec![protocol]);
-        let asked = [(); 2].map(|()| self.ask_later(node, &join, 3).expect("it listens"));
-        let joined = asked.map(|asked| self.wait_for::<JoinGroupRequest>(asked));
+        let sent = [(); 2].map(|()| self.send_request(node, &join, 3).expect("it listens"));
+        let joined = sent.map(|sent| self.wait_for::<JoinGroupRequest>(sent));
         let ids: Vec<StrBytes> = joined.iter().map(|it| it.member_id.clone()).collect();
         let generation = joined[0].generation_id;
         let all = joined.iter().map(|it| (it.error_code, it.generation_id));
         assert_eq!(all.collect::<Vec<_>>(), [(0, generation); 2]);
-        let parts = ids.iter().map(|id| {
+        let assignments = ids.iter().map(|id| {
             SyncGroupRequestAssignment::default()
                 .with_member_id(id.clone())
                 .with_assignment(id.as_bytes().to_vec().into())
         });
-        let parts: Vec<_> = parts.collect();
-        let asked = [0, 1].map(|place| {
-            let is_leader = joined[place].leader == ids[place];
+        let assignments: Vec<_> = assignments.collect();
+        let sent = [0, 1].map(|index| {
+            let is_leader = joined[index].leader == ids[index];
             let sync = SyncGroupRequest::default()
                 .with_group_id(group())
-                .with_member_id(ids[place].clone())
+                .with_member_id(ids[index].clone())
                 .with_generation_id(generation)
-                .with_assignments(if is_leader { parts.clone() } else { Vec::new() });
-            self.ask_later(node, &sync, 3).expect("it listens")
+                .with_assignments(if is_leader {
+                    assignments.clone()
+                } else {
+                    Vec::new()
+                });
+            self.send_request(node, &sync, 3).expect("it listens")
         });
-        for (asked, id) in asked.into_iter().zip(&ids) {
-            let synced = self.wait_for::<SyncGroupRequest>(asked);
+        for (sent, id) in sent.into_iter().zip(&ids) {
+            let synced = self.wait_for::<SyncGroupRequest>(sent);
             assert_eq!(synced.error_code, 0);
             assert_eq!(&synced.assignment[..], id.as_bytes());
         }
@@ -75,21 +79,21 @@ impl Cluster {
     }
 }
 
-/// Lets the coordinator's node go; the members do what they always do.
-fn check(seed: u64, goes: impl Fn(&mut Cluster, usize)) {
+/// Takes the coordinator's node down, and asserts that heartbeats continue without a rebalance.
+fn check(seed: u64, take_down: impl Fn(&mut Cluster, usize)) {
     let mut cluster = Cluster::formed(seed);
     let first = cluster.coordinator(0).expect("the group has one");
     cluster.until("it is ready", |cluster| {
         let request = ListGroupsRequest::default();
-        cluster.ask(first, &request, 3).error_code == 0
+        cluster.call(first, &request, 3).error_code == 0
     });
     let (members, generation) = cluster.join(first);
 
-    goes(&mut cluster, first);
+    take_down(&mut cluster, first);
 
     let other = (first + 1) % super::NODES;
     for member in members {
-        let beat = HeartbeatRequest::default()
+        let heartbeat = HeartbeatRequest::default()
             .with_group_id(group())
             .with_member_id(member.clone())
             .with_generation_id(generation);
@@ -97,15 +101,15 @@ fn check(seed: u64, goes: impl Fn(&mut Cluster, usize)) {
             let Some(node) = cluster.coordinator(other).filter(|node| *node != first) else {
                 return false;
             };
-            let told = cluster.ask_within(Span::seconds(1), node, &beat, 3);
-            let code = told.map(|it| ErrorCode::from_i16(it.error_code).expect("known"));
-            let may_pass = [
+            let response = cluster.call_within(Span::seconds(1), node, &heartbeat, 3);
+            let code = response.map(|it| ErrorCode::from_i16(it.error_code).expect("known"));
+            let retriable = [
                 ErrorCode::NotCoordinator,
                 ErrorCode::CoordinatorNotAvailable,
                 ErrorCode::CoordinatorLoadInProgress,
             ];
             assert!(
-                code.is_none_or(|code| code == ErrorCode::None || may_pass.contains(&code)),
+                code.is_none_or(|code| code == ErrorCode::None || retriable.contains(&code)),
                 "{code:?}"
             );
             code == Some(ErrorCode::None)
@@ -116,13 +120,13 @@ fn check(seed: u64, goes: impl Fn(&mut Cluster, usize)) {
         let Some(node) = cluster.coordinator(other) else {
             return false;
         };
-        let told = cluster.ask(node, &describe, 3).groups.remove(0);
-        told.group_state.as_str() == "Stable" && told.members.len() == 2
+        let response = cluster.call(node, &describe, 3).groups.remove(0);
+        response.group_state.as_str() == "Stable" && response.members.len() == 2
     });
 }
 
 #[test]
-fn members_stay_when_the_coordinators_node_is_told_to_stop() {
+fn members_stay_when_the_coordinators_node_shuts_down() {
     check(81, |cluster, node| {
         cluster.stop(node);
         cluster.until("it ends", |cluster| !cluster.is_up(node));

@@ -1,35 +1,36 @@
-//! Whole clusters in one simulated time: three brokers, their disks, the network between them, and
-//! clients.
+//! Deterministic cluster simulation: three brokers, their disks, the network, and clients.
 //!
-//! `scripted` has one story per test, `disks` those of nodes whose disks are in trouble, `losses`
-//! those of disks that have lost something, `identity` is about which process is a node, `placing`
-//! about where replicas go, `minimum` about how many must have a record, `isolated` about nodes
-//! that are cut off from the others, `unsure` about leaders that may have been replaced, `growth`
-//! about a single node that becomes one of several; `planted` has those that must end badly with a
-//! bug in the product; `chance` draws many stories from seeds; `replicas` looks at what nodes have,
-//! and compares it. Begin at `Cluster`.
+//! `scripted` has one scenario per test. `disks` covers full and failed disks, `losses` disks that
+//! lost data, `identity` duplicate processes of a node, `placement` replica placement, `min_isr`
+//! `min.insync.replicas`, `isolated` network partitions, `stale_leaders` leaders that may have been
+//! replaced, and `growth` a single node that becomes a cluster. `planted` has scenarios that must
+//! fail with a planted bug, `chance` generates scenarios from seeds, and `replicas` inspects and
+//! compares the nodes' logs. Start reading at `Cluster`.
 
+mod acks_one;
 mod chance;
 mod clients;
 mod compaction;
+mod consumer_group;
 mod controller;
 mod deleted_topics;
+mod diagnostics;
 mod disks;
 mod elections;
 mod growth;
 mod handover;
+mod handshake;
 mod identity;
 mod isolated;
 mod link_traffic;
 mod links;
 mod losses;
 mod members;
-mod minimum;
-mod owners;
-mod placing;
+mod min_isr;
+mod placement;
 mod planted;
-mod raising;
 mod random;
+mod reassignment;
 mod relaxed;
 mod repair;
 mod replicas;
@@ -38,17 +39,14 @@ mod scripted;
 mod sequences;
 mod shares;
 mod snapshots;
+mod stale_leaders;
 mod stalls;
 mod steady;
 mod steering;
-mod strangers;
 mod streams;
-mod told;
 mod transactional_offsets;
 mod transactions;
-mod trusting;
-mod unequal;
-mod unsure;
+mod unequal_shards;
 mod verification;
 mod workarounds;
 
@@ -58,11 +56,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::protocol::Request as Message;
 
-use super::{config, creation};
+use super::{config, create_topic_request};
 use crate::admin::replicas::replicate;
 use crate::admin::{BrokerConfig, BrokerKey};
 use crate::base::{NodeId, ShardId, Span, Ticks};
-use crate::cluster::{ListenerAddress, Metadata, PartitionPlace, Recovery, ReplicaSet};
+use crate::cluster::{ListenerAddress, Metadata, PartitionLocation, Recovery, ReplicaSet};
 use crate::journal::Settings;
 use crate::runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
 use crate::shard::clients::listeners::ListenState;
@@ -70,94 +68,95 @@ use crate::shard::metadata::controller::Controller;
 use crate::shard::{Addresses, ClusterConfig, Peer, Shard, ShardError};
 use crate::wire::client;
 
-/// The size of a cluster, unless it is made by `Cluster::down_of`.
+/// The default cluster size; `Cluster::down_of` allows others.
 const NODES: usize = 3;
-/// A machine that is none of the three nodes'.
-const ELSEWHERE: usize = NODES;
-/// Where nodes connect to each other.
+/// The index of a spare machine that belongs to none of the three nodes.
+const SPARE_MACHINE: usize = NODES;
+/// The port for links between nodes.
 const PEER_PORT: u16 = 9192;
-/// Long enough for anything that is not stuck.
-const PATIENCE: Span = Span::seconds(40);
+/// A timeout long enough for anything that is not stuck.
+const TIMEOUT: Span = Span::seconds(40);
 
 /// A client's end of a connection to a node.
-type End = (usize, SocketId);
+type ClientSocket = (usize, SocketId);
 
-/// A request that was sent.
+/// A handle to a sent request, for polling its response.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked {
-    end: End,
+pub struct SentRequest {
+    end: ClientSocket,
     id: i32,
     version: i16,
 }
 
-/// What became of it.
+/// The state of a sent request's response.
 pub enum Reply<R> {
     Pending,
-    /// The connection has ended before.
+    /// The connection closed before the response arrived.
     Lost,
-    Came(R),
+    Received(R),
 }
 
+/// A simulated cluster, with the client side of all connections to it.
 pub struct Cluster {
     pub net: Net<Shard>,
     seed: u64,
-    /// How many nodes there are.
+    /// The number of nodes.
     pub nodes: usize,
     /// Broker keys and their values for every process that starts.
     pub broker_configs: Vec<(&'static str, String)>,
     /// The sizes of every journal. They are set before the first node starts.
     journal: Settings,
-    /// Nodes whose process may end by itself, and the exit codes of those that did.
-    pub may_end: Vec<usize>,
-    pub ended: BTreeMap<usize, u8>,
-    /// Of processes that start: the one that they prove, and another one that is valid.
+    /// The nodes whose process is allowed to exit on its own.
+    pub may_exit: Vec<usize>,
+    pub exit_codes: BTreeMap<usize, u8>,
+    /// The cluster secret that new processes authenticate with, and a second one that they accept.
     secrets: (&'static str, Option<&'static str>),
-    /// They are told of so many nodes, the first ones.
+    /// The number of nodes, counted from 0, in the peer list of new processes.
     listed: usize,
     /// How often each node got an empty disk.
     wiped: Vec<u64>,
-    /// Processes so far.
+    /// The number of processes started so far, which is also the latest incarnation id.
     processes: u64,
     correlation: i32,
-    received: BTreeMap<End, Vec<u8>>,
-    closed: BTreeSet<End>,
-    /// Nodes that were told to stop.
+    received: BTreeMap<ClientSocket, Vec<u8>>,
+    closed: BTreeSet<ClientSocket>,
+    /// The nodes that are shutting down gracefully.
     stopping: BTreeSet<usize>,
-    /// What an administrator has ordered a node to do at its next starts.
+    /// A node and the recovery mode that the operator has set for its next starts.
     recovery: Option<(usize, Recovery)>,
 }
 
 impl Cluster {
-    /// Three nodes with empty disks, which have just started.
+    /// Boots three nodes with empty disks and one shard each.
     pub fn start(seed: u64) -> Self {
         Self::start_with(seed, 1)
     }
 
-    /// The same, with so many shards each.
+    /// Boots three nodes with empty disks and `shards` shards each.
     pub fn start_with(seed: u64, shards: u16) -> Self {
         let mut cluster = Self::down(seed, shards);
         (0..NODES).for_each(|node| cluster.boot(node));
         cluster
     }
 
-    /// Three nodes that belong together, and are ready for clients.
+    /// Boots three nodes and waits until they form a healthy cluster.
     pub fn formed(seed: u64) -> Self {
         let mut cluster = Self::start(seed);
-        cluster.until("the cluster is whole", Self::is_whole);
+        cluster.until("the cluster is healthy", Self::is_healthy);
         cluster
     }
 
-    /// None of the nodes runs yet.
+    /// Creates three nodes with `shards` shards each, without booting them.
     pub fn down(seed: u64, shards: u16) -> Self {
         Self::down_with(seed, [shards; NODES])
     }
 
-    /// The same, with a number of shards for each node.
+    /// Creates three nodes with the given shard counts, without booting them.
     pub fn down_with(seed: u64, shards: [u16; NODES]) -> Self {
         Self::down_of(seed, &shards)
     }
 
-    /// A cluster of any size that is not running yet, with this number of shards on each node.
+    /// Creates one node per entry of `shards`, with that many shards, without booting them.
     pub fn down_of(seed: u64, shards: &[u16]) -> Self {
         let nodes = shards.len();
         if let Some(level) = std::env::var_os("THALWEG_SIM_LOG") {
@@ -186,8 +185,8 @@ impl Cluster {
             nodes,
             broker_configs: Vec::new(),
             journal: config(1).journal,
-            may_end: Vec::new(),
-            ended: BTreeMap::new(),
+            may_exit: Vec::new(),
+            exit_codes: BTreeMap::new(),
             secrets: ("a secret", None),
             listed: nodes,
             wiped: vec![0; nodes],
@@ -204,44 +203,49 @@ impl Cluster {
         self.boot_as(node, true);
     }
 
-    /// `is_one`: of several, and not alone.
-    pub fn boot_as(&mut self, node: usize, is_one: bool) {
-        let made = self.boot_at(node, node, is_one);
-        made.unwrap_or_else(|error| panic!("node {node} does not boot: {error}"));
+    /// Boots a node as a cluster member if `is_clustered`, and standalone otherwise.
+    pub fn boot_as(&mut self, node: usize, is_clustered: bool) {
+        let booted = self.boot_at(node, node, is_clustered);
+        booted.unwrap_or_else(|error| panic!("node {node} does not boot: {error}"));
     }
 
-    /// Starts a process that takes itself for `node` on the machine `place`, and knows that it is
-    /// there; the others know the node's own machine.
-    pub fn boot_at(&mut self, place: usize, node: usize, is_one: bool) -> Result<(), ShardError> {
+    /// Boots a process with the id `node` on `machine`. It advertises that machine, while its peers
+    /// keep the node's usual address.
+    pub fn boot_at(
+        &mut self,
+        machine: usize,
+        node: usize,
+        is_clustered: bool,
+    ) -> Result<(), ShardError> {
         self.processes += 1;
         let process = self.processes;
-        let (journal, cores) = (self.journal_of(node), self.shards(place).len());
-        let cluster = Arc::new(self.cluster_config(place, node, cores));
+        let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
+        let cluster = Arc::new(self.cluster_config(machine, node, cores));
         let broker = self.broker_config();
-        let (nodes, world) = (self.nodes, self.net.world(place));
-        let made = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
+        let (nodes, world) = (self.nodes, self.net.world(machine));
+        let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
             let mut config = config(cores as u16);
             config.node = NodeId(node as u16);
             config.cluster_id = format!("cluster-{process}");
-            config.addresses = Addresses::of_one(&format!("node-{place}"), 9092);
+            config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
             config.journal = journal;
             if let Some(broker) = &broker {
                 config.apply(broker.clone());
             }
-            if is_one {
+            if is_clustered {
                 config.cluster = Some(cluster.clone());
                 replicate(Arc::make_mut(&mut config.broker), nodes);
             }
             Shard::open(boot, config)
         });
-        made.map_err(|failure| match failure {
+        booted.map_err(|failure| match failure {
             BootFailure::Refused(_, error) => error,
-            BootFailure::Died => unreachable!("no death was asked for"),
+            BootFailure::Died => unreachable!("no crash was injected"),
         })
     }
 
-    fn cluster_config(&self, place: usize, node: usize, shards: usize) -> ClusterConfig {
-        let host = |other: usize| format!("node-{}", if other == node { place } else { other });
+    fn cluster_config(&self, machine: usize, node: usize, shards: usize) -> ClusterConfig {
+        let host = |other: usize| format!("node-{}", if other == node { machine } else { other });
         let peer = |node: usize| Peer {
             node: NodeId(node as u16),
             host: host(node),
@@ -286,31 +290,31 @@ impl Cluster {
         (0..count as u16).map(ShardId).collect()
     }
 
-    /// The process dies; its machine lives, and tells the others.
+    /// Kills a node's process. Its machine stays up, so peers see their connections close.
     pub fn kill(&mut self, node: usize) {
         self.stopping.remove(&node);
         self.net.world(node).crash(false);
     }
 
-    /// The process is told to end, and does so by itself.
+    /// Starts a graceful shutdown of a node.
     pub fn stop(&mut self, node: usize) {
         self.stopping.insert(node);
         self.net.world(node).stop();
     }
 
-    /// The machine loses power: nobody is told. `Net::mend` its links before it boots again.
+    /// Cuts a node's power, without notice to its peers. Restore its links before it boots again.
     pub fn cut_power(&mut self, node: usize) {
-        self.cut_off(node);
+        self.isolate(node);
         self.stopping.remove(&node);
         self.net.world(node).crash(true);
     }
 
-    pub fn cut_off(&mut self, node: usize) {
+    pub fn isolate(&mut self, node: usize) {
         let others = (0..self.nodes).filter(|other| *other != node);
         others.for_each(|other| self.net.cut(node, other));
     }
 
-    /// A node that is down gets empty disks.
+    /// Replaces the disks of a stopped node with empty ones.
     pub fn wipe(&mut self, node: usize) {
         self.wiped[node] += 1;
         let seed = self.seed + self.wiped[node];
@@ -323,29 +327,29 @@ impl Cluster {
         self.net.world(node).is_up()
     }
 
-    pub fn pass(&mut self, span: Span) {
+    pub fn advance(&mut self, span: Span) {
         let until = self.net.now() + span;
         while let Some((node, notice)) = self.net.next(until) {
-            self.note(node, notice);
+            self.on_notice(node, notice);
         }
     }
 
-    /// Lets time pass until something is so.
+    /// Advances time until `condition` holds. Panics after `TIMEOUT`.
     #[track_caller]
-    pub fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Self) -> bool) {
-        let end = self.net.now() + PATIENCE;
-        while !is_so(self) {
+    pub fn until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
+        let end = self.net.now() + TIMEOUT;
+        while !condition(self) {
             let state =
                 |cluster: &mut Self| (0..cluster.nodes).map(|node| cluster.state(node)).collect();
             if self.net.now() > end {
                 let states: Vec<String> = state(self);
                 panic!("seed {}: never: {what}\n{}", self.seed, states.join("\n"));
             }
-            self.pass(Span::millis(5));
+            self.advance(Span::millis(5));
         }
     }
 
-    fn note(&mut self, node: usize, notice: Notice) {
+    fn on_notice(&mut self, node: usize, notice: Notice) {
         match notice {
             Notice::Readable(socket) => {
                 let bytes = self.net.world(node).take(socket);
@@ -357,26 +361,30 @@ impl Cluster {
             }
             Notice::Stopped(0) if self.stopping.remove(&node) => {}
             Notice::Stopped(code) => {
-                let may = self.may_end.contains(&node);
+                let may = self.may_exit.contains(&node);
                 assert!(may, "seed {}: node {node} ended: {code}", self.seed);
-                self.ended.insert(node, code);
+                self.exit_codes.insert(node, code);
                 self.kill(node);
             }
             Notice::Timer(_) | Notice::Dialled { .. } => {}
         }
     }
 
-    /// What a node knows, for a test that has failed.
+    /// Formats a node's state for the message of a failed test.
     fn state(&mut self, node: usize) -> String {
         let Some(machine) = self.net.world(node).machine(ShardId::ZERO) else {
             return format!("node {node} is down");
         };
         let listeners = machine.clients.listeners.state;
-        let quorum = machine
-            .controller
-            .as_ref()
-            .and_then(Controller::seen_quorum);
-        let quorum = quorum.map(|own| (own.term(), own.leader(), own.last(), own.voters().clone()));
+        let quorum = machine.controller.as_ref().and_then(Controller::quorum_ref);
+        let quorum = quorum.map(|quorum| {
+            (
+                quorum.term(),
+                quorum.leader(),
+                quorum.last(),
+                quorum.voters().clone(),
+            )
+        });
         let links = machine.nodes.as_ref().map(|nodes| {
             let contacts = nodes.peers.contacts();
             let facts = contacts.map(|(node, it)| (node.0, it.link, it.process, it.has_quorum));
@@ -388,17 +396,17 @@ impl Cluster {
             let nodes = machine.and_then(|machine| machine.nodes.as_ref());
             lines += &nodes.map_or_else(String::new, |nodes| nodes.replicator.state());
         }
-        let Some(known) = self.metadata(node) else {
+        let Some(metadata) = self.metadata(node) else {
             return lines;
         };
-        lines += &format!("\n  version {}", known.version());
-        for (node, _) in known.nodes() {
-            let member = known
+        lines += &format!("\n  version {}", metadata.version());
+        for (node, _) in metadata.nodes() {
+            let member = metadata
                 .member(node)
                 .map(|it| (it.process, it.state, &it.troubled));
             lines += &format!("\n  {node:?} {member:?}");
         }
-        for set in known.sets().filter(|set| known.set_load(set.id) > 0) {
+        for set in metadata.sets().filter(|set| metadata.set_load(set.id) > 0) {
             let ReplicaSet {
                 id,
                 nodes,
@@ -424,23 +432,23 @@ impl Cluster {
             .known_metadata()
     }
 
-    /// True if all nodes are there, in sync, and know the same.
-    pub fn is_whole(&mut self) -> bool {
+    /// Returns true if all nodes are live, all ISRs are full, and all nodes have the same metadata.
+    pub fn is_healthy(&mut self) -> bool {
         let mut all = Vec::new();
         for node in 0..self.nodes {
             let machine = self.net.world(node).machine(ShardId::ZERO);
             let is_ready =
                 machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening);
-            let Some(known) = self.metadata(node).filter(|_| is_ready) else {
+            let Some(metadata) = self.metadata(node).filter(|_| is_ready) else {
                 return false;
             };
-            all.push(known.clone());
+            all.push(metadata.clone());
         }
         let nodes = self.nodes;
         let mut votes = |node: &usize| {
             let machine = self.net.world(*node).machine(ShardId::ZERO);
             let controller = machine.and_then(|machine| machine.controller.as_ref());
-            let quorum = controller.and_then(Controller::seen_quorum);
+            let quorum = controller.and_then(Controller::quorum_ref);
             // The number of voters is odd.
             let voters = [0, 1, 1, 3, 3][..].get(nodes).copied().unwrap_or(5);
             quorum.is_some_and(|quorum| quorum.voters().voters.len() >= voters)
@@ -448,65 +456,70 @@ impl Cluster {
         if !(0..nodes).all(|node| votes(&node)) {
             return false;
         }
-        let is_same = all.iter().all(|known| *known == all[0]);
-        let are_there = (0..self.nodes).all(|node| all[0].is_there(NodeId(node as u16)));
-        let in_sync = all[0].sets().all(|set| set.is_whole());
+        let is_same = all.iter().all(|metadata| *metadata == all[0]);
+        let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
+        let in_sync = all[0].sets().all(|set| set.has_full_isr());
         let has_sets = all[0].sets().any(|set| set.nodes.len() == nodes.min(NODES));
-        is_same && are_there && in_sync && has_sets
+        is_same && are_live && in_sync && has_sets
     }
 
-    /// Where a partition is.
-    pub fn place(&mut self, topic: &str, partition: u32) -> PartitionPlace {
-        let mut known = (0..self.nodes).filter_map(|node| {
+    /// Returns a partition's shard, stream and replica set.
+    pub fn place(&mut self, topic: &str, partition: u32) -> PartitionLocation {
+        let mut metadata = (0..self.nodes).filter_map(|node| {
             let machine = self.net.world(node).machine(ShardId::ZERO)?;
             machine.known_metadata()?.partition(topic, partition)
         });
-        known.next().expect("the partition is known")
+        metadata.next().expect("the partition is known")
     }
 
-    /// Who leads a partition, as a node knows.
+    /// Returns a partition's leader according to the metadata of `node`.
     pub fn leader(&mut self, node: usize, topic: &str, partition: u32) -> Option<usize> {
-        let known = self.metadata(node)?;
-        let place = known.partition(topic, partition)?;
-        Some(usize::from(known.leader_of(place)?.0.0))
+        let metadata = self.metadata(node)?;
+        let place = metadata.partition(topic, partition)?;
+        Some(usize::from(metadata.leader_of(place)?.0.0))
     }
 
-    pub fn ask_later<R: Message>(
+    pub fn send_request<R: Message>(
         &mut self,
         node: usize,
         request: &R,
         version: i16,
-    ) -> Option<Asked> {
+    ) -> Option<SentRequest> {
         let socket = self.net.world(node).connect()?;
         let end = (node, socket);
-        Some(self.ask_on(end, request, version))
+        Some(self.send_on(end, request, version))
     }
 
-    /// The same on a connection that is there.
-    pub fn ask_on<R: Message>(&mut self, end: End, request: &R, version: i16) -> Asked {
+    /// Sends a request on an existing connection, without waiting for the response.
+    pub fn send_on<R: Message>(
+        &mut self,
+        end: ClientSocket,
+        request: &R,
+        version: i16,
+    ) -> SentRequest {
         self.correlation += 1;
         let id = self.correlation;
         let frame = client::encode(request, version, id, "test").expect("it encodes");
         self.net.world(end.0).send(end.1, frame);
-        Asked { end, id, version }
+        SentRequest { end, id, version }
     }
 
-    pub fn reply<R: Message>(&mut self, asked: Asked) -> Reply<R::Response> {
-        if let Some(frame) = self.take_frame(asked.end) {
-            let decoded = client::decode::<R>(asked.version, frame.clone());
+    pub fn reply<R: Message>(&mut self, sent: SentRequest) -> Reply<R::Response> {
+        if let Some(frame) = self.take_frame(sent.end) {
+            let decoded = client::decode::<R>(sent.version, frame.clone());
             let (id, response) = decoded.unwrap_or_else(|error| {
                 panic!("{error:?}: the reply to a request {}: {frame:?}", R::KEY);
             });
-            assert_eq!(id, asked.id, "replies out of order");
-            return Reply::Came(response);
+            assert_eq!(id, sent.id, "replies out of order");
+            return Reply::Received(response);
         }
-        match self.closed.contains(&asked.end) {
+        match self.closed.contains(&sent.end) {
             true => Reply::Lost,
             false => Reply::Pending,
         }
     }
 
-    fn take_frame(&mut self, end: End) -> Option<Bytes> {
+    fn take_frame(&mut self, end: ClientSocket) -> Option<Bytes> {
         let received = self.received.get_mut(&end)?;
         let length = i32::from_be_bytes(*received.first_chunk()?) as usize;
         if received.len() < 4 + length {
@@ -517,15 +530,15 @@ impl Cluster {
         Some(Bytes::from(frame).slice(4..))
     }
 
-    /// The client goes.
-    pub fn hang_up(&mut self, end: End) {
+    /// Resets a client connection.
+    pub fn disconnect(&mut self, end: ClientSocket) {
         self.net.world(end.0).reset(end.1);
         self.received.remove(&end);
         self.closed.remove(&end);
     }
 
-    /// Asks, and waits for the reply, if it comes within `span`.
-    pub fn ask_within<R: Message>(
+    /// Sends a request on a new connection, and returns the response if it arrives within `span`.
+    pub fn call_within<R: Message>(
         &mut self,
         span: Span,
         node: usize,
@@ -533,31 +546,31 @@ impl Cluster {
         version: i16,
     ) -> Option<R::Response> {
         let end = self.net.now() + span;
-        let asked = self.ask_later(node, request, version)?;
+        let sent = self.send_request(node, request, version)?;
         while self.net.now() < end {
-            match self.reply::<R>(asked) {
-                Reply::Pending => self.pass(Span::millis(1)),
+            match self.reply::<R>(sent) {
+                Reply::Pending => self.advance(Span::millis(1)),
                 Reply::Lost => return None,
-                Reply::Came(response) => return Some(response),
+                Reply::Received(response) => return Some(response),
             }
         }
         None
     }
 
     #[track_caller]
-    pub fn ask<R: Message>(&mut self, node: usize, request: &R, version: i16) -> R::Response {
-        let response = self.ask_within(PATIENCE, node, request, version);
+    pub fn call<R: Message>(&mut self, node: usize, request: &R, version: i16) -> R::Response {
+        let response = self.call_within(TIMEOUT, node, request, version);
         response.expect("a reply")
     }
 
     #[track_caller]
     pub fn create_topic(&mut self, node: usize, name: &str, partitions: i32) {
-        let response = self.ask(node, &creation(name, partitions, &[]), 7);
+        let response = self.call(node, &create_topic_request(name, partitions, &[]), 7);
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     }
 }
 
-/// Time from now on.
+/// Returns the simulated time `span` from now.
 pub fn after(cluster: &Cluster, span: Span) -> Ticks {
     cluster.net.now() + span
 }

@@ -1,8 +1,8 @@
-//! Short stories that come to another end if the product has the bug that is planted for them.
+//! Short scenarios whose outcome changes when a specific bug is planted.
 
 use std::fmt::Debug;
 
-use super::placing::MINIMUM;
+use super::placement::MIN_ISR;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, Reply};
 use crate::base::plant::plant;
@@ -10,7 +10,9 @@ use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::Recovery;
 use crate::journal::StreamId;
 use crate::runtime::sim::{DiskFaults, SimDisk};
-use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, text, values_in};
+use crate::shard::tests::{
+    batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in,
+};
 use crate::wire::ErrorCode;
 use crate::wire::batch::BatchBuilder;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
@@ -20,22 +22,22 @@ use crate::wire::messages::offset_commit_request::{
 use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use crate::wire::messages::*;
 
-/// What the story comes to, and what with the bug.
+/// Asserts that `scenario` returns `outcomes[0]` normally, and `outcomes[1]` with `bug` planted.
 #[track_caller]
-pub fn check<T: PartialEq + Debug>(bug: &'static str, ends: [T; 2], story: impl Fn() -> T) {
-    let [right, wrong] = ends;
+pub fn check<T: PartialEq + Debug>(bug: &'static str, outcomes: [T; 2], scenario: impl Fn() -> T) {
+    let [right, wrong] = outcomes;
     let planted = plant(bug);
-    assert_eq!(story(), wrong, "with the bug: {bug}");
+    assert_eq!(scenario(), wrong, "with the bug: {bug}");
     drop(planted);
-    assert_eq!(story(), right, "without the bug: {bug}");
+    assert_eq!(scenario(), right, "without the bug: {bug}");
 }
 
-pub fn code_of(told: &ProduceResponse) -> ErrorCode {
-    let code = told.responses[0].partition_responses[0].error_code;
+pub fn code_of(response: &ProduceResponse) -> ErrorCode {
+    let code = response.responses[0].partition_responses[0].error_code;
     ErrorCode::from_i16(code).expect("a known code")
 }
 
-/// The next record of an idempotent producer.
+/// Builds an idempotent producer's Produce request with the sequence `number`.
 pub fn numbered(number: i32) -> ProduceRequest {
     let value = number.to_string();
     let batch = BatchBuilder::new().producer(9, 0, number);
@@ -48,28 +50,28 @@ fn texts(texts: &[&str]) -> Vec<String> {
 }
 
 impl Cluster {
-    /// As `until`, for what is over within a millisecond.
+    /// Like `until`, but polls often enough for states that last under a millisecond.
     #[track_caller]
-    fn catch(&mut self, what: &str, mut is_so: impl FnMut(&mut Self) -> bool) {
+    fn poll_until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
         for _ in 0..100_000 {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
-            self.pass(Span(50_000));
+            self.advance(Span(50_000));
         }
         panic!("never: {what}");
     }
 
-    /// Its links end, and no new one comes about.
+    /// Resets a node's links and keeps them from reconnecting.
     fn unplug(&mut self, node: usize) {
-        self.cut_off(node);
+        self.isolate(node);
         let others = (0..NODES).filter(|other| *other != node);
         others.for_each(|other| self.net.reset(node, other));
     }
 
-    /// A topic with a partition on these nodes, and another minimum of replicas.
+    /// Creates a topic with one partition on `nodes` and the given `min.insync.replicas`.
     fn create_on(&mut self, topic: &str, nodes: &[usize], minimum: &str) {
-        let mut request = creation(topic, -1, &[(MINIMUM, minimum)]);
+        let mut request = create_topic_request(topic, -1, &[(MIN_ISR, minimum)]);
         let brokers = nodes.iter().map(|node| NodeId(*node as u16).broker_id());
         let brokers = brokers.map(BrokerId).collect();
         let assigned = CreatableReplicaAssignment::default().with_broker_ids(brokers);
@@ -87,37 +89,37 @@ impl Cluster {
 
     fn append(&mut self, node: usize, topic: &str, value: &str) -> i16 {
         let request = produce_of(topic, 0, -1, batch_of(value.as_bytes()));
-        let response = self.ask(node, &request, 9);
+        let response = self.call(node, &request, 9);
         response.responses[0].partition_responses[0].error_code
     }
 }
 
 #[test]
-fn a_topic_is_not_acknowledged_before_most_nodes_know_of_it() {
+fn a_topic_creation_is_not_acknowledged_before_a_majority_has_it() {
     check("speculative state shown", [false, true], || {
         let mut cluster = Cluster::formed(401);
-        let leader = cluster.quorum_leader();
+        let leader = cluster.controller_node();
 
-        cluster.cut_off(leader);
-        let request = creation("known-to-one", 1, &[]);
-        let told = cluster.ask_within(Span::seconds(8), leader, &request, 7);
+        cluster.isolate(leader);
+        let request = create_topic_request("known-to-one", 1, &[]);
+        let response = cluster.call_within(Span::seconds(8), leader, &request, 7);
 
-        told.is_some_and(|told| told.topics[0].error_code == 0)
+        response.is_some_and(|response| response.topics[0].error_code == 0)
     });
 }
 
-/// Two disks were put back to an older state, and the third one has lost its metadata alone.
+/// Two disks are rolled back, and the third loses only its metadata.
 #[test]
 fn a_disk_keeps_records_that_the_metadata_does_not_know_yet() {
-    let ends = [texts(&["one"]), texts(&[])];
-    check("streams dropped by stale metadata", ends, || {
+    let outcomes = [texts(&["one"]), texts(&[])];
+    check("streams dropped by stale metadata", outcomes, || {
         let (mut cluster, _) = with_topic(406);
-        cluster.pass(Span::seconds(1));
-        let former = [0, 1].map(|node| cluster.disk_now(node));
+        cluster.advance(Span::seconds(1));
+        let former = [0, 1].map(|node| cluster.snapshot_disk(node));
         let topic = cluster.topic_led_by(2);
         let stream = cluster.place(&topic, 0).stream;
         assert_eq!(cluster.append(2, &topic, "one"), 0);
-        cluster.pass(Span::seconds(1));
+        cluster.advance(Span::seconds(1));
 
         (0..NODES).for_each(|node| cluster.kill(node));
         for (node, disk) in former.into_iter().enumerate() {
@@ -125,28 +127,28 @@ fn a_disk_keeps_records_that_the_metadata_does_not_know_yet() {
         }
         let disk = cluster.net.world(2).disk(ShardId::ZERO);
         assert!(disk.rot_page_of(b"\"cluster_id\"", 20));
-        cluster.may_end.push(2);
+        cluster.may_exit.push(2);
         (0..NODES).for_each(|node| cluster.boot(node));
-        cluster.pass(Span::seconds(8));
+        cluster.advance(Span::seconds(8));
 
         cluster.texts_on_disk(2, stream)
     });
 }
 
-/// Two nodes are lost for good. The second shard of the third has records of a topic that is not on
-/// the disk of its first one.
+/// Two nodes are lost permanently. Shard 1 of the third has records of a topic that is missing from
+/// the metadata on its shard 0.
 #[test]
-fn a_cluster_begins_anew_with_a_node_whose_records_are_ahead_of_its_metadata() {
+fn a_cluster_recovers_from_a_node_whose_records_are_ahead_of_its_metadata() {
     check("a recovery gives streams again", [true, false], || {
         let mut cluster = Cluster::start_with(432, 2);
-        cluster.until_whole();
+        cluster.until_healthy();
         cluster.create_topic(0, TOPIC, 1);
         cluster.produce("one");
-        cluster.pass(Span::seconds(1));
-        let behind = cluster.disk_now(0);
+        cluster.advance(Span::seconds(1));
+        let behind = cluster.snapshot_disk(0);
         let forgotten = topic_with_records(&mut cluster, "forgotten");
-        let known = cluster.metadata(0).expect("it is up");
-        let (from, to) = (known.cluster_id().to_owned(), "another".to_owned());
+        let metadata = cluster.metadata(0).expect("it is up");
+        let (from, to) = (metadata.cluster_id().to_owned(), "another".to_owned());
 
         (0..NODES).for_each(|node| cluster.kill(node));
         *cluster.net.world(0).disk(ShardId::ZERO) = behind;
@@ -162,10 +164,10 @@ fn a_cluster_begins_anew_with_a_node_whose_records_are_ahead_of_its_metadata() {
                 ..Recovery::default()
             },
         ));
-        cluster.may_end.push(0);
+        cluster.may_exit.push(0);
         (0..NODES).for_each(|node| cluster.boot(node));
-        cluster.until("it is whole, or has ended", |cluster| {
-            cluster.is_whole() || !cluster.is_up(0)
+        cluster.until("the cluster is healthy or node 0 exits", |cluster| {
+            cluster.is_healthy() || !cluster.is_up(0)
         });
         if !cluster.is_up(0) {
             return false;
@@ -173,45 +175,45 @@ fn a_cluster_begins_anew_with_a_node_whose_records_are_ahead_of_its_metadata() {
 
         let newest = topic_with_records(&mut cluster, "newest");
         assert!(newest.iter().min() > forgotten.iter().max(), "{newest:?}");
-        // What the recovery wrote is read again.
+        // Restart, to read back what the recovery wrote.
         cluster.kill(0);
         cluster.boot(0);
-        cluster.until_whole();
+        cluster.until_healthy();
         let leader = cluster.leader(0, TOPIC, 0).expect("it is led");
-        let read = cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 1_000, 1), 11);
+        let read = cluster.call(leader, &fetch_of(&[(TOPIC, 0, 0)], 1_000, 1), 11);
         values_in(read.responses[0].partitions[0].records.as_ref()) == [b"one"]
     });
 }
 
-/// Makes a topic on all shards, and gives each partition its first record. Returns their streams.
+/// Creates a topic on all shards with one record per partition, and returns its streams.
 fn topic_with_records(cluster: &mut Cluster, topic: &str) -> Vec<StreamId> {
     cluster.create_topic(0, topic, 6);
     let write = |partition: u32| {
         let leader = cluster.set_of(topic, partition).leader.expect("it is led");
         let request = produce_of(topic, partition as i32, -1, batch_of(b"first"));
-        let told = cluster.ask(usize::from(leader.0), &request, 9);
-        let part = &told.responses[0].partition_responses[0];
+        let response = cluster.call(usize::from(leader.0), &request, 9);
+        let part = &response.responses[0].partition_responses[0];
         assert_eq!((part.error_code, part.base_offset), (0, 0));
         cluster.place(topic, partition).stream
     };
     (0..6).map(write).collect()
 }
 
-/// It hears only later that they were committed.
+/// A follower learns the high watermark only after the records are committed.
 #[test]
-fn a_follower_keeps_records_that_it_has_not_shown_when_another_begins_to_lead() {
-    let ends = [texts(&["one", "two", "three"]), texts(&["one", "three"])];
-    check("truncation by HW", ends, || {
+fn a_follower_does_not_truncate_to_its_high_watermark_on_a_leader_change() {
+    let outcomes = [texts(&["one", "two", "three"]), texts(&["one", "three"])];
+    check("truncation by HW", outcomes, || {
         let (mut cluster, first) = with_topic(402);
         let stream = cluster.place(TOPIC, 0).stream;
         cluster.produce("one");
-        cluster.pass(Span::seconds(1));
+        cluster.advance(Span::seconds(1));
         cluster.produce("two");
 
         cluster.kill(first);
         let others = [(first + 1) % NODES, (first + 2) % NODES];
         let mut next = first;
-        cluster.catch("the last one knows who leads next", |cluster| {
+        cluster.poll_until("the last one knows who leads next", |cluster| {
             let leaders = others.map(|node| cluster.leader(node, TOPIC, 0));
             next = leaders[0].unwrap_or(first);
             next != first && leaders[0] == leaders[1]
@@ -220,16 +222,16 @@ fn a_follower_keeps_records_that_it_has_not_shown_when_another_begins_to_lead() 
         cluster.boot(first);
         cluster.produce("three");
         cluster.boot(next);
-        cluster.until_whole();
+        cluster.until_healthy();
 
         cluster.texts_on_disk(next, stream)
     });
 }
 
 #[test]
-fn a_replica_that_was_left_behind_does_not_lead_though_no_other_is_there() {
-    let ends = [texts(&["one", "two"]), texts(&["one"])];
-    check("stale ISR elected", ends, || {
+fn an_out_of_sync_replica_is_not_elected_even_if_it_is_the_only_one_running() {
+    let outcomes = [texts(&["one", "two"]), texts(&["one"])];
+    check("stale ISR elected", outcomes, || {
         let mut cluster = Cluster::formed(403);
         cluster.create_on("t", &[0, 1], "1");
         let stream = cluster.place("t", 0).stream;
@@ -239,9 +241,9 @@ fn a_replica_that_was_left_behind_does_not_lead_though_no_other_is_there() {
 
         cluster.kill(0);
         cluster.boot(1);
-        cluster.pass(Span::seconds(4));
+        cluster.advance(Span::seconds(4));
         cluster.boot(0);
-        cluster.until_whole();
+        cluster.until_healthy();
 
         cluster.texts_on_disk(0, stream)
     });
@@ -249,26 +251,26 @@ fn a_replica_that_was_left_behind_does_not_lead_though_no_other_is_there() {
 
 #[test]
 fn a_leader_that_was_replaced_acknowledges_nothing_that_the_next_one_lacks() {
-    let ends = [ErrorCode::NotLeaderOrFollower, ErrorCode::None];
-    check("old leader acknowledges", ends, || {
+    let outcomes = [ErrorCode::NotLeaderOrFollower, ErrorCode::None];
+    check("old leader acknowledges", outcomes, || {
         let (mut cluster, _) = with_topic(404);
-        let old = (cluster.quorum_leader() + 1) % NODES;
+        let old = (cluster.controller_node() + 1) % NODES;
         let topic = cluster.topic_led_by(old);
         let stream = cluster.place(&topic, 0).stream;
-        cluster.until_whole();
+        cluster.until_healthy();
 
         cluster.unplug(old);
         let request = produce_of(&topic, 0, -1, batch_of(b"one"));
-        let asked = cluster.ask_later(old, &request, 9).expect("it is up");
+        let sent = cluster.send_request(old, &request, 9).expect("it is up");
         let other = (old + 1) % NODES;
         cluster.until("another leads", |cluster| {
             let leader = cluster.leader(other, &topic, 0);
             leader.is_some_and(|leader| leader != old)
         });
         cluster.net.heal();
-        cluster.until_whole();
+        cluster.until_healthy();
 
-        let Reply::Came(reply) = cluster.reply::<ProduceRequest>(asked) else {
+        let Reply::Received(reply) = cluster.reply::<ProduceRequest>(sent) else {
             panic!("no answer");
         };
         assert_eq!(cluster.texts_on_disk(old, stream), texts(&[]));
@@ -276,18 +278,21 @@ fn a_leader_that_was_replaced_acknowledges_nothing_that_the_next_one_lacks() {
     });
 }
 
-/// Its machine stood still, and it has not heard yet that another leads. For some clients the wrong
-/// answer is final.
+/// The paused leader does not know yet that it was replaced. The wrong error is fatal to some
+/// clients.
 #[test]
-fn a_leader_that_slept_does_not_judge_producers_by_what_it_knew_of_them() {
-    let ends = [
+fn a_paused_leader_does_not_validate_sequences_against_stale_producer_state() {
+    let outcomes = [
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::OutOfOrderSequenceNumber,
     ];
-    check("old producer state judges", ends, || {
+    check("old producer state judges", outcomes, || {
         let (mut cluster, old) = with_topic(415);
         let other = (old + 1) % NODES;
-        assert_eq!(code_of(&cluster.ask(old, &numbered(0), 9)), ErrorCode::None);
+        assert_eq!(
+            code_of(&cluster.call(old, &numbered(0), 9)),
+            ErrorCode::None
+        );
         cluster.net.world(old).pause(Span::seconds(4));
         cluster.until("another leads", |cluster| {
             let leader = cluster.leader(other, TOPIC, 0);
@@ -295,39 +300,39 @@ fn a_leader_that_slept_does_not_judge_producers_by_what_it_knew_of_them() {
         });
         let next = cluster.leader(other, TOPIC, 0).expect("it is led");
         assert_eq!(
-            code_of(&cluster.ask(next, &numbered(1), 9)),
+            code_of(&cluster.call(next, &numbered(1), 9)),
             ErrorCode::None
         );
 
-        // A gap is final only when the batch comes again.
+        // A sequence gap gets a fatal error only when the same batch is retried.
         cluster.pipeline(old, [2, 2].map(numbered))[1]
     });
 }
 
 #[test]
-fn a_producer_writes_again_what_was_cut_from_a_leader() {
-    let ends = [texts(&["0", "x", "1"]), texts(&["0", "x"])];
-    check("producer state not taken back", ends, || {
+fn a_retry_of_a_truncated_batch_is_appended_again() {
+    let outcomes = [texts(&["0", "x", "1"]), texts(&["0", "x"])];
+    check("producer state not taken back", outcomes, || {
         let (mut cluster, leader) = with_topic(405);
         let stream = cluster.place(TOPIC, 0).stream;
         assert_eq!(
-            code_of(&cluster.ask(leader, &numbered(0), 9)),
+            code_of(&cluster.call(leader, &numbered(0), 9)),
             ErrorCode::None
         );
 
         cluster.unplug(leader);
         assert_ne!(
-            code_of(&cluster.ask(leader, &numbered(1), 9)),
+            code_of(&cluster.call(leader, &numbered(1), 9)),
             ErrorCode::None
         );
         cluster.net.heal();
         cluster.until("the first leads again", |cluster| {
-            cluster.is_whole() && cluster.leader(leader, TOPIC, 0) == Some(leader)
+            cluster.is_healthy() && cluster.leader(leader, TOPIC, 0) == Some(leader)
         });
-        // Takes the place of what was cut.
+        // This record takes the offset of the truncated batch.
         assert_eq!(cluster.append(leader, TOPIC, "x"), 0);
         assert_eq!(
-            code_of(&cluster.ask(leader, &numbered(1), 9)),
+            code_of(&cluster.call(leader, &numbered(1), 9)),
             ErrorCode::None
         );
 
@@ -336,7 +341,7 @@ fn a_producer_writes_again_what_was_cut_from_a_leader() {
 }
 
 #[test]
-fn a_record_is_acknowledged_once_it_is_on_the_disk_of_another_and_not_when_it_was_sent() {
+fn a_record_is_acknowledged_when_followers_have_flushed_it_not_when_it_is_sent() {
     check("SentCounts", [None, Some(0)], || {
         let (mut cluster, leader) = with_topic(412);
         let hangs = DiskFaults {
@@ -353,17 +358,17 @@ fn a_record_is_acknowledged_once_it_is_on_the_disk_of_another_and_not_when_it_wa
 }
 
 #[test]
-fn a_leader_that_was_replaced_gives_up_what_the_next_one_lacks() {
-    let ends = [texts(&["one", "two"]), texts(&["one", "lost"])];
-    check("NothingCut", ends, || {
+fn a_replaced_leader_truncates_what_the_new_leader_lacks() {
+    let outcomes = [texts(&["one", "two"]), texts(&["one", "lost"])];
+    check("NothingCut", outcomes, || {
         let (mut cluster, old) = with_topic(413);
         let stream = cluster.place(TOPIC, 0).stream;
         cluster.produce("one");
-        cluster.pass(Span::seconds(1));
+        cluster.advance(Span::seconds(1));
 
         cluster.unplug(old);
-        let trusting = produce_of(TOPIC, 0, 1, batch_of(b"lost"));
-        cluster.ask(old, &trusting, 9);
+        let acks_one = produce_of(TOPIC, 0, 1, batch_of(b"lost"));
+        cluster.call(old, &acks_one, 9);
         cluster.until("another leads", |cluster| {
             let leader = cluster.leader((old + 1) % NODES, TOPIC, 0);
             leader.is_some_and(|leader| leader != old)
@@ -373,15 +378,15 @@ fn a_leader_that_was_replaced_gives_up_what_the_next_one_lacks() {
             .expect("it is led");
         assert_eq!(cluster.append(next, TOPIC, "two"), 0);
         cluster.net.heal();
-        cluster.until_whole();
+        cluster.until_healthy();
 
         cluster.texts_on_disk(old, stream)
     });
 }
 
-/// One replica would be enough for this topic.
+/// The topic has `min.insync.replicas=1`.
 #[test]
-fn a_leader_goes_on_without_the_others_only_if_most_nodes_agree() {
+fn a_leader_shrinks_its_isr_only_with_the_quorums_approval() {
     check(
         "LeaverForgotten",
         [ErrorCode::NotLeaderOrFollower, ErrorCode::None],
@@ -396,9 +401,11 @@ fn a_leader_goes_on_without_the_others_only_if_most_nodes_agree() {
     );
 }
 
-fn offset_of(told: &OffsetFetchResponse) -> Result<i64, ErrorCode> {
-    let part = told.topics.first().map(|topic| &topic.partitions[0]);
-    let code = told.error_code.max(part.map_or(0, |part| part.error_code));
+fn offset_of(response: &OffsetFetchResponse) -> Result<i64, ErrorCode> {
+    let part = response.topics.first().map(|topic| &topic.partitions[0]);
+    let code = response
+        .error_code
+        .max(part.map_or(0, |part| part.error_code));
     match ErrorCode::from_i16(code) {
         Some(ErrorCode::None) => Ok(part.map_or(-1, |part| part.committed_offset)),
         code => Err(code.expect("a known code")),
@@ -415,14 +422,14 @@ fn fetch_offset() -> OffsetFetchRequest {
 }
 
 impl Cluster {
-    /// The node that answers for the group `g`.
+    /// Returns the node that coordinates group `g`.
     fn coordinator_of_g(&mut self) -> usize {
-        let seek = FindCoordinatorRequest::default().with_key(text("g"));
-        let told = self.insist((0, "g"), &seek, 3, |it| it.error_code);
-        super::clients::node_of(&told.host)
+        let find = FindCoordinatorRequest::default().with_key(text("g"));
+        let response = self.call_coordinator((0, "g"), &find, 3, |it| it.error_code);
+        super::clients::node_of(&response.host)
     }
 
-    /// One of these nodes coordinates the group, or will.
+    /// Commits an offset for group `g`, retrying on `nodes` until one of them is the coordinator.
     #[track_caller]
     fn commit_offset(&mut self, nodes: &[usize], offset: i64) {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
@@ -435,15 +442,15 @@ impl Cluster {
             .with_topics(vec![topic]);
         self.until("an offset is committed", |cluster| {
             nodes.iter().any(|node| {
-                let told = cluster.ask(*node, &request, 7);
-                told.topics[0].partitions[0].error_code == 0
+                let response = cluster.call(*node, &request, 7);
+                response.topics[0].partitions[0].error_code == 0
             })
         });
     }
 }
 
 #[test]
-fn a_coordinator_says_nothing_of_a_group_before_it_has_read_all_of_it() {
+fn a_coordinator_serves_no_offsets_before_it_has_loaded() {
     check(
         "coordinator answers before it has loaded",
         [Some(7), Some(-1)],
@@ -455,10 +462,10 @@ fn a_coordinator_says_nothing_of_a_group_before_it_has_read_all_of_it() {
             cluster.kill(first);
             let others = [(first + 1) % NODES, (first + 2) % NODES];
             let mut found = None;
-            cluster.catch("another answers", |cluster| {
+            cluster.poll_until("another answers", |cluster| {
                 found = others.into_iter().find_map(|node| {
-                    let told = cluster.ask(node, &fetch_offset(), 5);
-                    offset_of(&told).ok()
+                    let response = cluster.call(node, &fetch_offset(), 5);
+                    offset_of(&response).ok()
                 });
                 found.is_some()
             });
@@ -468,40 +475,41 @@ fn a_coordinator_says_nothing_of_a_group_before_it_has_read_all_of_it() {
     );
 }
 
-/// It does not know that another has its place.
+/// The isolated coordinator does not know that it was replaced.
 #[test]
-fn a_coordinator_without_the_others_does_not_speak_for_its_groups() {
-    let ends = [Err(ErrorCode::NotCoordinator), Ok(1)];
-    check("two coordinators", ends, || {
+fn an_isolated_coordinator_returns_not_coordinator() {
+    let outcomes = [Err(ErrorCode::NotCoordinator), Ok(1)];
+    check("two coordinators", outcomes, || {
         let (mut cluster, _) = with_topic(409);
         let first = cluster.coordinator_of_g();
         cluster.commit_offset(&[first], 1);
 
-        cluster.cut_off(first);
+        cluster.isolate(first);
         let others = [(first + 1) % NODES, (first + 2) % NODES];
         cluster.commit_offset(&others, 2);
-        let told = cluster.ask(first, &fetch_offset(), 5);
+        let response = cluster.call(first, &fetch_offset(), 5);
 
-        offset_of(&told)
+        offset_of(&response)
     });
 }
 
-/// Its clock goes before the leader's.
+/// The followers' clocks are ahead of the leader's.
 #[test]
-fn a_follower_gives_up_nothing_that_its_leader_keeps() {
+fn a_follower_deletes_nothing_that_its_leader_retains() {
     check(
         "a follower trims by itself",
         [[1; NODES], [1, 0, 0]],
         || {
             let mut cluster = Cluster::formed(410);
-            let made = cluster.create(&creation("t", 1, &[("retention.ms", "5000")]));
-            assert_eq!(made, Ok(3));
+            let created =
+                cluster.create(&create_topic_request("t", 1, &[("retention.ms", "5000")]));
+            assert_eq!(created, Ok(3));
             let leader = cluster.set_of("t", 0).leader.expect("it is led");
             let leader = usize::from(leader.0);
             cluster.net.world(leader).jump_wall_clock(-3_600_000);
             assert_eq!(cluster.append(leader, "t", "one"), 0);
 
-            cluster.pass(Span::seconds(20));
+            cluster.advance(Span::seconds(20));
 
             let stream = cluster.place("t", 0).stream;
             [0, 1, 2].map(|step| {
@@ -514,8 +522,8 @@ fn a_follower_gives_up_nothing_that_its_leader_keeps() {
 
 #[test]
 fn a_node_that_was_away_keeps_nothing_of_a_topic_that_was_deleted() {
-    let ends = [texts(&[]), texts(&["one"])];
-    check("a deleted topic comes back", ends, || {
+    let outcomes = [texts(&[]), texts(&["one"])];
+    check("a deleted topic comes back", outcomes, || {
         let (mut cluster, _) = with_topic(411);
         cluster.produce("one");
         let stream = cluster.place(TOPIC, 0).stream;
@@ -526,7 +534,7 @@ fn a_node_that_was_away_keeps_nothing_of_a_topic_that_was_deleted() {
     });
 }
 
-/// Its disk says that it leads, and another node may do so since.
+/// The node's stored metadata names it as leader, but another node may lead by now.
 #[test]
 fn a_node_that_has_just_started_leads_nothing_before_it_is_registered() {
     let bug = "a node leads before it is registered";
@@ -538,7 +546,7 @@ fn a_node_that_has_just_started_leads_nothing_before_it_is_registered() {
         let place = cluster.place(TOPIC, 0);
         cluster.kill(leader);
         cluster.boot(leader);
-        cluster.catch("it knows what it led", |cluster| {
+        cluster.poll_until("it knows what it led", |cluster| {
             cluster.leader(leader, TOPIC, 0) == Some(leader)
         });
 

@@ -1,10 +1,10 @@
-//! Relaxed topics on a cluster: what is acknowledged without a disk, and who leads after a power
-//! cut. The topic is on nodes 2, 3 and 4 of five.
+//! Tests of relaxed topics in a cluster: acknowledgement before the disk write, and elections after
+//! a power cut. The topic is on nodes 2, 3 and 4 of five.
 
 use super::Cluster;
 use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
-use super::placing::MINIMUM;
-use super::replicas::finding;
+use super::placement::MIN_ISR;
+use super::replicas::panic_message;
 use crate::base::plant::plant;
 use crate::base::random::Random;
 use crate::base::scale::scale_down;
@@ -12,15 +12,15 @@ use crate::base::{ShardId, Span};
 use crate::groups::OFFSETS_TOPIC;
 use crate::runtime::sim::DiskFaults;
 use crate::shard::tests::configs::{SET, TOPIC, edit_of};
-use crate::shard::tests::{batch_of, creation, fetch_of, produce_of, values_in};
+use crate::shard::tests::{batch_of, create_topic_request, fetch_of, produce_of, values_in};
 use crate::wire::messages::{BrokerId, DescribeTopicPartitionsRequest};
 
-/// Each of the two partitions has the flushed record "old".
+/// Starts a cluster whose two relaxed partitions each have the flushed record "old".
 fn start(seed: u64) -> Cluster {
-    let configs = [(MINIMUM, "2"), ("flush.messages", "1000000")];
+    let configs = [(MIN_ISR, "2"), ("flush.messages", "1000000")];
     let mut cluster = with_configs(seed, 1, &[&[2, 3, 4], &[2, 3, 4]], &configs);
     (0..2).for_each(|partition| write(&mut cluster, partition, "old"));
-    cluster.pass(Span::millis(200));
+    cluster.advance(Span::millis(200));
     cluster
 }
 
@@ -34,7 +34,7 @@ fn stall_disk(cluster: &mut Cluster, node: usize) {
 
 fn is_acknowledged(cluster: &mut Cluster, acks: i16) -> bool {
     let request = produce_of("t", 0, acks, batch_of(b"new"));
-    let response = cluster.ask_within(Span::millis(100), 2, &request, 9);
+    let response = cluster.call_within(Span::millis(100), 2, &request, 9);
     response.is_some_and(|it| it.responses[0].partition_responses[0].error_code == 0)
 }
 
@@ -44,11 +44,11 @@ fn records_are_acknowledged_and_read_without_any_disk_and_survive_a_kill_of_all(
     (2..5).for_each(|node| stall_disk(&mut cluster, node));
 
     assert!(is_acknowledged(&mut cluster, 1) && is_acknowledged(&mut cluster, -1));
-    let fetched = cluster.ask(2, &fetch_of(&[("t", 0, 1)], 0, 0), 11);
+    let fetched = cluster.call(2, &fetch_of(&[("t", 0, 1)], 0, 0), 11);
     (2..5).for_each(|node| cluster.kill(node));
-    (2..5).for_each(|node| cluster.mend_disks(node));
+    (2..5).for_each(|node| cluster.clear_disk_faults(node));
     (2..5).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
 
     let records = fetched.responses[0].partitions[0].records.as_ref();
     assert_eq!(values_in(records), [b"new", b"new"]);
@@ -70,7 +70,7 @@ fn a_change_of_the_config_moves_the_topic_between_relaxed_and_flushed_sets() {
     let mut cluster = start(3);
 
     for (value, is_relaxed) in [("1", false), ("500", true), ("1", false)] {
-        cluster.ask(
+        cluster.call(
             0,
             &edit_of(TOPIC, "t", &[("flush.messages", SET, Some(value))]),
             1,
@@ -94,12 +94,12 @@ fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
         .into_iter()
         .for_each(|node| kill_and_wait(&mut cluster, node));
 
-    cluster.ask(
+    cluster.call(
         0,
         &edit_of(TOPIC, "t", &[("flush.messages", SET, Some("1"))]),
         1,
     );
-    cluster.pass(Span::seconds(2));
+    cluster.advance(Span::seconds(2));
 
     assert!(is_relaxed(&mut cluster));
     cluster.boot(3);
@@ -107,19 +107,19 @@ fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
 }
 
 #[test]
-fn a_default_of_the_brokers_relaxes_new_topics_that_do_not_ask_to_be_flushed() {
+fn a_broker_default_relaxes_new_topics_unless_they_override_it() {
     let mut cluster = Cluster::down(5, 1);
     let default = ("log.flush.interval.messages", "1000".to_owned());
     cluster.broker_configs.push(default);
     (0..cluster.nodes).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
 
     for (topic, configs, is_relaxed) in [
         ("plain", &[][..], true),
         ("flushed", &[("flush.messages", "1")], false),
         (OFFSETS_TOPIC, &[], false),
     ] {
-        cluster.ask(0, &creation(topic, 1, configs), 7);
+        cluster.call(0, &create_topic_request(topic, 1, configs), 7);
 
         let id = cluster.place(topic, 0).set.expect("it is replicated");
         let set = cluster.metadata(0).and_then(|known| known.set(id));
@@ -127,11 +127,16 @@ fn a_default_of_the_brokers_relaxes_new_topics_that_do_not_ask_to_be_flushed() {
     }
 }
 
-/// The leader loses its page cache, and returns long before the other eligible replica.
+/// Runs a scenario in which the leader loses its page cache and returns long before the other ELR
+/// member.
 fn lose_the_leaders_tail() {
     let mut cluster = start(4);
     kill_and_wait(&mut cluster, 4);
-    let mut flushed = cluster.net.world(2).disk(ShardId::ZERO).copy_with_fate(3);
+    let mut flushed = cluster
+        .net
+        .world(2)
+        .disk(ShardId::ZERO)
+        .copy_with_crash_seed(3);
     flushed.cut_power();
     stall_disk(&mut cluster, 2);
     assert!(is_acknowledged(&mut cluster, -1));
@@ -139,9 +144,9 @@ fn lose_the_leaders_tail() {
     (2..4).for_each(|node| cluster.kill(node));
     *cluster.net.world(2).disk(ShardId::ZERO) = flushed;
     [2, 4].into_iter().for_each(|node| cluster.boot(node));
-    cluster.pass(Span::seconds(30));
+    cluster.advance(Span::seconds(30));
     assert_eq!(leader(&mut cluster, 0), None, "elected too early");
-    let described = cluster.ask(0, &DescribeTopicPartitionsRequest::default(), 0);
+    let described = cluster.call(0, &DescribeTopicPartitionsRequest::default(), 0);
     let partition = &described.topics[0].partitions[0];
     assert_eq!(
         partition.eligible_leader_replicas,
@@ -149,7 +154,7 @@ fn lose_the_leaders_tail() {
     );
     assert_eq!(partition.last_known_elr, Some(vec![BrokerId(2000)]));
     cluster.boot(3);
-    cluster.until_whole();
+    cluster.until_healthy();
 
     check(&mut cluster, 0, &["old", "new"]);
 }
@@ -159,7 +164,9 @@ fn a_replica_that_has_lost_its_tail_is_not_elected_over_one_that_has_not() {
     lose_the_leaders_tail();
 
     let _planted = plant("relaxed sets do not wait");
-    assert!(finding(lose_the_leaders_tail).is_some_and(|it| it.contains("elected too early")));
+    assert!(
+        panic_message(lose_the_leaders_tail).is_some_and(|it| it.contains("elected too early"))
+    );
 }
 
 #[test]
@@ -182,15 +189,15 @@ fn after_power_cuts_of_all_replicas_they_agree_on_a_prefix_with_all_flushed_reco
         (2..5).for_each(|node| cluster.cut_power(node));
         cluster.net.heal();
         for node in (0..3).map(|it| 2 + (seed as usize + it) % 3) {
-            cluster.mend_disks(node);
+            cluster.clear_disk_faults(node);
             cluster.boot(node);
-            cluster.pass(Span::millis(random.below(3_000)));
+            cluster.advance(Span::millis(random.below(3_000)));
         }
-        cluster.until_whole();
+        cluster.until_healthy();
 
         for (partition, written) in (0..).zip(&written) {
             write(&mut cluster, partition, "later");
-            cluster.pass(Span::millis(200));
+            cluster.advance(Span::millis(200));
             let stream = cluster.place("t", partition).stream;
             let kept = (cluster.values_on_disk(2, stream).len() - 1).max(1);
             let prefix = written[..kept].iter().map(String::as_str);
@@ -202,5 +209,5 @@ fn after_power_cuts_of_all_replicas_they_agree_on_a_prefix_with_all_flushed_reco
             lost += written.len() - kept;
         }
     }
-    assert!(lost > 0, "no power cut took anything");
+    assert!(lost > 0, "no power cut lost any record");
 }

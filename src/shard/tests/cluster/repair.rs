@@ -1,4 +1,4 @@
-//! Damaged records are replaced with copies from other replicas, and no good copy is given up.
+//! Tests that damaged records are repaired from other replicas, and no intact copy is discarded.
 
 use bytes::Bytes;
 
@@ -13,11 +13,11 @@ use crate::journal::{Index, StreamId};
 use crate::runtime::Machine;
 use crate::runtime::sim::logged;
 use crate::shard::tests::configs::edit_of;
-use crate::shard::tests::{batch_of, creation, fetch_of, produce_of, values_in};
+use crate::shard::tests::{batch_of, create_topic_request, fetch_of, produce_of, values_in};
 use crate::wire::ErrorCode;
 
-/// Positions in the page of a write group: its header, which loses the rows too, and its first
-/// batch.
+/// A byte position in a write group's header, where damage also loses the group's rows. `IN_BATCH`
+/// is one in its first batch.
 const IN_HEADER: u64 = 20;
 pub const IN_BATCH: u64 = 64 + 63;
 const VALUES: [&str; 5] = ["value 0", "value 1", "value 2", "value 3", "value 4"];
@@ -36,12 +36,12 @@ impl Cluster {
         assert!(disk.rot_page_of(needle, at), "node {node} lacks the bytes");
     }
 
-    /// A node that loses a group header after the last change of the metadata discards its copy of
-    /// the metadata, and a majority must not do that at once.
+    /// Appends a metadata change. A node that loses a write group header after its last metadata
+    /// change discards its metadata, and a majority must not do that at once.
     fn write_metadata(&mut self) {
-        self.pass(Span::millis(300));
+        self.advance(Span::millis(300));
         self.create_topic(0, "later", 1);
-        self.pass(Span::millis(300));
+        self.advance(Span::millis(300));
     }
 
     fn kill_all(&mut self) {
@@ -66,37 +66,37 @@ impl Cluster {
     }
 
     pub fn until_repaired(&mut self) {
-        self.until_whole();
-        self.pass(Span::seconds(1));
+        self.until_healthy();
+        self.advance(Span::seconds(1));
         self.until("no damage is left", |cluster| {
             (0..NODES).all(|node| cluster.metric_of(node, "thalweg_damaged_ranges") == 0)
         });
-        self.until_whole();
-        self.pass(Span::millis(200));
+        self.until_healthy();
+        self.advance(Span::millis(200));
     }
 
-    /// The error code and the values that a fetch gets from the leader that `asked` knows.
-    fn fetch_from_leader(&mut self, asked: usize, offset: i64) -> Option<(i16, Vec<Vec<u8>>)> {
-        let leader = self.leader(asked, TOPIC, 0)?;
+    /// Fetches from the leader that `node` reports, and returns the error code and values.
+    fn fetch_from_leader(&mut self, node: usize, offset: i64) -> Option<(i16, Vec<Vec<u8>>)> {
+        let leader = self.leader(node, TOPIC, 0)?;
         let request = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
-        let response = self.ask_within(Span::seconds(1), leader, &request, 11)?;
+        let response = self.call_within(Span::seconds(1), leader, &request, 11)?;
         let part = &response.responses[0].partitions[0];
         Some((part.error_code, values_in(part.records.as_ref())))
     }
 }
 
-/// A cluster whose topic has `VALUES`, each in a write group of its own; and its leader.
+/// Returns a cluster whose topic has `VALUES`, one per write group, and the topic's leader.
 fn with_values(seed: u64) -> (Cluster, usize) {
     let (mut cluster, leader) = with_topic(seed);
     for value in VALUES {
-        cluster.pass(Span::millis(300));
+        cluster.advance(Span::millis(300));
         cluster.produce(value);
     }
     cluster.write_metadata();
     (cluster, leader)
 }
 
-/// Each node in turn loses the last record, which in a lost header leaves it a lost tail.
+/// Each node in turn loses the last record; with a damaged header, that is a lost tail.
 #[test]
 fn three_disks_with_different_damage_repair_each_other_and_truncate_nothing() {
     for at in [IN_BATCH, IN_HEADER] {
@@ -171,9 +171,9 @@ fn while_the_only_good_copy_is_away_readers_retry_and_the_replica_set_takes_writ
     let (away, behind) = ((leader + 1) % NODES, (leader + 2) % NODES);
     cluster.kill(behind);
     cluster.produce("missed by one");
-    cluster.pass(Span::millis(300));
+    cluster.advance(Span::millis(300));
     cluster.produce("the last");
-    cluster.pass(Span::millis(300));
+    cluster.advance(Span::millis(300));
     cluster.kill(leader);
     cluster.kill(away);
     cluster.flip_bit(leader, b"missed by one", IN_BATCH);
@@ -214,7 +214,7 @@ fn transaction_state_is_right_after_a_repair_of_rows_that_recovery_has_missed() 
 
         for _ in 0..2 {
             (0..2).for_each(|node| cluster.boot(node));
-            cluster.pass(Span::seconds(3));
+            cluster.advance(Span::seconds(3));
             (0..2).for_each(|node| cluster.kill(node));
         }
         cluster.boot_all();
@@ -230,9 +230,9 @@ fn a_coordinator_serves_no_older_offset_while_a_replica_may_have_the_damaged_com
     let (mut cluster, _) = with_topic(740);
     let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(740));
     committer.commit_up_to(&mut cluster, 1);
-    cluster.pass(Span::millis(300));
+    cluster.advance(Span::millis(300));
     committer.commit_up_to(&mut cluster, 2);
-    cluster.pass(Span::millis(300));
+    cluster.advance(Span::millis(300));
     let known = cluster.metadata(0).expect("it is up");
     let places = known.topic(OFFSETS_TOPIC).expect("it exists").partitions();
     let streams: Vec<StreamId> = places.map(|place| place.stream).collect();
@@ -242,10 +242,10 @@ fn a_coordinator_serves_no_older_offset_while_a_replica_may_have_the_damaged_com
     (0..2).for_each(|node| cluster.flip_bit(node, &newest, IN_BATCH));
 
     (0..2).for_each(|node| cluster.boot(node));
-    // The committer asks for its offset first, and fails if that is not 2.
+    // The committer fetches its offset first, and panics unless that is 2.
     for _ in 0..1_600 {
         committer.step(&mut cluster);
-        cluster.pass(Span::millis(5));
+        cluster.advance(Span::millis(5));
     }
 
     assert_eq!(committer.acked, 2);
@@ -257,7 +257,7 @@ fn a_coordinator_serves_no_older_offset_while_a_replica_may_have_the_damaged_com
 fn the_scrub_repairs_what_no_client_reads_on_leaders_and_followers() {
     let (mut cluster, leader) = with_values(750);
     let edits = [("log.scrub.interval.ms", 0, Some("10000"))];
-    let response = cluster.ask(0, &edit_of(4, "", &edits), 1);
+    let response = cluster.call(0, &edit_of(4, "", &edits), 1);
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     for (node, value) in (0..NODES).zip(VALUES) {
         cluster.flip_bit(node, value.as_bytes(), IN_BATCH);
@@ -267,7 +267,7 @@ fn the_scrub_repairs_what_no_client_reads_on_leaders_and_followers() {
         (0..NODES).all(|node| cluster.metric_of(node, REPAIRED) == 1)
     });
 
-    cluster.pass(Span::millis(200));
+    cluster.advance(Span::millis(200));
     cluster.check_everywhere(&VALUES);
     assert_eq!(cluster.leader(0, TOPIC, 0), Some(leader));
 }
@@ -277,14 +277,14 @@ fn the_scrub_repairs_what_no_client_reads_on_leaders_and_followers() {
 fn a_fetch_or_a_catch_up_read_that_finds_damage_has_it_repaired() {
     for is_fetched in [true, false] {
         let mut cluster = Cluster::formed(760);
-        let response = cluster.ask(0, &creation(TOPIC, 1, &[]), 7);
+        let response = cluster.call(0, &create_topic_request(TOPIC, 1, &[]), 7);
         assert_eq!(response.topics[0].error_code, 0);
-        cluster.pass(Span::millis(300));
+        cluster.advance(Span::millis(300));
         cluster.produce(VALUES[0]);
         let leader = cluster.leader(0, TOPIC, 0).expect("it is led");
         let filler = produce_of(TOPIC, 0, -1, batch_of(&vec![7; 900_000]));
-        (0..11).for_each(|_| drop(cluster.ask(leader, &filler, 9)));
-        cluster.pass(Span::seconds(1));
+        (0..11).for_each(|_| drop(cluster.call(leader, &filler, 9)));
+        cluster.advance(Span::seconds(1));
         cluster.kill_all();
         cluster.boot_all();
         cluster.until_repaired();

@@ -1,5 +1,5 @@
-//! What nodes have of partitions, on their disks and in memory, and the replica check: all have the
-//! same records, epochs and producer state.
+//! Inspects replicas on disk and in memory, and checks that they all have the same records, leader
+//! epochs and producer state.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,7 +12,7 @@ use super::{Cluster, NODES};
 use crate::base::plant::plant;
 use crate::base::random::Random;
 use crate::base::{NodeId, Now, ShardId, Span};
-use crate::cluster::{Metadata, PartitionPlace};
+use crate::cluster::{Metadata, PartitionLocation};
 use crate::groups::OFFSETS_TOPIC;
 use crate::journal::{EntryHead, Index, Journal, Slice, Snapshots, StreamId};
 use crate::log::{History, Partitions, PartitionsSettings, ProducerFacts};
@@ -21,36 +21,36 @@ use crate::runtime::block::BlockPool;
 use crate::shard::tests::{produce_of, values_in};
 use crate::wire::batch::{BatchBuilder, BatchHeader, Marker, records};
 
-/// Offset, leader epoch, value.
+/// A record as (offset, leader epoch, value).
 pub type Record = (i64, i32, Vec<u8>);
 
-/// What a start would find of a partition.
+/// The state of a replica as recovery would find it on disk.
 struct Stored {
     batches: Vec<(EntryHead, Bytes)>,
     producers: Vec<ProducerFacts>,
 }
 
-/// A snapshot of a partition, as `log::snapshot` describes its bytes.
+/// A parsed partition snapshot, in the format of `log::snapshot`.
 #[derive(Debug, Default)]
-struct Remembered {
-    /// Of each producer, the newest first.
+struct ParsedSnapshot {
+    /// Each producer's retained batch metadata, newest first.
     batches: Vec<Vec<Vec<u8>>>,
     all_else: Vec<u8>,
 }
 
 /// A partition whose replicas are compared.
-struct Subject {
+struct CheckedPartition {
     name: String,
-    place: PartitionPlace,
-    /// Those that have it.
+    place: PartitionLocation,
+    /// The nodes that have a replica of the partition.
     nodes: Vec<usize>,
-    /// Each replica compacts when it sees fit, so their batches differ.
+    /// Whether the topic is compacted. Replicas compact independently, so their batches differ.
     is_compacted: bool,
 }
 
 impl Cluster {
-    /// The records of a partition that would be on a node's disk if its power failed now. None, if
-    /// some would be lost before others.
+    /// Returns a partition's records that would survive a power cut of the node now. Returns none
+    /// if the log would have a gap.
     pub fn on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Record> {
         let slices = self.shards(node).into_iter().find_map(|shard| {
             self.with_journal_of(node, shard, |journal, directory, _| {
@@ -72,12 +72,12 @@ impl Cluster {
         records.into_iter().map(|(_, _, value)| value).collect()
     }
 
-    /// The offset of each key that is not deleted in a replica on a node's disk, and the log end
-    /// offset. None if a consumer could not read the whole log.
+    /// Returns the offset of each live key in a replica on disk, and the log end offset. Returns
+    /// `None` if a consumer could not read the whole log.
     pub fn keys_on_disk(
         &mut self,
         node: usize,
-        place: PartitionPlace,
+        place: PartitionLocation,
     ) -> Option<(BTreeMap<Bytes, i64>, i64)> {
         let (slices, (_, end)) =
             self.with_journal_of(node, place.shard, |journal, directory, _| {
@@ -95,51 +95,51 @@ impl Cluster {
         Some((keys.collect(), end.0))
     }
 
-    /// As `with_journal_of`, for shard 0.
+    /// Calls `inspect` with a copy of shard 0's journal, as recovered after a power cut now.
     pub fn with_journal<T>(
         &mut self,
         node: usize,
-        look: impl FnOnce(&mut Journal, &mut dyn Directory) -> T,
+        inspect: impl FnOnce(&mut Journal, &mut dyn Directory) -> T,
     ) -> T {
         self.with_journal_of(node, ShardId::ZERO, |journal, directory, _| {
-            look(journal, directory)
+            inspect(journal, directory)
         })
     }
 
-    /// Opens a copy of a shard's journal, as it would be if its power failed now, with the
-    /// partitions that a start would make of it.
+    /// Calls `inspect` with a copy of a shard's journal and partitions, as recovered after a power
+    /// cut now.
     pub fn with_journal_of<T>(
         &mut self,
         node: usize,
         shard: ShardId,
-        look: impl FnOnce(&mut Journal, &mut dyn Directory, &Partitions) -> T,
+        inspect: impl FnOnce(&mut Journal, &mut dyn Directory, &Partitions) -> T,
     ) -> T {
         let settings = self.journal_of(node);
         let world = self.net.world(node);
         let now = world.clocks();
-        let mut disk = world.disk(shard).copy_with_fate(7);
+        let mut disk = world.disk(shard).copy_with_crash_seed(7);
         disk.cut_power();
         let mut directory = disk.directory(BlockPool::default(), None);
         let mut partitions = Partitions::new(PartitionsSettings::default(), now);
         let pool = BlockPool::default();
         let journal = Journal::open(settings, &mut directory, pool, now, &mut partitions);
         let mut journal = journal.expect("the journal opens");
-        look(&mut journal, &mut directory, &partitions)
+        inspect(&mut journal, &mut directory, &partitions)
     }
 
-    /// The replica check, of every partition of every topic, the internal ones too. The cluster is
-    /// whole, and no client writes any more.
+    /// Asserts that the replicas of every partition are equal, including internal topics. The
+    /// cluster must be healthy, with no client writing.
     #[track_caller]
     pub fn check_replicas(&mut self) {
         self.check_replicas_of(|_| true);
     }
 
-    /// As `check_replicas`, for the partitions whose names pass the filter.
+    /// Asserts that replicas are equal, for the partitions whose names pass the filter.
     pub fn check_replicas_of(&mut self, is_checked: impl Fn(&str) -> bool) {
-        let mut all = subjects(self.metadata(0).expect("it is up"));
-        all.retain(|subject| is_checked(&subject.name));
+        let mut all = checked_partitions(self.metadata(0).expect("it is up"));
+        all.retain(|partition| is_checked(&partition.name));
         self.until("every replica has committed all that it has", |cluster| {
-            let is_settled = |it: &Subject| {
+            let is_settled = |it: &CheckedPartition| {
                 let mut nodes = it.nodes.iter();
                 nodes.all(|node| cluster.is_settled(*node, it.place))
             };
@@ -148,48 +148,48 @@ impl Cluster {
         let stored: Vec<_> = (0..self.nodes)
             .map(|node| self.stored(node, &all))
             .collect();
-        for subject in &all {
-            for node in subject.nodes.iter().copied() {
-                let nodes = [subject.nodes[0], node];
-                let pair = nodes.map(|node| &stored[node][&subject.place.stream]);
-                self.compare(subject, nodes, pair);
+        for partition in &all {
+            for node in partition.nodes.iter().copied() {
+                let nodes = [partition.nodes[0], node];
+                let pair = nodes.map(|node| &stored[node][&partition.place.stream]);
+                self.compare(partition, nodes, pair);
             }
         }
     }
 
-    /// True if any replica has an open transaction.
+    /// Returns true if any replica has an open transaction.
     pub fn has_open_transaction(&mut self) -> bool {
-        let all = subjects(self.metadata(0).expect("it is up"));
-        all.iter().any(|subject| {
-            subject.nodes.iter().any(|node| {
-                let producers = self.producers(*node, subject.place).unwrap_or_default();
+        let all = checked_partitions(self.metadata(0).expect("it is up"));
+        all.iter().any(|partition| {
+            partition.nodes.iter().any(|node| {
+                let producers = self.producers(*node, partition.place).unwrap_or_default();
                 producers.iter().any(|it| it.open_since.is_some())
             })
         })
     }
 
     #[track_caller]
-    fn compare(&mut self, subject: &Subject, nodes: [usize; 2], stored: [&Stored; 2]) {
-        let (place, which) = (subject.place, format!("{} on {nodes:?}", subject.name));
+    fn compare(&mut self, partition: &CheckedPartition, nodes: [usize; 2], stored: [&Stored; 2]) {
+        let (place, which) = (partition.place, format!("{} on {nodes:?}", partition.name));
         let [first, other] = stored;
         let histories = nodes.map(|node| self.history(node, place));
         let start = histories.iter().flatten().map(|it| it.start.0).max();
         if let Some(start) = start.filter(|start| *start > 0) {
-            // A deletion that was never confirmed may have reached only some replicas, and one that
-            // began behind deleted records does not know their producers.
-            let [first, other] = stored.map(|it| it.from(start, subject.is_compacted));
+            // An unconfirmed DeleteRecords may have reached only some replicas, and a replica that
+            // started after the deleted records does not know their producers.
+            let [first, other] = stored.map(|it| it.from(start, partition.is_compacted));
             assert_eq!(first, other, "other records: {which}");
             let [first, other] = nodes.map(|node| self.stable_end(node, place));
             return assert_eq!(first, other, "other transaction state: {which}");
         }
-        if subject.is_compacted {
+        if partition.is_compacted {
             assert_eq!(first.newest(), other.newest(), "other records: {which}");
         } else {
             for at in 0..first.batches.len().max(other.batches.len()) {
                 let [first, other] = stored.map(|it| it.batches.get(at));
                 assert_eq!(first, other, "other records: {which}");
             }
-            let [first, other] = nodes.map(|node| Remembered::of(&self.snapshot(node, place)));
+            let [first, other] = nodes.map(|node| ParsedSnapshot::of(&self.snapshot(node, place)));
             assert!(
                 first.agrees_with(&other),
                 "other producer state or epochs: {which}\n{first:?}\n{other:?}"
@@ -210,8 +210,8 @@ impl Cluster {
         }
     }
 
-    /// At any time: replicas whose last batch is the same have the same log, and so must know the
-    /// same of its producers.
+    /// Asserts that replicas with the same log end offset and last epoch have the same producer
+    /// state. This holds at any time, because their logs are equal.
     #[track_caller]
     pub fn check_producers(&mut self, topic: &str) {
         let places = (0..self.nodes).find_map(|node| self.metadata(node)?.topic(topic).cloned());
@@ -222,21 +222,21 @@ impl Cluster {
                     continue;
                 };
                 let last = (history.end, history.epochs.last().map(|(epoch, _)| *epoch));
-                let own = self.producers(node, place);
-                let first = seen.entry(last).or_insert_with(|| own.clone());
-                assert_eq!(*first, own, "other producer state: {place:?} on {node}");
+                let local = self.producers(node, place);
+                let first = seen.entry(last).or_insert_with(|| local.clone());
+                assert_eq!(*first, local, "other producer state: {place:?} on {node}");
             }
         }
     }
 
-    /// None: the node is down, or has no such replica yet.
-    fn history(&mut self, node: usize, place: PartitionPlace) -> Option<History> {
+    /// Returns a replica's offsets and epochs, or `None` if the node is down or lacks the replica.
+    fn history(&mut self, node: usize, place: PartitionLocation) -> Option<History> {
         let partitions = &self.net.world(node).machine(place.shard)?.owner.partitions;
         let histories = partitions.histories(partitions.set_of(place.stream)?);
         histories.into_iter().find(|it| it.stream == place.stream)
     }
 
-    fn stable_end(&mut self, node: usize, place: PartitionPlace) -> Option<i64> {
+    fn stable_end(&mut self, node: usize, place: PartitionLocation) -> Option<i64> {
         let owner = &self.net.world(node).machine(place.shard)?.owner;
         Some(
             owner
@@ -247,7 +247,7 @@ impl Cluster {
         )
     }
 
-    fn is_settled(&mut self, node: usize, place: PartitionPlace) -> bool {
+    fn is_settled(&mut self, node: usize, place: PartitionLocation) -> bool {
         let Some(machine) = self.net.world(node).machine(place.shard) else {
             return false;
         };
@@ -256,9 +256,9 @@ impl Cluster {
         facts.is_some_and(|facts| facts.high_watermark == facts.end)
     }
 
-    /// All that a running node knows of a partition's epochs, producers and transactions; and how
-    /// far it has compacted, which is its own affair.
-    fn snapshot(&mut self, node: usize, place: PartitionPlace) -> Vec<u8> {
+    /// Serializes a running replica's epochs, producers and transactions, and its compaction
+    /// progress, which may differ between replicas.
+    fn snapshot(&mut self, node: usize, place: PartitionLocation) -> Vec<u8> {
         let machine = self.net.world(node).machine(place.shard);
         let partitions = &machine.expect("it is up").owner.partitions;
         let mut state = Vec::new();
@@ -266,19 +266,22 @@ impl Cluster {
         state
     }
 
-    fn producers(&mut self, node: usize, place: PartitionPlace) -> Option<Vec<ProducerFacts>> {
+    fn producers(&mut self, node: usize, place: PartitionLocation) -> Option<Vec<ProducerFacts>> {
         let world = self.net.world(node);
         let partitions = &world.machine(place.shard)?.owner.partitions;
         Some(producers_in(partitions, place.stream, world.clocks()))
     }
 
-    /// Each journal is opened once: that is what takes time.
-    fn stored(&mut self, node: usize, all: &[Subject]) -> BTreeMap<StreamId, Stored> {
+    /// Reads the given partitions from a node's disks. Opening a journal is slow, so it is done
+    /// once.
+    fn stored(&mut self, node: usize, all: &[CheckedPartition]) -> BTreeMap<StreamId, Stored> {
         let now = self.net.world(node).clocks();
         let mut found = BTreeMap::new();
         for shard in self.shards(node) {
             self.with_journal_of(node, shard, |journal, directory, partitions| {
-                for Subject { place, .. } in all.iter().filter(|it| it.place.shard == shard) {
+                for CheckedPartition { place, .. } in
+                    all.iter().filter(|it| it.place.shard == shard)
+                {
                     let slices = read(journal, directory, place.stream).into_iter().flatten();
                     let stored = Stored {
                         batches: slices.map(|slice| (slice.head, slice.payload)).collect(),
@@ -292,7 +295,7 @@ impl Cluster {
     }
 }
 
-impl Remembered {
+impl ParsedSnapshot {
     fn of(snapshot: &[u8]) -> Self {
         let (mut rest, mut found) = (snapshot, Self::default());
         let mut take = |count: usize| rest.split_off(..count).expect("it is whole");
@@ -312,17 +315,17 @@ impl Remembered {
         found
     }
 
-    /// A batch that was cut has pushed an older one out of the five that are kept. That one is not
-    /// sent again: its producer had the answer before it sent the other.
+    /// Compares two snapshots, tolerating that a truncated batch has evicted an older one from the
+    /// five retained. That one is never retried: it was acknowledged before the other was sent.
     fn agrees_with(&self, other: &Self) -> bool {
         let mut both = self.batches.iter().zip(&other.batches);
         self.all_else == other.all_else
-            && both.all(|(own, other)| own.starts_with(other) || other.starts_with(own))
+            && both.all(|(local, other)| local.starts_with(other) || other.starts_with(local))
     }
 }
 
 impl Stored {
-    /// Offset, epoch and value of what every replica must have from this offset on.
+    /// Returns the offset, epoch and bytes of what every replica must have from `start` on.
     fn from(&self, start: i64, is_compacted: bool) -> Vec<(i64, i32, Bytes)> {
         if is_compacted {
             return self
@@ -336,7 +339,8 @@ impl Stored {
             .collect()
     }
 
-    /// The batches of data that are not aborted. Replicas remove the others at their own time.
+    /// Returns the data batches that are not aborted. Replicas remove the others at different
+    /// times.
     fn without_aborted(&self) -> impl Iterator<Item = &(EntryHead, Bytes)> {
         let mut next_commits = BTreeMap::new();
         let is_kept = |(_, batch): &&(EntryHead, Bytes)| {
@@ -359,7 +363,7 @@ impl Stored {
             .rev()
     }
 
-    /// Offset, epoch and value of each key that is not deleted: what compaction must leave.
+    /// Returns the latest offset, epoch and value of each live key, which compaction must keep.
     fn newest(&self) -> BTreeMap<Option<Bytes>, (i64, i32, Bytes)> {
         let mut newest = BTreeMap::new();
         for (head, batch) in self.without_aborted() {
@@ -375,15 +379,15 @@ impl Stored {
     }
 }
 
-fn subjects(known: &Metadata) -> Vec<Subject> {
+fn checked_partitions(metadata: &Metadata) -> Vec<CheckedPartition> {
     let mut all = Vec::new();
-    for topic in known.topics() {
+    for topic in metadata.topics() {
         all.extend(topic.partitions().map(|place| {
-            let holds = |node: &usize| known.holds(NodeId(*node as u16), place);
-            Subject {
+            let holds = |node: &usize| metadata.holds(NodeId(*node as u16), place);
+            CheckedPartition {
                 name: format!("{}-{}", topic.name, place.partition),
                 place,
-                nodes: known
+                nodes: metadata
                     .nodes()
                     .map(|(node, _)| usize::from(node.0))
                     .filter(holds)
@@ -404,9 +408,9 @@ fn read(
     journal.read_at_boot(directory, stream, first).ok()
 }
 
-/// Without the time at which each wrote last, which a node takes from its own clock, and without
-/// the coordinator's epoch. That can be the one of a repeated marker which was truncated: it is
-/// then too high, which fences only coordinators that are deposed.
+/// Returns a partition's producer state without the fields that may differ between replicas: the
+/// last write time, which is from the local clock, and the coordinator epoch. That may come from a
+/// truncated duplicate marker; it is then too high, which fences only deposed coordinators.
 fn producers_in(partitions: &Partitions, stream: StreamId, now: Now) -> Vec<ProducerFacts> {
     let all = partitions.producers(stream, now).into_iter().flatten();
     all.map(|facts| ProducerFacts {
@@ -417,45 +421,46 @@ fn producers_in(partitions: &Partitions, stream: StreamId, now: Now) -> Vec<Prod
     .collect()
 }
 
-/// What the check says, if it finds a fault.
-pub fn finding(check: impl FnOnce()) -> Option<String> {
+/// Runs `check` and returns its panic message, if it panics.
+pub fn panic_message(check: impl FnOnce()) -> Option<String> {
     let panic = catch_unwind(AssertUnwindSafe(check)).err()?;
     panic.downcast_ref::<String>().cloned()
 }
 
-/// A leader has taken a producer's second batch while it was cut off, and had to give it up.
-fn after_a_cut() -> Cluster {
+/// Returns a cluster whose isolated leader appended a producer's second batch and then truncated
+/// it.
+fn after_a_truncation() -> Cluster {
     let (mut cluster, leader) = with_topic(401);
     let send = |cluster: &mut Cluster, sequence: i32| {
         let batch = BatchBuilder::new().producer(7, 0, sequence);
         let batch = batch.value(1_760_000_000_000, b"a value").build();
-        let response = cluster.ask(leader, &produce_of(TOPIC, 0, 1, batch), 9);
+        let response = cluster.call(leader, &produce_of(TOPIC, 0, 1, batch), 9);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     };
     send(&mut cluster, 0);
-    cluster.pass(Span::millis(100));
-    cluster.cut_off(leader);
+    cluster.advance(Span::millis(100));
+    cluster.isolate(leader);
     send(&mut cluster, 1);
     cluster.until("another leads", |cluster| {
         let known = cluster.leader((leader + 1) % NODES, TOPIC, 0);
         known.is_some_and(|known| known != leader)
     });
     cluster.net.heal();
-    cluster.until_whole();
+    cluster.until_healthy();
     cluster
 }
 
 #[test]
-fn the_check_notices_a_replica_that_remembers_a_batch_which_it_has_cut() {
-    let mut sound = after_a_cut();
-    sound.check_producers(TOPIC);
-    sound.check_replicas();
+fn the_check_detects_producer_state_of_a_truncated_batch() {
+    let mut correct = after_a_truncation();
+    correct.check_producers(TOPIC);
+    correct.check_replicas();
 
     let _planted = plant("producer state not taken back");
-    let mut cluster = after_a_cut();
+    let mut cluster = after_a_truncation();
 
-    let meanwhile = finding(|| cluster.check_producers(TOPIC));
-    let at_last = finding(|| cluster.check_replicas());
+    let meanwhile = panic_message(|| cluster.check_producers(TOPIC));
+    let at_last = panic_message(|| cluster.check_replicas());
     for found in [meanwhile, at_last] {
         let found = found.expect("it is noticed");
         assert!(found.contains("other producer state"), "{found}");
@@ -469,15 +474,15 @@ fn the_check_notices_a_disk_that_lacks_a_committed_offset() {
     let mut committer = Committer::new(TOPIC, "a-group", random);
     committer.commit_up_to(&mut cluster, 1);
     cluster.check_replicas();
-    let before = cluster.disk_now(2);
+    let before = cluster.snapshot_disk(2);
     committer.commit_up_to(&mut cluster, 2);
     cluster.check_replicas();
 
     let disk = cluster.net.world(2).disk(ShardId::ZERO);
-    assert!(disk.under_way().is_empty());
+    assert!(disk.in_flight().is_empty());
     *disk = before;
 
-    let found = finding(|| cluster.check_replicas()).expect("it is noticed");
-    let words = format!("other records: {OFFSETS_TOPIC}");
-    assert!(found.contains(&words), "{found}");
+    let found = panic_message(|| cluster.check_replicas()).expect("it is noticed");
+    let expected = format!("other records: {OFFSETS_TOPIC}");
+    assert!(found.contains(&expected), "{found}");
 }

@@ -1,4 +1,4 @@
-//! What a leader tells clients while its followers are missing, and how fast they catch up.
+//! Tests of a leader's responses while its followers are down, and of follower catch-up speed.
 
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
@@ -7,32 +7,32 @@ use crate::base::{NodeId, Span};
 use crate::replication::{FOLLOWER_RATE, LEADER_RATE};
 use crate::runtime::sim::LinkSpeed;
 use crate::shard::tests::configs::{self, SET, edit_of};
-use crate::shard::tests::{batch_of, creation, fetch_of, name, produce_of, values_in};
+use crate::shard::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, values_in};
 use crate::wire::ErrorCode;
 use crate::wire::messages::DeleteRecordsRequest;
 use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
 use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
-/// Two records are committed on three replicas, which the topic requires. Then node 2 is lost, and
-/// the others restart. Returns error code, high watermark and number of records of a fetch.
+/// Commits two records with `min.insync.replicas=3`, kills node 2 and restarts the others. Returns
+/// the error code, high watermark and record count of a fetch.
 fn fetch_after_a_restart_below_the_minimum(end: fn(&mut Cluster, usize)) -> (i16, i64, usize) {
     let mut cluster = Cluster::formed(801);
-    let topic = creation(TOPIC, 1, &[("min.insync.replicas", "3")]);
-    assert_eq!(cluster.ask(0, &topic, 7).topics[0].error_code, 0);
+    let topic = create_topic_request(TOPIC, 1, &[("min.insync.replicas", "3")]);
+    assert_eq!(cluster.call(0, &topic, 7).topics[0].error_code, 0);
     cluster.produce("one");
     cluster.produce("two");
-    cluster.pass(Span::millis(200));
+    cluster.advance(Span::millis(200));
     cluster.kill(2);
-    cluster.until_given_up(2);
+    cluster.until_fenced(2);
 
     (0..2).for_each(|node| end(&mut cluster, node));
     cluster.until("both have ended", |it| !it.is_up(0) && !it.is_up(1));
     (0..2).for_each(|node| cluster.boot(node));
     // The election waits 5 s for node 2, which is eligible.
-    cluster.pass(Span::seconds(10));
+    cluster.advance(Span::seconds(10));
 
     let leader = cluster.leader(0, TOPIC, 0).expect("it has a leader");
-    let response = cluster.ask(leader, &fetch_of(&[(TOPIC, 0, 0)], 100, 1), 11);
+    let response = cluster.call(leader, &fetch_of(&[(TOPIC, 0, 0)], 100, 1), 11);
     let data = &response.responses[0].partitions[0];
     let count = values_in(data.records.as_ref()).len();
     (data.error_code, data.high_watermark, count)
@@ -61,7 +61,7 @@ fn a_node_that_stops_while_it_starts_saves_no_high_watermark() {
         (0..2).for_each(|node| cluster.kill(node));
         cluster.boot(node);
         // Without a majority it cannot register, and so does not open its partitions.
-        cluster.pass(Span::millis(500));
+        cluster.advance(Span::millis(500));
         cluster.stop(node);
         cluster.until("it has ended", |it| !it.is_up(node));
     });
@@ -80,12 +80,12 @@ fn a_repeated_deletion_of_records_is_not_confirmed_by_the_leader_alone() {
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(100);
-    let delete = |it: &mut Cluster| it.ask(leader, &request, 2).topics[0].partitions[0].error_code;
+    let delete = |it: &mut Cluster| it.call(leader, &request, 2).topics[0].partitions[0].error_code;
 
-    cluster.cut_off(leader);
+    cluster.isolate(leader);
     let codes = [delete(&mut cluster), delete(&mut cluster)];
     cluster.net.heal();
-    cluster.pass(Span::millis(100));
+    cluster.advance(Span::millis(100));
 
     assert_eq!(codes, [ErrorCode::RequestTimedOut.code(); 2]);
     assert_eq!(delete(&mut cluster), 0);
@@ -95,14 +95,14 @@ fn a_repeated_deletion_of_records_is_not_confirmed_by_the_leader_alone() {
 fn a_leader_that_reaches_the_controller_but_no_follower_lets_one_of_them_lead() {
     let mut cluster = Cluster::down_of(803, &[1; 5]);
     (0..5).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
-    let controller = cluster.quorum_leader();
+    cluster.until_healthy();
+    let controller = cluster.controller_node();
     let replicas = [1, 2, 3].map(|step| (controller + step) % 5);
     let brokers = replicas.map(|node| NodeId(node as u16).broker_id().into());
-    let mut topic = creation(TOPIC, -1, &[]);
+    let mut topic = create_topic_request(TOPIC, -1, &[]);
     let assignment = CreatableReplicaAssignment::default().with_broker_ids(brokers.to_vec());
     topic.topics[0].assignments = vec![assignment];
-    assert_eq!(cluster.ask(0, &topic, 7).topics[0].error_code, 0);
+    assert_eq!(cluster.call(0, &topic, 7).topics[0].error_code, 0);
 
     cluster.net.cut(replicas[0], replicas[1]);
     cluster.net.cut(replicas[0], replicas[2]);
@@ -113,13 +113,13 @@ fn a_leader_that_reaches_the_controller_but_no_follower_lets_one_of_them_lead() 
     });
 }
 
-/// How long a follower takes to catch up with 4 MB.
+/// Measures how long a follower takes to catch up 4 MB, with the throttle `key` if given.
 fn catch_up_time(key: Option<&str>) -> Span {
     scale_down(Some(false));
     let (mut cluster, leader) = with_topic(804);
     if let Some(key) = key {
         let edit = edit_of(configs::BROKER, "", &[(key, SET, Some("1000000"))]);
-        assert_eq!(cluster.ask(0, &edit, 1).responses[0].error_code, 0);
+        assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
     }
     let follower = (leader + 1) % NODES;
     cluster.kill(follower);
@@ -127,7 +127,7 @@ fn catch_up_time(key: Option<&str>) -> Span {
 
     let began = cluster.net.now();
     cluster.boot(follower);
-    cluster.until_whole();
+    cluster.until_healthy();
     scale_down(None);
     cluster.net.now().since(began)
 }
@@ -162,10 +162,10 @@ fn a_distant_follower_rejoins_the_isr_while_producers_never_pause() {
     cluster.boot(distant);
     let has_rejoined = (0..1_000).any(|_| {
         let request = produce_of(TOPIC, 0, 0, batch_of(b"more"));
-        cluster.ask_on((leader, socket), &request, 9);
-        cluster.pass(Span::millis(4));
+        cluster.send_on((leader, socket), &request, 9);
+        cluster.advance(Span::millis(4));
         let set = cluster.metadata(leader).and_then(|it| it.set(place));
-        set.is_some_and(|set| set.is_whole())
+        set.is_some_and(|set| set.has_full_isr())
     });
 
     assert!(has_rejoined, "still outside the ISR after four seconds");

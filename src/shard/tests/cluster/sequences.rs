@@ -2,18 +2,18 @@
 
 use super::planted::{code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
-use super::{Cluster, End, NODES, Reply};
+use super::{ClientSocket, Cluster, NODES, Reply};
 use crate::base::{ByteCount, ShardId, Span};
 use crate::runtime::sim::DiskFaults;
-use crate::shard::tests::{creation, produce_of, text};
+use crate::shard::tests::{create_topic_request, produce_of, text};
 use crate::wire::ErrorCode;
 use crate::wire::batch::BatchBuilder;
 use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
 
-const FINE: ErrorCode = ErrorCode::None;
+const OK: ErrorCode = ErrorCode::None;
 const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
-/// The request with which the Java client opens a connection.
+/// Builds the ApiVersions request with which the Java client opens a connection.
 pub fn java_versions() -> ApiVersionsRequest {
     ApiVersionsRequest::default()
         .with_client_software_name(text("apache-kafka-java"))
@@ -21,11 +21,14 @@ pub fn java_versions() -> ApiVersionsRequest {
 }
 
 impl Cluster {
-    fn connect_as_java(&mut self, node: usize) -> End {
+    fn connect_as_java(&mut self, node: usize) -> ClientSocket {
         let end = (node, self.net.world(node).connect().expect("it listens"));
-        let asked = self.ask_on(end, &java_versions(), 3);
+        let sent = self.send_on(end, &java_versions(), 3);
         self.until("the node answers", |cluster| {
-            matches!(cluster.reply::<ApiVersionsRequest>(asked), Reply::Came(_))
+            matches!(
+                cluster.reply::<ApiVersionsRequest>(sent),
+                Reply::Received(_)
+            )
         });
         end
     }
@@ -42,14 +45,14 @@ impl Cluster {
 
     fn pipeline_on<const N: usize>(
         &mut self,
-        end: End,
+        end: ClientSocket,
         requests: [ProduceRequest; N],
     ) -> [ErrorCode; N] {
-        let asked = requests.map(|request| self.ask_on(end, &request, 9));
-        asked.map(|asked| {
+        let sent = requests.map(|request| self.send_on(end, &request, 9));
+        sent.map(|sent| {
             let mut code = None;
             self.until("the node answers", |cluster| {
-                if let Reply::Came(response) = cluster.reply::<ProduceRequest>(asked) {
+                if let Reply::Received(response) = cluster.reply::<ProduceRequest>(sent) {
                     code = Some(code_of(&response));
                 }
                 code.is_some()
@@ -61,7 +64,7 @@ impl Cluster {
 
 #[test]
 fn a_batch_at_the_leader_does_not_overtake_one_that_another_node_refused() {
-    // First the partition has no state of the producer, then it has.
+    // In the first round the partition has no state for the producer; in the second it has.
     let (mut cluster, leader) = with_topic(4_601);
     for first in [0, 3] {
         let refused = cluster.pipeline((leader + 1) % NODES, [numbered(first)]);
@@ -69,7 +72,7 @@ fn a_batch_at_the_leader_does_not_overtake_one_that_another_node_refused() {
         let resent = cluster.pipeline(leader, [first, first + 1, first + 2].map(numbered));
 
         assert_eq!((refused, behind), ([NOT_LEADER], [NOT_LEADER; 2]));
-        assert_eq!(resent, [FINE; 3]);
+        assert_eq!(resent, [OK; 3]);
     }
 
     cluster.check_everywhere(&["0", "1", "2", "3", "4", "5"]);
@@ -78,19 +81,19 @@ fn a_batch_at_the_leader_does_not_overtake_one_that_another_node_refused() {
 #[test]
 fn a_gap_that_the_producer_does_not_fill_is_out_of_order() {
     let (mut cluster, leader) = with_topic(4_602);
-    // A leader gives final errors only once other nodes have answered it.
-    cluster.pass(Span::millis(400));
+    // A leader returns fatal errors only once its peers have responded to it.
+    cluster.advance(Span::millis(400));
 
     let codes = cluster.pipeline(leader, [0, 2, 2, 1].map(numbered));
 
     let out_of_order = ErrorCode::OutOfOrderSequenceNumber;
-    assert_eq!(codes, [FINE, NOT_LEADER, out_of_order, FINE]);
+    assert_eq!(codes, [OK, NOT_LEADER, out_of_order, OK]);
 }
 
 #[test]
 fn javas_retry_of_a_batch_before_the_last_five_is_confirmed_once_it_is_committed() {
     let (mut cluster, leader) = with_topic(4_604);
-    cluster.pass(Span::millis(400));
+    cluster.advance(Span::millis(400));
     let java = cluster.connect_as_java(leader);
 
     let uncommitted = cluster.pipeline_on(java, [0, 1, 2, 3, 4, 5, 0].map(numbered));
@@ -100,7 +103,7 @@ fn javas_retry_of_a_batch_before_the_last_five_is_confirmed_once_it_is_committed
     assert_eq!(uncommitted[6], ErrorCode::RequestTimedOut);
     assert_eq!(
         committed,
-        [ErrorCode::DuplicateSequenceNumber, FINE, NOT_LEADER]
+        [ErrorCode::DuplicateSequenceNumber, OK, NOT_LEADER]
     );
     assert_eq!(of_another_client, [ErrorCode::OutOfOrderSequenceNumber]);
     cluster.check_everywhere(&["0", "1", "2", "3", "4", "5"]);
@@ -110,9 +113,12 @@ fn javas_retry_of_a_batch_before_the_last_five_is_confirmed_once_it_is_committed
 fn a_batch_behind_one_that_the_full_disk_refused_gets_the_same_error() {
     let mut cluster = Cluster::down(4_603, 1);
     cluster.boot_as(0, false);
-    cluster.pass(Span::seconds(1));
+    cluster.advance(Span::seconds(1));
     assert_eq!(
-        cluster.ask(0, &creation(TOPIC, 1, &[]), 7).topics[0].error_code,
+        cluster
+            .call(0, &create_topic_request(TOPIC, 1, &[]), 7)
+            .topics[0]
+            .error_code,
         0
     );
     let capacity = ByteCount(cluster.net.world(0).disk(ShardId::ZERO).used().0);
@@ -134,11 +140,11 @@ fn a_batch_behind_one_that_the_full_disk_refused_gets_the_same_error() {
     let refused = refused.expect("the disk becomes full");
 
     let behind = cluster.pipeline(0, [numbered(refused + 1)]);
-    cluster.mend_disks(0);
-    cluster.until("there is room", |it| {
-        it.pipeline(0, [large(refused)]) == [FINE]
+    cluster.clear_disk_faults(0);
+    cluster.until("the disk has space", |it| {
+        it.pipeline(0, [large(refused)]) == [OK]
     });
 
     assert_eq!(behind, [full]);
-    assert_eq!(cluster.pipeline(0, [numbered(refused + 1)]), [FINE]);
+    assert_eq!(cluster.pipeline(0, [numbered(refused + 1)]), [OK]);
 }

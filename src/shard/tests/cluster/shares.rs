@@ -1,63 +1,64 @@
-//! A share group of which any node dies: the one that lends its records, and the one that keeps how
-//! far it has come.
+//! Tests of share groups when the partition leader or the share coordinator dies.
 
 use std::collections::BTreeSet;
 
-use super::{Cluster, End, NODES, PATIENCE, Reply};
+use super::{ClientSocket, Cluster, NODES, Reply, TIMEOUT};
 use crate::base::Span;
 use crate::groups::partition_of;
 use crate::shard::tests::configs::{SET, edit_of};
-use crate::shard::tests::share_lag::{question, standings};
-use crate::shard::tests::shares::{ACCEPT, REJECT, Reader, beat_of, told, values_of};
+use crate::shard::tests::share_lag::{offsets_request, starts_and_lags};
+use crate::shard::tests::shares::{
+    ACCEPT, REJECT, Reader, fetched_partition, heartbeat_of, values_of,
+};
 use crate::shard::tests::{Message, batch_of, fetch_of, produce_of, values_in};
 use crate::shares::SHARES_TOPIC;
 use crate::wire::messages::ProduceRequest;
 use crate::wire::shares::ShareFetchRequest;
 
-/// Asks on a connection that stays. None: it has ended.
-fn ask<R: Message>(
+/// Sends a request on an existing connection. Returns `None` if it closes before the response.
+fn call<R: Message>(
     cluster: &mut Cluster,
-    end: End,
+    end: ClientSocket,
     request: &R,
     version: i16,
 ) -> Option<R::Response> {
-    let asked = cluster.ask_on(end, request, version);
-    let until = cluster.net.now() + PATIENCE;
+    let sent = cluster.send_on(end, request, version);
+    let until = cluster.net.now() + TIMEOUT;
     while cluster.net.now() < until {
-        match cluster.reply::<R>(asked) {
-            Reply::Pending => cluster.pass(Span::millis(1)),
+        match cluster.reply::<R>(sent) {
+            Reply::Pending => cluster.advance(Span::millis(1)),
             Reply::Lost => return None,
-            Reply::Came(response) => return Some(response),
+            Reply::Received(response) => return Some(response),
         }
     }
     panic!("no reply");
 }
 
-/// Any node that is up answers; the group's coordinator is one of them.
+/// Joins the share group, trying each running node until one returns an assignment.
 fn join(cluster: &mut Cluster, from: usize, name: &'static str) -> Reader {
-    for turn in 0..1_000 {
-        let node = (from + turn) % NODES;
+    for attempt in 0..1_000 {
+        let node = (from + attempt) % NODES;
         if !cluster.is_up(node) {
             continue;
         }
-        let beaten = cluster.ask(node, &beat_of(name), 1);
-        if let Some(reader) = Reader::joined(name, &beaten) {
+        let response = cluster.call(node, &heartbeat_of(name), 1);
+        if let Some(reader) = Reader::joined(name, &response) {
             return reader;
         }
-        cluster.pass(Span::millis(20));
+        cluster.advance(Span::millis(20));
     }
     panic!("the group does not load");
 }
 
-fn connect(cluster: &mut Cluster, node: usize) -> End {
+fn connect(cluster: &mut Cluster, node: usize) -> ClientSocket {
     let socket = cluster.net.world(node).connect();
     (node, socket.expect("it listens"))
 }
 
-/// The first values that the leader of partition 0 lends, whichever that is now.
+/// Returns the first values that can be acquired from the current leader of partition 0.
 fn first_values(cluster: &mut Cluster, reader: &mut Reader, from: usize) -> Vec<Vec<u8>> {
     for _ in 0..1_000 {
-        cluster.pass(Span::millis(20));
+        cluster.advance(Span::millis(20));
         let leader = cluster.leader(from, "t", 0);
         let Some(leader) = leader.filter(|node| cluster.is_up(*node)) else {
             continue;
@@ -65,52 +66,55 @@ fn first_values(cluster: &mut Cluster, reader: &mut Reader, from: usize) -> Vec<
         let end = connect(cluster, leader);
         reader.epoch = 0;
         let request: ShareFetchRequest = reader.fetch(500, &[]);
-        let reply = ask(cluster, end, &request, 1);
+        let reply = call(cluster, end, &request, 1);
         let mut parts = reply.into_iter().flat_map(|reply| reply.responses);
         let part = parts.next().map(|topic| topic.partitions[0].clone());
         let values = values_of(part.filter(|part| part.error_code == 0));
         if !values.is_empty() {
             return values.into_iter().map(|(value, _)| value).collect();
         }
-        cluster.hang_up(end);
+        cluster.disconnect(end);
     }
-    panic!("nothing is lent");
+    panic!("nothing is acquired");
 }
 
 #[test]
-fn a_group_goes_on_without_the_node_that_lent_its_records_or_kept_its_state() {
+fn a_share_group_survives_the_loss_of_its_partition_leader_or_coordinator() {
     for (seed, kills_leader) in [(1, true), (2, false)] {
         let mut cluster = Cluster::formed(seed);
         cluster.create_topic(0, "t", 1);
         let mut first = join(&mut cluster, 0, "a");
         let leader = cluster.leader(0, "t", 0).expect("it is led");
         let end = connect(&mut cluster, leader);
-        let nothing = ask(&mut cluster, end, &first.fetch(0, &[]), 1);
-        assert!(told(nothing.expect("a reply")).is_none());
+        let nothing = call(&mut cluster, end, &first.fetch(0, &[]), 1);
+        assert!(fetched_partition(nothing.expect("a reply")).is_none());
         for value in ["0", "1", "2", "3"] {
             let request: ProduceRequest = produce_of("t", 0, -1, batch_of(value.as_bytes()));
-            let reply = ask(&mut cluster, end, &request, 9).expect("a reply");
+            let reply = call(&mut cluster, end, &request, 9).expect("a reply");
             assert_eq!(reply.responses[0].partition_responses[0].error_code, 0);
         }
-        let lent = ask(&mut cluster, end, &first.fetch(0, &[]), 1);
-        assert_eq!(values_of(told(lent.expect("a reply"))).len(), 4);
+        let acquired = call(&mut cluster, end, &first.fetch(0, &[]), 1);
+        assert_eq!(
+            values_of(fetched_partition(acquired.expect("a reply"))).len(),
+            4
+        );
         let accepted = first.acknowledge(&[(0, 0, ACCEPT), (2, 2, ACCEPT)]);
-        let reply = ask(&mut cluster, end, &accepted, 1).expect("a reply");
+        let reply = call(&mut cluster, end, &accepted, 1).expect("a reply");
         assert_eq!(reply.responses[0].partitions[0].error_code, 0, "{reply:?}");
 
         let partition = partition_of("g", 50);
-        let keeper = cluster.leader(0, SHARES_TOPIC, partition);
+        let coordinator = cluster.leader(0, SHARES_TOPIC, partition);
         let killed = match kills_leader {
             true => leader,
-            false => keeper.expect("it is led"),
+            false => coordinator.expect("it is led"),
         };
         cluster.kill(killed);
 
         let other = (0..NODES).find(|node| *node != killed).expect("others");
         let mut second = join(&mut cluster, other, "b");
         if killed != leader {
-            // Its lock holds through that: the first member is to let go.
-            cluster.hang_up(end);
+            // Acquisition locks survive a coordinator failover, so disconnect to release them.
+            cluster.disconnect(end);
         }
         let values = first_values(&mut cluster, &mut second, other);
         assert_eq!(values, [b"1".to_vec(), b"3".to_vec()], "{seed}");
@@ -118,7 +122,7 @@ fn a_group_goes_on_without_the_node_that_lent_its_records_or_kept_its_state() {
 }
 
 #[test]
-fn every_node_tells_how_far_a_group_is_behind_whoever_leads_the_partitions() {
+fn every_node_reports_a_groups_lag_whichever_nodes_lead_the_partitions() {
     let mut cluster = Cluster::formed(4);
     cluster.create_topic(0, "t", 3);
     let mut reader = join(&mut cluster, 0, "a");
@@ -128,27 +132,31 @@ fn every_node_tells_how_far_a_group_is_behind_whoever_leads_the_partitions() {
         leaders.insert(leader);
         let end = connect(&mut cluster, leader);
         (reader.epoch, reader.partition) = (0, partition);
-        let nothing = ask(&mut cluster, end, &reader.fetch(0, &[]), 1);
-        assert!(told(nothing.expect("a reply")).is_none());
+        let nothing = call(&mut cluster, end, &reader.fetch(0, &[]), 1);
+        assert!(fetched_partition(nothing.expect("a reply")).is_none());
         for _ in 0..=partition {
             let request: ProduceRequest = produce_of("t", partition, -1, batch_of(b"x"));
-            let reply = ask(&mut cluster, end, &request, 9).expect("a reply");
+            let reply = call(&mut cluster, end, &request, 9).expect("a reply");
             assert_eq!(reply.responses[0].partition_responses[0].error_code, 0);
         }
     }
     assert_eq!(leaders.len(), NODES, "each leads one");
 
     for node in 0..NODES {
-        let reply = cluster.ask(node, &question(), 1);
-        assert_eq!(standings(reply), [(0, 1), (0, 2), (0, 3)], "node {node}");
+        let reply = cluster.call(node, &offsets_request(), 1);
+        assert_eq!(
+            starts_and_lags(reply),
+            [(0, 1), (0, 2), (0, 3)],
+            "node {node}"
+        );
     }
 
     let killed = cluster.leader(0, "t", 0).expect("it is led");
     cluster.kill(killed);
     let other = (0..NODES).find(|node| *node != killed).expect("others");
     cluster.until("another leader", |cluster| {
-        let reply = cluster.ask(other, &question(), 1);
-        reply.groups[0].error_code == 0 && standings(reply) == [(0, 1), (0, 2), (0, 3)]
+        let reply = cluster.call(other, &offsets_request(), 1);
+        reply.groups[0].error_code == 0 && starts_and_lags(reply) == [(0, 1), (0, 2), (0, 3)]
     });
 }
 
@@ -167,7 +175,7 @@ fn dead_letters_reach_their_topic_whichever_node_leads_it() {
         (32, "g", "errors.deadletterqueue.topic.name", "dlq.g"),
         (32, "g", "share.auto.offset.reset", "earliest"),
     ] {
-        let edited = cluster.ask(0, &edit_of(kind, name, &[(key, SET, Some(value))]), 1);
+        let edited = cluster.call(0, &edit_of(kind, name, &[(key, SET, Some(value))]), 1);
         assert_eq!(edited.responses[0].error_code, 0, "{edited:?}");
     }
 
@@ -175,14 +183,17 @@ fn dead_letters_reach_their_topic_whichever_node_leads_it() {
         let leader = cluster.leader(0, "t", partition as u32).expect("it is led");
         let end = connect(&mut cluster, leader);
         let request: ProduceRequest = produce_of("t", partition, -1, batch_of(b"x"));
-        let reply = ask(&mut cluster, end, &request, 9).expect("a reply");
+        let reply = call(&mut cluster, end, &request, 9).expect("a reply");
         assert_eq!(reply.responses[0].partition_responses[0].error_code, 0);
         reader.epoch = 0;
         reader.partition = partition;
-        let lent = ask(&mut cluster, end, &reader.fetch(5_000, &[]), 1);
-        assert_eq!(values_of(told(lent.expect("a reply"))).len(), 1);
+        let acquired = call(&mut cluster, end, &reader.fetch(5_000, &[]), 1);
+        assert_eq!(
+            values_of(fetched_partition(acquired.expect("a reply"))).len(),
+            1
+        );
         let rejected = reader.acknowledge(&[(0, 0, REJECT)]);
-        let reply = ask(&mut cluster, end, &rejected, 1).expect("a reply");
+        let reply = call(&mut cluster, end, &rejected, 1).expect("a reply");
         assert_eq!(reply.responses[0].partitions[0].error_code, 0, "{reply:?}");
     }
 
@@ -190,8 +201,8 @@ fn dead_letters_reach_their_topic_whichever_node_leads_it() {
         let Some(node) = cluster.leader(0, "dlq.g", 0) else {
             return false;
         };
-        cluster.pass(Span::millis(200));
-        let reply = cluster.ask(node, &fetch_of(&[("dlq.g", 0, 0)], 0, 0), 11);
+        cluster.advance(Span::millis(200));
+        let reply = cluster.call(node, &fetch_of(&[("dlq.g", 0, 0)], 0, 0), 11);
         let part = &reply.responses[0].partitions[0];
         values_in(part.records.as_ref()).len() == 3
     });

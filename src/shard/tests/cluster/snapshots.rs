@@ -8,7 +8,7 @@ use crate::base::{ShardId, Span};
 use crate::groups::{OFFSETS_TOPIC, partition_of};
 use crate::runtime::sim::{DiskFaults, logged};
 use crate::shard::tests::configs::{BROKER, DELETE, SET, edit_of};
-use crate::shard::tests::consumer_groups::joining;
+use crate::shard::tests::consumer_groups::join_request;
 use crate::shard::tests::{fetch_of, name, text};
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::messages::*;
@@ -18,7 +18,7 @@ const GROUP: i8 = 32;
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
 
 fn alter(cluster: &mut Cluster, node: usize, request: &IncrementalAlterConfigsRequest) {
-    let responses = cluster.ask(node, request, 1).responses;
+    let responses = cluster.call(node, request, 1).responses;
     assert!(
         responses.iter().all(|it| it.error_code == 0),
         "{:?}",
@@ -26,8 +26,8 @@ fn alter(cluster: &mut Cluster, node: usize, request: &IncrementalAlterConfigsRe
     );
 }
 
-/// Reconnects a node that is cut off, once it has missed more changes than the quorum's leader
-/// keeps. Returns how many snapshots it gets.
+/// Reconnects an isolated node once it has missed more metadata changes than the controller
+/// retains. Returns how many snapshots it receives.
 fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize) -> usize {
     for value in 6_000..6_020 {
         let value = value.to_string();
@@ -39,7 +39,7 @@ fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize
 
     let lines = logged(|| {
         cluster.net.heal();
-        cluster.until_whole();
+        cluster.until_healthy();
     });
 
     let is_snapshot = |line: &String| line.contains("replaced by a snapshot");
@@ -49,10 +49,10 @@ fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize
 
 /// Joins a new group with a subscription to one topic.
 fn join(cluster: &mut Cluster, group: &str, topic: &str) -> ConsumerGroupHeartbeatResponse {
-    let request = joining("a")
+    let request = join_request("a")
         .with_group_id(GroupId(text(group)))
         .with_subscribed_topic_names(Some(vec![name(topic)]));
-    cluster.insist((0, group), &request, 1, |it| it.error_code)
+    cluster.call_coordinator((0, group), &request, 1, |it| it.error_code)
 }
 
 /// Gives the topic `grown` three partitions, and deletes the topic `deleted`.
@@ -62,27 +62,27 @@ fn grow_and_delete(cluster: &mut Cluster, node: usize) {
         .with_count(3)
         .with_assignments(None);
     let request = CreatePartitionsRequest::default().with_topics(vec![more]);
-    let grown = cluster.ask(node, &request.with_timeout_ms(10_000), 3);
+    let grown = cluster.call(node, &request.with_timeout_ms(10_000), 3);
     assert_eq!(grown.results[0].error_code, 0);
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name("deleted")]);
-    let deleted = cluster.ask(node, &request.with_timeout_ms(10_000), 5);
+    let deleted = cluster.call(node, &request.with_timeout_ms(10_000), 5);
     assert_eq!(deleted.responses[0].error_code, 0);
 }
 
 /// Each proposal undoes the one before it, so they are all accepted whenever they are sent.
 #[test]
-fn a_node_with_more_open_proposals_than_the_leader_keeps_entries_gets_past_its_snapshot() {
+fn a_node_with_more_pending_proposals_than_retained_entries_needs_one_snapshot() {
     scale_down(Some(true));
     let mut cluster = Cluster::formed(4_622);
-    let leader = cluster.quorum_leader();
+    let leader = cluster.controller_node();
     let lagging = (leader + 1) % NODES;
-    cluster.cut_off(lagging);
+    cluster.isolate(lagging);
     for value in 7_000..7_030 {
         let value = value.to_string();
         let request = edit_of(GROUP, "g", &[(HEARTBEAT, SET, Some(&value))]);
-        cluster.ask_later(lagging, &request, 1);
+        cluster.send_request(lagging, &request, 1);
     }
-    cluster.pass(Span::seconds(2));
+    cluster.advance(Span::seconds(2));
     let slow = DiskFaults {
         latency_max: Span::millis(30),
         ..DiskFaults::NONE
@@ -95,25 +95,25 @@ fn a_node_with_more_open_proposals_than_the_leader_keeps_entries_gets_past_its_s
 }
 
 #[test]
-fn a_snapshot_tells_coordinators_of_topics_and_configs() {
+fn a_snapshot_updates_the_topics_and_configs_of_coordinators() {
     scale_down(Some(true));
     let mut cluster = Cluster::formed(4_621);
-    let other = cluster.quorum_leader();
+    let other = cluster.controller_node();
     let lagging = (other + 1) % NODES;
     for topic in ["grown", "deleted"] {
         cluster.create_topic(other, topic, 1);
     }
     let usual = join(&mut cluster, "any", "grown").heartbeat_interval_ms;
-    cluster.until_whole();
+    cluster.until_healthy();
     let groups = (0..100).map(|number| format!("g-{number}"));
     let is_there =
         |it: &String| cluster.leader(0, OFFSETS_TOPIC, partition_of(it, 50)) == Some(lagging);
     let groups: Vec<String> = groups.filter(is_there).collect();
     let edit = |operation, value| edit_of(GROUP, &groups[0], &[(HEARTBEAT, operation, value)]);
     alter(&mut cluster, other, &edit(SET, Some("7000")));
-    cluster.until_whole();
+    cluster.until_healthy();
 
-    cluster.cut_off(lagging);
+    cluster.isolate(lagging);
     cluster.until("the node is fenced", |it| {
         it.leader(other, OFFSETS_TOPIC, partition_of(&groups[0], 50)) != Some(lagging)
     });
@@ -125,7 +125,7 @@ fn a_snapshot_tells_coordinators_of_topics_and_configs() {
         it.leader(lagging, "new", 0).is_some()
             && it.leader(lagging, OFFSETS_TOPIC, partition_of(&groups[0], 50)) == Some(lagging)
     });
-    cluster.until_whole();
+    cluster.until_healthy();
 
     for (group, (topic, count)) in groups
         .iter()
@@ -154,18 +154,18 @@ fn a_changed_default_leaves_the_leader_epochs_of_replicated_partitions_alone() {
     cluster.stop(0);
     cluster.until("it has stopped", |it| !it.is_up(0));
     cluster.boot(0);
-    cluster.until_whole();
+    cluster.until_healthy();
 
     let edits = [("log.retention.ms", SET, Some("2592000000"))];
     alter(&mut cluster, 0, &edit_of(BROKER, "", &edits));
-    cluster.pass(Span::seconds(3));
+    cluster.advance(Span::seconds(3));
 
     for partition in 0..6 {
         let set = cluster.set_of(TOPIC, partition);
         let mut request = fetch_of(&[(TOPIC, partition as i32, 0)], 0, 0);
         request.topics[0].partitions[0].current_leader_epoch = set.epoch.0;
         let leader = usize::from(set.leader.expect("it is led").0);
-        let response = cluster.ask(leader, &request, 11);
+        let response = cluster.call(leader, &request, 11);
         assert_eq!(
             response.responses[0].partitions[0].error_code, 0,
             "{partition}"
@@ -173,11 +173,11 @@ fn a_changed_default_leaves_the_leader_epochs_of_replicated_partitions_alone() {
     }
 }
 
-/// Its disk is slow, so it still hears of changes while its journal is being sealed.
+/// The node's disk is slow, so it still receives metadata changes while its journal is sealed.
 #[test]
 fn a_node_that_stops_does_not_report_a_full_disk() {
     let mut cluster = Cluster::formed(4_623);
-    let other = cluster.quorum_leader();
+    let other = cluster.controller_node();
     let stopping = (other + 1) % NODES;
     let slow = DiskFaults {
         latency_max: Span::millis(400),
@@ -190,7 +190,7 @@ fn a_node_that_stops_does_not_report_a_full_disk() {
         let mut value = 6_000;
         cluster.until("it has stopped", |cluster| {
             let machine = cluster.net.world(stopping).machine(ShardId::ZERO);
-            if machine.is_some_and(|it| it.life.stopping.is_some()) {
+            if machine.is_some_and(|it| it.lifecycle.stopping.is_some()) {
                 value += 1;
                 let text = value.to_string();
                 alter(
@@ -203,5 +203,5 @@ fn a_node_that_stops_does_not_report_a_full_disk() {
         });
     });
 
-    assert_eq!(lines.iter().find(|line| line.contains("no room")), None);
+    assert_eq!(lines.iter().find(|line| line.contains("no space")), None);
 }

@@ -1,12 +1,11 @@
-//! How much clients notice when a node goes or comes back: the longest time between two
-//! acknowledgements of one producer, in virtual time. So no busy machine lengthens it, and what is
-//! measured is every wait on the way: until the others know, have decided, have compared what they
-//! have, and until clients have heard of it.
+//! Measures client-visible stalls when a node fails or returns: the longest gap between two
+//! acknowledgements of one producer. Time is simulated, so machine load has no effect, and the gap
+//! covers failure detection, election, log reconciliation and the client's metadata refresh.
 //!
 //!     THALWEG_SIM_SEEDS=100 cargo test --features faults --lib shard::tests::cluster::stalls
 
-use super::chance::number_from;
-use super::steady::Steady;
+use super::chance::env_number;
+use super::steady::SteadyProducer;
 use super::{Cluster, NODES};
 use crate::base::random::Random;
 use crate::base::{NodeId, ShardId, Span, Ticks};
@@ -14,53 +13,53 @@ use crate::runtime::sim::DiskFaults;
 use crate::shard::metadata::controller::Controller;
 
 const TOPIC: &str = "a-topic";
-/// One is led by each node.
+/// The number of partitions that are produced to: one led by each node.
 const WATCHED: i32 = NODES as i32;
 
-/// What a cluster is like when something happens to it.
+/// The cluster and client parameters of a measurement.
 #[derive(Clone, Copy)]
 struct Setting {
     partitions: i32,
-    /// The longest that a disk takes for one operation.
+    /// The maximum latency of a disk operation.
     disk: Span,
-    /// Whether the node that it happens to leads the metadata.
-    leads_metadata: bool,
-    /// After this clients give up a connection that says nothing.
-    patience: Span,
-    /// How many clusters it happens to, unless the environment says otherwise.
+    /// Whether the fault hits the controller.
+    is_controller: bool,
+    /// The time after which clients close a connection that does not respond.
+    request_timeout: Span,
+    /// The number of seeds to run, unless `THALWEG_SIM_SEEDS` is set.
     seeds: u64,
 }
 
-const USUAL: Setting = Setting {
+const DEFAULT: Setting = Setting {
     partitions: 10,
     disk: Span::millis(2),
-    leads_metadata: false,
-    patience: Span::seconds(30),
+    is_controller: false,
+    request_timeout: Span::seconds(30),
     seeds: 4,
 };
 
-/// Of clients that wait for a silent node: who asks anew sooner does so in vain.
-const PATIENT: Span = Span::millis(1_600);
+/// The request timeout in tests of a silent node. An earlier retry would not find a new leader.
+const SHORT_TIMEOUT: Span = Span::millis(1_600);
 
 /// The longest gaps that are allowed: for partitions that the node led, and for all others.
 #[derive(Clone, Copy, Debug)]
-struct Bounds {
+struct GapLimits {
     led: Span,
     others: Span,
 }
 
-/// A cluster with producers who never rest.
+/// A cluster under continuous produce load.
 struct Load {
     cluster: Cluster,
-    producers: Vec<Steady>,
+    producers: Vec<SteadyProducer>,
     since: Ticks,
-    /// What has changed since, for whoever looks into a gap that is too long.
-    story: Vec<String>,
-    seen: [Option<Known>; NODES],
+    /// The leadership changes during the measurement, for debugging a long gap.
+    timeline: Vec<String>,
+    seen: [Option<QuorumView>; NODES],
 }
 
-/// What a node knows of who leads: the quorum's term and leader, and the metadata's version.
-type Known = (u64, Option<NodeId>, u64);
+/// A node's view of the quorum: the Raft term, the controller, and the version of its metadata.
+type QuorumView = (u64, Option<NodeId>, u64);
 
 impl Load {
     fn new(seed: u64, setting: Setting) -> Self {
@@ -77,13 +76,13 @@ impl Load {
         let mut random = Random::with_seed(seed).fork(13);
         let mut producer = |partition| {
             let random = Random::with_seed(random.next_u64());
-            Steady::new(TOPIC, partition, setting.patience, random)
+            SteadyProducer::new(TOPIC, partition, setting.request_timeout, random)
         };
         let mut load = Self {
             producers: (0..WATCHED).map(&mut producer).collect(),
             since: cluster.net.now(),
             cluster,
-            story: Vec::new(),
+            timeline: Vec::new(),
             seen: [None; NODES],
         };
         load.until("everybody writes", |load| {
@@ -93,22 +92,22 @@ impl Load {
     }
 
     fn step(&mut self) {
-        self.cluster.pass(Span::millis(1));
+        self.cluster.advance(Span::millis(1));
         for producer in &mut self.producers {
             producer.step(&mut self.cluster);
         }
-        let now = std::array::from_fn(|node| self.known(node));
+        let now = std::array::from_fn(|node| self.quorum_view(node));
         if now != self.seen {
             self.seen = now;
             let time = self.cluster.net.now().since(self.since).0 / 1_000_000;
-            let now = self.situation();
-            self.story.push(format!("{time} ms\n{now}"));
+            let now = self.describe_leaders();
+            self.timeline.push(format!("{time} ms\n{now}"));
         }
     }
 
-    fn known(&mut self, node: usize) -> Option<Known> {
+    fn quorum_view(&mut self, node: usize) -> Option<QuorumView> {
         let machine = self.cluster.net.world(node).machine(ShardId::ZERO)?;
-        let quorum = machine.controller.as_ref()?.seen_quorum()?;
+        let quorum = machine.controller.as_ref()?.quorum_ref()?;
         let version = machine.known_metadata().map_or(0, |known| known.version());
         Some((quorum.term(), quorum.leader(), version))
     }
@@ -121,18 +120,18 @@ impl Load {
     }
 
     #[track_caller]
-    fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Self) -> bool) {
+    fn until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
         for _ in 0..40_000 {
-            if is_so(self) {
+            if condition(self) {
                 return;
             }
             self.step();
         }
-        panic!("never: {what}\n{}", self.story.join("\n"));
+        panic!("never: {what}\n{}", self.timeline.join("\n"));
     }
 
-    /// What each node knows of who leads.
-    fn situation(&mut self) -> String {
+    /// Formats each node's view of the controller and the partition leaders.
+    fn describe_leaders(&mut self) -> String {
         let mut lines = String::new();
         for node in 0..NODES {
             let Some(machine) = self.cluster.net.world(node).machine(ShardId::ZERO) else {
@@ -140,13 +139,13 @@ impl Load {
                 continue;
             };
             let controller = machine.controller.as_ref();
-            let quorum = controller.and_then(Controller::seen_quorum);
-            let quorum = quorum.map(|own| (own.term(), own.leader().map(|it| it.0)));
+            let quorum = controller.and_then(Controller::quorum_ref);
+            let quorum = quorum.map(|quorum| (quorum.term(), quorum.leader().map(|it| it.0)));
             lines += &format!("    {node}: metadata {quorum:?}");
-            let known = machine.known_metadata();
+            let metadata = machine.known_metadata();
             for partition in 0..WATCHED as u32 {
-                let place = known.and_then(|it| it.partition(TOPIC, partition));
-                let set = place.and_then(|place| known?.set(place.set?));
+                let place = metadata.and_then(|it| it.partition(TOPIC, partition));
+                let set = place.and_then(|place| metadata?.set(place.set?));
                 let ids = |nodes: &[NodeId]| nodes.iter().map(|it| it.0).collect::<Vec<_>>();
                 let set = set.map(|it| (it.leader.map(|it| it.0), it.epoch.0, ids(&it.in_sync)));
                 lines += &format!("  {set:?}");
@@ -156,54 +155,56 @@ impl Load {
         lines
     }
 
-    fn begin(&mut self) {
+    fn start_measuring(&mut self) {
         self.since = self.cluster.net.now();
-        self.story.clear();
-        self.producers.iter_mut().for_each(Steady::begin);
+        self.timeline.clear();
+        self.producers
+            .iter_mut()
+            .for_each(SteadyProducer::reset_gap);
     }
 
-    /// Who leads the partitions that are written.
+    /// Returns the leader of each partition that is produced to.
     fn leaders(&mut self) -> Vec<Option<usize>> {
         let all = 0..WATCHED as u32;
         all.map(|it| self.cluster.leader(0, TOPIC, it)).collect()
     }
 }
 
-/// Lets something happen to a node in some clusters, and holds the gaps against the bounds.
+/// Injects a fault into one node for several seeds, and asserts that the gaps stay within `limits`.
 #[track_caller]
-fn check(setting: Setting, bounds: Bounds, happen: impl Fn(&mut Load, usize)) {
-    let seeds = number_from("THALWEG_SIM_SEEDS").unwrap_or(setting.seeds);
-    let one = number_from("THALWEG_SIM_SEED");
+fn check(setting: Setting, limits: GapLimits, inject: impl Fn(&mut Load, usize)) {
+    let seeds = env_number("THALWEG_SIM_SEEDS").unwrap_or(setting.seeds);
+    let one = env_number("THALWEG_SIM_SEED");
     let mut longest = [Span(0), Span(0)];
     for seed in one.map_or(0..seeds, |seed| seed..seed + 1) {
         let mut load = Load::new(seed, setting);
-        let controller = load.cluster.quorum_leader();
-        let victim = match setting.leads_metadata {
+        let controller = load.cluster.controller_node();
+        let victim = match setting.is_controller {
             true => controller,
             false => (controller + 1 + seed as usize % 2) % NODES,
         };
         let led_by = load.leaders();
-        load.begin();
+        load.start_measuring();
 
-        happen(&mut load, victim);
+        inject(&mut load, victim);
 
         if one.is_some() {
-            println!("{}", load.story.join("\n"));
+            println!("{}", load.timeline.join("\n"));
         }
         let now = load.cluster.net.now();
         for (producer, leader) in load.producers.iter().zip(led_by) {
             let is_led = leader == Some(victim);
-            let bound = if is_led { bounds.led } else { bounds.others };
+            let limit = if is_led { limits.led } else { limits.others };
             let (gap, end) = producer.gap(now);
-            let known = &mut longest[usize::from(!is_led)];
-            *known = gap.max(*known);
+            let max = &mut longest[usize::from(!is_led)];
+            *max = gap.max(*max);
             let [gap_ms, end_ms] = [gap, end.since(load.since)].map(|it| it.0 / 1_000_000);
             assert!(
-                gap <= bound,
+                gap <= limit,
                 "seed {seed}, node {victim}: no acknowledgement for {gap_ms} ms until {end_ms} ms \
                  in partition {}, led by {leader:?}\n{}",
                 producer.partition,
-                load.story.join("\n")
+                load.timeline.join("\n")
             );
         }
     }
@@ -211,8 +212,8 @@ fn check(setting: Setting, bounds: Bounds, happen: impl Fn(&mut Load, usize)) {
     println!("the longest gap: {led} ms where the node led, {others} ms elsewhere");
 }
 
-fn bounds(led: u64, others: u64) -> Bounds {
-    Bounds {
+fn limits(led: u64, others: u64) -> GapLimits {
+    GapLimits {
         led: Span::millis(led),
         others: Span::millis(others),
     }
@@ -223,63 +224,63 @@ fn killed(load: &mut Load, node: usize) {
     load.run(Span::seconds(3));
 }
 
-/// It stops, starts again, and gets back what it led.
+/// Shuts a node down, restarts it, and waits until it leads its partitions again.
 fn restarted(load: &mut Load, node: usize) {
     load.cluster.stop(node);
     load.until("it ends", |load| !load.cluster.is_up(node));
     load.run(Span::millis(500));
     load.cluster.boot(node);
-    load.until("the cluster is whole", |load| load.cluster.is_whole());
+    load.until("the cluster is healthy", |load| load.cluster.is_healthy());
     load.run(Span::millis(500));
 }
 
-/// Its kernel, its cables or its power are gone, or it hangs: nobody is told.
+/// Silences a node without closing its connections, as a hang or a loss of network or power does.
 fn silent(load: &mut Load, node: usize) {
-    load.cluster.cut_off(node);
+    load.cluster.isolate(node);
     load.cluster.net.world(node).pause(Span::seconds(60));
     load.run(Span::seconds(5));
 }
 
-/// With the node that leads the metadata, and with another.
-fn settings(usual: Setting) -> [Setting; 2] {
-    [false, true].map(|leads_metadata| Setting {
-        leads_metadata,
-        ..usual
+/// Returns two variants of a setting: the fault hits another node, or the controller.
+fn settings(base: Setting) -> [Setting; 2] {
+    [false, true].map(|is_controller| Setting {
+        is_controller,
+        ..base
     })
 }
 
 #[test]
-fn a_killed_node_is_replaced_before_long() {
-    let [other, leader] = settings(USUAL);
-    check(other, bounds(300, 100), killed);
-    check(leader, bounds(500, 400), killed);
+fn a_killed_node_stalls_producers_for_at_most_half_a_second() {
+    let [other, leader] = settings(DEFAULT);
+    check(other, limits(300, 100), killed);
+    check(leader, limits(500, 400), killed);
 }
 
 #[test]
-fn a_planned_restart_is_hardly_noticed() {
-    for setting in settings(USUAL) {
-        check(setting, bounds(50, 50), restarted);
+fn a_planned_restart_stalls_producers_for_at_most_50_ms() {
+    for setting in settings(DEFAULT) {
+        check(setting, limits(50, 50), restarted);
     }
 }
 
 #[test]
 fn a_silent_machine_holds_clients_up_for_no_longer_than_two_seconds() {
-    let usual = Setting {
-        patience: PATIENT,
-        ..USUAL
+    let base = Setting {
+        request_timeout: SHORT_TIMEOUT,
+        ..DEFAULT
     };
-    for setting in settings(usual) {
-        check(setting, bounds(2_000, 2_000), silent);
+    for setting in settings(base) {
+        check(setting, limits(2_000, 2_000), silent);
     }
 }
 
-/// The node on the far side still has a majority, and hears nothing of its successor. Its clients
-/// would wait for their own time-out of 30 s.
+/// The node at the far end still reaches a majority, but does not learn of its successor. Its
+/// clients would wait for their request timeout of 30 s.
 #[test]
 fn a_cut_link_between_two_nodes_holds_clients_up_for_no_longer_than_two_seconds() {
-    for setting in settings(USUAL) {
+    for setting in settings(DEFAULT) {
         for step in 1..NODES {
-            check(setting, bounds(2_000, 2_000), |load, node| {
+            check(setting, limits(2_000, 2_000), |load, node| {
                 load.cluster.net.cut(node, (node + step) % NODES);
                 load.run(Span::seconds(4));
             });
@@ -288,46 +289,46 @@ fn a_cut_link_between_two_nodes_holds_clients_up_for_no_longer_than_two_seconds(
 }
 
 #[test]
-fn with_very_many_partitions_it_takes_no_longer() {
+fn failover_takes_no_longer_with_ten_thousand_partitions() {
     let many = Setting {
         partitions: 10_000,
         seeds: 1,
-        ..USUAL
+        ..DEFAULT
     };
-    check(many, bounds(300, 100), killed);
-    check(many, bounds(50, 50), restarted);
-    let patient = Setting {
-        patience: PATIENT,
+    check(many, limits(300, 100), killed);
+    check(many, limits(50, 50), restarted);
+    let short_timeout = Setting {
+        request_timeout: SHORT_TIMEOUT,
         ..many
     };
-    check(patient, bounds(2_000, 2_000), silent);
+    check(short_timeout, limits(2_000, 2_000), silent);
 }
 
-/// The disks are shared with somebody who writes much.
+/// Simulates disks that are shared with a write-heavy workload.
 #[test]
 fn slow_disks_add_no_more_than_a_few_flushes() {
     let slow = Setting {
         disk: Span::millis(40),
-        ..USUAL
+        ..DEFAULT
     };
     let [other, leader] = settings(slow);
-    check(other, bounds(500, 300), killed);
-    check(leader, bounds(1_000, 1_000), killed);
+    check(other, limits(500, 300), killed);
+    check(leader, limits(1_000, 1_000), killed);
     for setting in [other, leader] {
-        check(setting, bounds(300, 300), restarted);
+        check(setting, limits(300, 300), restarted);
     }
 }
 
-/// Each is back, and has what it missed, before the next one goes.
+/// Each node has returned and caught up before the next one dies.
 #[test]
 fn nodes_that_die_in_turn_are_each_replaced_as_the_first_was() {
     for disk in [Span::millis(2), Span::millis(40)] {
         let setting = Setting {
             disk,
             seeds: 1,
-            ..USUAL
+            ..DEFAULT
         };
-        check(setting, bounds(700, 700), |load, first| {
+        check(setting, limits(700, 700), |load, first| {
             for node in first..first + 2 * NODES {
                 load.cluster.kill(node % NODES);
                 load.run(Span::millis(300));

@@ -1,9 +1,9 @@
-//! A producer with one record under way, which does what Java's and librdkafka's do when leaders
-//! change: it goes to the leader that a refusal names (KIP-951), and after any other trouble asks
-//! for metadata, waits, and tries again.
+//! A simulated producer with one record in flight, which handles leader changes as Java and
+//! librdkafka do: it follows leader hints (KIP-951), and after any other error refreshes its
+//! metadata, backs off and retries.
 
 use super::clients::node_of;
-use super::{Asked, Cluster, End, NODES, Reply, after};
+use super::{ClientSocket, Cluster, NODES, Reply, SentRequest, after};
 use crate::base::random::Random;
 use crate::base::{Span, Ticks};
 use crate::shard::tests::{batch_of, name, produce_of};
@@ -11,138 +11,138 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 use crate::wire::messages::{MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse};
 
-/// `retry.backoff.ms` of both; as long they wait between two questions for metadata.
+/// The `retry.backoff.ms` of Java and librdkafka, also used between Metadata requests.
 const BACKOFF: Span = Span::millis(100);
-/// A node that says nothing is not asked for metadata for longer.
-const FIND_PATIENCE: Span = Span::millis(100);
-/// The first version in which refusals name the leader.
+/// The timeout of a Metadata request.
+const METADATA_TIMEOUT: Span = Span::millis(100);
+/// The first Produce version with leader hints (KIP-951).
 const PRODUCE_VERSION: i16 = 10;
 
-pub struct Steady {
+pub struct SteadyProducer {
     topic: String,
     pub partition: i32,
     random: Random,
-    /// After this a client gives a silent connection up.
-    patience: Span,
+    /// The time after which the producer closes a connection that does not respond.
+    request_timeout: Span,
     leader: Option<usize>,
-    /// It has not answered: others are asked first.
+    /// The node that last failed to respond. Metadata requests try the others first.
     silent: Option<usize>,
-    /// The newest that it has heard of: a leader of an older one is not gone to.
+    /// The highest leader epoch seen. Leaders of older epochs are ignored.
     epoch: i32,
-    end: Option<End>,
-    asked: Option<(Asked, Ticks)>,
-    rests_until: Ticks,
-    /// The question for metadata that is under way, on a connection of its own.
-    finding: Option<(Asked, Ticks)>,
+    end: Option<ClientSocket>,
+    sent: Option<(SentRequest, Ticks)>,
+    backoff_until: Ticks,
+    /// The in-flight Metadata request, on a separate connection, and its deadline.
+    metadata_request: Option<(SentRequest, Ticks)>,
     wants_metadata: bool,
-    finds_at: Ticks,
+    refresh_at: Ticks,
     pub acked: u32,
     acked_at: Ticks,
-    /// The longest time between two acknowledgements since `begin`, and when it ended.
+    /// The longest time between two acknowledgements since `reset_gap`, and when it ended.
     longest: (Span, Ticks),
 }
 
-impl Steady {
-    pub fn new(topic: &str, partition: i32, patience: Span, random: Random) -> Self {
+impl SteadyProducer {
+    pub fn new(topic: &str, partition: i32, request_timeout: Span, random: Random) -> Self {
         Self {
             topic: topic.to_owned(),
             partition,
             random,
-            patience,
+            request_timeout,
             leader: None,
             silent: None,
             epoch: -1,
             end: None,
-            asked: None,
-            rests_until: Ticks(0),
-            finding: None,
+            sent: None,
+            backoff_until: Ticks(0),
+            metadata_request: None,
             wants_metadata: true,
-            finds_at: Ticks(0),
+            refresh_at: Ticks(0),
             acked: 0,
             acked_at: Ticks(0),
             longest: (Span(0), Ticks(0)),
         }
     }
 
-    /// Gaps are measured from now on.
-    pub fn begin(&mut self) {
+    /// Restarts the measurement of the longest gap.
+    pub fn reset_gap(&mut self) {
         self.longest = (Span(0), Ticks(0));
     }
 
-    /// The longest gap and its end; one that has not ended counts, too.
+    /// Returns the longest gap between acknowledgements and its end, including an ongoing one.
     pub fn gap(&self, now: Ticks) -> (Span, Ticks) {
         self.longest.max((now.since(self.acked_at), now))
     }
 
     pub fn step(&mut self, cluster: &mut Cluster) {
-        self.find(cluster);
+        self.refresh_metadata(cluster);
         let now = cluster.net.now();
-        let Some((asked, until)) = self.asked else {
+        let Some((sent, until)) = self.sent else {
             return self.send(cluster);
         };
-        match cluster.reply::<ProduceRequest>(asked) {
-            Reply::Came(response) => {
-                self.asked = None;
-                self.answered(&response, now);
-                // As there is always a next record.
+        match cluster.reply::<ProduceRequest>(sent) {
+            Reply::Received(response) => {
+                self.sent = None;
+                self.on_response(&response, now);
+                // There is always a next record to send.
                 self.send(cluster);
             }
             Reply::Pending if now < until => {}
-            Reply::Pending | Reply::Lost => self.leader_is_lost(cluster),
+            Reply::Pending | Reply::Lost => self.on_disconnect(cluster),
         }
     }
 
-    fn answered(&mut self, response: &ProduceResponse, now: Ticks) {
+    fn on_response(&mut self, response: &ProduceResponse, now: Ticks) {
         let part = &response.responses[0].partition_responses[0];
         if part.error_code == ErrorCode::None.code() {
             self.longest = self.gap(now);
             (self.acked, self.acked_at) = (self.acked + 1, now);
             return;
         }
-        let led = &part.current_leader;
+        let hint = &part.current_leader;
         let mut endpoints = response.node_endpoints.iter();
-        let told = endpoints.find(|it| it.node_id == led.leader_id);
-        if let Some(told) = told.filter(|_| led.leader_epoch > self.epoch) {
-            self.leader = Some(node_of(&told.host));
-            self.epoch = led.leader_epoch;
+        let endpoint = endpoints.find(|it| it.node_id == hint.leader_id);
+        if let Some(endpoint) = endpoint.filter(|_| hint.leader_epoch > self.epoch) {
+            self.leader = Some(node_of(&endpoint.host));
+            self.epoch = hint.leader_epoch;
         } else {
             self.wants_metadata = true;
-            self.rests_until = now + BACKOFF;
+            self.backoff_until = now + BACKOFF;
         }
     }
 
     fn send(&mut self, cluster: &mut Cluster) {
         let Some(leader) = self
             .leader
-            .filter(|_| cluster.net.now() >= self.rests_until)
+            .filter(|_| cluster.net.now() >= self.backoff_until)
         else {
             return;
         };
         if self.end.is_none_or(|end| end.0 != leader) {
             if let Some(end) = self.end.take() {
-                cluster.hang_up(end);
+                cluster.disconnect(end);
             }
             let socket = cluster.net.world(leader).connect();
             self.end = socket.map(|socket| (leader, socket));
         }
         let Some(end) = self.end else {
-            return self.leader_is_lost(cluster);
+            return self.on_disconnect(cluster);
         };
         let value = format!("{}:{}", self.partition, self.acked);
         let request = produce_of(&self.topic, self.partition, -1, batch_of(value.as_bytes()));
-        let asked = cluster.ask_on(end, &request, PRODUCE_VERSION);
-        self.asked = Some((asked, after(cluster, self.patience)));
+        let sent = cluster.send_on(end, &request, PRODUCE_VERSION);
+        self.sent = Some((sent, after(cluster, self.request_timeout)));
     }
 
-    /// Its connection is gone, or can not be made.
-    fn leader_is_lost(&mut self, cluster: &mut Cluster) {
+    /// Forgets the leader and backs off, after its connection was lost or could not be opened.
+    fn on_disconnect(&mut self, cluster: &mut Cluster) {
         if let Some(end) = self.end.take() {
-            cluster.hang_up(end);
+            cluster.disconnect(end);
         }
-        self.asked = None;
+        self.sent = None;
         self.silent = self.leader.take();
         self.wants_metadata = true;
-        self.rests_until = after(cluster, BACKOFF);
+        self.backoff_until = after(cluster, BACKOFF);
     }
 
     fn leader_in(&mut self, response: &MetadataResponse) -> Option<usize> {
@@ -155,23 +155,23 @@ impl Steady {
         Some(node_of(&broker.host))
     }
 
-    /// Asks any node who leads the partition.
-    fn find(&mut self, cluster: &mut Cluster) {
+    /// Advances the lookup of the partition's leader through a Metadata request to any node.
+    fn refresh_metadata(&mut self, cluster: &mut Cluster) {
         let now = cluster.net.now();
-        if let Some((asked, until)) = self.finding {
-            match cluster.reply::<MetadataRequest>(asked) {
-                Reply::Came(response) => {
+        if let Some((sent, until)) = self.metadata_request {
+            match cluster.reply::<MetadataRequest>(sent) {
+                Reply::Received(response) => {
                     self.leader = self.leader_in(&response);
                     self.wants_metadata = self.leader.is_none();
                 }
                 Reply::Pending if now < until => return,
                 Reply::Pending | Reply::Lost => {}
             }
-            cluster.hang_up(asked.end);
-            self.finding = None;
-            self.finds_at = now + BACKOFF;
+            cluster.disconnect(sent.end);
+            self.metadata_request = None;
+            self.refresh_at = now + BACKOFF;
         }
-        if !self.wants_metadata || now < self.finds_at {
+        if !self.wants_metadata || now < self.refresh_at {
             return;
         }
         let first = self.random.below(NODES as u64) as usize;
@@ -180,7 +180,7 @@ impl Steady {
         let mut nodes = others.chain(self.silent);
         let topic = MetadataRequestTopic::default().with_name(Some(name(&self.topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-        let asked = nodes.find_map(|node| cluster.ask_later(node, &request, 9));
-        self.finding = asked.map(|asked| (asked, after(cluster, FIND_PATIENCE)));
+        let sent = nodes.find_map(|node| cluster.send_request(node, &request, 9));
+        self.metadata_request = sent.map(|sent| (sent, after(cluster, METADATA_TIMEOUT)));
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::protocol::Request;
 
-use super::handover::introduce;
-use super::{Cluster, End, NODES, Reply};
+use super::handover::identify;
+use super::{ClientSocket, Cluster, NODES, Reply};
 use crate::base::Span;
 use crate::shard::tests::{batch_of, name, produce_of};
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
@@ -20,30 +20,30 @@ fn start(layout: &str) -> Cluster {
         .broker_configs
         .push(("listener.layout", layout.into()));
     (0..NODES).for_each(|node| cluster.boot(node));
-    cluster.until_whole();
+    cluster.until_healthy();
     cluster.create_topic(0, "t", PARTITIONS as i32);
-    cluster.until_whole();
+    cluster.until_healthy();
     cluster
 }
 
-fn ask<R: Request>(cluster: &mut Cluster, client: End, request: &R) -> R::Response {
-    let asked = cluster.ask_on(client, request, 10);
+fn call<R: Request>(cluster: &mut Cluster, client: ClientSocket, request: &R) -> R::Response {
+    let sent = cluster.send_on(client, request, 10);
     loop {
-        match cluster.reply::<R>(asked) {
-            Reply::Pending => cluster.pass(Span::millis(1)),
+        match cluster.reply::<R>(sent) {
+            Reply::Pending => cluster.advance(Span::millis(1)),
             Reply::Lost => panic!("it was not answered"),
-            Reply::Came(response) => return response,
+            Reply::Received(response) => return response,
         }
     }
 }
 
 /// Connects as librdkafka's producer does, and returns its metadata.
-fn connect(cluster: &mut Cluster, node: usize) -> (End, MetadataResponse) {
+fn connect(cluster: &mut Cluster, node: usize) -> (ClientSocket, MetadataResponse) {
     let client = (node, cluster.net.world(node).connect().expect("it is up"));
-    introduce(cluster, client);
+    identify(cluster, client);
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    (client, ask(cluster, client, &request))
+    (client, call(cluster, client, &request))
 }
 
 fn brokers(metadata: &MetadataResponse) -> Vec<i32> {
@@ -63,8 +63,8 @@ fn every_shard_of_a_live_node_is_a_broker_and_leads_its_partitions() {
 
     let (_, before) = connect(&mut cluster, 2);
     cluster.kill(1);
-    cluster.until_given_up(1);
-    cluster.pass(Span::millis(300));
+    cluster.until_fenced(1);
+    cluster.advance(Span::millis(300));
     let (_, after) = connect(&mut cluster, 2);
 
     assert_eq!(brokers(&before), [0, 1, 1000, 1001, 2000, 2001]);
@@ -93,10 +93,10 @@ fn a_follower_names_the_leaders_shard_and_the_connection_moves_there() {
             machine.expect("it runs").clients.routing.local
         };
 
-        let refusal = ask(&mut cluster, wrong, &request);
-        ask(&mut cluster, right, &request);
+        let refusal = call(&mut cluster, wrong, &request);
+        call(&mut cluster, right, &request);
         let before = local(&mut cluster);
-        ask(&mut cluster, right, &request);
+        call(&mut cluster, right, &request);
 
         let named = &refusal.node_endpoints[0];
         assert_eq!(named.node_id.0, 1000 * leader as i32 + i32::from(shard.0));

@@ -1,15 +1,15 @@
-//! What a broker says of itself and of its topics: ApiVersions, Metadata and the short answers.
+//! Intended differences in ApiVersions, Metadata, transactions and the small admin APIs.
 
 use super::{Listed, listed, varying};
 
 const BROKER: &str = "{node_id=1000 host=\"127.0.0.1\" port=<some> rack=null}";
 const NIL: &str = "00000000-0000-0000-0000-000000000000";
-const LED: &str = "{error_code=0 partition_index=0 leader_id=1000 leader_epoch=0 \
+const ONLINE_PARTITION: &str = "{error_code=0 partition_index=0 leader_id=1000 leader_epoch=0 \
                    replica_nodes[0]=1000 isr_nodes[0]=1000 offline_replicas=[]}";
 
 #[rustfmt::skip]
 pub const LISTED: &[Listed] = &[
-    // What we advertise: an API when it works, never before.
+    // ApiVersions: an API is advertised only once it is implemented.
     listed("ApiVersions", &["list/all"], &[
         ["api_keys[17]", "{api_key=17 min_version=0 max_version=1}", "absent"],
         ["api_keys[36]", "{api_key=36 min_version=0 max_version=2}", "absent"],
@@ -26,23 +26,24 @@ pub const LISTED: &[Listed] = &[
         ["api_keys[80]", "{api_key=80 min_version=0 max_version=1}", "absent"],
         ["api_keys[81]", "{api_key=81 min_version=0 max_version=0}", "absent"],
         ["api_keys[94]", "{api_key=94 min_version=0 max_version=0}", "absent"],
-    ],  "replicas do not move between folders, nobody has a quota, and one node has no peers"),
+    ],  "replicas do not move between log directories, there are no quotas, and one node has no \
+         peers"),
     listed("ApiVersions", &["list/all"], &[
         ["api_keys[83]", "{api_key=83 min_version=0 max_version=0}", "absent"],
         ["api_keys[84]", "{api_key=84 min_version=0 max_version=0}", "absent"],
         ["api_keys[85]", "{api_key=85 min_version=0 max_version=1}", "absent"],
         ["api_keys[86]", "{api_key=86 min_version=0 max_version=0}", "absent"],
         ["api_keys[87]", "{api_key=87 min_version=0 max_version=1}", "absent"],
-    ],  "a share group's state goes between our nodes in messages of their own"),
+    ],  "share state is sent between nodes over the peer protocol"),
     listed("ApiVersions", &["list/all"], &[
         ["supported_features[eligible.leader.replicas.version]", "{*}", "absent"],
         ["supported_features[kraft.version]", "{*}", "absent"],
         ["finalized_features[eligible.leader.replicas.version]", "{*}", "absent"],
-    ],  "of Kafka's controllers: nothing that a client could choose by"),
+    ],  "controller features, which do not affect clients"),
     varying("ApiVersions", &["list/all"], &[["finalized_features_epoch", "*", "*"]],
-        "how many changes the metadata has had, which are others"),
+        "the two metadata logs have different lengths"),
     listed("ApiVersions", &["produce-of-old/version *"], &[["answer", "closed", "a reply"]],
-        "advertised for old librdkafka's sake: UNSUPPORTED_VERSION tells more than a hang-up"),
+        "advertised for old librdkafka: UNSUPPORTED_VERSION is clearer than a disconnect"),
 
     listed("ApiVersions", &[
         "admin-of-old/*",
@@ -50,23 +51,23 @@ pub const LISTED: &[Listed] = &[
         "versions-that-do-not-exist/DeleteTopics 0",
         "versions-that-do-not-exist/DescribeConfigs 0",
     ], &[["answer", "closed", "a reply"]],
-        "taken though not advertised: old tools send them unasked"),
+        "accepted though not advertised: old tools do not check ApiVersions"),
 
     // Metadata.
     listed("Metadata", &["auto-created/first"], &[
         ["topics[~-new].error_code", "3", "0"],
         ["topics[~-new].topic_id", NIL, "<some>"],
-        ["topics[~-new].partitions[0]", "absent", LED],
-        // Before version 7 there is no epoch to tell.
+        ["topics[~-new].partitions[0]", "absent", ONLINE_PARTITION],
+        // Responses before version 7 have no leader epoch.
         ["topics[~-new].partitions[0]", "absent",
             "{error_code=0 partition_index=0 leader_id=1000 leader_epoch=-1 \
              replica_nodes[0]=1000 isr_nodes[0]=1000 offline_replicas=[]}"],
-    ],  "a topic is there when the request that makes it is answered; Kafka has it asked again"),
+    ],  "an auto-created topic is in the first response; Kafka makes the client retry"),
     listed("Metadata", &["by-id/known", "by-id/unknown", "by-id/id and name", "by-id/neither"], &[
         ["brokers[1000]", "absent", BROKER],
         ["cluster_id", "null", "<some>"],
         ["controller_id", "-1", "<some>"],
-    ],  "an error of one topic leaves the brokers"),
+    ],  "the brokers are listed even if a topic has an error"),
     listed("Metadata", &["by-id/known"], &[
         ["topics[<topic>]", "{error_code=42 name=\"\" topic_id=<topic> *}", "absent"],
         ["topics[~-topic]", "absent",
@@ -80,25 +81,25 @@ pub const LISTED: &[Listed] = &[
         "ids are answered from version 10 on, which has them; Kafka does so from 12"),
     listed("Metadata", &["by-id/id and name"], &[
         ["topics[~-topic].error_code", "42", "0"],
-        ["topics[~-topic].partitions[0]", "absent", LED],
+        ["topics[~-topic].partitions[0]", "absent", ONLINE_PARTITION],
     ],  "ids are answered from version 10 on, which has them; Kafka does so from 12"),
     listed("Metadata", &["by-id/neither"], &[
         ["topics[0].name", "\"\"", "null"],
         ["topics[0].error_code", "-1", "42"],
         ["error_code", "-1", "0"],
-    ],  "an error of the topic's, with the name that was asked; Kafka fails as a whole"),
+    ],  "a per-topic error with the requested name; Kafka fails the whole request"),
 
-    // Short answers.
+    // Small admin APIs and transactions.
     listed("AlterPartitionReassignments", &["moves/none"], &[["error_message", "\"\"", "null"]],
-        "where nothing is wrong there are no words"),
-    listed("AlterPartitionReassignments", &["moves/none under way"],
+        "the message is null on success"),
+    listed("AlterPartitionReassignments", &["moves/none in progress"],
         &[["responses[~-topic].partitions[0].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("DescribeAcls", &["filters/0 1 1 1"], &[["answer", "closed", "a reply"]],
         "kind 0 makes Kafka hang up; that there is no authorizer is true of any filter"),
     listed("DescribeProducers", &["producers/unknown partitions"],
         &[["topics[~-topic].partitions[*].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("DescribeQuorum", &["metadata/metadata"], &[
         ["nodes[1000].listeners[CONTROLLER]",
             "{name=\"CONTROLLER\" host=\"127.0.0.1\" port=<some>}", "absent"],
@@ -120,7 +121,7 @@ pub const LISTED: &[Listed] = &[
         ["topics[~-b].partitions[1]",
             "{error_code=0 partition_index=1 leader_id=1000 leader_epoch=0 *}", "absent"],
         ["next_cursor", "null", "{topic_name=\"~-b\" partition_index=1}"],
-    ],  "a topic takes room on a page even without partitions: a request may name very many"),
+    ],  "a topic counts against the limit even without partitions: a request may name very many"),
     varying("EndTxn", &["ends/then read"], &[
         ["responses[~-topic].partitions[0].records[*].base_timestamp", "*", "*"],
         ["responses[~-topic].partitions[0].records[*].max_timestamp", "*", "*"],
@@ -134,21 +135,21 @@ pub const LISTED: &[Listed] = &[
     listed("EndTxn", &["ends/then described", "renewals/described", "renewals/then described",
             "replaced/described"],
         &[["transaction_states[0].unknown_tagged_fields", "absent", "{10000=*}"]],
-        "who has the id, for `thalweg transaction`"),
+        "the client that holds the id, for `thalweg transaction`"),
     listed("EndTxn", &["replaced/described"],
         &[["transaction_states[0].producer_epoch", "2", "3"]],
-        "who is shut out skips an epoch, and can not take it for the answer to its own end"),
+        "fencing skips an epoch, so that it cannot be mistaken for the bump of an EndTxn"),
     listed("EndTxn", &["replaced/the new one commits"], &[["producer_epoch", "3", "4"]],
-        "who is shut out skips an epoch, and can not take it for the answer to its own end"),
+        "fencing skips an epoch, so that it cannot be mistaken for the bump of an EndTxn"),
     listed("EndTxn", &["renewals/a late batch", "replaced/the old one writes"],
         &[["responses[*].partition_responses[0].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("EndTxn", &["renewals/late elsewhere"],
         &[["responses[*].partition_responses[1].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("Produce", &["not-added/a batch"],
         &[["responses[*].partition_responses[0].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("UpdateFeatures", &["unknown/as it is"], &[["results[0]", "{*}", "absent"]],
         "one answer for all features, as in version 2"),
 ];

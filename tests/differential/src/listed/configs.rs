@@ -1,5 +1,5 @@
-//! Topics and their configurations: CreateTopics, CreatePartitions, DescribeConfigs and bad
-//! alterations.
+//! Intended differences in CreateTopics, CreatePartitions, DescribeConfigs and invalid config
+//! changes.
 
 use super::{Listed, listed, varying};
 
@@ -8,33 +8,33 @@ const REFUSED_HERE: &[[&str; 3]] = &[
     ["responses[*].error_message", "null", "<some>"],
 ];
 const OTHER_LOGGERS: &str = "loggers are modules, whose names are ours; only the root is in both";
-const MOST: &str = "\"9223372036854775807\"";
+const LONG_MAX: &str = "\"9223372036854775807\"";
 const VALIDATION: &str = "{name=\"compression.validation.enable\" *}";
 
 #[rustfmt::skip]
 pub const LISTED: &[Listed] = &[
     // Topics.
     listed("CreateTopics", &["*"],
-        &[["topics[*].configs[flush.messages].value", MOST, "\"1\""]],
+        &[["topics[*].configs[flush.messages].value", LONG_MAX, "\"1\""]],
         "durable before acknowledged"),
     listed("CreateTopics", &["*"],
         &[["topics[*].configs[min.insync.replicas].config_source", "3", "5"]],
-        "eligible leader replicas make it a config of the cluster in Kafka"),
+        "with ELR (KIP-966), Kafka makes this a cluster-wide config"),
     listed("CreateTopics", &["*"],
         &[["topics[*].configs[compression.validation.enable]", "absent", VALIDATION]],
-        "whether compressed records are checked is for the topic to say"),
+        "Thalweg's topic config for validating compressed records"),
     listed("CreatePartitions", &["counts/unknown topic", "counts/a bad name"],
         &[["results[*].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
 
-    // Descriptions.
+    // DescribeConfigs.
     listed("DescribeConfigs", &["topic/all", "topic/no keys"],
         &[["results[~-topic].configs[compression.validation.enable]", "absent", VALIDATION]],
-        "whether compressed records are checked is for the topic to say"),
+        "Thalweg's topic config for validating compressed records"),
     listed("DescribeConfigs", &["topic/all", "topic/no keys"], &[
-        ["results[~-topic].configs[flush.messages].value", MOST, "\"1\""],
+        ["results[~-topic].configs[flush.messages].value", LONG_MAX, "\"1\""],
         ["results[~-topic].configs[flush.messages].synonyms[log.flush.interval.messages].value",
-            MOST, "\"1\""],
+            LONG_MAX, "\"1\""],
     ],  "durable before acknowledged"),
     listed("DescribeConfigs", &["topic/all", "topic/no keys"], &[
         ["results[~-topic].configs[min.insync.replicas].config_source", "3", "5"],
@@ -42,12 +42,12 @@ pub const LISTED: &[Listed] = &[
             "3", "5"],
         ["results[~-topic].configs[min.insync.replicas].synonyms[min.insync.replicas#2]",
             "{name=\"min.insync.replicas\" value=\"1\" source=5}", "absent"],
-    ],  "eligible leader replicas make it a config of the cluster in Kafka"),
+    ],  "with ELR (KIP-966), Kafka makes this a cluster-wide config"),
     listed("DescribeConfigs", &["broker/cluster"],
         &[["results[0].configs[min.insync.replicas]",
             "{name=\"min.insync.replicas\" value=\"1\" read_only=false config_source=3 *}",
             "absent"]],
-        "eligible leader replicas make it a config of the cluster in Kafka"),
+        "with ELR (KIP-966), Kafka makes this a cluster-wide config"),
     listed("DescribeConfigs", &["broker/node.id"], &[
         ["results[1000].configs[node.id].value", "\"1000\"", "\"1\""],
         ["results[1000].configs[node.id].synonyms[node.id].value", "\"1000\"", "\"1\""],
@@ -59,7 +59,7 @@ pub const LISTED: &[Listed] = &[
             "\"How long *.\""],
         ["results[~-topic].configs[segment.ms].documentation", "\"This configuration *\"",
             "\"The longest *\""],
-    ],  "our own words"),
+    ],  "the documentation is worded differently"),
     listed("DescribeConfigs", &["others/all loggers"], &[
         ["results[1000].configs[*]",
             "{name=* value=* read_only=false config_source=6 *}", "absent"],
@@ -68,17 +68,17 @@ pub const LISTED: &[Listed] = &[
     ],  OTHER_LOGGERS),
     listed("DescribeConfigs", &["bad/2 \"*-nowhere\"", "bad/good and bad"],
         &[["results[~-nowhere].error_message", "\"\"", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
 
-    // Alterations.
+    // AlterConfigs and IncrementalAlterConfigs.
     listed("AlterConfigs", &["bad/one resource twice"], &[["answer", "silence", "a reply"]],
         "Kafka never answers"),
     varying("DescribeConfigs", &["others/group"], &[
         ["results[*].configs[consumer.assignment.interval.ms]*", "*", "*"],
         ["results[*].configs[share.assignment.interval.ms]*", "*", "*"],
-    ],  "Kafka is told for this test to give out partitions at once, as is always done here"),
+    ],  "this test configures Kafka to assign immediately, as Thalweg always does"),
     listed("IncrementalAlterConfigs", &["others/metrics"], REFUSED_HERE,
-        "clients' metrics are not collected, so that nobody would heed a subscription"),
+        "clients' metrics are not collected, so a subscription would have no effect"),
     listed("IncrementalAlterConfigs", &[
         "bad/no operation", "bad/no operation, trial",
         "bad/negative operation", "bad/negative operation, trial",

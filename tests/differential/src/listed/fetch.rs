@@ -1,8 +1,8 @@
-//! Fetch, ListOffsets and DeleteRecords.
+//! Intended differences in Fetch, ListOffsets and DeleteRecords.
 
 use super::{Listed, listed, varying};
 
-// The three batches of every such topic: sums and times are those of the run.
+// The three batches in every test topic. Checksums and timestamps vary between runs.
 const FIRST_BATCH: &str = "{base_offset=0 batch_length=77 leader_epoch=0 magic=2 \
      crc=* attributes=0 last_offset_delta=1 base_timestamp=* max_timestamp=* producer_id=-1 \
      producer_epoch=-1 base_sequence=-1 count=2 records=[26, 0, 0, 0, *, 49, 0]}";
@@ -13,7 +13,7 @@ const THIRD_BATCH: &str = "{base_offset=5 batch_length=105 leader_epoch=0 magic=
      crc=* attributes=0 last_offset_delta=3 base_timestamp=* max_timestamp=* producer_id=-1 \
      producer_epoch=-1 base_sequence=-1 count=4 records=[26, 0, 0, 0, *, 51, 0]}";
 
-// Kafka refuses what is read here.
+// The fields that differ when Kafka rejects a fetch that Thalweg serves.
 const READ_HERE: &[[&str; 3]] = &[
     ["responses[*].partitions[0].high_watermark", "-1", "9"],
     ["responses[*].partitions[0].last_stable_offset", "-1", "9"],
@@ -40,7 +40,7 @@ const UNCOMMITTED: &str =
     "an unknown isolation level reads uncommitted; Kafka fails with UNKNOWN_SERVER_ERROR";
 const LIMITS: &str = "a negative limit brings what one of 0 does; Kafka fails with \
                       UNKNOWN_SERVER_ERROR";
-const TWICE: &str = "each asking is answered; Kafka answers the last";
+const TWICE: &str = "each occurrence is answered; Kafka answers the last";
 
 #[rustfmt::skip]
 pub const LISTED: &[Listed] = &[
@@ -50,7 +50,7 @@ pub const LISTED: &[Listed] = &[
         ["responses[<topic>]", "absent", "{topic=\"\" topic_id=<topic> partitions=[]}"],
     ],  "a topic asked about without partitions is answered without any; Kafka leaves it out"),
 
-    // From offset 0 and from offset 5 on.
+    // The partition is requested at offset 0 and at offset 5.
     listed("Fetch", &["whole/one partition twice"], &[
         ["responses[*].partitions[0].records[0].base_offset", "5", "0"],
         ["responses[*].partitions[0].records[0].batch_length", "105", "77"],
@@ -74,7 +74,7 @@ pub const LISTED: &[Listed] = &[
         "unknown/topic", "unknown/partition *", "unknown/one known",
         "bad-sessions/of an unknown topic",
     ],  &[["responses[*].partitions[*].aborted_transactions", "[]", "null"]],
-        "beside an error there is no list"),
+        "the list is null on error"),
 
     // Limits.
     listed("Fetch", &["limits/100 of 1048576 bytes"],
@@ -89,7 +89,7 @@ pub const LISTED: &[Listed] = &[
     listed("Fetch", &["limits/-1 of 1048576 bytes", "limits/1 of -1 bytes"], &[FIRST_IS_SENT],
         LIMITS),
 
-    // Epochs that only a follower tells.
+    // Last fetched epochs, which only followers send.
     listed("Fetch", &["last-fetched-epochs/epoch 0 at 10"], &[
         ["responses[*].partitions[0].error_code", "0", "1"],
         ["responses[*].partitions[0].high_watermark", "9", "-1"],
@@ -125,7 +125,7 @@ pub const LISTED: &[Listed] = &[
         ["topics[~-topic].partitions[0].leader_epoch", "-1", "0"],
     ],  UNCOMMITTED),
 
-    // Replicas that are none.
+    // Replica ids that do not belong to a follower.
     listed("Fetch", &["replicas/replica 7", "replicas/replica 1000"],
         &[["responses[*].partitions[0].error_code", "6", "0"]], ANY_REPLICA),
     listed("Fetch", &["replicas/replica 7", "replicas/replica 1000"], READ_HERE, ANY_REPLICA),
@@ -137,7 +137,7 @@ pub const LISTED: &[Listed] = &[
         "a topic asked about without partitions is answered without any; Kafka leaves it out"),
     listed("ListOffsets", &["specials/-6"],
         &[["topics[~-topic].partitions[0].error_code", "35", "0"]],
-        "version 11 brought this question, and is answered as version 10"),
+        "version 11 added this timestamp, and is answered as version 10"),
     listed("DeleteRecords", &["then-read/offset at -3"],
         &[["topics[~-topic].partitions[0].offset", "1", "4"]],
         "the largest time is that of a record that is left; Kafka names a deleted one"),

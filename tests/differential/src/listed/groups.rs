@@ -1,4 +1,4 @@
-//! Groups of the newer protocols, and transactions.
+//! Intended differences in consumer groups, streams groups and transactions.
 
 use super::{Listed, listed};
 
@@ -20,7 +20,7 @@ pub const LISTED: &[Listed] = &[
         &[["groups[~-group].group_epoch", "3", "2"]], EPOCHS),
     listed("ConsumerGroupDescribe", &["states/empty"],
         &[["groups[~-group].assignment_epoch", "3", "1"]],
-        "nothing is assigned anew where nobody is left"),
+        "no assignment is computed for an empty group"),
     listed("StreamsGroupHeartbeat", &["works/it leaves"],
         &[["acceptable_recovery_lag", "-1", "0"]],
         "it means nothing to a member that leaves"),
@@ -29,5 +29,5 @@ pub const LISTED: &[Listed] = &[
         "whose transaction it is, for our own command"),
     listed("StreamsGroupDescribe", &["unknown/no such group"],
         &[["groups[0].error_message", "null", "<some>"]],
-        "an error has words here"),
+        "Thalweg adds an error message"),
 ];

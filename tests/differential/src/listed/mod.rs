@@ -1,8 +1,8 @@
-//! Every difference from Kafka 4.4.0 that is meant, with its reason. A difference that is not
-//! here fails the run; so does a line here that no longer occurs. The first line that fits counts.
+//! The intended differences from Kafka 4.4.0, with their reasons. An unlisted difference fails the
+//! run, as does an entry that no longer occurs. The first matching entry counts.
 //!
-//! A line names its field and both values as the comparison shows them, so that whatever else
-//! changes in the same reply is seen.
+//! An entry names its field and both values, so that other changes in the same response are still
+//! detected.
 
 mod cluster;
 mod configs;
@@ -13,21 +13,21 @@ mod nodes;
 mod produce;
 mod shares;
 
-use crate::compare::{Difference, fits};
+use crate::compare::{Difference, glob_matches};
 
-/// Differences with one reason: each of them occurs in each of the steps. Texts are patterns, in
-/// which `*` stands for anything.
+/// Differences that share a reason. Each occurs in each of the steps. `*` is a wildcard in all
+/// strings.
 pub struct Listed {
     api: &'static str,
-    /// Each is `case/step`.
+    /// The affected steps, as `case/step`.
     steps: &'static [&'static str],
-    /// Each is a field, Kafka's value and ours.
+    /// The differences, as [field, Kafka's value, Thalweg's value].
     differences: &'static [[&'static str; 3]],
     why: &'static str,
 }
 
 impl Listed {
-    /// What is listed as one here, one by one.
+    /// Expands the entry into one line per step and difference.
     fn lines(&'static self) -> impl Iterator<Item = Line> {
         let line = move |step| {
             move |[path, kafka, ours]: &[&'static str; 3]| Line {
@@ -57,11 +57,11 @@ pub struct Line {
 
 impl Line {
     pub fn covers(&self, found: &Difference) -> bool {
-        fits(self.api, &found.api)
-            && fits(self.step, &format!("{}/{}", found.case, found.step))
-            && fits(self.path, &found.path)
-            && fits(self.kafka, &found.kafka)
-            && fits(self.ours, &found.ours)
+        glob_matches(self.api, &found.api)
+            && glob_matches(self.step, &format!("{}/{}", found.case, found.step))
+            && glob_matches(self.path, &found.path)
+            && glob_matches(self.kafka, &found.kafka)
+            && glob_matches(self.ours, &found.ours)
     }
 }
 
@@ -83,7 +83,7 @@ const fn listed(
     varying(api, steps, differences, why)
 }
 
-/// Only the fields can be named: the values are others in each run.
+/// Lists differences by field only, for values that vary between runs.
 const fn varying(
     api: &'static str,
     steps: &'static [&'static str],
@@ -107,14 +107,14 @@ const fn is_any(pattern: &str) -> bool {
     matches!(pattern.as_bytes(), b"*")
 }
 
-/// Not meant: to be mended, each with what is missing.
+/// Differences caused by features that are not implemented yet.
 #[rustfmt::skip]
 const NOT_YET: &[Listed] = &[
     listed("ApiVersions", &["list/all"], &[["api_keys[93]", "{*}", "absent"]],
         "what a streams application says of its topology is not kept"),
 ];
 
-/// Of one broker beside another, or of several beside as many.
+/// Returns the listed differences for single brokers (`is_alone`) or for clusters.
 pub fn lines(is_alone: bool) -> impl Iterator<Item = Line> {
     let groups: &[&'static [Listed]] = match is_alone {
         true => &[
@@ -132,7 +132,7 @@ pub fn lines(is_alone: bool) -> impl Iterator<Item = Line> {
     groups.iter().copied().flatten().flat_map(Listed::lines)
 }
 
-/// Whether some line covers it.
+/// Returns whether any listed line matches the difference.
 pub fn is_listed(found: &Difference, listed: &[Line]) -> bool {
     listed.iter().any(|line| line.covers(found))
 }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_and_differences_are_taken_each_with_each() {
+    fn an_entry_expands_to_every_pair_of_step_and_difference() {
         static PAIR: Listed = listed(
             "A",
             &["c/1", "c/2"],

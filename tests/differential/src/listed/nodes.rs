@@ -1,9 +1,9 @@
-//! What three nodes say otherwise than three of Kafka's.
+//! Intended differences between three-node clusters.
 
 use super::{Listed, listed};
 
-const MOST: &str = "\"9223372036854775807\"";
-const ELR: &str = "eligible leader replicas make it a config of the cluster in Kafka";
+const LONG_MAX: &str = "\"9223372036854775807\"";
+const ELR: &str = "with ELR (KIP-966), Kafka makes this a cluster-wide config";
 
 #[rustfmt::skip]
 pub const LISTED: &[Listed] = &[
@@ -12,14 +12,14 @@ pub const LISTED: &[Listed] = &[
 
     // Topics.
     listed("CreateTopics", &["replicas/*", "places/*"],
-        &[["topics[*].configs[flush.messages].value", MOST, "\"1\""]],
+        &[["topics[*].configs[flush.messages].value", LONG_MAX, "\"1\""]],
         "durable before acknowledged"),
     listed("CreateTopics", &["replicas/*", "places/*"],
         &[["topics[*].configs[min.insync.replicas].config_source", "3", "4"]], ELR),
     listed("CreateTopics", &["replicas/*", "places/*"], &[
         ["topics[*].configs[compression.validation.enable]", "absent",
             "{name=\"compression.validation.enable\" *}"],
-    ],  "whether compressed records are checked is for the topic to say"),
+    ],  "Thalweg's topic config for validating compressed records"),
     listed("DescribeConfigs", &["nodes/topic, by *", "nodes/broker 2000, by 2000"], &[
         ["results[*].configs[min.insync.replicas].config_source", "3", "4"],
         ["results[*].configs[min.insync.replicas].synonyms[min.insync.replicas].source", "3", "4"],
@@ -33,10 +33,10 @@ pub const LISTED: &[Listed] = &[
     listed("DescribeConfigs", &["nodes/all brokers, by *"],
         &[["results[0].configs[min.insync.replicas]", "{*}", "absent"]], ELR),
 
-    // Partitions that move.
-    listed("AlterPartitionReassignments", &["nodes/none under way"],
+    // Partition reassignments.
+    listed("AlterPartitionReassignments", &["nodes/none in progress"],
         &[["responses[~-topic].partitions[0].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("AlterPartitionReassignments", &["nodes/fewer"], &[
         ["responses[~-topic].partitions[1].error_code", "0", "39"],
         ["responses[~-topic].partitions[1].error_message", "null", "<some>"],
@@ -45,7 +45,7 @@ pub const LISTED: &[Listed] = &[
     // Records.
     listed("Produce", &["nodes/*"],
         &[["responses[*].partition_responses[*].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("Fetch", &["nodes/*"], &[
         ["responses[*].partitions[*].error_code", "0", "6"],
         ["responses[*].partitions[*].high_watermark", "*", "-1"],
@@ -55,10 +55,10 @@ pub const LISTED: &[Listed] = &[
         ["responses[*].partitions[*].current_leader.leader_id", "-1", "*"],
         ["responses[*].partitions[*].current_leader.leader_epoch", "-1", "*"],
         ["node_endpoints[*]", "absent", "{node_id=* port=<some> rack=null}"],
-    ],  "no follower is offered to readers, so one that is asked names the leader"),
+    ],  "followers do not serve consumers, and redirect them to the leader"),
     listed("OffsetForLeaderEpoch", &[
         "nodes/this epoch, as if the next had begun, by 1000",
         "nodes/this epoch, as if the next had begun, by 3000",
     ],  &[["topics[~-topic].partitions[1].error_code", "75", "6"]],
-        "who does not lead says that first"),
+        "leadership is checked before the epoch"),
 ];

@@ -1,4 +1,4 @@
-//! Produce.
+//! Intended differences in Produce.
 
 use super::{Listed, listed};
 
@@ -26,7 +26,7 @@ pub const LISTED: &[Listed] = &[
         "many-partitions/good and bad", "many-partitions/two topics",
         "transactional-without-id/no id",
     ],  &[["responses[*].partition_responses[*].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("Produce", &[
         "headers-that-lie/count *", "headers-that-lie/last delta *", "headers-that-lie/control",
         "headers-that-lie/codec *",
@@ -37,10 +37,10 @@ pub const LISTED: &[Listed] = &[
         "epochs/epoch 2, sequence 2", "epochs/epoch 4, sequence 2", "epochs/epoch 3, sequence 2",
         "epochs/epoch -1, sequence 0",
     ],  LOG_START,
-        "beside an error Kafka tells the log start of some partitions; nobody may rely on it"),
+        "Kafka returns the log start offset with some errors; clients cannot rely on it"),
     listed("Produce", &["transactional/with an id"],
         &[["responses[*].partition_responses[0].error_message", "null", "<some>"]],
-        "we say what was wrong"),
+        "Thalweg adds an error message"),
     listed("Produce", &["many-partitions/no partitions"], &[
         ["responses[~-topic]", "absent",
             "{name=\"~-topic\" topic_id=00000000-0000-0000-0000-000000000000 \
@@ -61,7 +61,7 @@ pub const LISTED: &[Listed] = &[
         "what a length that is too short leaves over is a second batch"),
     listed("Produce", &["headers-that-lie/codec *"], &[[CODE, "-1", "76"]],
         "UNSUPPORTED_COMPRESSION_TYPE rather than UNKNOWN_SERVER_ERROR"),
-    // All three were sent before.
+    // These three batches are duplicates.
     listed("Produce", &["sequences/2, sequence 2", "sequences/3, sequence 0",
             "sequences/9, sequence 10"],
         &[["responses[*].partition_responses[0].log_append_time_ms", "<time>", "-1"]],
@@ -70,5 +70,5 @@ pub const LISTED: &[Listed] = &[
         &[["responses[*].partition_responses[1].log_append_time_ms", "<time>", "-1"]],
         "Kafka appends it at once, so this retry is a duplicate; we first ask for earlier batches"),
     listed("Produce", &["epochs/epoch -1, sequence 0"], &[[CODE, "47", "87"]],
-        "a producer id without an epoch is no batch of any producer"),
+        "a producer id without an epoch is invalid"),
 ];

@@ -1,4 +1,4 @@
-//! What any API answers to versions that do not exist and to bytes that are no request.
+//! Scripts for unsupported versions and malformed requests of any API.
 
 use thalweg::wire::ApiKey;
 use thalweg::wire::versions;
@@ -22,7 +22,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::ApiVersions, "unknown-apis", unknown_apis).since(4),
     Case::new(ApiKey::ApiVersions, "produce-of-old", old_produce).since(4),
     Case::new(ApiKey::ApiVersions, "admin-of-old", old_admin).since(4),
-    Case::new(ApiKey::ApiVersions, "bodies-cut-short", cut).since(4),
+    Case::new(ApiKey::ApiVersions, "bodies-cut-short", truncated).since(4),
     Case::new(ApiKey::ApiVersions, "bytes-left-over", left_over).since(4),
     Case::new(ApiKey::ApiVersions, "frames", frames).since(4),
 ];
@@ -44,7 +44,7 @@ fn bad_versions(run: &mut Run, _: i16) -> Outcome {
         }
         for version in [range.min - 1, range.max + 1, i16::MAX, i16::MIN] {
             let label = format!("{:?} {version}", api.key);
-            let _ = run.ask_raw(&label, raw(api.key as i16, version, &[0; 64]));
+            let _ = run.call_raw(&label, raw(api.key as i16, version, &[0; 64]));
         }
     }
     Ok(())
@@ -57,7 +57,7 @@ fn own_versions(run: &mut Run, _: i16) -> Outcome {
             header_version: 2,
             ..raw(18, version, &body)
         };
-        let _ = run.ask_raw(&format!("version {version}"), request);
+        let _ = run.call_raw(&format!("version {version}"), request);
     }
     Ok(())
 }
@@ -80,42 +80,42 @@ fn unknown_apis(run: &mut Run, _: i16) -> Outcome {
         i16::MAX,
         i16::MIN,
     ] {
-        let _ = run.ask_raw(&format!("key {key}"), raw(key, 0, &[0; 32]));
+        let _ = run.call_raw(&format!("key {key}"), raw(key, 0, &[0; 32]));
     }
     Ok(())
 }
 
-/// Acks 1, one topic, one partition, records of no bytes.
+/// Sends Produce versions 0 to 2, with acks=1 and empty records for one partition.
 fn old_produce(run: &mut Run, _: i16) -> Outcome {
     let mut body = Vec::new();
     body.extend([0, 1, 0, 0, 0x75, 0x30, 0, 0, 0, 1, 0, 1, b't']);
     body.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
     for version in [0, 1, 2] {
-        let _ = run.ask_raw(&format!("version {version}"), raw(0, version, &body));
+        let _ = run.call_raw(&format!("version {version}"), raw(0, version, &body));
     }
     Ok(())
 }
 
-/// Whole requests about nothing, in versions that old administration tools send.
+/// Sends valid, empty requests in the versions that old admin tools use.
 fn old_admin(run: &mut Run, _: i16) -> Outcome {
     const NONE: [u8; 4] = [0; 4];
-    const WITHIN: [u8; 4] = 30_000_i32.to_be_bytes();
-    let in_time = [NONE, WITHIN].concat();
-    let in_earnest = [&in_time[..], &[0]].concat();
+    const TIMEOUT: [u8; 4] = 30_000_i32.to_be_bytes();
+    let body_v0 = [NONE, TIMEOUT].concat();
+    let body_v1 = [&body_v0[..], &[0]].concat();
     for (label, key, version, body) in [
-        ("CreateTopics 0", 19, 0, &in_time),
-        ("CreateTopics 1", 19, 1, &in_earnest),
-        ("DeleteTopics 0", 20, 0, &in_time),
+        ("CreateTopics 0", 19, 0, &body_v0),
+        ("CreateTopics 1", 19, 1, &body_v1),
+        ("DeleteTopics 0", 20, 0, &body_v0),
         ("DescribeConfigs 0", 32, 0, &NONE.to_vec()),
     ] {
-        let _ = run.ask_raw(label, raw(key, version, body));
+        let _ = run.call_raw(label, raw(key, version, body));
     }
     Ok(())
 }
 
-fn cut(run: &mut Run, _: i16) -> Outcome {
+fn truncated(run: &mut Run, _: i16) -> Outcome {
     for api in versions::APIS {
-        // Without a body ApiVersions and others of no fields would be whole.
+        // Send two invalid bytes, because an empty body is valid for APIs without fields.
         let version = api.accepted.max;
         let header_version = if api.is_flexible(version) { 2 } else { 1 };
         let label = format!("{:?} {version}", api.key);
@@ -123,28 +123,28 @@ fn cut(run: &mut Run, _: i16) -> Outcome {
             header_version,
             ..raw(api.key as i16, version, &[0xff, 0xff])
         };
-        let _ = run.ask_raw(&label, request);
+        let _ = run.call_raw(&label, request);
     }
     Ok(())
 }
 
-/// Whole requests about nothing, and four bytes more.
+/// Sends valid, empty requests with four trailing bytes.
 fn left_over(run: &mut Run, _: i16) -> Outcome {
     for (label, key, version, body) in [
         ("ListOffsets 1", 2, 1, vec![0; 12]),
         ("DescribeGroups 0", 15, 0, vec![0; 8]),
         ("OffsetForLeaderEpoch 2", 23, 2, vec![0; 8]),
     ] {
-        let _ = run.ask_raw(label, raw(key, version, &body));
+        let _ = run.call_raw(label, raw(key, version, &body));
     }
     Ok(())
 }
 
 fn frames(run: &mut Run, _: i16) -> Outcome {
-    let _ = run.ask_bytes("negative length", &(-1i32).to_be_bytes());
-    let _ = run.ask_bytes("huge length", &i32::MAX.to_be_bytes());
-    let _ = run.ask_bytes("no header", &[0, 0, 0, 2, 0, 18]);
-    let _ = run.ask_bytes("http", b"GET / HTTP/1.1\r\nHost: here\r\n\r\n");
-    let _ = run.ask_bytes("an empty frame", &[0, 0, 0, 0]);
+    let _ = run.call_bytes("negative length", &(-1i32).to_be_bytes());
+    let _ = run.call_bytes("huge length", &i32::MAX.to_be_bytes());
+    let _ = run.call_bytes("no header", &[0, 0, 0, 2, 0, 18]);
+    let _ = run.call_bytes("http", b"GET / HTTP/1.1\r\nHost: here\r\n\r\n");
+    let _ = run.call_bytes("an empty frame", &[0, 0, 0, 0]);
     Ok(())
 }

@@ -8,7 +8,7 @@ use thalweg::wire::ApiKey;
 
 use super::Case;
 use super::groups::wait_coordinator;
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Topic};
 
 pub const CASES: &[Case] = &[
@@ -22,14 +22,14 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::DescribeCluster, "cluster", cluster),
     Case::new(ApiKey::FindCoordinator, "groups", coordinator_of_groups).with(ApiKey::JoinGroup),
     Case::new(ApiKey::FindCoordinator, "bad-keys", coordinator_of_bad_keys).with(ApiKey::JoinGroup),
-    // Kafka makes a topic for them, which others would see.
+    // Kafka creates the transaction state topic, which other scripts would see.
     Case::new(
         ApiKey::FindCoordinator,
         "transactions",
         coordinator_of_transactions,
     )
     .since(1)
-    .alone(),
+    .exclusive(),
 ];
 
 fn list(run: &mut Run, version: i16) -> Outcome {
@@ -37,7 +37,7 @@ fn list(run: &mut Run, version: i16) -> Outcome {
         ..3 => ApiVersionsRequest::default(),
         _ => named_client("differential", "1.0"),
     };
-    run.ask("all", &request, version)?;
+    run.call("all", &request, version)?;
     Ok(())
 }
 
@@ -57,7 +57,7 @@ fn software_names(run: &mut Run, version: i16) -> Outcome {
         ("é", "1"),
     ] {
         let request = named_client(name, release);
-        run.ask(&format!("{name:?} {release:?}"), &request, version)?;
+        run.call(&format!("{name:?} {release:?}"), &request, version)?;
     }
     Ok(())
 }
@@ -76,17 +76,17 @@ fn metadata(version: i16, topics: &[Topic], create: bool) -> MetadataRequest {
 fn known(run: &mut Run, version: i16) -> Outcome {
     let one = run.topic_with("one", 3, &[])?;
     let two = run.topic_with("two", 1, &[])?;
-    run.ask(
+    run.call(
         "one",
         &metadata(version, std::slice::from_ref(&one), false),
         version,
     )?;
-    run.ask(
+    run.call(
         "two",
         &metadata(version, &[one.clone(), two.clone()], false),
         version,
     )?;
-    run.ask(
+    run.call(
         "one twice",
         &metadata(version, &[one.clone(), one.clone()], false),
         version,
@@ -95,22 +95,22 @@ fn known(run: &mut Run, version: i16) -> Outcome {
         0 => metadata(version, &[], false),
         _ => metadata(version, &[], false).with_topics(None),
     };
-    let all = run.quietly(&all, version)?;
+    let all = run.unrecorded(&all, version)?;
     let of_one = all
         .topics
         .iter()
         .find(|row| row.name.as_ref() == Some(&one.name));
-    run.show("one among all", &of_one);
+    run.record_part("one among all", &of_one);
     if version >= 1 {
         // In version 0 an empty list asks for every topic.
-        run.ask("none", &metadata(version, &[], false), version)?;
+        run.call("none", &metadata(version, &[], false), version)?;
     }
     Ok(())
 }
 
 fn unknown(run: &mut Run, version: i16) -> Outcome {
     if version >= 4 {
-        run.ask(
+        run.call(
             "not made",
             &metadata(version, &[unknown_topic(run)], false),
             version,
@@ -118,8 +118,8 @@ fn unknown(run: &mut Run, version: i16) -> Outcome {
     }
     for name in ["", ".", "..", "a b", "a/b", "é"] {
         let request = metadata(version, &[named(name)], false);
-        run.ask(&format!("{name:?}"), &request, version)?;
-        run.ask(
+        run.call(&format!("{name:?}"), &request, version)?;
+        run.call(
             &format!("{name:?}, to be made"),
             &metadata(version, &[named(name)], true),
             version,
@@ -133,14 +133,14 @@ fn auto_created(run: &mut Run, version: i16) -> Outcome {
         name: kafka_protocol::messages::TopicName(run.name("new")),
         ..unknown_topic(run)
     };
-    run.ask(
+    run.call(
         "first",
         &metadata(version, std::slice::from_ref(&topic), true),
         version,
     )?;
-    let id = run.wait_led(&topic.name, 1)?;
-    run.call(id, "made");
-    run.ask("then", &metadata(version, &[topic], true), version)?;
+    let id = run.wait_for_leaders(&topic.name, 1)?;
+    run.alias(id, "made");
+    run.call("then", &metadata(version, &[topic], true), version)?;
     Ok(())
 }
 
@@ -155,21 +155,21 @@ fn by_id(run: &mut Run, version: i16) -> Outcome {
             .with_topics(Some(vec![wanted]))
             .with_allow_auto_topic_creation(true)
     };
-    let _ = run.ask("known", &of(&topic), version);
-    let _ = run.ask("unknown", &of(&nowhere), version);
+    let _ = run.call("known", &of(&topic), version);
+    let _ = run.call("unknown", &of(&nowhere), version);
     let mut both = of(&topic);
     both.topics
         .iter_mut()
         .flatten()
         .for_each(|wanted| wanted.name = Some(topic.name.clone()));
-    let _ = run.ask("id and name", &both, version);
+    let _ = run.call("id and name", &both, version);
     let mut neither = of(&topic);
     neither
         .topics
         .iter_mut()
         .flatten()
         .for_each(|wanted| wanted.topic_id = uuid::Uuid::nil());
-    let _ = run.ask("neither", &neither, version);
+    let _ = run.call("neither", &neither, version);
     Ok(())
 }
 
@@ -179,29 +179,29 @@ fn operations(run: &mut Run, version: i16) -> Outcome {
     let of_topic = request
         .clone()
         .with_include_topic_authorized_operations(true);
-    run.ask("of the topic", &of_topic, version)?;
+    run.call("of the topic", &of_topic, version)?;
     if version <= 10 {
         let of_cluster = request.with_include_cluster_authorized_operations(true);
-        run.ask("of the cluster", &of_cluster, version)?;
+        run.call("of the cluster", &of_cluster, version)?;
     }
     Ok(())
 }
 
 fn cluster(run: &mut Run, version: i16) -> Outcome {
     let request = DescribeClusterRequest::default();
-    run.ask("plain", &request, version)?;
+    run.call("plain", &request, version)?;
     let operations = request
         .clone()
         .with_include_cluster_authorized_operations(true);
-    run.ask("operations", &operations, version)?;
+    run.call("operations", &operations, version)?;
     if version >= 1 {
         for kind in [2, 3, 0] {
             let request = request.clone().with_endpoint_type(kind);
-            run.ask(&format!("endpoints {kind}"), &request, version)?;
+            run.call(&format!("endpoints {kind}"), &request, version)?;
         }
     }
     if version >= 2 {
-        run.ask(
+        run.call(
             "fenced",
             &request.with_include_fenced_brokers(true),
             version,
@@ -224,36 +224,36 @@ pub(super) fn coordinator(version: i16, kind: i8, keys: &[&'static str]) -> Find
 
 fn coordinator_of_groups(run: &mut Run, version: i16) -> Outcome {
     let request = coordinator(version, 0, &["a group"]);
-    // Kafka makes its internal topic when it is first asked.
+    // Kafka creates the offsets topic on the first request.
     run.wait("a coordinator", |run| {
-        let reply = run.quietly(&request, version)?;
+        let reply = run.unrecorded(&request, version)?;
         let code = reply
             .coordinators
             .first()
             .map_or(reply.error_code, |row| row.error_code);
         Ok((code != 15).then_some(()))
     })?;
-    run.ask("one", &request, version)?;
+    run.call("one", &request, version)?;
     if version >= 4 {
-        run.ask(
+        run.call(
             "two",
             &coordinator(version, 0, &["a group", "another"]),
             version,
         )?;
-        run.ask("none", &coordinator(version, 0, &[]), version)?;
+        run.call("none", &coordinator(version, 0, &[]), version)?;
     }
     Ok(())
 }
 
-/// Waits until a broker that has transactions has made the topic for them.
+/// Waits for the transaction coordinator to be available, if the broker supports transactions.
 pub(super) fn wait_transactions(run: &Run) -> Outcome {
-    let versions = run.quietly(&ApiVersionsRequest::default(), 0)?;
+    let versions = run.unrecorded(&ApiVersionsRequest::default(), 0)?;
     let adds = ApiKey::AddPartitionsToTxn as i16;
     if !versions.api_keys.iter().any(|row| row.api_key == adds) {
         return Ok(());
     }
     run.wait("a coordinator of transactions", |run| {
-        let reply = run.quietly(&coordinator(4, 1, &["any"]), 4)?;
+        let reply = run.unrecorded(&coordinator(4, 1, &["any"]), 4)?;
         let code = reply.coordinators.first().map(|row| row.error_code);
         Ok((code == Some(0)).then_some(()))
     })
@@ -261,16 +261,16 @@ pub(super) fn wait_transactions(run: &Run) -> Outcome {
 
 fn coordinator_of_transactions(run: &mut Run, version: i16) -> Outcome {
     wait_transactions(run)?;
-    run.ask("one", &coordinator(version, 1, &["a"]), version)?;
+    run.call("one", &coordinator(version, 1, &["a"]), version)?;
     Ok(())
 }
 
 fn coordinator_of_bad_keys(run: &mut Run, version: i16) -> Outcome {
     wait_coordinator(run, &GroupId("a group".into()))?;
-    run.ask("empty", &coordinator(version, 0, &[""]), version)?;
+    run.call("empty", &coordinator(version, 0, &[""]), version)?;
     if version >= 1 {
         for kind in [3, 9, -1] {
-            let _ = run.ask(
+            let _ = run.call(
                 &format!("kind {kind}"),
                 &coordinator(version, kind, &["a"]),
                 version,

@@ -1,4 +1,4 @@
-//! AlterConfigs and IncrementalAlterConfigs of the running broker, and of all brokers.
+//! AlterConfigs and IncrementalAlterConfigs for per-broker and cluster-wide configs.
 
 use thalweg::wire::ApiKey;
 
@@ -7,45 +7,53 @@ use super::configs::*;
 use crate::run::{Outcome, Run};
 
 pub const CASES: &[Case] = &[
-    Case::new(ApiKey::AlterConfigs, "broker", alter_broker).alone(),
+    Case::new(ApiKey::AlterConfigs, "broker", alter_broker).exclusive(),
     Case::new(
         ApiKey::IncrementalAlterConfigs,
         "bad-broker",
         bad_broker_edits,
     ),
-    Case::new(ApiKey::IncrementalAlterConfigs, "broker", edit_broker).alone(),
-    Case::new(ApiKey::IncrementalAlterConfigs, "cluster", edit_cluster).alone(),
+    Case::new(ApiKey::IncrementalAlterConfigs, "broker", edit_broker).exclusive(),
+    Case::new(ApiKey::IncrementalAlterConfigs, "cluster", edit_cluster).exclusive(),
 ];
 
 fn alter_broker(run: &mut Run, version: i16) -> Outcome {
     let key = "log.cleaner.min.compaction.lag.ms";
     let set: Values<'_> = &[(key, Some("7"))];
-    let trial = alter(BROKER, OWN, set).with_validate_only(true);
-    run.ask("trial", &trial, version)?;
-    run.ask("one broker", &alter(BROKER, OWN, set), version)?;
-    in_force(run, (BROKER, OWN), key, Some("7"))?;
-    run.ask("of one broker", &describe(BROKER, OWN, Some(&[key])), 4)?;
-    run.ask("nothing", &alter(BROKER, OWN, &[]), version)?;
-    in_force(run, (BROKER, OWN), key, Some("0"))?;
-    run.ask("then", &describe(BROKER, OWN, Some(&[key])), 4)?;
+    let dry_run = alter(BROKER, BROKER_ID, set).with_validate_only(true);
+    run.call("trial", &dry_run, version)?;
+    run.call("one broker", &alter(BROKER, BROKER_ID, set), version)?;
+    await_config(run, (BROKER, BROKER_ID), key, Some("7"))?;
+    run.call(
+        "of one broker",
+        &describe(BROKER, BROKER_ID, Some(&[key])),
+        4,
+    )?;
+    run.call("nothing", &alter(BROKER, BROKER_ID, &[]), version)?;
+    await_config(run, (BROKER, BROKER_ID), key, Some("0"))?;
+    run.call("then", &describe(BROKER, BROKER_ID, Some(&[key])), 4)?;
     Ok(())
 }
 
 fn bad_broker_edits(run: &mut Run, version: i16) -> Outcome {
     let key = "log.retention.ms";
     let cases: &[(&str, &str, Edits<'_>)] = &[
-        ("read-only", OWN, &[("num.partitions", SET, Some("2"))]),
+        (
+            "read-only",
+            BROKER_ID,
+            &[("num.partitions", SET, Some("2"))],
+        ),
         ("read-only of all", "", &[("node.id", SET, Some("2"))]),
         (
             "read-only deleted",
-            OWN,
+            BROKER_ID,
             &[("num.partitions", DELETE, None)],
         ),
         ("unknown broker", "7", &[(key, SET, Some("5"))]),
         ("negative broker", "-1", &[(key, SET, Some("5"))]),
         ("no number", "x", &[(key, SET, Some("5"))]),
-        ("not a number", OWN, &[(key, SET, Some("soon"))]),
-        ("none at all", OWN, &[(key, SET, Some("0"))]),
+        ("not a number", BROKER_ID, &[(key, SET, Some("soon"))]),
+        ("none at all", BROKER_ID, &[(key, SET, Some("0"))]),
         ("too small", "", &[("message.max.bytes", SET, Some("-1"))]),
         ("no value", "", &[(key, SET, None)]),
         ("not a list", "", &[(key, APPEND, Some("5"))]),
@@ -72,22 +80,23 @@ fn bad_broker_edits(run: &mut Run, version: i16) -> Outcome {
         ),
     ];
     for (label, name, edits) in cases {
-        run.ask(label, &edit(BROKER, name, edits), version)?;
-        let trial = edit(BROKER, name, edits).with_validate_only(true);
-        run.ask(&format!("{label}, trial"), &trial, version)?;
+        run.call(label, &edit(BROKER, name, edits), version)?;
+        let dry_run = edit(BROKER, name, edits).with_validate_only(true);
+        run.call(&format!("{label}, trial"), &dry_run, version)?;
     }
     Ok(())
 }
 
 fn edit_broker(run: &mut Run, version: i16) -> Outcome {
-    edit_and_undo(run, OWN, version)
+    edit_and_undo(run, BROKER_ID, version)
 }
 
 fn edit_cluster(run: &mut Run, version: i16) -> Outcome {
     edit_and_undo(run, "", version)
 }
 
-/// Of one broker or of all: what is set, and the key and value by which it is seen in force.
+/// Config changes, as (label, edits, key, value). A change has been applied once the key has the
+/// value.
 const STEPS: &[(&str, Edits<'static>, &str, &str)] = &[
     (
         "size",
@@ -144,7 +153,8 @@ const STEPS: &[(&str, Edits<'static>, &str, &str)] = &[
     ),
 ];
 
-/// Of one broker or of all: set, seen, in force for topics, undone.
+/// Applies `STEPS` to broker `name` (cluster-wide if empty), and describes the broker's and a
+/// topic's configs after each.
 fn edit_and_undo(run: &mut Run, name: &str, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let topic = topic.name.0.to_string();
@@ -159,14 +169,14 @@ fn edit_and_undo(run: &mut Run, name: &str, version: i16) -> Outcome {
     ]);
     let topics: Keys<'_> = Some(&["max.message.bytes", "retention.ms", "cleanup.policy"]);
     for (label, edits, key, value) in STEPS {
-        run.ask(label, &edit(BROKER, name, edits), version)?;
-        in_force(run, (BROKER, OWN), key, Some(value))?;
-        for (what, of) in [("broker", OWN), ("named", name)] {
+        run.call(label, &edit(BROKER, name, edits), version)?;
+        await_config(run, (BROKER, BROKER_ID), key, Some(value))?;
+        for (what, of) in [("broker", BROKER_ID), ("named", name)] {
             let label = format!("{label}, {what}");
-            run.ask(&label, &describe(BROKER, of, brokers), 4)?;
+            run.call(&label, &describe(BROKER, of, brokers), 4)?;
         }
         let label = format!("{label}, topic");
-        run.ask(&label, &describe(TOPIC, &topic, topics), 4)?;
+        run.call(&label, &describe(TOPIC, &topic, topics), 4)?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! What one node answers shortly: partitions, producers, transactions, log directories, quorum,
-//! elections, reassignments, features, ACLs, quotas, credentials.
+//! The small admin APIs on a single node: partitions, producers, transactions, log directories,
+//! quorum, elections, reassignments, features, ACLs, quotas and credentials.
 
 use kafka_protocol::messages::alter_partition_reassignments_request as moved;
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -18,7 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg::wire::ApiKey;
 
 use super::Case;
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Topic};
 
 pub const CASES: &[Case] = &[
@@ -41,7 +41,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::DescribeUserScramCredentials, "users", credentials),
 ];
 
-pub(super) fn about(topics: &[TopicName], limit: i32) -> DescribeTopicPartitionsRequest {
+pub(super) fn partitions_of(topics: &[TopicName], limit: i32) -> DescribeTopicPartitionsRequest {
     let named = |name: &TopicName| TopicRequest::default().with_name(name.clone());
     DescribeTopicPartitionsRequest::default()
         .with_topics(topics.iter().map(named).collect())
@@ -52,24 +52,32 @@ fn topic_partitions(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(3)?.name;
     let nowhere = unknown_topic(run).name;
     let one = std::slice::from_ref(&topic);
-    run.ask("one", &about(one, 2000), version)?;
-    run.ask(
+    run.call("one", &partitions_of(one, 2000), version)?;
+    run.call(
         "unknown",
-        &about(std::slice::from_ref(&nowhere), 2000),
+        &partitions_of(std::slice::from_ref(&nowhere), 2000),
         version,
     )?;
-    run.ask("both", &about(&[topic.clone(), nowhere], 2000), version)?;
-    run.ask(
+    run.call(
+        "both",
+        &partitions_of(&[topic.clone(), nowhere], 2000),
+        version,
+    )?;
+    run.call(
         "twice",
-        &about(&[topic.clone(), topic.clone()], 2000),
+        &partitions_of(&[topic.clone(), topic.clone()], 2000),
         version,
     )?;
     for name in ["", "..", "a b"] {
-        let bad = about(&[named(name).name], 2000);
-        run.ask(&format!("{name:?}"), &bad, version)?;
+        let bad = partitions_of(&[named(name).name], 2000);
+        run.call(&format!("{name:?}"), &bad, version)?;
     }
     for limit in [0, -1, i32::MAX] {
-        run.ask(&format!("limit {limit}"), &about(one, limit), version)?;
+        run.call(
+            &format!("limit {limit}"),
+            &partitions_of(one, limit),
+            version,
+        )?;
     }
     Ok(())
 }
@@ -80,19 +88,19 @@ fn pages(run: &mut Run, version: i16) -> Outcome {
         run.topic_with("b", 2, &[])?.name,
     );
     let both = [a.clone(), b.clone()];
-    run.ask("two of five", &about(&both, 2), version)?;
+    run.call("two of five", &partitions_of(&both, 2), version)?;
     let from = |topic: &TopicName, partition: i32| {
         let cursor = Cursor::default()
             .with_topic_name(topic.clone())
             .with_partition_index(partition);
-        about(&both, 2).with_cursor(Some(cursor))
+        partitions_of(&both, 2).with_cursor(Some(cursor))
     };
-    run.ask("from the third", &from(&a, 2), version)?;
-    run.ask("from the end of one", &from(&a, 3), version)?;
-    run.ask("from the last", &from(&b, 1), version)?;
-    run.ask("from beyond", &from(&b, 7), version)?;
-    run.ask("from before", &from(&a, -1), version)?;
-    run.ask("from nowhere", &from(&unknown_topic(run).name, 0), version)?;
+    run.call("from the third", &from(&a, 2), version)?;
+    run.call("from the end of one", &from(&a, 3), version)?;
+    run.call("from the last", &from(&b, 1), version)?;
+    run.call("from beyond", &from(&b, 7), version)?;
+    run.call("from before", &from(&a, -1), version)?;
+    run.call("from nowhere", &from(&unknown_topic(run).name, 0), version)?;
     Ok(())
 }
 
@@ -107,16 +115,16 @@ fn producers(run: &mut Run, version: i16) -> Outcome {
             .with_partition_indexes(parts.to_vec());
         DescribeProducersRequest::default().with_topics(vec![topic])
     };
-    run.ask("one", &of(&topic.name, &[0, 1]), version)?;
-    run.ask("unknown partitions", &of(&topic.name, &[2, -1]), version)?;
-    run.ask("no partitions", &of(&topic.name, &[]), version)?;
-    run.ask(
+    run.call("one", &of(&topic.name, &[0, 1]), version)?;
+    run.call("unknown partitions", &of(&topic.name, &[2, -1]), version)?;
+    run.call("no partitions", &of(&topic.name, &[]), version)?;
+    run.call(
         "unknown topic",
         &of(&unknown_topic(run).name, &[0]),
         version,
     )?;
-    run.ask("bad topic", &of(&named("..").name, &[0]), version)?;
-    run.ask("none", &DescribeProducersRequest::default(), version)?;
+    run.call("bad topic", &of(&named("..").name, &[0]), version)?;
+    run.call("none", &DescribeProducersRequest::default(), version)?;
     Ok(())
 }
 
@@ -126,31 +134,31 @@ fn transactions(run: &mut Run, version: i16) -> Outcome {
         DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
     };
     let unknown = run.name("unknown");
-    run.ask("unknown", &of(&[unknown]), version)?;
-    run.ask("none", &of(&[]), version)?;
+    run.call("unknown", &of(&[unknown]), version)?;
+    run.call("none", &of(&[]), version)?;
     Ok(())
 }
 
 fn no_transactions(run: &mut Run, version: i16) -> Outcome {
     let all = ListTransactionsRequest::default();
-    run.ask("all", &all, version)?;
+    run.call("all", &all, version)?;
     for state in ["Ongoing", "Empty", "Nonsense", ""] {
         let request = all.clone().with_state_filters(vec![state.into()]);
-        run.ask(&format!("state {state:?}"), &request, version)?;
+        run.call(&format!("state {state:?}"), &request, version)?;
     }
     let request = all.clone().with_producer_id_filters(vec![7.into()]);
-    run.ask("a producer", &request, version)?;
+    run.call("a producer", &request, version)?;
     if version >= 1 {
         for time in [0, 5, -2] {
             let request = all.clone().with_duration_filter(time);
-            run.ask(&format!("since {time}"), &request, version)?;
+            run.call(&format!("since {time}"), &request, version)?;
         }
     }
     if version >= 2 {
         for pattern in ["a.*", "", "("] {
             let pattern = Some(StrBytes::from_static_str(pattern));
             let request = all.clone().with_transactional_id_pattern(pattern.clone());
-            run.ask(&format!("pattern {pattern:?}"), &request, version)?;
+            run.call(&format!("pattern {pattern:?}"), &request, version)?;
         }
     }
     Ok(())
@@ -166,17 +174,17 @@ fn log_dirs(run: &mut Run, version: i16) -> Outcome {
             .with_partitions(parts.to_vec());
         DescribeLogDirsRequest::default().with_topics(Some(vec![topic]))
     };
-    run.ask("some", &of(&topic.name, &[0, 1]), version)?;
-    run.ask("one", &of(&topic.name, &[1]), version)?;
-    run.ask("unknown partitions", &of(&topic.name, &[2, -1]), version)?;
-    run.ask("no partitions", &of(&topic.name, &[]), version)?;
-    run.ask(
+    run.call("some", &of(&topic.name, &[0, 1]), version)?;
+    run.call("one", &of(&topic.name, &[1]), version)?;
+    run.call("unknown partitions", &of(&topic.name, &[2, -1]), version)?;
+    run.call("no partitions", &of(&topic.name, &[]), version)?;
+    run.call(
         "unknown topic",
         &of(&unknown_topic(run).name, &[0]),
         version,
     )?;
     let none = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
-    run.ask("none", &none, version)?;
+    run.call("none", &none, version)?;
     Ok(())
 }
 
@@ -190,28 +198,28 @@ pub(super) fn quorum_of(name: &'static str, parts: &[i32]) -> DescribeQuorumRequ
 }
 
 fn metadata_quorum(run: &mut Run, version: i16) -> Outcome {
-    run.ask("metadata", &quorum_of("__cluster_metadata", &[0]), version)?;
+    run.call("metadata", &quorum_of("__cluster_metadata", &[0]), version)?;
     Ok(())
 }
 
 fn no_quorum(run: &mut Run, version: i16) -> Outcome {
-    run.ask("another topic", &quorum_of("topic", &[0]), version)?;
-    run.ask(
+    run.call("another topic", &quorum_of("topic", &[0]), version)?;
+    run.call(
         "another partition",
         &quorum_of("__cluster_metadata", &[1]),
         version,
     )?;
-    run.ask(
+    run.call(
         "no partition",
         &quorum_of("__cluster_metadata", &[]),
         version,
     )?;
-    run.ask(
+    run.call(
         "two partitions",
         &quorum_of("__cluster_metadata", &[0, 1]),
         version,
     )?;
-    run.ask("none", &DescribeQuorumRequest::default(), version)?;
+    run.call("none", &DescribeQuorumRequest::default(), version)?;
     Ok(())
 }
 
@@ -228,7 +236,7 @@ pub(super) fn elect(
         .with_topic_partitions(Some(vec![topic]))
         .with_timeout_ms(30_000);
     match version {
-        // The first version knows the preferred election only.
+        // Version 0 supports only preferred elections.
         ..1 => request,
         _ => request.with_election_type(kind),
     }
@@ -238,28 +246,28 @@ fn elections(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
     let of = |name: &TopicName, parts: &[i32], kind: i8| elect(version, name, parts, kind);
     for kind in [0, 1] {
-        run.ask(&format!("{kind}"), &of(&topic.name, &[0, 1], kind), version)?;
+        run.call(&format!("{kind}"), &of(&topic.name, &[0, 1], kind), version)?;
     }
-    run.ask(
+    run.call(
         "unknown partition",
         &of(&topic.name, &[0, 2, -1], 0),
         version,
     )?;
-    run.ask("no partition", &of(&topic.name, &[], 0), version)?;
-    run.ask(
+    run.call("no partition", &of(&topic.name, &[], 0), version)?;
+    run.call(
         "unknown topic",
         &of(&unknown_topic(run).name, &[0], 0),
         version,
     )?;
     let none = of(&topic.name, &[0], 0).with_topic_partitions(Some(Vec::new()));
-    run.ask("none", &none, version)?;
+    run.call("none", &none, version)?;
     if version >= 1 {
-        run.ask("no such election", &of(&topic.name, &[0], 5), version)?;
+        run.call("no such election", &of(&topic.name, &[0], 5), version)?;
     }
     Ok(())
 }
 
-pub(super) fn to(
+pub(super) fn reassign(
     name: &TopicName,
     index: i32,
     replicas: Option<&[i32]>,
@@ -278,20 +286,32 @@ pub(super) fn to(
 
 fn moves(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
-    let own = Some(&[1000][..]);
-    run.ask("where it is", &to(&topic.name, 0, own), version)?;
-    run.ask("none under way", &to(&topic.name, 0, None), version)?;
-    run.ask("unknown broker", &to(&topic.name, 0, Some(&[7])), version)?;
-    run.ask("no broker", &to(&topic.name, 0, Some(&[])), version)?;
-    run.ask("twice", &to(&topic.name, 0, Some(&[1000, 1000])), version)?;
-    run.ask("unknown partition", &to(&topic.name, 9, own), version)?;
-    run.ask(
-        "unknown topic",
-        &to(&unknown_topic(run).name, 0, own),
+    let current = Some(&[1000][..]);
+    run.call("where it is", &reassign(&topic.name, 0, current), version)?;
+    run.call("none in progress", &reassign(&topic.name, 0, None), version)?;
+    run.call(
+        "unknown broker",
+        &reassign(&topic.name, 0, Some(&[7])),
         version,
     )?;
-    let none = to(&topic.name, 0, own).with_topics(Vec::new());
-    run.ask("none", &none, version)?;
+    run.call("no broker", &reassign(&topic.name, 0, Some(&[])), version)?;
+    run.call(
+        "twice",
+        &reassign(&topic.name, 0, Some(&[1000, 1000])),
+        version,
+    )?;
+    run.call(
+        "unknown partition",
+        &reassign(&topic.name, 9, current),
+        version,
+    )?;
+    run.call(
+        "unknown topic",
+        &reassign(&unknown_topic(run).name, 0, current),
+        version,
+    )?;
+    let none = reassign(&topic.name, 0, current).with_topics(Vec::new());
+    run.call("none", &none, version)?;
     Ok(())
 }
 
@@ -304,11 +324,11 @@ fn no_moves(run: &mut Run, version: i16) -> Outcome {
             .with_partition_indexes(parts.to_vec());
         all.clone().with_topics(Some(vec![topic]))
     };
-    run.ask("all", &all.clone().with_topics(None), version)?;
-    run.ask("some", &of(&topic, &[0, 1]), version)?;
-    run.ask("unknown partition", &of(&topic, &[9]), version)?;
-    run.ask("unknown topic", &of(&unknown_topic(run), &[0]), version)?;
-    run.ask("none", &all.clone().with_topics(Some(Vec::new())), version)?;
+    run.call("all", &all.clone().with_topics(None), version)?;
+    run.call("some", &of(&topic, &[0, 1]), version)?;
+    run.call("unknown partition", &of(&topic, &[9]), version)?;
+    run.call("unknown topic", &of(&unknown_topic(run), &[0]), version)?;
+    run.call("none", &all.clone().with_topics(Some(Vec::new())), version)?;
     Ok(())
 }
 
@@ -321,15 +341,15 @@ fn features(run: &mut Run, version: i16) -> Outcome {
             .with_timeout_ms(30_000)
             .with_feature_updates(vec![update])
     };
-    run.ask("unknown", &to("no.such.feature", 1), version)?;
-    run.ask("no name", &to("", 1), version)?;
-    run.ask("unknown, to nothing", &to("no.such.feature", 0), version)?;
+    run.call("unknown", &to("no.such.feature", 1), version)?;
+    run.call("no name", &to("", 1), version)?;
+    run.call("unknown, to nothing", &to("no.such.feature", 0), version)?;
     let none = to("x", 1).with_feature_updates(Vec::new());
-    run.ask("none", &none, version)?;
-    run.ask("too high", &to("transaction.version", 3), version)?;
-    run.ask("as it is", &to("transaction.version", 2), version)?;
+    run.call("none", &none, version)?;
+    run.call("too high", &to("transaction.version", 3), version)?;
+    run.call("as it is", &to("transaction.version", 2), version)?;
     if version >= 1 {
-        run.ask(
+        run.call(
             "trial",
             &to("no.such.feature", 1).with_validate_only(true),
             version,
@@ -339,7 +359,7 @@ fn features(run: &mut Run, version: i16) -> Outcome {
 }
 
 fn describe_acls(run: &mut Run, version: i16) -> Outcome {
-    // Kind, pattern, operation, permission: ANY is 1 in all of them.
+    // Resource type, pattern type, operation and permission. 1 means ANY in each.
     for (kind, pattern, operation, permission) in [
         (1, 1, 1, 1),
         (2, 3, 3, 3),
@@ -355,8 +375,8 @@ fn describe_acls(run: &mut Run, version: i16) -> Outcome {
             .with_host_filter(None)
             .with_operation(operation)
             .with_permission_type(permission);
-        // A closed connection is an answer, too.
-        let _ = run.ask(
+        // A closed connection is also a result to compare.
+        let _ = run.call(
             &format!("{kind} {pattern} {operation} {permission}"),
             &request,
             version,
@@ -375,13 +395,13 @@ fn create_acls(run: &mut Run, version: i16) -> Outcome {
         .with_operation(3)
         .with_permission_type(3);
     let of = |creations| CreateAclsRequest::default().with_creations(creations);
-    run.ask("one", &of(vec![good.clone()]), version)?;
-    run.ask("two", &of(vec![good.clone(), good.clone()]), version)?;
-    run.ask("none", &of(Vec::new()), version)?;
+    run.call("one", &of(vec![good.clone()]), version)?;
+    run.call("two", &of(vec![good.clone(), good.clone()]), version)?;
+    run.call("none", &of(Vec::new()), version)?;
     let bad = good.clone().with_principal("nobody".into());
-    run.ask("a bad principal", &of(vec![bad]), version)?;
+    run.call("a bad principal", &of(vec![bad]), version)?;
     let any = good.with_resource_type(1);
-    run.ask("of any kind", &of(vec![any]), version)?;
+    run.call("of any kind", &of(vec![any]), version)?;
     Ok(())
 }
 
@@ -395,11 +415,11 @@ fn delete_acls(run: &mut Run, version: i16) -> Outcome {
         .with_operation(1)
         .with_permission_type(1);
     let of = |filters| DeleteAclsRequest::default().with_filters(filters);
-    run.ask("all", &of(vec![all.clone()]), version)?;
-    run.ask("two", &of(vec![all.clone(), all.clone()]), version)?;
-    run.ask("none", &of(Vec::new()), version)?;
+    run.call("all", &of(vec![all.clone()]), version)?;
+    run.call("two", &of(vec![all.clone(), all.clone()]), version)?;
+    run.call("none", &of(Vec::new()), version)?;
     let bad = all.with_operation(99);
-    run.ask("no operation", &of(vec![bad]), version)?;
+    run.call("no operation", &of(vec![bad]), version)?;
     Ok(())
 }
 
@@ -411,21 +431,21 @@ fn quotas(run: &mut Run, version: i16) -> Outcome {
             .with_match(name.map(StrBytes::from_static_str));
         DescribeClientQuotasRequest::default().with_components(vec![component])
     };
-    run.ask("all", &DescribeClientQuotasRequest::default(), version)?;
-    run.ask("a user", &of("user", 0, Some("someone")), version)?;
-    run.ask("the default user", &of("user", 1, None), version)?;
-    run.ask("any client", &of("client-id", 2, None), version)?;
-    run.ask("an address", &of("ip", 0, Some("10.0.0.1")), version)?;
-    run.ask("a bad address", &of("ip", 0, Some("no address")), version)?;
-    run.ask("no entity", &of("", 2, None), version)?;
-    run.ask("unknown entity", &of("planet", 2, None), version)?;
-    run.ask("no such match", &of("user", 9, None), version)?;
-    run.ask("a name that is none", &of("user", 0, None), version)?;
+    run.call("all", &DescribeClientQuotasRequest::default(), version)?;
+    run.call("a user", &of("user", 0, Some("someone")), version)?;
+    run.call("the default user", &of("user", 1, None), version)?;
+    run.call("any client", &of("client-id", 2, None), version)?;
+    run.call("an address", &of("ip", 0, Some("10.0.0.1")), version)?;
+    run.call("a bad address", &of("ip", 0, Some("no address")), version)?;
+    run.call("no entity", &of("", 2, None), version)?;
+    run.call("unknown entity", &of("planet", 2, None), version)?;
+    run.call("no such match", &of("user", 9, None), version)?;
+    run.call("a name that is none", &of("user", 0, None), version)?;
     let strict = of("user", 2, None).with_strict(true);
-    run.ask("strict", &strict, version)?;
+    run.call("strict", &strict, version)?;
     let mut twice = of("user", 2, None);
     twice.components.extend(twice.components.clone());
-    run.ask("one entity twice", &twice, version)?;
+    run.call("one entity twice", &twice, version)?;
     Ok(())
 }
 
@@ -437,10 +457,10 @@ fn credentials(run: &mut Run, version: i16) -> Outcome {
         DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()))
     };
     let all = DescribeUserScramCredentialsRequest::default().with_users(None);
-    run.ask("all", &all, version)?;
-    run.ask("one", &of(&["someone"]), version)?;
-    run.ask("no name", &of(&[""]), version)?;
-    run.ask("twice", &of(&["someone", "someone"]), version)?;
-    run.ask("none", &of(&[]), version)?;
+    run.call("all", &all, version)?;
+    run.call("one", &of(&["someone"]), version)?;
+    run.call("no name", &of(&[""]), version)?;
+    run.call("twice", &of(&["someone", "someone"]), version)?;
+    run.call("none", &of(&[]), version)?;
     Ok(())
 }

@@ -17,7 +17,7 @@ use thalweg::wire::ApiKey;
 
 use super::Case;
 use super::groups::{group, stable, wait_coordinator};
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Topic};
 
 pub const CASES: &[Case] = &[
@@ -48,17 +48,17 @@ fn commit(group: &GroupId, topic: &Topic, parts: &[(i32, i64)]) -> OffsetCommitR
 fn fetch_offsets(
     version: i16,
     group: &GroupId,
-    asked: Option<(&Topic, &[i32])>,
+    requested: Option<(&Topic, &[i32])>,
 ) -> OffsetFetchRequest {
     if version < 8 {
-        let topics = asked.map(|(topic, parts)| {
+        let topics = requested.map(|(topic, parts)| {
             let wanted = OffsetFetchRequestTopic::default().with_name(topic.name.clone());
             vec![wanted.with_partition_indexes(parts.to_vec())]
         });
         let request = OffsetFetchRequest::default().with_group_id(group.clone());
         return request.with_topics(topics);
     }
-    let topics = asked.map(|(topic, parts)| {
+    let topics = requested.map(|(topic, parts)| {
         let wanted = OffsetFetchRequestTopics::default().with_name(topic.name.clone());
         vec![wanted.with_partition_indexes(parts.to_vec())]
     });
@@ -72,36 +72,36 @@ fn fetch_offsets(
     OffsetFetchRequest::default().with_groups(vec![wanted])
 }
 
-/// The coordinator is found and has loaded.
+/// Waits until the group coordinator is available and loaded.
 fn ready(run: &Run, group: &GroupId) -> Outcome {
     wait_coordinator(run, group)?;
     run.wait("a loaded coordinator", |run| {
-        let reply = run.quietly(&fetch_offsets(5, group, None), 5)?;
+        let reply = run.unrecorded(&fetch_offsets(5, group, None), 5)?;
         Ok((reply.error_code == 0).then_some(()))
     })
 }
 
-/// Without a member: the group is only where the offsets are kept.
+/// Commits offsets without group membership.
 fn simple(run: &mut Run, version: i16) -> Outcome {
     let (group, topic) = (group(run), run.topic(3)?);
     ready(run, &group)?;
-    run.ask("two", &commit(&group, &topic, &[(0, 5), (2, 7)]), version)?;
-    run.ask("back", &commit(&group, &topic, &[(0, 1)]), version)?;
-    run.ask(
+    run.call("two", &commit(&group, &topic, &[(0, 5), (2, 7)]), version)?;
+    run.call("back", &commit(&group, &topic, &[(0, 1)]), version)?;
+    run.call(
         "beyond the end",
         &commit(&group, &topic, &[(1, 1 << 40)]),
         version,
     )?;
-    run.ask("negative", &commit(&group, &topic, &[(1, -1)]), version)?;
-    run.ask(
+    run.call("negative", &commit(&group, &topic, &[(1, -1)]), version)?;
+    run.call(
         "then",
         &fetch_offsets(5, &group, Some((&topic, &[0, 1, 2]))),
         5,
     )?;
     let mut silent = commit(&group, &topic, &[(0, 9)]);
     silent.topics[0].partitions[0].committed_metadata = None;
-    run.ask("without a note", &silent, version)?;
-    run.ask("then all", &fetch_offsets(5, &group, None), 5)?;
+    run.call("without a note", &silent, version)?;
+    run.call("then all", &fetch_offsets(5, &group, None), 5)?;
     Ok(())
 }
 
@@ -114,18 +114,18 @@ fn members(run: &mut Run, version: i16) -> Outcome {
             .with_member_id(StrBytes::from_string(id.to_string()))
     };
     let generation = member.generation;
-    run.ask("its own", &mine(generation, &member.id), version)?;
-    run.ask("stale", &mine(generation - 1, &member.id), version)?;
-    run.ask(
+    run.call("its own", &mine(generation, &member.id), version)?;
+    run.call("stale", &mine(generation - 1, &member.id), version)?;
+    run.call(
         "from the future",
         &mine(generation + 1, &member.id),
         version,
     )?;
-    run.ask("a stranger", &mine(generation, "nobody"), version)?;
-    run.ask("nobody while somebody is there", &mine(-1, ""), version)?;
+    run.call("unknown member", &mine(generation, "nobody"), version)?;
+    run.call("nobody while somebody is there", &mine(-1, ""), version)?;
     if version >= 7 {
         let other = mine(generation, &member.id).with_group_instance_id(Some("other".into()));
-        run.ask("another instance", &other, version)?;
+        run.call("another instance", &other, version)?;
     }
     Ok(())
 }
@@ -133,32 +133,32 @@ fn members(run: &mut Run, version: i16) -> Outcome {
 fn bad_commits(run: &mut Run, version: i16) -> Outcome {
     let (group, topic) = (group(run), run.topic(1)?);
     ready(run, &group)?;
-    run.ask(
+    run.call(
         "unknown topic",
         &commit(&group, &unknown_topic(run), &[(0, 1)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "unknown partitions",
         &commit(&group, &topic, &[(1, 1), (-1, 1)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "one known",
         &commit(&group, &topic, &[(0, 1), (4, 1)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "a bad name",
         &commit(&group, &named(".."), &[(0, 1)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "no group",
         &commit(&GroupId("".into()), &topic, &[(0, 1)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "nothing",
         &commit(&group, &topic, &[]).with_topics(Vec::new()),
         version,
@@ -166,8 +166,8 @@ fn bad_commits(run: &mut Run, version: i16) -> Outcome {
     let nowhere = GroupId(run.name("nowhere"));
     let request = commit(&nowhere, &topic, &[(0, 1)]);
     let generation = request.clone().with_generation_id_or_member_epoch(4);
-    run.ask("a generation of no group", &generation, version)?;
-    run.ask(
+    run.call("a generation of no group", &generation, version)?;
+    run.call(
         "a member of no group",
         &generation.with_member_id("nobody".into()),
         version,
@@ -176,7 +176,7 @@ fn bad_commits(run: &mut Run, version: i16) -> Outcome {
         let mut long = commit(&group, &topic, &[(0, 2)]);
         let note = StrBytes::from_string("n".repeat(length));
         long.topics[0].partitions[0].committed_metadata = Some(note);
-        run.ask(&format!("a note of {length}"), &long, version)?;
+        run.call(&format!("a note of {length}"), &long, version)?;
     }
     Ok(())
 }
@@ -184,32 +184,32 @@ fn bad_commits(run: &mut Run, version: i16) -> Outcome {
 fn fetched(run: &mut Run, version: i16) -> Outcome {
     let (group, topic) = (group(run), run.topic(3)?);
     ready(run, &group)?;
-    run.quietly(&commit(&group, &topic, &[(0, 5), (2, 7)]), 8)?;
+    run.unrecorded(&commit(&group, &topic, &[(0, 5), (2, 7)]), 8)?;
     let parts: &[i32] = &[0, 1, 2, 9, -1];
-    run.ask(
+    run.call(
         "some",
         &fetch_offsets(version, &group, Some((&topic, parts))),
         version,
     )?;
-    run.ask(
+    run.call(
         "twice",
         &fetch_offsets(version, &group, Some((&topic, &[0, 0]))),
         version,
     )?;
     if version >= 2 {
-        run.ask("all", &fetch_offsets(version, &group, None), version)?;
+        run.call("all", &fetch_offsets(version, &group, None), version)?;
     }
     if version >= 7 {
         let stable = fetch_offsets(version, &group, Some((&topic, &[0])));
-        run.ask("stable", &stable.with_require_stable(true), version)?;
+        run.call("stable", &stable.with_require_stable(true), version)?;
     }
     if version >= 8 {
         let mut two = fetch_offsets(version, &group, None);
         let other = GroupId(run.name("other"));
         two.groups
             .extend(fetch_offsets(version, &other, None).groups);
-        run.ask("two groups", &two, version)?;
-        run.ask("no groups", &two.with_groups(Vec::new()), version)?;
+        run.call("two groups", &two, version)?;
+        run.call("no groups", &two.with_groups(Vec::new()), version)?;
     }
     Ok(())
 }
@@ -218,23 +218,23 @@ fn unknown_fetched(run: &mut Run, version: i16) -> Outcome {
     let (group, topic) = (group(run), run.topic(1)?);
     ready(run, &group)?;
     let nowhere = unknown_topic(run);
-    run.ask(
+    run.call(
         "group",
         &fetch_offsets(version, &group, Some((&topic, &[0]))),
         version,
     )?;
-    run.ask(
+    run.call(
         "topic",
         &fetch_offsets(version, &group, Some((&nowhere, &[0]))),
         version,
     )?;
     let empty = GroupId("".into());
-    run.ask(
+    run.call(
         "no group",
         &fetch_offsets(version, &empty, Some((&topic, &[0]))),
         version,
     )?;
-    run.ask(
+    run.call(
         "no partitions",
         &fetch_offsets(version, &group, Some((&topic, &[]))),
         version,
@@ -245,7 +245,7 @@ fn unknown_fetched(run: &mut Run, version: i16) -> Outcome {
 fn deleted(run: &mut Run, version: i16) -> Outcome {
     let (group, topic) = (group(run), run.topic(3)?);
     ready(run, &group)?;
-    run.quietly(&commit(&group, &topic, &[(0, 5), (2, 7)]), 8)?;
+    run.unrecorded(&commit(&group, &topic, &[(0, 5), (2, 7)]), 8)?;
     let of = |group: &GroupId, topic: &Topic, parts: &[i32]| {
         let parts = parts.iter().map(|partition| {
             OffsetDeleteRequestPartition::default().with_partition_index(*partition)
@@ -257,18 +257,18 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
             .with_group_id(group.clone())
             .with_topics(vec![wanted])
     };
-    run.ask(
+    run.call(
         "known and unknown",
         &of(&group, &topic, &[0, 1, 9]),
         version,
     )?;
-    run.ask("then", &fetch_offsets(5, &group, None), 5)?;
-    run.ask(
+    run.call("then", &fetch_offsets(5, &group, None), 5)?;
+    run.call(
         "unknown topic",
         &of(&group, &unknown_topic(run), &[0]),
         version,
     )?;
     let nowhere = GroupId(run.name("nowhere"));
-    run.ask("unknown group", &of(&nowhere, &topic, &[0]), version)?;
+    run.call("unknown group", &of(&nowhere, &topic, &[0]), version)?;
     Ok(())
 }

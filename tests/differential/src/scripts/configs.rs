@@ -36,8 +36,8 @@ pub(super) const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
 pub(super) const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
-/// Both brokers' id.
-pub(super) const OWN: &str = "1000";
+/// The broker id of both Kafka and Thalweg.
+pub(super) const BROKER_ID: &str = "1000";
 
 pub(super) type Keys<'a> = Option<&'a [&'static str]>;
 
@@ -59,8 +59,8 @@ pub(super) fn describe(kind: i8, name: &str, keys: Keys<'_>) -> DescribeConfigsR
         .with_include_synonyms(true)
 }
 
-/// Waits until a key has this value: Kafka answers an alteration before it is in force.
-pub(super) fn in_force(
+/// Waits until a key has `value`. Kafka responds to a config change before applying it.
+pub(super) fn await_config(
     run: &Run,
     (kind, name): (i8, &str),
     key: &'static str,
@@ -68,7 +68,7 @@ pub(super) fn in_force(
 ) -> Outcome {
     let request = describe(kind, name, Some(&[key]));
     run.wait(&format!("{key} in force"), |run| {
-        let reply = run.quietly(&request, 4)?;
+        let reply = run.unrecorded(&request, 4)?;
         let mut configs = reply.results.iter().flat_map(|result| &result.configs);
         let found = configs.find(|config| config.name.as_str() == key);
         let found = found.and_then(|config| config.value.as_ref());
@@ -83,25 +83,25 @@ fn topic(run: &mut Run, version: i16) -> Outcome {
     ];
     let topic = run.topic_with("topic", 1, &set)?;
     let name = &topic.name.0.to_string();
-    run.ask("all", &describe(TOPIC, name, None), version)?;
-    run.ask("no keys", &describe(TOPIC, name, Some(&[])), version)?;
+    run.call("all", &describe(TOPIC, name, None), version)?;
+    run.call("no keys", &describe(TOPIC, name, Some(&[])), version)?;
     let keys: Keys<'_> = Some(&["retention.ms", "max.message.bytes", "segment.ms"]);
-    run.ask("some", &describe(TOPIC, name, keys), version)?;
-    run.ask(
+    run.call("some", &describe(TOPIC, name, keys), version)?;
+    run.call(
         "unknown keys",
         &describe(TOPIC, name, Some(&["no.such", "", "retention.ms"])),
         version,
     )?;
-    run.ask(
+    run.call(
         "one key twice",
         &describe(TOPIC, name, Some(&["flush.ms", "flush.ms"])),
         version,
     )?;
     let bare = describe(TOPIC, name, keys).with_include_synonyms(false);
-    run.ask("without synonyms", &bare, version)?;
+    run.call("without synonyms", &bare, version)?;
     if version >= 3 {
         let documented = describe(TOPIC, name, keys).with_include_documentation(true);
-        run.ask("documented", &documented, version)?;
+        run.call("documented", &documented, version)?;
     }
     Ok(())
 }
@@ -132,32 +132,36 @@ fn broker(run: &mut Run, version: i16) -> Outcome {
         "node.id",
     ] {
         let keys = [key];
-        run.ask(key, &describe(BROKER, OWN, Some(&keys)), version)?;
+        run.call(key, &describe(BROKER, BROKER_ID, Some(&keys)), version)?;
     }
     let none: Keys<'_> = Some(&["no.such"]);
-    run.ask("no such key", &describe(BROKER, OWN, none), version)?;
-    run.ask("cluster", &describe(BROKER, "", None), version)?;
+    run.call("no such key", &describe(BROKER, BROKER_ID, none), version)?;
+    run.call("cluster", &describe(BROKER, "", None), version)?;
     Ok(())
 }
 
 fn others(run: &mut Run, version: i16) -> Outcome {
     let group = run.name("group").to_string();
-    run.ask("group", &describe(GROUP, &group, None), version)?;
-    run.ask("metrics", &describe(METRICS, "subscription", None), version)?;
-    run.ask("group without name", &describe(GROUP, "", None), version)?;
-    run.ask(
+    run.call("group", &describe(GROUP, &group, None), version)?;
+    run.call("metrics", &describe(METRICS, "subscription", None), version)?;
+    run.call("group without name", &describe(GROUP, "", None), version)?;
+    run.call(
         "metrics without name",
         &describe(METRICS, "", None),
         version,
     )?;
     let none: Keys<'_> = Some(&["no.such"]);
-    run.ask("no logger", &describe(LOGGER, OWN, none), version)?;
-    // Kafka's is started to say less.
-    let root = edit(LOGGER, OWN, &[("root", SET, Some("INFO"))]);
-    run.quietly(&root, 1)?;
+    run.call("no logger", &describe(LOGGER, BROKER_ID, none), version)?;
+    // Kafka is started with a less verbose root logger.
+    let root = edit(LOGGER, BROKER_ID, &[("root", SET, Some("INFO"))]);
+    run.unrecorded(&root, 1)?;
     let root: Keys<'_> = Some(&["root", "no.such"]);
-    run.ask("the root logger", &describe(LOGGER, OWN, root), version)?;
-    run.ask("all loggers", &describe(LOGGER, OWN, None), version)?;
+    run.call(
+        "the root logger",
+        &describe(LOGGER, BROKER_ID, root),
+        version,
+    )?;
+    run.call("all loggers", &describe(LOGGER, BROKER_ID, None), version)?;
     Ok(())
 }
 
@@ -182,7 +186,7 @@ fn bad_descriptions(run: &mut Run, version: i16) -> Outcome {
         (64, name.as_str()),
     ] {
         let keys: Keys<'_> = Some(&["retention.ms"]);
-        run.ask(
+        run.call(
             &format!("{kind} {name:?}"),
             &describe(kind, name, keys),
             version,
@@ -190,16 +194,16 @@ fn bad_descriptions(run: &mut Run, version: i16) -> Outcome {
     }
     let keys: Keys<'_> = Some(&["retention.ms"]);
     let several = |resources| describe(TOPIC, &name, keys).with_resources(resources);
-    run.ask("none", &several(Vec::new()), version)?;
+    run.call("none", &several(Vec::new()), version)?;
     let one = resource(TOPIC, &name, keys);
     let mixed = vec![one.clone(), resource(TOPIC, &nowhere, keys)];
-    run.ask("good and bad", &several(mixed), version)?;
+    run.call("good and bad", &several(mixed), version)?;
     let mixed = vec![one, resource(3, "x", keys)];
-    run.ask("good and of no kind", &several(mixed), version)?;
+    run.call("good and of no kind", &several(mixed), version)?;
     Ok(())
 }
 
-/// A key and its new value.
+/// Config keys with their new values.
 pub(super) type Values<'a> = &'a [(&'a str, Option<&'a str>)];
 
 pub(super) fn alter(kind: i8, name: &str, values: Values<'_>) -> AlterConfigsRequest {
@@ -219,31 +223,31 @@ fn alter_topic(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic_with("topic", 1, &[("segment.ms", "7000")])?;
     let name = topic.name.0.to_string();
     let set: Values<'_> = &[("retention.ms", Some("5000"))];
-    let trial = alter(TOPIC, &name, set).with_validate_only(true);
-    run.ask("trial", &trial, version)?;
-    run.ask("in earnest", &alter(TOPIC, &name, set), version)?;
-    in_force(run, (TOPIC, &name), "retention.ms", Some("5000"))?;
+    let dry_run = alter(TOPIC, &name, set).with_validate_only(true);
+    run.call("trial", &dry_run, version)?;
+    run.call("in earnest", &alter(TOPIC, &name, set), version)?;
+    await_config(run, (TOPIC, &name), "retention.ms", Some("5000"))?;
     let keys: Keys<'_> = Some(&["retention.ms", "segment.ms"]);
-    run.ask("what is set", &describe(TOPIC, &name, keys), 4)?;
-    run.ask("nothing", &alter(TOPIC, &name, &[]), version)?;
-    in_force(run, (TOPIC, &name), "retention.ms", Some("604800000"))?;
-    run.ask("nothing is set", &describe(TOPIC, &name, keys), 4)?;
+    run.call("what is set", &describe(TOPIC, &name, keys), 4)?;
+    run.call("nothing", &alter(TOPIC, &name, &[]), version)?;
+    await_config(run, (TOPIC, &name), "retention.ms", Some("604800000"))?;
+    run.call("nothing is set", &describe(TOPIC, &name, keys), 4)?;
     Ok(())
 }
 
-/// Stand for a topic that is there, and for one that is not.
+/// Placeholders for the names of an existing and an unknown topic.
 const KNOWN: &str = "<known>";
 const NOWHERE: &str = "<nowhere>";
 
-fn whose<'a>(who: &'a str, known: &'a str, nowhere: &'a str) -> &'a str {
-    match who {
+fn resolve_name<'a>(target: &'a str, known: &'a str, nowhere: &'a str) -> &'a str {
+    match target {
         KNOWN => known,
         NOWHERE => nowhere,
         other => other,
     }
 }
 
-/// What, of which kind of thing, of whom, and what is to change.
+/// Invalid AlterConfigs requests, as (label, resource type, resource name, values).
 const BAD_VALUES: &[(&str, i8, &str, Values<'_>)] = &[
     ("unknown key", TOPIC, KNOWN, &[("no.such", Some("1"))]),
     (
@@ -276,14 +280,19 @@ const BAD_VALUES: &[(&str, i8, &str, Values<'_>)] = &[
         &[("log.retention.ms", Some("1"))],
     ),
     ("no number", BROKER, "x", &[("log.retention.ms", Some("1"))]),
-    ("read-only", BROKER, OWN, &[("num.partitions", Some("1"))]),
+    (
+        "read-only",
+        BROKER,
+        BROKER_ID,
+        &[("num.partitions", Some("1"))],
+    ),
     (
         "not of a broker",
         BROKER,
-        OWN,
+        BROKER_ID,
         &[("log.retention.ms", Some("soon"))],
     ),
-    ("a logger", LOGGER, OWN, &[("root", Some("INFO"))]),
+    ("a logger", LOGGER, BROKER_ID, &[("root", Some("INFO"))]),
     ("no kind", 3, KNOWN, &[("retention.ms", Some("1"))]),
 ];
 
@@ -291,25 +300,25 @@ fn bad_alterations(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let name = topic.name.0.to_string();
     let nowhere = run.name("nowhere").to_string();
-    for (label, kind, who, values) in BAD_VALUES {
-        let name = whose(who, &name, &nowhere);
-        run.ask(label, &alter(*kind, name, values), version)?;
-        let trial = alter(*kind, name, values).with_validate_only(true);
-        run.ask(&format!("{label}, trial"), &trial, version)?;
+    for (label, kind, target, values) in BAD_VALUES {
+        let name = resolve_name(target, &name, &nowhere);
+        run.call(label, &alter(*kind, name, values), version)?;
+        let dry_run = alter(*kind, name, values).with_validate_only(true);
+        run.call(&format!("{label}, trial"), &dry_run, version)?;
     }
     let mut several = alter(TOPIC, &name, &[("retention.ms", Some("1"))]);
     let one = several.resources.clone();
     several.resources.clear();
-    run.ask("no resource", &several, version)?;
-    // Kafka never answers, which takes the time of a script's patience: once is enough.
+    run.call("no resource", &several, version)?;
+    // Kafka never responds, which costs a full read timeout, so test only one version.
     if version == 2 {
         several.resources = [one.clone(), one].concat();
-        run.ask("one resource twice", &several, version)?;
+        run.call("one resource twice", &several, version)?;
     }
     Ok(())
 }
 
-/// A key, what to do, and with which value.
+/// Incremental config changes, as (key, operation, value).
 pub(super) type Edits<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 
 pub(super) fn edit(kind: i8, name: &str, edits: Edits<'_>) -> IncrementalAlterConfigsRequest {
@@ -375,17 +384,17 @@ fn edit_topic(run: &mut Run, version: i16) -> Outcome {
     ];
     let keys: Keys<'_> = Some(&["retention.ms", "cleanup.policy", "segment.ms"]);
     for (label, edits, key, value) in steps {
-        let trial = edit(TOPIC, &name, edits).with_validate_only(true);
-        run.ask(&format!("{label}, trial"), &trial, version)?;
-        run.ask(label, &edit(TOPIC, &name, edits), version)?;
-        in_force(run, (TOPIC, &name), key, Some(value))?;
+        let dry_run = edit(TOPIC, &name, edits).with_validate_only(true);
+        run.call(&format!("{label}, trial"), &dry_run, version)?;
+        run.call(label, &edit(TOPIC, &name, edits), version)?;
+        await_config(run, (TOPIC, &name), key, Some(value))?;
         let described = describe(TOPIC, &name, keys);
-        run.ask(&format!("after {label}"), &described, 4)?;
+        run.call(&format!("after {label}"), &described, 4)?;
     }
     Ok(())
 }
 
-/// What, of which kind of thing, of whom, and what is to change.
+/// Invalid IncrementalAlterConfigs requests, as (label, resource type, resource name, edits).
 const BAD_EDITS: &[(&str, i8, &str, Edits<'_>)] = &[
     ("unknown key", TOPIC, KNOWN, &[("no.such", SET, Some("1"))]),
     (
@@ -467,21 +476,21 @@ fn bad_edits(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let name = topic.name.0.to_string();
     let nowhere = run.name("nowhere").to_string();
-    for (label, kind, who, edits) in BAD_EDITS {
-        let name = whose(who, &name, &nowhere);
-        run.ask(label, &edit(*kind, name, edits), version)?;
-        let trial = edit(*kind, name, edits).with_validate_only(true);
-        run.ask(&format!("{label}, trial"), &trial, version)?;
+    for (label, kind, target, edits) in BAD_EDITS {
+        let name = resolve_name(target, &name, &nowhere);
+        run.call(label, &edit(*kind, name, edits), version)?;
+        let dry_run = edit(*kind, name, edits).with_validate_only(true);
+        run.call(&format!("{label}, trial"), &dry_run, version)?;
     }
     let mut twice = edit(TOPIC, &name, &[("retention.ms", SET, Some("1"))]);
     twice.resources.extend(twice.resources.clone());
-    run.ask("one resource twice", &twice, version)?;
+    run.call("one resource twice", &twice, version)?;
     twice.resources.clear();
-    run.ask("no resource", &twice, version)?;
+    run.call("no resource", &twice, version)?;
     Ok(())
 }
 
-/// What is neither a topic nor a broker, as a trial: the broker is others' too.
+/// Changes client metrics and group configs with `validate_only`, because scripts share the broker.
 fn edit_others(run: &mut Run, version: i16) -> Outcome {
     let group = run.name("group").to_string();
     let all: [(&str, i8, &str, Edits<'_>); 2] = [
@@ -499,52 +508,64 @@ fn edit_others(run: &mut Run, version: i16) -> Outcome {
         ),
     ];
     for (label, kind, name, edits) in all {
-        let trial = edit(kind, name, edits).with_validate_only(true);
-        run.ask(label, &trial, version)?;
+        let dry_run = edit(kind, name, edits).with_validate_only(true);
+        run.call(label, &dry_run, version)?;
     }
     Ok(())
 }
 
-/// What may be done about the one logger that both have, and what not. Only the first is done, for
-/// other scripts ask for the same.
+/// Valid and invalid changes to the root logger, the only logger that both brokers have. Only the
+/// first is applied, because other scripts read the level.
 const LOGGER_EDITS: &[(&str, &str, Edits<'_>)] = &[
-    ("as before", OWN, &[("root", SET, Some("INFO"))]),
-    ("fatal", OWN, &[("root", SET, Some("FATAL"))]),
-    ("trace", OWN, &[("root", SET, Some("TRACE"))]),
-    ("small letters", OWN, &[("root", SET, Some("debug"))]),
-    ("off", OWN, &[("root", SET, Some("OFF"))]),
-    ("empty", OWN, &[("root", SET, Some(""))]),
-    ("no value", OWN, &[("root", SET, None)]),
-    ("deleted", OWN, &[("root", DELETE, None)]),
-    ("append", OWN, &[("root", APPEND, Some("INFO"))]),
-    ("subtract", OWN, &[("root", SUBTRACT, Some("INFO"))]),
-    ("append nothing", OWN, &[("root", APPEND, None)]),
-    ("no operation", OWN, &[("root", 4, Some("INFO"))]),
-    ("negative operation", OWN, &[("root", -1, Some("INFO"))]),
-    ("no such logger", OWN, &[("no.such", SET, Some("INFO"))]),
+    ("as before", BROKER_ID, &[("root", SET, Some("INFO"))]),
+    ("fatal", BROKER_ID, &[("root", SET, Some("FATAL"))]),
+    ("trace", BROKER_ID, &[("root", SET, Some("TRACE"))]),
+    ("small letters", BROKER_ID, &[("root", SET, Some("debug"))]),
+    ("off", BROKER_ID, &[("root", SET, Some("OFF"))]),
+    ("empty", BROKER_ID, &[("root", SET, Some(""))]),
+    ("no value", BROKER_ID, &[("root", SET, None)]),
+    ("deleted", BROKER_ID, &[("root", DELETE, None)]),
+    ("append", BROKER_ID, &[("root", APPEND, Some("INFO"))]),
+    ("subtract", BROKER_ID, &[("root", SUBTRACT, Some("INFO"))]),
+    ("append nothing", BROKER_ID, &[("root", APPEND, None)]),
+    ("no operation", BROKER_ID, &[("root", 4, Some("INFO"))]),
+    (
+        "negative operation",
+        BROKER_ID,
+        &[("root", -1, Some("INFO"))],
+    ),
+    (
+        "no such logger",
+        BROKER_ID,
+        &[("no.such", SET, Some("INFO"))],
+    ),
     (
         "no such logger, append",
-        OWN,
+        BROKER_ID,
         &[("no.such", APPEND, Some("INFO"))],
     ),
-    ("no such logger, deleted", OWN, &[("no.such", DELETE, None)]),
+    (
+        "no such logger, deleted",
+        BROKER_ID,
+        &[("no.such", DELETE, None)],
+    ),
     (
         "no such level or logger",
-        OWN,
+        BROKER_ID,
         &[("no.such", SET, Some("LOUD"))],
     ),
-    ("no name", OWN, &[("", SET, Some("INFO"))]),
+    ("no name", BROKER_ID, &[("", SET, Some("INFO"))]),
     (
         "one twice",
-        OWN,
+        BROKER_ID,
         &[("root", SET, Some("INFO")), ("root", SET, Some("WARN"))],
     ),
     (
         "one good, one bad",
-        OWN,
+        BROKER_ID,
         &[("root", SET, Some("INFO")), ("no.such", SET, Some("WARN"))],
     ),
-    ("nothing", OWN, &[]),
+    ("nothing", BROKER_ID, &[]),
     ("another broker", "7", &[("root", SET, Some("INFO"))]),
     ("all brokers", "", &[("root", SET, Some("INFO"))]),
     ("no broker", "x", &[("root", SET, Some("LOUD"))]),
@@ -553,23 +574,23 @@ const LOGGER_EDITS: &[(&str, &str, Edits<'_>)] = &[
 fn edit_loggers(run: &mut Run, version: i16) -> Outcome {
     let mut done = true;
     for (label, broker, edits) in LOGGER_EDITS {
-        let trial = edit(LOGGER, broker, edits).with_validate_only(true);
-        run.ask(&format!("{label}, trial"), &trial, version)?;
+        let dry_run = edit(LOGGER, broker, edits).with_validate_only(true);
+        run.call(&format!("{label}, trial"), &dry_run, version)?;
         if std::mem::take(&mut done) {
-            run.ask(label, &edit(LOGGER, broker, edits), version)?;
+            run.call(label, &edit(LOGGER, broker, edits), version)?;
         }
     }
-    let mut twice = edit(LOGGER, OWN, &[("root", SET, Some("INFO"))]);
+    let mut twice = edit(LOGGER, BROKER_ID, &[("root", SET, Some("INFO"))]);
     twice.resources.extend(twice.resources.clone());
-    run.ask("one resource twice", &twice, version)?;
+    run.call("one resource twice", &twice, version)?;
     let root: Keys<'_> = Some(&["root"]);
-    run.ask("afterwards", &describe(LOGGER, OWN, root), 4)?;
+    run.call("afterwards", &describe(LOGGER, BROKER_ID, root), 4)?;
     Ok(())
 }
 
 fn kinds(run: &mut Run, version: i16) -> Outcome {
     if version == 0 {
-        run.ask("metrics", &ListConfigResourcesRequest::default(), version)?;
+        run.call("metrics", &ListConfigResourcesRequest::default(), version)?;
         return Ok(());
     }
     for kinds in [
@@ -582,7 +603,7 @@ fn kinds(run: &mut Run, version: i16) -> Outcome {
         &[METRICS, 3],
     ] {
         let request = ListConfigResourcesRequest::default().with_resource_types(kinds.to_vec());
-        run.ask(&format!("{kinds:?}"), &request, version)?;
+        run.call(&format!("{kinds:?}"), &request, version)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Groups of the newer protocol (KIP-848), and what tells of them.
+//! Consumer groups (KIP-848): heartbeats and describe requests.
 
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::{
@@ -15,13 +15,13 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::ConsumerGroupHeartbeat, "new", new_member),
     Case::new(ApiKey::ConsumerGroupHeartbeat, "two", two_members),
     Case::new(ApiKey::ConsumerGroupHeartbeat, "static", static_member),
-    Case::new(ApiKey::ConsumerGroupHeartbeat, "bad", bad_beats),
+    Case::new(ApiKey::ConsumerGroupHeartbeat, "bad", bad_heartbeats),
     Case::new(ApiKey::ConsumerGroupHeartbeat, "classic", to_classic_group),
     Case::new(ApiKey::ConsumerGroupHeartbeat, "expression", expressions).since(1),
     Case::new(ApiKey::ConsumerGroupDescribe, "states", described),
 ];
 
-/// From version 1 on members name themselves.
+/// Builds a joining heartbeat. Since version 1, the client chooses the member id.
 fn join(group: &GroupId, member: &'static str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group.clone())
@@ -50,15 +50,15 @@ fn owns(
         .with_topic_partitions(Some(vec![owned]))
 }
 
-/// A coordinator that has loaded the group's partition.
+/// Returns the script's group id once its coordinator has loaded.
 fn coordinated(run: &mut Run) -> Result<GroupId, Stop> {
     let group = group(run);
     wait_coordinator(run, &group)?;
     run.wait("a loaded coordinator", |run| {
-        let stranger = HeartbeatRequest::default().with_group_id(group.clone());
+        let classic = HeartbeatRequest::default().with_group_id(group.clone());
         let request = join(&group, "nobody").with_member_epoch(7);
-        let reply = run.quietly(&request, 1)?;
-        run.quietly(&stranger, 3)?;
+        let reply = run.unrecorded(&request, 1)?;
+        run.unrecorded(&classic, 3)?;
         Ok((![14, 15, 16].contains(&reply.error_code)).then_some(()))
     })?;
     Ok(group)
@@ -67,7 +67,7 @@ fn coordinated(run: &mut Run) -> Result<GroupId, Stop> {
 fn new_member(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
     let member = if version >= 1 { "golden-member" } else { "" };
-    run.ask("join", &join(&group, member), version)?;
+    run.call("join", &join(&group, member), version)?;
     Ok(())
 }
 
@@ -75,9 +75,9 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
     let topic = run.topic(2)?;
     let (one, two) = (reads(&group, "one", &topic), reads(&group, "two", &topic));
-    let first = run.ask("the first joins", &one, version)?.member_epoch;
-    let second = run.ask("the second joins", &two, version)?.member_epoch;
-    let keeps = run.ask(
+    let first = run.call("the first joins", &one, version)?.member_epoch;
+    let second = run.call("the second joins", &two, version)?.member_epoch;
+    let keeps = run.call(
         "the first is told",
         &owns(&one, first, &topic, &[0, 1]),
         version,
@@ -85,26 +85,26 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
     let kept = keeps
         .assignment
         .into_iter()
-        .flat_map(|own| own.topic_partitions);
-    let kept: Vec<i32> = kept.flat_map(|own| own.partitions).collect();
-    run.ask(
+        .flat_map(|it| it.topic_partitions);
+    let kept: Vec<i32> = kept.flat_map(|it| it.partitions).collect();
+    run.call(
         "the second waits",
         &two.clone().with_member_epoch(second),
         version,
     )?;
-    run.ask(
+    run.call(
         "the first has let go",
         &owns(&one, first, &topic, &kept),
         version,
     )?;
-    run.ask(
+    run.call(
         "the second gets it",
         &two.clone().with_member_epoch(second),
         version,
     )?;
     let late = owns(&one, first, &topic, &[0, 1]);
-    run.ask("an old epoch", &late, version)?;
-    run.ask(
+    run.call("an old epoch", &late, version)?;
+    run.call(
         "an epoch of the future",
         &owns(&one, 9, &topic, &kept),
         version,
@@ -114,10 +114,10 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
         .with_member_id("one".into())
         .with_rebalance_timeout_ms(-1)
         .with_member_epoch(second);
-    run.ask("nothing new", &brief, version)?;
-    run.ask("it leaves", &brief.clone().with_member_epoch(-1), version)?;
-    run.ask("it has left", &brief, version)?;
-    run.ask(
+    run.call("nothing new", &brief, version)?;
+    run.call("it leaves", &brief.clone().with_member_epoch(-1), version)?;
+    run.call("it has left", &brief, version)?;
+    run.call(
         "the second gets all",
         &two.with_member_epoch(second),
         version,
@@ -129,28 +129,28 @@ fn static_member(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
     let topic = run.topic(2)?;
     let of = |member| reads(&group, member, &topic).with_instance_id(Some("an instance".into()));
-    run.ask("join", &of("one"), version)?;
-    run.ask("another of the same name", &of("two"), version)?;
+    run.call("join", &of("one"), version)?;
+    run.call("another of the same name", &of("two"), version)?;
     let away = ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group.clone())
         .with_member_id("one".into())
         .with_instance_id(Some("an instance".into()))
         .with_rebalance_timeout_ms(-1)
         .with_member_epoch(-2);
-    run.ask("it will be back", &away, version)?;
-    run.ask("it is back", &of("two"), version)?;
-    run.ask(
+    run.call("it will be back", &away, version)?;
+    run.call("it is back", &of("two"), version)?;
+    run.call(
         "the first is fenced",
         &owns(&of("one"), 1, &topic, &[0]),
         version,
     )?;
-    run.ask("the first leaves", &away, version)?;
+    run.call("the first leaves", &away, version)?;
     let unknown = away.with_instance_id(Some("nobody".into()));
-    run.ask("an unknown instance", &unknown, version)?;
+    run.call("an unknown instance", &unknown, version)?;
     Ok(())
 }
 
-fn bad_beats(run: &mut Run, version: i16) -> Outcome {
+fn bad_heartbeats(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
     let good = join(&group, "one");
     for (label, request) in [
@@ -181,13 +181,13 @@ fn bad_beats(run: &mut Run, version: i16) -> Outcome {
             "good",
             good.clone().with_server_assignor(Some("range".into())),
         ),
-        ("a stranger", join(&group, "two").with_member_epoch(1)),
+        ("unknown member", join(&group, "two").with_member_epoch(1)),
         (
-            "a stranger leaves",
+            "unknown member leaves",
             join(&group, "two").with_member_epoch(-1),
         ),
     ] {
-        run.ask(label, &request, version)?;
+        run.call(label, &request, version)?;
     }
     Ok(())
 }
@@ -195,14 +195,14 @@ fn bad_beats(run: &mut Run, version: i16) -> Outcome {
 fn to_classic_group(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
     let old = joined(run, &group)?;
-    let beat = HeartbeatRequest::default()
+    let heartbeat = HeartbeatRequest::default()
         .with_group_id(group.clone())
         .with_generation_id(old.generation)
         .with_member_id(old.id.clone());
-    run.ask("join", &join(&group, "new"), version)?;
-    run.ask("the classic member joins again", &beat, 3)?;
+    run.call("join", &join(&group, "new"), version)?;
+    run.call("the classic member joins again", &heartbeat, 3)?;
     let all = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group]);
-    run.ask("both", &all, version)?;
+    run.call("both", &all, version)?;
     Ok(())
 }
 
@@ -212,9 +212,9 @@ fn expressions(run: &mut Run, version: i16) -> Outcome {
         let request = join(&group, "one").with_subscribed_topic_names(None);
         request.with_subscribed_topic_regex(Some(text.into()))
     };
-    run.ask("none", &of(""), version)?;
-    run.ask("broken", &of("(").with_member_epoch(1), version)?;
-    run.ask("look-ahead", &of("(?=a)").with_member_epoch(1), version)?;
+    run.call("none", &of(""), version)?;
+    run.call("broken", &of("(").with_member_epoch(1), version)?;
+    run.call("look-ahead", &of("(?=a)").with_member_epoch(1), version)?;
     Ok(())
 }
 
@@ -222,26 +222,26 @@ fn described(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
     let topic = run.topic(1)?;
     let of = |groups: Vec<GroupId>| ConsumerGroupDescribeRequest::default().with_group_ids(groups);
-    run.ask("unknown", &of(vec![group.clone()]), version)?;
-    run.ask("none", &of(Vec::new()), version)?;
+    run.call("unknown", &of(vec![group.clone()]), version)?;
+    run.call("none", &of(Vec::new()), version)?;
     let member = reads(&group, "one", &topic);
-    run.quietly(&member, 1)?;
-    run.ask("stable", &of(vec![group.clone()]), version)?;
+    run.unrecorded(&member, 1)?;
+    run.call("stable", &of(vec![group.clone()]), version)?;
     let operations = of(vec![group.clone()]).with_include_authorized_operations(true);
-    run.ask("operations", &operations, version)?;
+    run.call("operations", &operations, version)?;
     let older = DescribeGroupsRequest::default().with_groups(vec![group.clone()]);
-    run.ask("by the older question", &older, 5)?;
-    let reply = run.quietly(&ListGroupsRequest::default(), 5)?;
-    let own = reply.groups.iter().find(|row| row.group_id == group);
-    let own = own.ok_or_else(|| Stop::Failed("a stable group is not listed".into()))?;
-    run.show("its row among all", own);
+    run.call("by the older question", &older, 5)?;
+    let reply = run.unrecorded(&ListGroupsRequest::default(), 5)?;
+    let row = reply.groups.iter().find(|row| row.group_id == group);
+    let row = row.ok_or_else(|| Stop::Failed("a stable group is not listed".into()))?;
+    run.record_part("its row among all", row);
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![group.clone()]);
-    run.ask("not empty", &delete, 2)?;
-    run.quietly(&member.with_member_epoch(-1).with_topic_partitions(None), 1)?;
-    run.ask("empty", &of(vec![group.clone()]), version)?;
-    run.ask("deleted", &delete, 2)?;
+    run.call("not empty", &delete, 2)?;
+    run.unrecorded(&member.with_member_epoch(-1).with_topic_partitions(None), 1)?;
+    run.call("empty", &of(vec![group.clone()]), version)?;
+    run.call("deleted", &delete, 2)?;
     let classic = GroupId(run.name("classic"));
     stable(run, &classic)?;
-    run.ask("a classic group", &of(vec![classic]), version)?;
+    run.call("a classic group", &of(vec![classic]), version)?;
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! Everything that a running Kafka 4.1.1 lets one change of a broker
-//! (`DynamicBrokerConfig.AllDynamicConfigs`), tried on one broker and on all: what we refuse on
-//! purpose is in `listed`, by name.
+//! Tests every dynamic broker config of Kafka 4.1.1 (`DynamicBrokerConfig.AllDynamicConfigs`), per
+//! broker and cluster-wide. `listed` names those that Thalweg rejects on purpose.
 //!
-//! Only tried, since a Kafka that has new listeners or keys is no longer there to be asked.
+//! All requests use `validate_only`, because new listeners or keystores would make Kafka
+//! unreachable.
 
 use thalweg::wire::ApiKey;
 
@@ -16,8 +16,8 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::AlterConfigs, "dynamic", old_tries),
 ];
 
-/// Keys that act here or are kept, each with a value that is not its default.
-const KEPT: Values<'static> = &[
+/// Keys that Thalweg applies or just stores, each with a non-default value.
+const ACCEPTED: Values<'static> = &[
     ("background.threads", Some("9")),
     ("compression.gzip.level", Some("3")),
     ("compression.lz4.level", Some("3")),
@@ -79,8 +79,8 @@ const KEPT: Values<'static> = &[
     ("unclean.leader.election.enable", Some("true")),
 ];
 
-/// What can not be or is not there: listeners without the first one, TLS, SASL, programs of the
-/// user's; and two maps of listeners.
+/// Invalid or unsupported settings (removing the first listener, TLS, SASL, plugins), and two
+/// listener protocol maps.
 const REFUSED: Values<'static> = &[
     (
         "listener.security.protocol.map",
@@ -135,8 +135,8 @@ const REFUSED: Values<'static> = &[
     ("ssl.truststore.type", Some("PKCS12")),
 ];
 
-/// What Kafka fixes at a start, though one might think otherwise.
-const FIXED: Values<'static> = &[
+/// Configs that look dynamic but are read-only in Kafka.
+const READ_ONLY: Values<'static> = &[
     ("advertised.listeners", Some("PLAINTEXT://127.0.0.1:1")),
     ("connections.max.idle.ms", Some("-1")),
     ("listener.name.plaintext.listeners", Some("x")),
@@ -151,17 +151,17 @@ fn label(scope: &str, key: &str, value: &str) -> String {
 }
 
 fn tries(run: &mut Run, version: i16) -> Outcome {
-    for scope in [OWN, ""] {
-        for (key, value) in KEPT.iter().chain(REFUSED).chain(FIXED) {
+    for scope in [BROKER_ID, ""] {
+        for (key, value) in ACCEPTED.iter().chain(REFUSED).chain(READ_ONLY) {
             let value = value.unwrap_or_default();
             let edits: Edits<'_> = &[(key, SET, Some(value))];
-            let trial = edit(BROKER, scope, edits).with_validate_only(true);
-            run.ask(&label(scope, key, value), &trial, version)?;
+            let dry_run = edit(BROKER, scope, edits).with_validate_only(true);
+            run.call(&label(scope, key, value), &dry_run, version)?;
         }
         for (key, _) in REFUSED {
             let edits: Edits<'_> = &[(key, DELETE, None)];
-            let trial = edit(BROKER, scope, edits).with_validate_only(true);
-            run.ask(&label(scope, key, "(deleted)"), &trial, version)?;
+            let dry_run = edit(BROKER, scope, edits).with_validate_only(true);
+            run.call(&label(scope, key, "(deleted)"), &dry_run, version)?;
         }
     }
     Ok(())
@@ -188,18 +188,18 @@ fn bad_tries(run: &mut Run, version: i16) -> Outcome {
         ("unclean.leader.election.enable", "yes"),
     ] {
         let edits: Edits<'_> = &[(key, SET, Some(value))];
-        let trial = edit(BROKER, OWN, edits).with_validate_only(true);
-        run.ask(&label(OWN, key, value), &trial, version)?;
+        let dry_run = edit(BROKER, BROKER_ID, edits).with_validate_only(true);
+        run.call(&label(BROKER_ID, key, value), &dry_run, version)?;
     }
     Ok(())
 }
 
 fn old_tries(run: &mut Run, version: i16) -> Outcome {
-    for scope in [OWN, ""] {
-        for (key, value) in KEPT.iter().chain(REFUSED).chain(FIXED) {
-            let trial = alter(BROKER, scope, &[(key, *value)]).with_validate_only(true);
+    for scope in [BROKER_ID, ""] {
+        for (key, value) in ACCEPTED.iter().chain(REFUSED).chain(READ_ONLY) {
+            let dry_run = alter(BROKER, scope, &[(key, *value)]).with_validate_only(true);
             let label = label(scope, key, value.unwrap_or_default());
-            run.ask(&label, &trial, version)?;
+            run.call(&label, &dry_run, version)?;
         }
     }
     Ok(())

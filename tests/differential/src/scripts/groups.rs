@@ -1,4 +1,4 @@
-//! Groups of the classic protocol: JoinGroup to LeaveGroup, and what tells of them.
+//! Classic groups: JoinGroup to LeaveGroup, and the admin requests for groups.
 
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -20,34 +20,34 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::JoinGroup, "static", static_member).since(5),
     Case::new(ApiKey::JoinGroup, "two", two_members),
     Case::new(ApiKey::SyncGroup, "bad", bad_syncs),
-    Case::new(ApiKey::Heartbeat, "beats", beats),
+    Case::new(ApiKey::Heartbeat, "heartbeats", heartbeats),
     Case::new(ApiKey::LeaveGroup, "leaves", leaves),
     Case::new(ApiKey::DescribeGroups, "states", described),
     Case::new(ApiKey::ListGroups, "filters", listed),
     Case::new(ApiKey::DeleteGroups, "states", deleted),
 ];
 
-/// A group without a name is one like any other once an offset was committed to it: scripts that
-/// would see another's leave it alone.
+/// Returns the script's group id. Scripts avoid depending on the empty group id, which becomes an
+/// ordinary group once another script commits an offset to it.
 pub fn group(run: &Run) -> GroupId {
     GroupId(run.name("group"))
 }
 
-/// A consumer's subscription of version 0, without topics and without data of its own. Kafka never
-/// answers the second JoinGroup of a member whose subscription it cannot read.
-const WANTS_NOTHING: &[u8] = &[0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
+/// A version 0 subscription without topics or user data. Kafka never responds to the second
+/// JoinGroup of a member whose subscription it cannot parse.
+const EMPTY_SUBSCRIPTION: &[u8] = &[0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
 
-/// A member that the coordinator knows.
+/// A member that has joined a group.
 pub struct Member {
     pub id: StrBytes,
     pub generation: i32,
 }
 
-/// Kafka makes its internal topic when a coordinator is first asked for.
+/// Waits for the group's coordinator. Kafka creates the offsets topic on the first lookup.
 pub fn wait_coordinator(run: &Run, group: &GroupId) -> Outcome {
     let request = FindCoordinatorRequest::default().with_key(group.0.clone());
     run.wait("a coordinator", |run| {
-        let reply = run.quietly(&request, 3)?;
+        let reply = run.unrecorded(&request, 3)?;
         Ok((reply.error_code == 0).then_some(()))
     })
 }
@@ -55,7 +55,7 @@ pub fn wait_coordinator(run: &Run, group: &GroupId) -> Outcome {
 fn join(version: i16, group: &GroupId, member: &str) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name("range".into())
-        .with_metadata(Bytes::from_static(WANTS_NOTHING));
+        .with_metadata(Bytes::from_static(EMPTY_SUBSCRIPTION));
     let request = JoinGroupRequest::default()
         .with_group_id(group.clone())
         .with_session_timeout_ms(30_000)
@@ -68,23 +68,23 @@ fn join(version: i16, group: &GroupId, member: &str) -> JoinGroupRequest {
     }
 }
 
-/// Joins until the coordinator has loaded, with the id that it asks to come back with.
+/// Joins the group, retrying with the assigned member id until the coordinator accepts.
 pub fn joined(run: &mut Run, group: &GroupId) -> Result<Member, Stop> {
     wait_coordinator(run, group)?;
     let mut id = StrBytes::default();
     let (id, generation) = run.wait("a member", |run| {
-        let reply = run.quietly(&join(5, group, &id), 5)?;
+        let reply = run.unrecorded(&join(5, group, &id), 5)?;
         id = reply.member_id.clone();
         Ok((reply.error_code == 0).then_some((reply.member_id, reply.generation_id)))
     })?;
-    run.call(id.as_str(), "member");
+    run.alias(id.as_str(), "member");
     Ok(Member { id, generation })
 }
 
-/// A group of one, which has its assignment.
+/// Joins and syncs, which creates a stable group with one member.
 pub fn stable(run: &mut Run, group: &GroupId) -> Result<Member, Stop> {
     let member = joined(run, group)?;
-    let reply = run.quietly(&sync(3, group, &member), 3)?;
+    let reply = run.unrecorded(&sync(3, group, &member), 3)?;
     match reply.error_code {
         0 => Ok(member),
         code => Err(Stop::Failed(format!("syncing {group:?}: error {code}"))),
@@ -108,7 +108,7 @@ fn sync(version: i16, group: &GroupId, member: &Member) -> SyncGroupRequest {
     }
 }
 
-fn beat(group: &GroupId, member: &Member) -> HeartbeatRequest {
+fn heartbeat(group: &GroupId, member: &Member) -> HeartbeatRequest {
     HeartbeatRequest::default()
         .with_group_id(group.clone())
         .with_generation_id(member.generation)
@@ -129,14 +129,14 @@ fn leave(version: i16, group: &GroupId, member: &StrBytes) -> LeaveGroupRequest 
 fn alone(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     wait_coordinator(run, &group)?;
-    // The coordinator may be loading still.
+    // The coordinator may still be loading.
     run.wait("a loaded coordinator", |run| {
-        let reply = run.quietly(&join(5, &GroupId("another".into()), "nobody"), 5)?;
+        let reply = run.unrecorded(&join(5, &GroupId("another".into()), "nobody"), 5)?;
         Ok((![14, 15, 16].contains(&reply.error_code)).then_some(()))
     })?;
-    // Ids have the client's before them, and are drawn.
+    // Member ids are random after the client id prefix, so they need an alias.
     run.send_on(0, &join(version, &group, ""), version)?;
-    let first = run.hear_named::<JoinGroupRequest>(0, "join", version, |reply| {
+    let first = run.receive_aliased::<JoinGroupRequest>(0, "join", version, |reply| {
         vec![(reply.member_id.to_string(), "member")]
     })?;
     let mut member = Member {
@@ -144,20 +144,20 @@ fn alone(run: &mut Run, version: i16) -> Outcome {
         generation: first.generation_id,
     };
     if version >= 4 {
-        let again = run.ask(
+        let again = run.call(
             "join with the id",
             &join(version, &group, &member.id),
             version,
         )?;
         member.generation = again.generation_id;
     }
-    let reply = run.ask("sync", &sync(3, &group, &member), 3)?;
+    let reply = run.call("sync", &sync(3, &group, &member), 3)?;
     drop(reply);
-    run.ask("beat", &beat(&group, &member), 3)?;
-    let again = run.ask("join again", &join(version, &group, &member.id), version)?;
+    run.call("heartbeat", &heartbeat(&group, &member), 3)?;
+    let again = run.call("join again", &join(version, &group, &member.id), version)?;
     member.generation = again.generation_id;
-    run.ask("sync again", &sync(3, &group, &member), 3)?;
-    run.ask(
+    run.call("sync again", &sync(3, &group, &member), 3)?;
+    run.call(
         "leave",
         &leave(version.min(5), &group, &member.id),
         version.min(5),
@@ -169,35 +169,35 @@ fn bad_joins(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     let member = stable(run, &group)?;
     let base = join(version, &group, "");
-    run.ask(
+    run.call(
         "no group",
         &base.clone().with_group_id(GroupId("".into())),
         version,
     )?;
-    run.ask(
+    run.call(
         "an unknown member",
         &join(version, &group, "nobody"),
         version,
     )?;
     for timeout in [0, 1, 5_999, 1_800_001, -1] {
         let request = base.clone().with_session_timeout_ms(timeout);
-        run.ask(&format!("session {timeout}"), &request, version)?;
+        run.call(&format!("session {timeout}"), &request, version)?;
     }
-    run.ask(
+    run.call(
         "no protocols",
         &base.clone().with_protocols(Vec::new()),
         version,
     )?;
-    run.ask(
+    run.call(
         "no protocol type",
         &base.clone().with_protocol_type("".into()),
         version,
     )?;
     let other = join(version, &group, &member.id).with_protocol_type("connect".into());
-    run.ask("another protocol type", &other, version)?;
+    run.call("another protocol type", &other, version)?;
     let protocol = JoinGroupRequestProtocol::default().with_name("roundrobin".into());
-    let stranger = base.with_protocols(vec![protocol]);
-    run.ask("another protocol", &stranger, version)?;
+    let incompatible = base.with_protocols(vec![protocol]);
+    run.call("another protocol", &incompatible, version)?;
     Ok(())
 }
 
@@ -207,35 +207,36 @@ fn static_member(run: &mut Run, version: i16) -> Outcome {
     let instance: Option<StrBytes> = Some("an instance".into());
     let request = join(version, &group, "").with_group_instance_id(instance.clone());
     run.send_on(0, &request, version)?;
-    let first = run.hear_named::<JoinGroupRequest>(0, "join", version, |reply| {
+    let first = run.receive_aliased::<JoinGroupRequest>(0, "join", version, |reply| {
         vec![(reply.member_id.to_string(), "first")]
     })?;
     let mut member = Member {
         id: first.member_id,
         generation: first.generation_id,
     };
-    run.ask(
+    run.call(
         "sync",
         &sync(3, &group, &member).with_group_instance_id(instance.clone()),
         3,
     )?;
     run.send_on(0, &request, version)?;
-    let second = run.hear_named::<JoinGroupRequest>(0, "the same instance", version, |reply| {
-        vec![(reply.member_id.to_string(), "second")]
-    })?;
-    let fenced = beat(&group, &member).with_group_instance_id(instance.clone());
-    run.ask("the first is fenced", &fenced, 3)?;
+    let second =
+        run.receive_aliased::<JoinGroupRequest>(0, "the same instance", version, |reply| {
+            vec![(reply.member_id.to_string(), "second")]
+        })?;
+    let fenced = heartbeat(&group, &member).with_group_instance_id(instance.clone());
+    run.call("the first is fenced", &fenced, 3)?;
     member = Member {
         id: second.member_id,
         generation: second.generation_id,
     };
-    run.ask(
-        "the second beats",
-        &beat(&group, &member).with_group_instance_id(instance),
+    run.call(
+        "the second heartbeats",
+        &heartbeat(&group, &member).with_group_instance_id(instance),
         3,
     )?;
-    let unknown = beat(&group, &member).with_group_instance_id(Some("nobody".into()));
-    run.ask("an unknown instance", &unknown, 3)?;
+    let unknown = heartbeat(&group, &member).with_group_instance_id(Some("nobody".into()));
+    run.call("an unknown instance", &unknown, 3)?;
     Ok(())
 }
 
@@ -244,19 +245,19 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
     let one = stable(run, &group)?;
     let mut second = StrBytes::default();
     if version >= 4 {
-        let reply = run.quietly(&join(version, &group, ""), version)?;
+        let reply = run.unrecorded(&join(version, &group, ""), version)?;
         second = reply.member_id;
-        run.call(second.as_str(), "second");
+        run.alias(second.as_str(), "second");
     }
     run.send_on(1, &join(version, &group, &second), version)?;
     run.wait("a rebalance", |run| {
-        let reply = run.quietly(&beat(&group, &one), 3)?;
+        let reply = run.unrecorded(&heartbeat(&group, &one), 3)?;
         Ok((reply.error_code == 27).then_some(()))
     })?;
-    run.ask("the first is told", &beat(&group, &one), 3)?;
+    run.call("the first is told", &heartbeat(&group, &one), 3)?;
     run.send_on(0, &join(version, &group, &one.id), version)?;
     let first =
-        run.hear_named::<JoinGroupRequest>(0, "the first joins again", version, |reply| {
+        run.receive_aliased::<JoinGroupRequest>(0, "the first joins again", version, |reply| {
             let members = reply
                 .members
                 .iter()
@@ -264,7 +265,7 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
             let second = members.filter(|id| *id != one.id.as_str());
             second.map(|id| (id, "second")).collect()
         })?;
-    let joined = run.hear_on::<JoinGroupRequest>(1, "the second has joined", version)?;
+    let joined = run.receive_on::<JoinGroupRequest>(1, "the second has joined", version)?;
     let one = Member {
         generation: first.generation_id,
         ..one
@@ -274,10 +275,10 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
         generation: joined.generation_id,
     };
     run.send_on(1, &sync(3, &group, &two).with_assignments(Vec::new()), 3)?;
-    run.ask("the first syncs", &sync(3, &group, &one), 3)?;
-    run.hear_on::<SyncGroupRequest>(1, "the second is given nothing", 3)?;
-    run.ask("the second leaves", &leave(1, &group, &two.id), 1)?;
-    run.ask("the first is told again", &beat(&group, &one), 3)?;
+    run.call("the first syncs", &sync(3, &group, &one), 3)?;
+    run.receive_on::<SyncGroupRequest>(1, "the second is given nothing", 3)?;
+    run.call("the second leaves", &leave(1, &group, &two.id), 1)?;
+    run.call("the first is told again", &heartbeat(&group, &one), 3)?;
     Ok(())
 }
 
@@ -285,28 +286,28 @@ fn bad_syncs(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     let member = joined(run, &group)?;
     let request = sync(version, &group, &member);
-    run.ask(
+    run.call(
         "stale",
         &request.clone().with_generation_id(member.generation - 1),
         version,
     )?;
-    run.ask(
+    run.call(
         "from the future",
         &request.clone().with_generation_id(99),
         version,
     )?;
-    run.ask(
-        "a stranger",
+    run.call(
+        "unknown member",
         &request.clone().with_member_id("nobody".into()),
         version,
     )?;
     let nowhere = GroupId(run.name("nowhere"));
-    run.ask(
+    run.call(
         "no such group",
         &request.clone().with_group_id(nowhere),
         version,
     )?;
-    run.ask(
+    run.call(
         "no group",
         &request.clone().with_group_id(GroupId("".into())),
         version,
@@ -315,44 +316,44 @@ fn bad_syncs(run: &mut Run, version: i16) -> Outcome {
         let other = request
             .clone()
             .with_protocol_name(Some("roundrobin".into()));
-        run.ask("another protocol", &other, version)?;
-        run.ask(
+        run.call("another protocol", &other, version)?;
+        run.call(
             "no protocol",
             &request.clone().with_protocol_type(None),
             version,
         )?;
     }
-    run.ask("good", &request, version)?;
-    run.ask("again", &request, version)?;
+    run.call("good", &request, version)?;
+    run.call("again", &request, version)?;
     Ok(())
 }
 
-fn beats(run: &mut Run, version: i16) -> Outcome {
+fn heartbeats(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     let member = stable(run, &group)?;
-    let request = beat(&group, &member);
-    run.ask("good", &request, version)?;
+    let request = heartbeat(&group, &member);
+    run.call("good", &request, version)?;
     for generation in [member.generation + 1, 0, -1] {
         let request = request.clone().with_generation_id(generation);
-        run.ask(&format!("generation {generation}"), &request, version)?;
+        run.call(&format!("generation {generation}"), &request, version)?;
     }
-    run.ask(
-        "a stranger",
+    run.call(
+        "unknown member",
         &request.clone().with_member_id("nobody".into()),
         version,
     )?;
-    run.ask(
+    run.call(
         "nobody",
         &request.clone().with_member_id("".into()),
         version,
     )?;
     let nowhere = GroupId(run.name("nowhere"));
-    run.ask(
+    run.call(
         "no such group",
         &request.clone().with_group_id(nowhere),
         version,
     )?;
-    run.ask(
+    run.call(
         "no group",
         &request.with_group_id(GroupId("".into())),
         version,
@@ -363,18 +364,18 @@ fn beats(run: &mut Run, version: i16) -> Outcome {
 fn leaves(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     let member = stable(run, &group)?;
-    run.ask(
-        "a stranger",
+    run.call(
+        "unknown member",
         &leave(version, &group, &"nobody".into()),
         version,
     )?;
     let nowhere = GroupId(run.name("nowhere"));
-    run.ask(
+    run.call(
         "no such group",
         &leave(version, &nowhere, &member.id),
         version,
     )?;
-    run.ask(
+    run.call(
         "no group",
         &leave(version, &GroupId("".into()), &member.id),
         version,
@@ -383,11 +384,11 @@ fn leaves(run: &mut Run, version: i16) -> Outcome {
         let mut both = leave(version, &group, &member.id);
         both.members
             .push(MemberIdentity::default().with_member_id("nobody".into()));
-        run.ask("one known", &both, version)?;
-        run.ask("nobody", &both.with_members(Vec::new()), version)?;
+        run.call("one known", &both, version)?;
+        run.call("nobody", &both.with_members(Vec::new()), version)?;
     }
-    run.ask("known", &leave(version, &group, &member.id), version)?;
-    run.ask("a beat after", &beat(&group, &member), 3)?;
+    run.call("known", &leave(version, &group, &member.id), version)?;
+    run.call("a heartbeat after", &heartbeat(&group, &member), 3)?;
     Ok(())
 }
 
@@ -395,39 +396,39 @@ fn described(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     let of = |groups: Vec<GroupId>| DescribeGroupsRequest::default().with_groups(groups);
     let member = stable(run, &group)?;
-    run.ask("stable", &of(vec![group.clone()]), version)?;
+    run.call("stable", &of(vec![group.clone()]), version)?;
     let nowhere = GroupId(run.name("nowhere"));
-    run.ask("two", &of(vec![group.clone(), nowhere]), version)?;
-    run.ask("none", &of(Vec::new()), version)?;
+    run.call("two", &of(vec![group.clone(), nowhere]), version)?;
+    run.call("none", &of(Vec::new()), version)?;
     if version >= 3 {
         let operations = of(vec![group.clone()]).with_include_authorized_operations(true);
-        run.ask("operations", &operations, version)?;
+        run.call("operations", &operations, version)?;
     }
-    run.quietly(&leave(1, &group, &member.id), 1)?;
-    run.ask("empty", &of(vec![group]), version)?;
+    run.unrecorded(&leave(1, &group, &member.id), 1)?;
+    run.call("empty", &of(vec![group]), version)?;
     Ok(())
 }
 
-/// Other scripts have groups, too: only filters that let none of theirs through.
+/// Lists groups, with filters that exclude the groups of other scripts.
 fn listed(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     stable(run, &group)?;
     if version >= 4 {
         let states = ListGroupsRequest::default().with_states_filter(vec!["Dead".into()]);
-        run.ask("dead", &states, version)?;
+        run.call("dead", &states, version)?;
         let states = ListGroupsRequest::default().with_states_filter(vec!["Nonsense".into()]);
-        run.ask("nonsense", &states, version)?;
+        run.call("nonsense", &states, version)?;
     }
     if version >= 5 {
         let types = ListGroupsRequest::default().with_types_filter(vec!["share".into()]);
-        run.ask("share groups", &types, version)?;
+        run.call("share groups", &types, version)?;
         let types = ListGroupsRequest::default().with_types_filter(vec!["nonsense".into()]);
-        run.ask("groups of nonsense", &types, version)?;
+        run.call("groups of nonsense", &types, version)?;
     }
-    let reply = run.quietly(&ListGroupsRequest::default(), version)?;
-    let own = reply.groups.iter().find(|row| row.group_id == group);
-    let own = own.ok_or_else(|| Stop::Failed("a stable group is not listed".into()))?;
-    run.show("its row among all", own);
+    let reply = run.unrecorded(&ListGroupsRequest::default(), version)?;
+    let row = reply.groups.iter().find(|row| row.group_id == group);
+    let row = row.ok_or_else(|| Stop::Failed("a stable group is not listed".into()))?;
+    run.record_part("its row among all", row);
     Ok(())
 }
 
@@ -436,11 +437,11 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
     let member = stable(run, &group)?;
     let of = |groups: Vec<GroupId>| DeleteGroupsRequest::default().with_groups_names(groups);
     let nowhere = GroupId(run.name("nowhere"));
-    run.ask("not empty", &of(vec![group.clone()]), version)?;
-    run.ask("unknown", &of(vec![nowhere]), version)?;
-    run.ask("none", &of(Vec::new()), version)?;
-    run.quietly(&leave(1, &group, &member.id), 1)?;
-    run.ask("empty", &of(vec![group.clone()]), version)?;
-    run.ask("gone", &of(vec![group]), version)?;
+    run.call("not empty", &of(vec![group.clone()]), version)?;
+    run.call("unknown", &of(vec![nowhere]), version)?;
+    run.call("none", &of(Vec::new()), version)?;
+    run.unrecorded(&leave(1, &group, &member.id), 1)?;
+    run.call("empty", &of(vec![group.clone()]), version)?;
+    run.call("gone", &of(vec![group]), version)?;
     Ok(())
 }

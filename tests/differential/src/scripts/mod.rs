@@ -10,16 +10,16 @@ mod consumer_groups;
 mod dynamic_configs;
 mod fetch;
 mod groups;
-pub mod help;
+pub mod helpers;
 mod newest;
 mod nodes;
 mod offsets;
 mod produce;
-mod renewals;
 pub mod shares;
 mod streams;
 mod topics;
 mod transactions;
+mod transactions_v2;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ use thalweg::wire::ApiKey;
 use thalweg::wire::versions::{self, Versions};
 
 use crate::broker::Brokers;
-use crate::compare::Place;
+use crate::compare::ScriptId;
 use crate::connection::{Connection, Received};
 use crate::listed::{self, Line};
 use crate::run::{Outcome, Run, Step, Stop};
@@ -44,13 +44,14 @@ pub struct Case {
     pub api: ApiKey,
     pub name: &'static str,
     pub script: Script,
-    /// The first version that can say it.
+    /// The first API version that supports the case.
     pub since: i16,
     pub until: i16,
-    /// Another API without which this one means nothing.
+    /// Another API that must be advertised for the case to run.
     pub with: Option<ApiKey>,
-    /// It changes what others see, and is played when they are through, one after another.
-    pub alone: bool,
+    /// Whether the case changes shared broker state. Such cases run one at a time, after the
+    /// others.
+    pub exclusive: bool,
 }
 
 impl Case {
@@ -62,7 +63,7 @@ impl Case {
             since: 0,
             until: i16::MAX,
             with: None,
-            alone: false,
+            exclusive: false,
         }
     }
 
@@ -76,8 +77,8 @@ impl Case {
         self
     }
 
-    pub const fn alone(mut self) -> Self {
-        self.alone = true;
+    pub const fn exclusive(mut self) -> Self {
+        self.exclusive = true;
         self
     }
 
@@ -87,7 +88,7 @@ impl Case {
     }
 }
 
-/// Of one broker.
+/// The cases for a single broker.
 const CASES: &[&[Case]] = &[
     any::CASES,
     broker::CASES,
@@ -103,86 +104,86 @@ const CASES: &[&[Case]] = &[
     consumer_groups::CASES,
     commits::CASES,
     transactions::CASES,
-    renewals::CASES,
+    transactions_v2::CASES,
     newest::CASES,
     shares::CASES,
     streams::CASES,
 ];
 
-/// Of three.
-const CASES_OF_NODES: &[&[Case]] = &[nodes::CASES];
+/// The cases for a three-node cluster.
+const CLUSTER_CASES: &[&[Case]] = &[nodes::CASES];
 
 /// A case at one version.
 #[derive(Clone, Copy)]
-pub struct Scene {
+pub struct VersionedCase {
     case: Case,
     version: i16,
 }
 
-impl Scene {
-    pub fn place(&self) -> Place {
-        Place {
+impl VersionedCase {
+    pub fn id(&self) -> ScriptId {
+        ScriptId {
             api: format!("{:?}", self.case.api),
             version: self.version,
             case: self.case.name.to_string(),
         }
     }
 
-    /// For names of topics and groups; `take` counts from 0.
-    fn prefix(&self, take: u32) -> String {
+    /// Returns the prefix for topic and group names. `attempt` counts from 0.
+    fn prefix(&self, attempt: u32) -> String {
         let Self { case, version } = self;
-        let again = if take > 0 {
-            format!("-{take}")
+        let again = if attempt > 0 {
+            format!("-{attempt}")
         } else {
             String::new()
         };
         format!("{:?}-{version}-{}{again}", case.api, case.name)
     }
 
-    fn play(&self, addresses: &[SocketAddr], now: i64, take: u32) -> Performance {
-        let mut run = Run::new(addresses.to_vec(), self.prefix(take), now);
+    fn play(&self, addresses: &[SocketAddr], now: i64, attempt: u32) -> ScriptResult {
+        let mut run = Run::new(addresses.to_vec(), self.prefix(attempt), now);
         let failed = match (self.case.script)(&mut run, self.version) {
             Ok(()) | Err(Stop::NoReply) => None,
             Err(Stop::Failed(why)) => Some(why),
         };
-        Performance {
+        ScriptResult {
             steps: run.steps,
             failed,
         }
     }
 }
 
-pub struct Performance {
+pub struct ScriptResult {
     pub steps: Vec<Step>,
-    /// Why the script could not be played to its end, if that was no answer of the broker's.
+    /// The setup error that stopped the script, if any.
     pub failed: Option<String>,
 }
 
 pub struct Plan {
-    pub scenes: Vec<Scene>,
+    pub scripts: Vec<VersionedCase>,
     /// APIs with scripts that one of the two does not advertise.
     pub missing: Vec<String>,
-    /// What both advertise and no script asks: API and version.
-    pub unasked: Vec<String>,
-    /// The differences that are meant.
+    /// API versions that both brokers advertise and no script covers.
+    pub uncovered: Vec<String>,
+    /// The intended differences.
     pub listed: Vec<Line>,
-    /// So many scripts a whole run has at least, a case counted once for each version.
-    pub scenes_min: usize,
+    /// The minimum number of scripts in a full run, counting each case once per version.
+    pub scripts_min: usize,
 }
 
-/// Every case at every version that both brokers advertise.
+/// Plans every case at every version that both brokers advertise.
 pub fn plan(kafka: &Brokers, ours: &Brokers, only: &[String]) -> Result<Plan, String> {
     let is_alone = ours.addresses().len() == 1;
     let (theirs, ours) = (advertised(kafka)?, advertised(ours)?);
     let mut plan = Plan {
-        scenes: Vec::new(),
+        scripts: Vec::new(),
         missing: Vec::new(),
-        unasked: Vec::new(),
+        uncovered: Vec::new(),
         listed: listed::lines(is_alone).collect(),
-        scenes_min: if is_alone { 400 } else { 80 },
+        scripts_min: if is_alone { 400 } else { 80 },
     };
-    let cases = if is_alone { CASES } else { CASES_OF_NODES };
-    let mut asked = BTreeSet::new();
+    let cases = if is_alone { CASES } else { CLUSTER_CASES };
+    let mut covered = BTreeSet::new();
     for case in cases.iter().copied().flatten() {
         let key = case.api as i16;
         let with = case.with.unwrap_or(case.api) as i16;
@@ -194,32 +195,33 @@ pub fn plan(kafka: &Brokers, ours: &Brokers, only: &[String]) -> Result<Plan, St
             }
             continue;
         };
-        // What is advertised for old clients' sake only has no layout to say it in.
+        // Skip versions that are advertised only for old clients and cannot be encoded.
         let accepted = versions::find(key).map_or(*range, |api| api.accepted);
         let first = accepted.min.max(case.since);
         for version in first..=accepted.max.min(case.until) {
-            let scene = Scene {
+            let versioned = VersionedCase {
                 case: *case,
                 version,
             };
-            asked.insert((key, version));
-            let place = scene.place();
-            let name = format!("{} {version} {}", place.api, place.case);
+            covered.insert((key, version));
+            let id = versioned.id();
+            let name = format!("{} {version} {}", id.api, id.case);
             if only.is_empty() || only.iter().any(|part| name.contains(part)) {
-                plan.scenes.push(scene);
+                plan.scripts.push(versioned);
             }
         }
     }
-    // Those that act on the whole broker come last; the order of the others stays.
-    plan.scenes.sort_by_key(|scene| scene.case.alone);
-    // One broker is asked everything, several only what is otherwise with them.
+    // Exclusive cases go last. The sort is stable.
+    plan.scripts
+        .sort_by_key(|versioned| versioned.case.exclusive);
+    // Require full coverage only of a single broker. Cluster scripts test only what differs.
     let both = ours.iter().filter(|(key, _)| theirs.contains_key(key));
     for (key, range) in both.filter(|_| is_alone) {
         let accepted = versions::find(*key).map_or(*range, |api| api.accepted);
         for version in accepted.min..=accepted.max {
-            if !asked.contains(&(*key, version)) {
+            if !covered.contains(&(*key, version)) {
                 let name = ApiKey::try_from(*key).map_or("?".into(), |api| format!("{api:?}"));
-                plan.unasked.push(format!("{name} {version}"));
+                plan.uncovered.push(format!("{name} {version}"));
             }
         }
     }
@@ -247,50 +249,58 @@ fn advertised(broker: &Brokers) -> Result<BTreeMap<i16, Versions>, String> {
     }
 }
 
-/// Scripts that wait, wait at the same time.
-const PLAYERS: usize = 4;
+/// The number of scripts run concurrently, so that their waits overlap.
+const WORKERS: usize = 4;
 
-/// Every scene on both brokers, side by side.
-pub fn play(plan: &Plan, brokers: [&Brokers; 2], now: i64) -> Vec<[Performance; 2]> {
+/// Runs every script on both brokers in parallel.
+pub fn play(plan: &Plan, brokers: [&Brokers; 2], now: i64) -> Vec<[ScriptResult; 2]> {
     let [kafka, ours] = brokers.map(Brokers::addresses);
     let (theirs, mine) = thread::scope(|scope| {
-        let theirs = scope.spawn(|| play_all(&plan.scenes, &kafka, now));
-        let mine = play_all(&plan.scenes, &ours, now);
+        let theirs = scope.spawn(|| play_all(&plan.scripts, &kafka, now));
+        let mine = play_all(&plan.scripts, &ours, now);
         (theirs.join().expect("scripts do not panic"), mine)
     });
     let pairs = theirs.into_iter().zip(mine);
     pairs.map(|(theirs, mine)| [theirs, mine]).collect()
 }
 
-/// One scene once more on both, under other names.
-pub fn play_again(scene: &Scene, brokers: [&Brokers; 2], now: i64, take: u32) -> [Performance; 2] {
-    brokers.map(|broker| scene.play(&broker.addresses(), now, take))
+/// Runs one script again on both brokers, with new topic and group names.
+pub fn rerun(
+    versioned: &VersionedCase,
+    brokers: [&Brokers; 2],
+    now: i64,
+    attempt: u32,
+) -> [ScriptResult; 2] {
+    brokers.map(|broker| versioned.play(&broker.addresses(), now, attempt))
 }
 
-fn play_all(scenes: &[Scene], addresses: &[SocketAddr], now: i64) -> Vec<Performance> {
-    let together = scenes.iter().filter(|scene| !scene.case.alone).count();
+fn play_all(scripts: &[VersionedCase], addresses: &[SocketAddr], now: i64) -> Vec<ScriptResult> {
+    let together = scripts
+        .iter()
+        .filter(|versioned| !versioned.case.exclusive)
+        .count();
     let next = AtomicUsize::new(0);
-    let player = || {
+    let worker = || {
         let mut played = Vec::new();
         loop {
             let at = next.fetch_add(1, Ordering::Relaxed);
-            let Some(scene) = scenes[..together].get(at) else {
+            let Some(versioned) = scripts[..together].get(at) else {
                 return played;
             };
-            played.push((at, scene.play(addresses, now, 0)));
+            played.push((at, versioned.play(addresses, now, 0)));
         }
     };
-    let mut played: Vec<(usize, Performance)> = thread::scope(|scope| {
-        let players: Vec<_> = (0..PLAYERS).map(|_| scope.spawn(player)).collect();
-        let played = players
+    let mut played: Vec<(usize, ScriptResult)> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..WORKERS).map(|_| scope.spawn(worker)).collect();
+        let played = workers
             .into_iter()
             .map(|it| it.join().expect("scripts do not panic"));
         played.flatten().collect()
     });
     played.sort_by_key(|(at, _)| *at);
-    let played = played.into_iter().map(|(_, performance)| performance);
-    let alone = scenes[together..].iter();
+    let played = played.into_iter().map(|(_, result)| result);
+    let exclusive = scripts[together..].iter();
     played
-        .chain(alone.map(|scene| scene.play(addresses, now, 0)))
+        .chain(exclusive.map(|versioned| versioned.play(addresses, now, 0)))
         .collect()
 }

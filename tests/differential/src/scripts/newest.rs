@@ -1,5 +1,5 @@
-//! Versions that the crate cannot encode. The requests are written here byte by byte, and the
-//! responses are compared byte by byte.
+//! Versions that `kafka-protocol` cannot encode. Requests are encoded by hand, and responses are
+//! compared byte by byte.
 
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, DeleteTopicsRequest, GroupId};
 use thalweg::wire::ApiKey;
@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::Case;
 use super::groups::{group, wait_coordinator};
-use super::transactions::{Producer, begin};
+use super::transactions::{Producer, init_producer};
 use crate::run::{Outcome, Raw, Run};
 
 /// Each case runs once, with the last version that the crate has, and sends the next one.
@@ -15,8 +15,8 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::OffsetCommit, "by-topic-id", offsets).since(9),
     Case::new(ApiKey::TxnOffsetCommit, "by-topic-id", transactional)
         .since(5)
-        .alone(),
-    Case::new(ApiKey::WriteTxnMarkers, "newest", markers).alone(),
+        .exclusive(),
+    Case::new(ApiKey::WriteTxnMarkers, "newest", markers).exclusive(),
     Case::new(ApiKey::DeleteGroups, "newest", deletions).since(2),
 ];
 
@@ -24,29 +24,29 @@ const UNKNOWN: Uuid = Uuid::from_u128(77);
 const NULL: &[u8] = &[0];
 const NO_TAGS: &[u8] = &[0];
 
-/// A compact string of less than 127 bytes.
+/// Encodes a compact string of less than 127 bytes.
 fn text(text: &str) -> Vec<u8> {
     assert!(text.len() < 127);
     [&[text.len() as u8 + 1], text.as_bytes()].concat()
 }
 
-/// A compact list of a few elements.
+/// Encodes a short compact array.
 fn list(elements: impl ExactSizeIterator<Item = Vec<u8>>) -> Vec<u8> {
     let length = elements.len() as u8 + 1;
     [length].into_iter().chain(elements.flatten()).collect()
 }
 
-fn ask(run: &mut Run, label: &str, (api, version): (ApiKey, i16), fields: &[&[u8]]) -> Outcome {
+fn call(run: &mut Run, label: &str, (api, version): (ApiKey, i16), fields: &[&[u8]]) -> Outcome {
     let request = Raw {
         key: api as i16,
         version,
         header_version: 2,
         body: &[&fields.concat(), NO_TAGS].concat(),
     };
-    run.ask_raw(label, request)
+    run.call_raw(label, request)
 }
 
-/// Topics with one partition each, which `partition` encodes.
+/// Encodes topics with one partition each, using `partition` to encode it.
 fn topics(partitions: &[(Uuid, i32)], partition: fn(i32) -> Vec<u8>) -> Vec<u8> {
     let topic = |(id, index): &(Uuid, i32)| {
         let partitions = list([partition(*index)].into_iter());
@@ -55,7 +55,7 @@ fn topics(partitions: &[(Uuid, i32)], partition: fn(i32) -> Vec<u8>) -> Vec<u8> 
     list(partitions.iter().map(topic))
 }
 
-/// The fields from the member epoch on, which both kinds of commit share.
+/// Encodes the fields that OffsetCommit and TxnOffsetCommit share, starting at the member epoch.
 fn commits((epoch, member): (i32, &str), partitions: &[(Uuid, i32)]) -> Vec<u8> {
     let offset = |index: i32| {
         let numbers = [&index.to_be_bytes()[..], &3_i64.to_be_bytes(), &[0xff; 4]].concat();
@@ -67,10 +67,10 @@ fn commits((epoch, member): (i32, &str), partitions: &[(Uuid, i32)]) -> Vec<u8> 
 
 fn commit(run: &mut Run, label: &str, group: &GroupId, partitions: &[(Uuid, i32)]) -> Outcome {
     let fields: [&[u8]; 2] = [&text(group), &commits((-1, ""), partitions)];
-    ask(run, label, (ApiKey::OffsetCommit, 10), &fields)
+    call(run, label, (ApiKey::OffsetCommit, 10), &fields)
 }
 
-/// `partitions` is None for all that have offsets.
+/// Sends OffsetFetch for `partitions`, or for all committed partitions if `None`.
 fn fetch(
     run: &mut Run,
     label: &str,
@@ -81,7 +81,7 @@ fn fetch(
     let topics = partitions.map_or(NULL.to_vec(), |it| topics(it, index));
     let group = [&text(group), NULL, &[0xff; 4], &topics, NO_TAGS].concat();
     let fields: [&[u8]; 2] = [&list([group].into_iter()), &[1]];
-    ask(run, label, (ApiKey::OffsetFetch, 10), &fields)
+    call(run, label, (ApiKey::OffsetFetch, 10), &fields)
 }
 
 fn offsets(run: &mut Run, _: i16) -> Outcome {
@@ -98,7 +98,7 @@ fn offsets(run: &mut Run, _: i16) -> Outcome {
     fetch(run, "all", &group, None)?;
 
     let deletion = DeleteTopicsRequest::default().with_topic_names(vec![topic.name]);
-    run.quietly(&deletion.with_timeout_ms(30_000), 5)?;
+    run.unrecorded(&deletion.with_timeout_ms(30_000), 5)?;
     let again = run.topic(2)?;
     commit(run, "to the deleted topic", &group, &[first])?;
     fetch(run, "of both", &group, Some(&[first, (again.id, 0)]))
@@ -113,14 +113,14 @@ fn identity(producer: &Producer) -> Vec<u8> {
 }
 
 fn transactional(run: &mut Run, _: i16) -> Outcome {
-    let (topic, producer, group) = (run.topic(1)?, begin(run, "tx")?, group(run));
+    let (topic, producer, group) = (run.topic(1)?, init_producer(run, "tx")?, group(run));
     wait_coordinator(run, &group)?;
     let addition = AddOffsetsToTxnRequest::default()
         .with_transactional_id(producer.name.clone())
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
         .with_group_id(group.clone());
-    run.quietly(&addition, 3)?;
+    run.unrecorded(&addition, 3)?;
     let start = [text(&producer.name), text(&group), identity(&producer)].concat();
     for (label, member, partition) in [
         ("of a member of no group", (3, "nobody"), (topic.id, 0)),
@@ -129,10 +129,10 @@ fn transactional(run: &mut Run, _: i16) -> Outcome {
         ("unknown topic", (-1, ""), (UNKNOWN, 0)),
     ] {
         let fields: [&[u8]; 2] = [&start, &commits(member, &[partition])];
-        ask(run, label, (ApiKey::TxnOffsetCommit, 6), &fields)?;
+        call(run, label, (ApiKey::TxnOffsetCommit, 6), &fields)?;
     }
     fetch(run, "not stable", &group, Some(&[(topic.id, 0)]))?;
-    run.quietly(&producer.end(true), 3).map(drop)
+    run.unrecorded(&producer.end(true), 3).map(drop)
 }
 
 fn markers(run: &mut Run, _: i16) -> Outcome {
@@ -148,7 +148,7 @@ fn markers(run: &mut Run, _: i16) -> Outcome {
         NO_TAGS,
     ];
     let markers = list([marker.concat()].into_iter());
-    ask(
+    call(
         run,
         "two partitions",
         (ApiKey::WriteTxnMarkers, 2),
@@ -161,6 +161,6 @@ fn deletions(run: &mut Run, _: i16) -> Outcome {
     wait_coordinator(run, &group)?;
     commit(run, "a commit creates the group", &group, &[(topic.id, 0)])?;
     let groups = list([text(&group)].into_iter());
-    ask(run, "deleted", (ApiKey::DeleteGroups, 3), &[&groups])?;
-    ask(run, "deleted again", (ApiKey::DeleteGroups, 3), &[&groups])
+    call(run, "deleted", (ApiKey::DeleteGroups, 3), &[&groups])?;
+    call(run, "deleted again", (ApiKey::DeleteGroups, 3), &[&groups])
 }

@@ -1,5 +1,4 @@
-//! What is otherwise with several nodes: who leads what, who says so, and what those answer that do
-//! not lead it.
+//! Cluster scripts: replica placement, the metadata of each node, and the responses of non-leaders.
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
@@ -7,12 +6,12 @@ use thalweg::wire::ApiKey;
 
 use super::Case;
 use super::broker::coordinator;
-use super::cluster::{about, elect, quorum_of, to};
+use super::cluster::{elect, partitions_of, quorum_of, reassign};
 use super::configs::describe;
-use super::help::*;
+use super::helpers::*;
 use super::offsets::{delete_request, epoch_request};
 use super::shares::{altered_to, offsets_of};
-use super::topics::{assigned, create, more_on, wanted};
+use super::topics::{assigned, creatable, create, grow_on};
 use crate::run::{Outcome, Run, Stop, Topic};
 
 pub const CASES: &[Case] = &[
@@ -21,8 +20,8 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::DescribeTopicPartitions, "nodes", partitions),
     Case::new(ApiKey::DescribeQuorum, "nodes", quorum),
     Case::new(ApiKey::CreateTopics, "replicas", replicas),
-    Case::new(ApiKey::CreateTopics, "places", places),
-    Case::new(ApiKey::CreatePartitions, "places", more_places),
+    Case::new(ApiKey::CreateTopics, "places", assignments),
+    Case::new(ApiKey::CreatePartitions, "places", added_partitions),
     Case::new(ApiKey::ElectLeaders, "nodes", elections),
     Case::new(ApiKey::AlterPartitionReassignments, "nodes", moves),
     Case::new(ApiKey::ListPartitionReassignments, "nodes", no_moves),
@@ -34,17 +33,17 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::OffsetForLeaderEpoch, "nodes", epochs),
     Case::new(ApiKey::DeleteRecords, "nodes", deleted),
     Case::new(ApiKey::FindCoordinator, "nodes", coordinators),
-    Case::new(ApiKey::Heartbeat, "nodes", elsewhere),
-    Case::new(ApiKey::DescribeShareGroupOffsets, "nodes", behind),
+    Case::new(ApiKey::Heartbeat, "nodes", wrong_coordinator),
+    Case::new(ApiKey::DescribeShareGroupOffsets, "nodes", share_lag),
 ];
 
-/// By their place among the addresses.
+/// The broker ids, in the order of the node addresses.
 const IDS: [i32; 3] = [1000, 2000, 3000];
 
-/// A partition and its brokers.
+/// A partition index and its replicas.
 type Placed = (i32, &'static [i32]);
 
-/// Each node leads one partition, and follows in the others.
+/// An assignment in which each node leads one partition and follows the others.
 const SPREAD: &[Placed] = &[
     (0, &[1000, 2000, 3000]),
     (1, &[2000, 3000, 1000]),
@@ -55,19 +54,18 @@ fn spread(run: &mut Run) -> Result<Topic, Stop> {
     placed(run, "topic", SPREAD)
 }
 
-/// A topic on these nodes. The first of each partition leads it, the others are in sync, and all
-/// nodes know.
+/// Creates a topic with the given replica assignment and waits for it with `await_placed`.
 fn placed(run: &mut Run, suffix: &str, parts: &[(i32, &[i32])]) -> Result<Topic, Stop> {
     let name = TopicName(run.name(suffix));
-    let topic = wanted(name.0.clone(), -1, -1).with_assignments(assigned(parts));
-    let reply = run.quietly(&create(vec![topic]), 7)?;
+    let topic = creatable(name.0.clone(), -1, -1).with_assignments(assigned(parts));
+    let reply = run.unrecorded(&create(vec![topic]), 7)?;
     let code = reply.topics.first().map_or(-1, |topic| topic.error_code);
     if code != 0 {
         return Err(Stop::Failed(format!("creating {name:?}: error {code}")));
     }
     let ids = parts.iter().map(|(_, ids)| *ids);
     let id = await_placed(run, &name, &ids.collect::<Vec<_>>())?;
-    run.call(id, suffix);
+    run.alias(id, suffix);
     Ok(Topic { name, id })
 }
 
@@ -76,14 +74,14 @@ fn metadata_of(name: &TopicName) -> MetadataRequest {
     MetadataRequest::default().with_topics(Some(vec![topic]))
 }
 
-/// Waits until all nodes say that each partition is on these nodes, in sync, and led by the first
-/// of them, who knows it.
-fn await_placed(run: &Run, name: &TopicName, places: &[&[i32]]) -> Result<uuid::Uuid, Stop> {
+/// Waits until all nodes report the given replicas, a full ISR and the first replica as leader, and
+/// each leader serves requests. Returns the topic id.
+fn await_placed(run: &Run, name: &TopicName, assignments: &[&[i32]]) -> Result<uuid::Uuid, Stop> {
     let request = metadata_of(name).with_allow_auto_topic_creation(false);
     let mut id = uuid::Uuid::nil();
     for node in 0..IDS.len() {
         id = run.wait(&format!("{name:?} placed"), |run| {
-            let reply = run.quietly_on(node, &request, 12)?;
+            let reply = run.unrecorded_on(node, &request, 12)?;
             let topic = reply.topics.first().filter(|topic| topic.error_code == 0);
             let is_there = |index: usize, ids: &[i32]| {
                 let mut parts = topic.iter().flat_map(|topic| &topic.partitions);
@@ -98,7 +96,7 @@ fn await_placed(run: &Run, name: &TopicName, places: &[&[i32]]) -> Result<uuid::
                         && part.isr_nodes.len() == ids.len()
                 })
             };
-            let mut all = places.iter().enumerate();
+            let mut all = assignments.iter().enumerate();
             let are_there = all.all(|(index, ids)| is_there(index, ids));
             Ok(topic.filter(|_| are_there).map(|topic| topic.topic_id))
         })?;
@@ -107,11 +105,11 @@ fn await_placed(run: &Run, name: &TopicName, places: &[&[i32]]) -> Result<uuid::
         name: name.clone(),
         id,
     };
-    for (index, ids) in places.iter().enumerate() {
+    for (index, ids) in assignments.iter().enumerate() {
         let request = list_offsets(7, &topic, &[(index as i32, -1)]);
         let leader = IDS.iter().position(|id| *id == ids[0]).unwrap_or_default();
         run.wait(&format!("{name:?} answered for"), |run| {
-            let reply = run.quietly_on(leader, &request, 7)?;
+            let reply = run.unrecorded_on(leader, &request, 7)?;
             let mut parts = reply.topics.iter().flat_map(|topic| &topic.partitions);
             Ok(parts.all(|part| part.error_code == 0).then_some(()))
         })?;
@@ -119,47 +117,48 @@ fn await_placed(run: &Run, name: &TopicName, places: &[&[i32]]) -> Result<uuid::
     Ok(id)
 }
 
-/// Asks each node the same.
-fn ask_all<R>(run: &mut Run, label: &str, request: &R, version: i16) -> Outcome
+/// Sends the same request to every node.
+fn call_all<R>(run: &mut Run, label: &str, request: &R, version: i16) -> Outcome
 where
     R: kafka_protocol::protocol::Request<Response: std::fmt::Debug>,
 {
     for (at, id) in IDS.iter().enumerate() {
-        run.ask_on(at, &format!("{label}, by {id}"), request, version)?;
+        run.call_on(at, &format!("{label}, by {id}"), request, version)?;
     }
     Ok(())
 }
 
 fn metadata(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
-    ask_all(run, "known", &metadata_of(&topic.name), version)?;
+    call_all(run, "known", &metadata_of(&topic.name), version)?;
     if version >= 4 {
         let nowhere = metadata_of(&unknown_topic(run).name).with_allow_auto_topic_creation(false);
-        ask_all(run, "unknown", &nowhere, version)?;
+        call_all(run, "unknown", &nowhere, version)?;
     }
     Ok(())
 }
 
 fn cluster(run: &mut Run, version: i16) -> Outcome {
-    ask_all(run, "all", &DescribeClusterRequest::default(), version)?;
+    call_all(run, "all", &DescribeClusterRequest::default(), version)?;
     if version >= 1 {
         let controllers = DescribeClusterRequest::default().with_endpoint_type(2);
-        ask_all(run, "controllers", &controllers, version)?;
+        call_all(run, "controllers", &controllers, version)?;
     }
     Ok(())
 }
 
 fn partitions(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
-    ask_all(run, "known", &about(&[topic.name], 2000), version)
+    call_all(run, "known", &partitions_of(&[topic.name], 2000), version)
 }
 
-/// Who leads, and how much there is, is chance; that all have everything is not.
+/// Checks that every node reports three active voters. The leader and log length vary between runs,
+/// and are not compared.
 fn quorum(run: &mut Run, version: i16) -> Outcome {
     let request = quorum_of("__cluster_metadata", &[0]);
     for (at, id) in IDS.iter().enumerate() {
-        let told = run.wait("a quorum whose voters are known", |run| {
-            let reply = run.quietly_on(at, &request, version)?;
+        let summary = run.wait("a quorum whose voters are known", |run| {
+            let reply = run.unrecorded_on(at, &request, version)?;
             let part = &reply.topics[0].partitions[0];
             let mut voters: Vec<(i32, bool, bool)> = part
                 .current_voters
@@ -172,26 +171,26 @@ fn quorum(run: &mut Run, version: i16) -> Outcome {
             voters.sort_unstable();
             let leader = voters.iter().any(|(id, _, _)| *id == part.leader_id.0);
             let is_whole = voters.len() == 3 && voters.iter().all(|voter| voter.1);
-            let told = (part.error_code, leader, voters, part.observers.len());
-            Ok(is_whole.then_some(told))
+            let summary = (part.error_code, leader, voters, part.observers.len());
+            Ok(is_whole.then_some(summary))
         })?;
-        run.show(&format!("by {id}"), &format!("{told:?}"));
+        run.record_part(&format!("by {id}"), &format!("{summary:?}"));
     }
     Ok(())
 }
 
 fn replicas(run: &mut Run, version: i16) -> Outcome {
     for (at, count) in [1, 2, 3, 4, 0].into_iter().enumerate() {
-        let topic = wanted(run.name(&format!("of-{count}")), 2, count);
+        let topic = creatable(run.name(&format!("of-{count}")), 2, count);
         let label = format!("{count} replicas");
-        run.ask_on(at, &label, &create(vec![topic]), version)?;
+        run.call_on(at, &label, &create(vec![topic]), version)?;
     }
-    let own = wanted(run.name("own"), -1, -1);
-    run.ask("its own counts", &create(vec![own]), version)?;
+    let defaults = creatable(run.name("own"), -1, -1);
+    run.call("its own counts", &create(vec![defaults]), version)?;
     Ok(())
 }
 
-fn places(run: &mut Run, version: i16) -> Outcome {
+fn assignments(run: &mut Run, version: i16) -> Outcome {
     let cases: &[(&str, &[Placed])] = &[
         ("three of three", SPREAD),
         ("two of three", &[(0, &[3000, 1000]), (1, &[2000, 3000])]),
@@ -204,8 +203,8 @@ fn places(run: &mut Run, version: i16) -> Outcome {
     ];
     for (at, (label, parts)) in cases.iter().enumerate() {
         let name = run.name(&label.replace(' ', "-"));
-        let topic = wanted(name.clone(), -1, -1).with_assignments(assigned(parts));
-        let reply = run.ask_on(at, label, &create(vec![topic]), version)?;
+        let topic = creatable(name.clone(), -1, -1).with_assignments(assigned(parts));
+        let reply = run.call_on(at, label, &create(vec![topic]), version)?;
         if reply.topics.iter().all(|topic| topic.error_code == 0) {
             let ids = parts.iter().map(|(_, ids)| *ids);
             await_placed(run, &TopicName(name), &ids.collect::<Vec<_>>())?;
@@ -214,7 +213,7 @@ fn places(run: &mut Run, version: i16) -> Outcome {
     Ok(())
 }
 
-fn more_places(run: &mut Run, version: i16) -> Outcome {
+fn added_partitions(run: &mut Run, version: i16) -> Outcome {
     let topic = placed(run, "topic", &[(0, &[1000, 2000])])?;
     let cases: &[(&str, i32, &[&[i32]])] = &[
         ("an unknown broker", 2, &[&[1000, 7]]),
@@ -226,14 +225,14 @@ fn more_places(run: &mut Run, version: i16) -> Outcome {
         ("good", 3, &[&[3000, 1000], &[2000, 3000]]),
     ];
     for (at, (label, count, parts)) in cases.iter().enumerate() {
-        run.ask_on(at, label, &more_on(&topic, *count, parts), version)?;
+        run.call_on(at, label, &grow_on(&topic, *count, parts), version)?;
     }
     await_placed(
         run,
         &topic.name,
         &[&[1000, 2000], &[3000, 1000], &[2000, 3000]],
     )?;
-    run.ask("told", &metadata_of(&topic.name), 12)?;
+    run.call("told", &metadata_of(&topic.name), 12)?;
     Ok(())
 }
 
@@ -241,10 +240,10 @@ fn elections(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
     for kind in [0, 1] {
         let request = elect(version, &topic.name, &[0, 1, 2], kind);
-        run.ask_on(1, &format!("{kind}, not needed"), &request, version)?;
+        run.call_on(1, &format!("{kind}, not needed"), &request, version)?;
     }
     let unknown = elect(version, &topic.name, &[1, 7], 0);
-    run.ask_on(2, "unknown partition", &unknown, version)?;
+    run.call_on(2, "unknown partition", &unknown, version)?;
     Ok(())
 }
 
@@ -253,14 +252,14 @@ fn moves(run: &mut Run, version: i16) -> Outcome {
     let name = &topic.name;
     let cases: &[(&str, i32, Option<&[i32]>)] = &[
         ("where it is", 0, Some(&[1000, 2000, 3000])),
-        ("none under way", 0, None),
+        ("none in progress", 0, None),
         ("an unknown broker", 0, Some(&[1000, 7])),
         ("a broker twice", 0, Some(&[1000, 1000])),
         ("no broker", 0, Some(&[])),
         ("fewer", 1, Some(&[2000, 1000])),
     ];
     for (at, (label, index, ids)) in cases.iter().enumerate() {
-        run.ask_on(at, label, &to(name, *index, *ids), version)?;
+        run.call_on(at, label, &reassign(name, *index, *ids), version)?;
     }
     Ok(())
 }
@@ -269,36 +268,36 @@ fn no_moves(run: &mut Run, version: i16) -> Outcome {
     let all = ListPartitionReassignmentsRequest::default()
         .with_timeout_ms(30_000)
         .with_topics(Some(Vec::new()));
-    ask_all(run, "none", &all, version)
+    call_all(run, "none", &all, version)
 }
 
 fn configs(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
     let keys = Some(&["min.insync.replicas", "unclean.leader.election.enable"][..]);
-    ask_all(run, "topic", &describe(2, &topic.name, keys), version)?;
+    call_all(run, "topic", &describe(2, &topic.name, keys), version)?;
     let keys = Some(&["min.insync.replicas", "default.replication.factor"][..]);
-    ask_all(run, "broker 2000", &describe(4, "2000", keys), version)?;
-    ask_all(run, "all brokers", &describe(4, "", keys), version)
+    call_all(run, "broker 2000", &describe(4, "2000", keys), version)?;
+    call_all(run, "all brokers", &describe(4, "", keys), version)
 }
 
-/// What a client needs of a node that does not lead: who does, and where (KIP-951).
+/// Produces to every node. Non-leaders must return the leader and its endpoint (KIP-951).
 fn produced(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
     let records = batch(run, 3);
     let one = produce(version, &topic, vec![(1, Some(records.clone()))]);
-    ask_all(run, "one", &one, version)?;
+    call_all(run, "one", &one, version)?;
     let parts = (0..3).map(|index| (index, Some(records.clone())));
     let three = produce(version, &topic, parts.collect());
-    ask_all(run, "all", &three, version)?;
+    call_all(run, "all", &three, version)?;
     let leader_only = one.with_acks(1);
-    ask_all(run, "acknowledged by the leader", &leader_only, version)
+    call_all(run, "acknowledged by the leader", &leader_only, version)
 }
 
 fn too_few(run: &mut Run, version: i16) -> Outcome {
     let topic = placed(run, "alone", &[(0, &[3000])])?;
     let request = produce(version, &topic, vec![(0, Some(batch(run, 3)))]);
-    run.ask_on(2, "acknowledged by all", &request, version)?;
-    run.ask_on(2, "by the leader", &request.with_acks(1), version)?;
+    run.call_on(2, "acknowledged by all", &request, version)?;
+    run.call_on(2, "by the leader", &request.with_acks(1), version)?;
     Ok(())
 }
 
@@ -306,22 +305,22 @@ fn fetched(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
     let records = batch(run, 3);
     let fill = produce(9, &topic, vec![(1, Some(records))]);
-    run.quietly_on(1, &fill, 9)?;
-    // A follower knows a moment later what all have.
+    run.unrecorded_on(1, &fill, 9)?;
+    // Followers learn the high watermark slightly later.
     for node in 0..IDS.len() {
         run.wait("records that all have", |run| {
-            let reply = run.quietly_on(node, &fetch(12, &topic, &[(1, 0)]), 12)?;
+            let reply = run.unrecorded_on(node, &fetch(12, &topic, &[(1, 0)]), 12)?;
             let parts = reply.responses.iter().flat_map(|topic| &topic.partitions);
             let mut marks = parts.map(|part| (part.error_code, part.high_watermark));
             Ok(marks.all(|mark| mark.0 != 0 || mark.1 == 3).then_some(()))
         })?;
     }
-    ask_all(run, "one", &fetch(version, &topic, &[(1, 0)]), version)?;
+    call_all(run, "one", &fetch(version, &topic, &[(1, 0)]), version)?;
     let all = fetch(version, &topic, &[(0, 0), (1, 0), (2, 0)]);
-    ask_all(run, "all", &all, version)?;
+    call_all(run, "all", &all, version)?;
     if version >= 11 {
         let near = fetch(version, &topic, &[(1, 0)]).with_rack_id("here".into());
-        ask_all(run, "from a rack", &near, version)?;
+        call_all(run, "from a rack", &near, version)?;
     }
     Ok(())
 }
@@ -331,15 +330,16 @@ fn offsets(run: &mut Run, version: i16) -> Outcome {
     let times: &[i64] = if version < 1 { &[-1] } else { &[-1, -2, 0] };
     for time in times {
         let request = list_offsets(version, &topic, &[(0, *time), (1, *time)]);
-        ask_all(run, &format!("{time}"), &request, version)?;
+        call_all(run, &format!("{time}"), &request, version)?;
     }
     Ok(())
 }
 
-/// Ours begin at another number than Kafka's: the one in force is asked for first.
+/// Sends OffsetForLeaderEpoch relative to the current epoch, because Thalweg's epochs start at a
+/// different number than Kafka's.
 fn epochs(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
-    let reply = run.quietly(&metadata_of(&topic.name), 12)?;
+    let reply = run.unrecorded(&metadata_of(&topic.name), 12)?;
     let mut parts = reply.topics.iter().flat_map(|topic| &topic.partitions);
     let led = parts.find(|part| part.partition_index == 1);
     let epoch = led.map_or(-1, |part| part.leader_epoch);
@@ -349,20 +349,20 @@ fn epochs(run: &mut Run, version: i16) -> Outcome {
         ("this epoch, as if the next had begun", epoch + 1, epoch),
         ("a later epoch", -1, epoch + 5),
     ];
-    for (label, current, asked) in cases {
-        let request = epoch_request(&topic, &[(1, current, asked)]);
+    for (label, current, requested) in cases {
+        let request = epoch_request(&topic, &[(1, current, requested)]);
         let request = match version {
             ..3 => request,
             _ => request.with_replica_id(BrokerId(-1)),
         };
-        ask_all(run, label, &request, version)?;
+        call_all(run, label, &request, version)?;
     }
     Ok(())
 }
 
 fn deleted(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
-    ask_all(
+    call_all(
         run,
         "up to the end",
         &delete_request(&topic, &[(1, -1)]),
@@ -370,7 +370,7 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
     )
 }
 
-/// Whoever it is, all name the same.
+/// Checks that all nodes name the same coordinator.
 fn coordinators(run: &mut Run, version: i16) -> Outcome {
     let request = coordinator(version, 0, &["a group"]);
     let mut named = Vec::new();
@@ -379,8 +379,8 @@ fn coordinators(run: &mut Run, version: i16) -> Outcome {
     }
     named.dedup();
     let is_node = IDS.contains(&named[0]);
-    let told = format!("{} named, a node: {is_node}", named.len());
-    run.show("by all", &told);
+    let summary = format!("{} named, a node: {is_node}", named.len());
+    run.record_part("by all", &summary);
     Ok(())
 }
 
@@ -391,7 +391,7 @@ fn coordinator_by(
     version: i16,
 ) -> Result<i32, Stop> {
     run.wait("a coordinator", |run| {
-        let reply = run.quietly_on(node, request, version)?;
+        let reply = run.unrecorded_on(node, request, version)?;
         Ok(match reply.coordinators.first() {
             Some(row) => (row.error_code == 0).then_some(row.node_id.0),
             None => (reply.error_code == 0).then_some(reply.node_id.0),
@@ -399,49 +399,49 @@ fn coordinator_by(
     })
 }
 
-/// The place of a group's coordinator among the addresses.
-fn home_of(run: &Run, group: &GroupId) -> Result<usize, Stop> {
+/// Returns the node index of a group's coordinator.
+fn coordinator_index(run: &Run, group: &GroupId) -> Result<usize, Stop> {
     let request = coordinator(4, 0, &[]).with_coordinator_keys(vec![group.0.clone()]);
-    let home = coordinator_by(run, 0, &request, 4)?;
-    Ok(IDS.iter().position(|id| *id == home).unwrap_or_default())
+    let node = coordinator_by(run, 0, &request, 4)?;
+    Ok(IDS.iter().position(|id| *id == node).unwrap_or_default())
 }
 
-/// A share group whose partitions are led by one node each.
-fn behind(run: &mut Run, version: i16) -> Outcome {
+/// Describes the offsets of a share group whose partitions have three different leaders.
+fn share_lag(run: &mut Run, version: i16) -> Outcome {
     let topic = spread(run)?;
     let group = GroupId(run.name("group"));
-    let home = home_of(run, &group)?;
+    let node = coordinator_index(run, &group)?;
     for index in 0..3 {
         let records = batch(run, 3 + index as i64);
         let fill = produce(9, &topic, vec![(index as i32, Some(records))]);
-        run.quietly_on(index, &fill, 9)?;
+        run.unrecorded_on(index, &fill, 9)?;
         let begin = altered_to(&group, &topic, (index as i32, 1));
         run.wait("a share group that begins there", |run| {
-            let reply = run.quietly_on(home, &begin, 0)?;
+            let reply = run.unrecorded_on(node, &begin, 0)?;
             let mut parts = reply.responses.iter().flat_map(|topic| &topic.partitions);
             let is_done = reply.error_code == 0 && parts.all(|part| part.error_code == 0);
             Ok(is_done.then_some(()))
         })?;
     }
     let all = offsets_of(&group, Some((&topic, &[0, 1, 2])));
-    run.ask_on(home, "three leaders", &all, version)?;
+    run.call_on(node, "three leaders", &all, version)?;
     Ok(())
 }
 
-/// A group is asked for where it is, and where it is not.
-fn elsewhere(run: &mut Run, version: i16) -> Outcome {
+/// Sends a heartbeat to the group's coordinator and to the other two nodes.
+fn wrong_coordinator(run: &mut Run, version: i16) -> Outcome {
     let group = GroupId("a group".into());
-    let home = home_of(run, &group)?;
-    let beat = HeartbeatRequest::default()
+    let node = coordinator_index(run, &group)?;
+    let heartbeat = HeartbeatRequest::default()
         .with_group_id(group)
         .with_generation_id(1)
         .with_member_id("nobody".into());
     run.wait("a loaded group", |run| {
-        let reply = run.quietly_on(home, &beat, version)?;
+        let reply = run.unrecorded_on(node, &heartbeat, version)?;
         Ok((reply.error_code != 14).then_some(()))
     })?;
-    run.ask_on(home, "at its coordinator", &beat, version)?;
-    run.ask_on(home + 1, "at the next", &beat, version)?;
-    run.ask_on(home + 2, "at the one after", &beat, version)?;
+    run.call_on(node, "at its coordinator", &heartbeat, version)?;
+    run.call_on(node + 1, "at the next", &heartbeat, version)?;
+    run.call_on(node + 2, "at the one after", &heartbeat, version)?;
     Ok(())
 }

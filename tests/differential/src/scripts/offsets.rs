@@ -11,7 +11,7 @@ use thalweg::wire::ApiKey;
 use thalweg::wire::batch::Codec;
 
 use super::Case;
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Topic};
 
 pub const CASES: &[Case] = &[
@@ -43,7 +43,7 @@ fn specials(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
     for special in [-1, -2, -3, -4, -5, -6, -7, i64::MIN] {
         let request = list_offsets(version, &topic, &[(0, special)]);
-        run.ask(&format!("{special}"), &request, version)?;
+        run.call(&format!("{special}"), &request, version)?;
     }
     Ok(())
 }
@@ -53,10 +53,10 @@ fn times(run: &mut Run, version: i16) -> Outcome {
     let now = run.now;
     for back in [-1000, 0, 1, 2, 3, 4, 5, 1000] {
         let request = list_offsets(version, &topic, &[(0, now - back)]);
-        run.ask(&format!("{back} ms ago"), &request, version)?;
+        run.call(&format!("{back} ms ago"), &request, version)?;
     }
     for time in [0, i64::MAX] {
-        run.ask(
+        run.call(
             &format!("{time}"),
             &list_offsets(version, &topic, &[(0, time)]),
             version,
@@ -68,40 +68,40 @@ fn times(run: &mut Run, version: i16) -> Outcome {
 fn empty(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     for time in [-1, -2, -3, -4, -5, 0, 5] {
-        run.ask(
+        run.call(
             &format!("{time}"),
             &list_offsets(version, &topic, &[(0, time)]),
             version,
         )?;
     }
     let nothing = list_offsets(version, &topic, &[]);
-    run.ask("no partitions", &nothing, version)?;
-    run.ask("no topics", &nothing.with_topics(Vec::new()), version)?;
+    run.call("no partitions", &nothing, version)?;
+    run.call("no topics", &nothing.with_topics(Vec::new()), version)?;
     Ok(())
 }
 
 fn unknown(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
-    run.ask(
+    run.call(
         "topic",
         &list_offsets(version, &unknown_topic(run), &[(0, -1)]),
         version,
     )?;
     for partition in [1, -1, i32::MAX] {
         let request = list_offsets(version, &topic, &[(partition, -1)]);
-        run.ask(&format!("partition {partition}"), &request, version)?;
+        run.call(&format!("partition {partition}"), &request, version)?;
     }
-    run.ask(
+    run.call(
         "some",
         &list_offsets(version, &topic, &[(3, -1), (0, -1), (1, 0)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "twice",
         &list_offsets(version, &topic, &[(0, -1), (0, -2)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "a bad name",
         &list_offsets(version, &named(".."), &[(0, -1)]),
         version,
@@ -116,7 +116,7 @@ fn leader_epochs(run: &mut Run, version: i16) -> Outcome {
             let mut request = list_offsets(version, &topic, &[(0, time)]);
             request.topics[0].partitions[0].current_leader_epoch = epoch;
             let label = format!("epoch {epoch} at {}", time.min(0));
-            run.ask(&label, &request, version)?;
+            run.call(&label, &request, version)?;
         }
     }
     Ok(())
@@ -126,7 +126,7 @@ fn isolation(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
     for level in [0, 1, 2, -1] {
         let request = list_offsets(version, &topic, &[(0, -1)]).with_isolation_level(level);
-        let _ = run.ask(&format!("level {level}"), &request, version);
+        let _ = run.call(&format!("level {level}"), &request, version);
     }
     Ok(())
 }
@@ -135,7 +135,7 @@ fn replicas(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
     for id in [-1, -2, -3, 7, 1000] {
         let request = list_offsets(version, &topic, &[(0, -1)]).with_replica_id(BrokerId(id));
-        run.ask(&format!("replica {id}"), &request, version)?;
+        run.call(&format!("replica {id}"), &request, version)?;
     }
     Ok(())
 }
@@ -147,9 +147,9 @@ fn compressed(run: &mut Run, version: i16) -> Outcome {
     }
     for back in [0, 1, 3, 5, 6] {
         let request = list_offsets(version, &topic, &[(0, run.now - back)]);
-        run.ask(&format!("{back} ms ago"), &request, version)?;
+        run.call(&format!("{back} ms ago"), &request, version)?;
     }
-    run.ask(
+    run.call(
         "largest",
         &list_offsets(version, &topic, &[(0, -3)]),
         version,
@@ -163,22 +163,22 @@ fn log_append_time(run: &mut Run, version: i16) -> Outcome {
     fill(run, &topic, 0, batch(run, 3))?;
     for time in [0, run.now + 86_400_000] {
         let label = if time == 0 { "long ago" } else { "tomorrow" };
-        let reply = run.quietly(&list_offsets(version, &topic, &[(0, time)]), version)?;
-        // The time is the broker's own.
+        let reply = run.unrecorded(&list_offsets(version, &topic, &[(0, time)]), version)?;
+        // The broker assigns the timestamp, so it needs an alias.
         let stamp = reply.topics[0].partitions[0].timestamp;
         if stamp > 0 {
-            run.call(stamp, "time of append");
+            run.alias(stamp, "time of append");
         }
-        run.ask(label, &list_offsets(version, &topic, &[(0, time)]), version)?;
+        run.call(label, &list_offsets(version, &topic, &[(0, time)]), version)?;
     }
     Ok(())
 }
 
 pub(super) fn epoch_request(
     topic: &Topic,
-    asked: &[(i32, i32, i32)],
+    requested: &[(i32, i32, i32)],
 ) -> OffsetForLeaderEpochRequest {
-    let parts = asked.iter().map(|(partition, current, epoch)| {
+    let parts = requested.iter().map(|(partition, current, epoch)| {
         OffsetForLeaderPartition::default()
             .with_partition(*partition)
             .with_current_leader_epoch(*current)
@@ -190,7 +190,7 @@ pub(super) fn epoch_request(
     OffsetForLeaderEpochRequest::default().with_topics(vec![wanted])
 }
 
-fn asked_as(
+fn as_replica(
     version: i16,
     id: i32,
     request: OffsetForLeaderEpochRequest,
@@ -204,37 +204,37 @@ fn asked_as(
 fn epochs(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
     for (current, epoch) in [(-1, 0), (0, 0), (-1, 1), (1, 0), (-1, -1), (-1, 7), (0, -1)] {
-        let request = asked_as(version, -1, epoch_request(&topic, &[(0, current, epoch)]));
-        run.ask(
+        let request = as_replica(version, -1, epoch_request(&topic, &[(0, current, epoch)]));
+        run.call(
             &format!("current {current}, asked {epoch}"),
             &request,
             version,
         )?;
     }
-    let replica = asked_as(version, 7, epoch_request(&topic, &[(0, -1, 0)]));
-    run.ask("a replica", &replica, version)?;
+    let replica = as_replica(version, 7, epoch_request(&topic, &[(0, -1, 0)]));
+    run.call("a replica", &replica, version)?;
     Ok(())
 }
 
 fn unknown_epochs(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
-    let nowhere = asked_as(
+    let nowhere = as_replica(
         version,
         -1,
         epoch_request(&unknown_topic(run), &[(0, -1, 0)]),
     );
-    run.ask("topic", &nowhere, version)?;
+    run.call("topic", &nowhere, version)?;
     for partition in [1, -1] {
-        let request = asked_as(version, -1, epoch_request(&topic, &[(partition, -1, 0)]));
-        run.ask(&format!("partition {partition}"), &request, version)?;
+        let request = as_replica(version, -1, epoch_request(&topic, &[(partition, -1, 0)]));
+        run.call(&format!("partition {partition}"), &request, version)?;
     }
-    let empty = asked_as(version, -1, epoch_request(&topic, &[(0, -1, 0)]));
-    run.ask("an empty partition", &empty, version)?;
+    let empty = as_replica(version, -1, epoch_request(&topic, &[(0, -1, 0)]));
+    run.call("an empty partition", &empty, version)?;
     Ok(())
 }
 
-pub(super) fn delete_request(topic: &Topic, asked: &[(i32, i64)]) -> DeleteRecordsRequest {
-    let parts = asked.iter().map(|(partition, offset)| {
+pub(super) fn delete_request(topic: &Topic, requested: &[(i32, i64)]) -> DeleteRecordsRequest {
+    let parts = requested.iter().map(|(partition, offset)| {
         DeleteRecordsPartition::default()
             .with_partition_index(*partition)
             .with_offset(*offset)
@@ -250,14 +250,14 @@ pub(super) fn delete_request(topic: &Topic, asked: &[(i32, i64)]) -> DeleteRecor
 fn deleted(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
     for offset in [0, 2, 3, 3, 1, 10, -2, 8, 9, -1] {
-        run.ask(
+        run.call(
             &format!("before {offset}"),
             &delete_request(&topic, &[(0, offset)]),
             version,
         )?;
     }
     let compacted = run.topic_with("compacted", 1, &[("cleanup.policy", "compact")])?;
-    run.ask(
+    run.call(
         "of a compacted topic",
         &delete_request(&compacted, &[(0, 0)]),
         version,
@@ -268,13 +268,13 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
 fn unknown_deleted(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let nowhere = unknown_topic(run);
-    run.ask("topic", &delete_request(&nowhere, &[(0, 0)]), version)?;
-    run.ask(
+    run.call("topic", &delete_request(&nowhere, &[(0, 0)]), version)?;
+    run.call(
         "partitions",
         &delete_request(&topic, &[(1, 0), (-1, 0)]),
         version,
     )?;
-    run.ask(
+    run.call(
         "nothing",
         &delete_request(&topic, &[]).with_topics(Vec::new()),
         version,
@@ -284,16 +284,16 @@ fn unknown_deleted(run: &mut Run, version: i16) -> Outcome {
 
 fn deleted_then_read(run: &mut Run, version: i16) -> Outcome {
     let topic = filled(run)?;
-    run.ask("before 4", &delete_request(&topic, &[(0, 4)]), version)?;
+    run.call("before 4", &delete_request(&topic, &[(0, 4)]), version)?;
     for time in [-2, -1, -3, -4, 0] {
-        run.ask(
+        run.call(
             &format!("offset at {time}"),
             &list_offsets(7, &topic, &[(0, time)]),
             7,
         )?;
     }
     for offset in [3, 4, 5] {
-        run.ask(
+        run.call(
             &format!("fetch at {offset}"),
             &fetch(11, &topic, &[(0, offset)]),
             11,

@@ -8,7 +8,7 @@ use thalweg::wire::batch::{Codec, NewRecord};
 
 use super::Case;
 use super::broker::wait_transactions;
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run};
 
 const API: ApiKey = ApiKey::Produce;
@@ -20,7 +20,7 @@ pub const CASES: &[Case] = &[
     Case::new(API, "acks", acks),
     Case::new(API, "too-large", too_large),
     Case::new(API, "damaged", damaged),
-    Case::new(API, "headers-that-lie", headers_that_lie),
+    Case::new(API, "headers-that-lie", invalid_headers),
     Case::new(API, "old-magic", old_magic),
     Case::new(API, "codecs", codecs),
     Case::new(API, "timestamps", timestamps),
@@ -30,21 +30,21 @@ pub const CASES: &[Case] = &[
     Case::new(API, "epochs", epochs),
     Case::new(API, "many-partitions", many_partitions),
     Case::new(API, "transactional-without-id", transactional_batch),
-    Case::new(API, "transactional", transactional_with_id).alone(),
+    Case::new(API, "transactional", transactional_with_id).exclusive(),
     Case::new(API, "min-insync", min_insync),
     Case::new(ApiKey::InitProducerId, "idempotent", idempotent),
     Case::new(ApiKey::InitProducerId, "epoch-of-its-own", own_epoch).since(3),
-    Case::new(ApiKey::InitProducerId, "transactions", transactions).alone(),
+    Case::new(ApiKey::InitProducerId, "transactions", transactions).exclusive(),
 ];
 
 fn batches(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
     for (label, count) in [("one", 1), ("ten", 10), ("thousand", 1000)] {
         let request = produce(version, &topic, vec![(0, Some(batch(run, count)))]);
-        run.ask(label, &request, version)?;
+        run.call(label, &request, version)?;
     }
     let base = records(run, 3).base_offset(77).build();
-    run.ask(
+    run.call(
         "an offset of the sender's",
         &produce(version, &topic, vec![(1, Some(base))]),
         version,
@@ -54,7 +54,7 @@ fn batches(run: &mut Run, version: i16) -> Outcome {
 
 fn unknown(run: &mut Run, version: i16) -> Outcome {
     let nowhere = unknown_topic(run);
-    run.ask(
+    run.call(
         "topic",
         &produce(version, &nowhere, vec![(0, Some(batch(run, 1)))]),
         version,
@@ -62,7 +62,7 @@ fn unknown(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     for index in [1, -1, i32::MAX, i32::MIN] {
         let request = produce(version, &topic, vec![(index, Some(batch(run, 1)))]);
-        run.ask(&format!("partition {index}"), &request, version)?;
+        run.call(&format!("partition {index}"), &request, version)?;
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ fn unknown(run: &mut Run, version: i16) -> Outcome {
 fn bad_names(run: &mut Run, version: i16) -> Outcome {
     for name in ["", ".", "..", "a b", "a/b", "é"] {
         let request = produce(version, &named(name), vec![(0, Some(batch(run, 1)))]);
-        run.ask(&format!("{name:?}"), &request, version)?;
+        run.call(&format!("{name:?}"), &request, version)?;
     }
     Ok(())
 }
@@ -79,16 +79,16 @@ fn acks(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let request = produce(version, &topic, vec![(0, Some(batch(run, 1)))]);
     for acks in [1, -1, 2, -2, i16::MAX] {
-        run.ask(
+        run.call(
             &format!("acks {acks}"),
             &request.clone().with_acks(acks),
             version,
         )?;
     }
-    // No reply: the next one on the connection belongs to the next request.
+    // acks=0 gets no response, so the next response belongs to the next request.
     run.send_on(0, &request.clone().with_acks(0), version)?;
-    run.ask("after acks 0", &request, version)?;
-    run.ask("no time", &request.with_timeout_ms(0).with_acks(1), version)?;
+    run.call("after acks 0", &request, version)?;
+    run.call("no time", &request.with_timeout_ms(0).with_acks(1), version)?;
     Ok(())
 }
 
@@ -98,11 +98,11 @@ fn too_large(run: &mut Run, version: i16) -> Outcome {
         let builder = records(run, 0).value(run.now, &vec![b'x'; bytes]);
         produce(version, &topic, vec![(0, Some(builder.build()))])
     };
-    run.ask("small", &sized(run, 100), version)?;
-    run.ask("large", &sized(run, 2_000), version)?;
-    // 61 bytes of header and 8 or 9 around the value.
+    run.call("small", &sized(run, 100), version)?;
+    run.call("large", &sized(run, 2_000), version)?;
+    // The batch header takes 61 bytes, and the record overhead 8 or 9.
     for bytes in 927..=933 {
-        run.ask(&format!("{bytes} bytes"), &sized(run, bytes), version)?;
+        run.call(&format!("{bytes} bytes"), &sized(run, bytes), version)?;
     }
     Ok(())
 }
@@ -126,13 +126,13 @@ fn damaged(run: &mut Run, version: i16) -> Outcome {
     ];
     for (label, bytes) in cases {
         let request = produce(version, &topic, vec![(0, Some(bytes.into()))]);
-        // A closed connection is an answer, too.
-        let _ = run.ask(label, &request, version);
+        // A closed connection is also a result to compare.
+        let _ = run.call(label, &request, version);
     }
     Ok(())
 }
 
-fn headers_that_lie(run: &mut Run, version: i16) -> Outcome {
+fn invalid_headers(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let good = batch(run, 3);
     let cases: [(&str, usize, &[u8]); 12] = [
@@ -151,7 +151,7 @@ fn headers_that_lie(run: &mut Run, version: i16) -> Outcome {
     ];
     for (label, at, bytes) in cases {
         let batch = tampered(&good, at, bytes);
-        let _ = run.ask(
+        let _ = run.call(
             label,
             &produce(version, &topic, vec![(0, Some(batch))]),
             version,
@@ -164,7 +164,7 @@ fn headers_that_lie(run: &mut Run, version: i16) -> Outcome {
     ] {
         let length = i32::try_from(good.len() - 12).expect("small") + length;
         let batch = tampered(&good, 8, &length.to_be_bytes());
-        let _ = run.ask(
+        let _ = run.call(
             label,
             &produce(version, &topic, vec![(0, Some(batch))]),
             version,
@@ -178,7 +178,7 @@ fn old_magic(run: &mut Run, version: i16) -> Outcome {
     for magic in [0, 1, 3, -1i8] {
         let batch = tampered(&batch(run, 1), 16, &magic.to_be_bytes());
         let request = produce(version, &topic, vec![(0, Some(batch))]);
-        let _ = run.ask(&format!("magic {magic}"), &request, version);
+        let _ = run.call(&format!("magic {magic}"), &request, version);
     }
     Ok(())
 }
@@ -187,7 +187,7 @@ fn codecs(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     for codec in Codec::ALL {
         let batch = records(run, 20).codec(codec).build();
-        run.ask(
+        run.call(
             codec.name(),
             &produce(version, &topic, vec![(0, Some(batch))]),
             version,
@@ -212,7 +212,7 @@ fn timestamps(run: &mut Run, version: i16) -> Outcome {
         ("none", -1),
         ("below none", -2),
     ] {
-        run.ask(label, &at(time), version)?;
+        run.call(label, &at(time), version)?;
     }
     let strict = run.topic_with(
         "strict",
@@ -224,7 +224,7 @@ fn timestamps(run: &mut Run, version: i16) -> Outcome {
         &strict,
         vec![(0, Some(records_at(now - 48 * HOUR)))],
     );
-    run.ask("too long ago", &late, version)?;
+    run.call("too long ago", &late, version)?;
     Ok(())
 }
 
@@ -239,7 +239,7 @@ fn log_append_time(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic_with("topic", 1, &configs)?;
     for time in [run.now, 5, -1] {
         let request = produce(version, &topic, vec![(0, Some(records_at(time)))]);
-        run.ask(&format!("{}", time == run.now), &request, version)?;
+        run.call(&format!("{}", time == run.now), &request, version)?;
     }
     Ok(())
 }
@@ -268,15 +268,15 @@ fn compacted(run: &mut Run, version: i16) -> Outcome {
         ("no key, gzip", keyed(None, Codec::Gzip)),
     ];
     for (label, request) in requests {
-        run.ask(label, &request, version)?;
+        run.call(label, &request, version)?;
     }
     Ok(())
 }
 
-/// Sends a batch behind a gap in the sequence for the first time. Unlike Kafka we may answer that
-/// with a retriable error, as an earlier batch may have been refused. The retry is compared.
+/// Sends the first attempt of a batch that follows a sequence gap. Unlike Kafka, Thalweg may return
+/// a retriable error, since an earlier batch may have been rejected. Only the retry is compared.
 fn send_ahead(run: &Run, request: &ProduceRequest, version: i16) -> Outcome {
-    run.quietly(request, version).map(drop)
+    run.unrecorded(request, version).map(drop)
 }
 
 fn sequences(run: &mut Run, version: i16) -> Outcome {
@@ -291,7 +291,7 @@ fn sequences(run: &mut Run, version: i16) -> Outcome {
         if sequence == 20 {
             send_ahead(run, &sent(run, 0, sequence), version)?;
         }
-        run.ask(
+        run.call(
             &format!("{at}, sequence {sequence}"),
             &sent(run, 0, sequence),
             version,
@@ -299,13 +299,13 @@ fn sequences(run: &mut Run, version: i16) -> Outcome {
     }
     // A partition that never had a record takes sequence 0 only, as in Kafka 4.5 (KAFKA-15591).
     let plain = vec![(1, Some(records(run, 1).build()))];
-    run.quietly(&produce(version, &topic, plain), version)?;
+    run.unrecorded(&produce(version, &topic, plain), version)?;
     send_ahead(run, &sent(run, 1, 5), version)?;
-    run.ask("a first one that is not 0", &sent(run, 1, 5), version)?;
-    run.ask("and its successor", &sent(run, 1, 7), version)?;
-    // The same sequence with another count is no duplicate.
+    run.call("a first one that is not 0", &sent(run, 1, 5), version)?;
+    run.call("and its successor", &sent(run, 1, 7), version)?;
+    // The same sequence with a different record count is not a duplicate.
     let batch = records(run, 3).producer(id, epoch, 14).build();
-    run.ask(
+    run.call(
         "longer",
         &produce(version, &topic, vec![(0, Some(batch))]),
         version,
@@ -334,9 +334,9 @@ fn epochs(run: &mut Run, version: i16) -> Outcome {
         if (epoch, sequence) == (4, 2) {
             send_ahead(run, &sent(run, id, epoch, sequence), version)?;
         }
-        let _ = run.ask(&label, &sent(run, id, epoch, sequence), version);
+        let _ = run.call(&label, &sent(run, id, epoch, sequence), version);
     }
-    run.ask(
+    run.call(
         "an id that nobody gave",
         &sent(run, id + 500_000, 0, 0),
         version,
@@ -355,13 +355,13 @@ fn many_partitions(run: &mut Run, version: i16) -> Outcome {
         (7, Some(good.clone())),
         (1, Some(good.clone())),
     ];
-    run.ask("good and bad", &produce(version, &topic, parts), version)?;
+    run.call("good and bad", &produce(version, &topic, parts), version)?;
     let mut twice = produce(version, &topic, vec![(0, Some(good.clone()))]);
     let other = produce(version, &unknown_topic(run), vec![(0, Some(good.clone()))]);
     twice.topic_data.extend(other.topic_data);
-    run.ask("two topics", &twice, version)?;
-    run.ask("no topics", &twice.with_topic_data(Vec::new()), version)?;
-    run.ask(
+    run.call("two topics", &twice, version)?;
+    run.call("no topics", &twice.with_topic_data(Vec::new()), version)?;
+    run.call(
         "no partitions",
         &produce(version, &topic, Vec::new()),
         version,
@@ -376,7 +376,7 @@ fn transactional_batch(run: &mut Run, version: i16) -> Outcome {
         .producer(id, epoch, 0)
         .transactional()
         .build();
-    let _ = run.ask(
+    let _ = run.call(
         "no id",
         &produce(version, &topic, vec![(0, Some(batch))]),
         version,
@@ -391,7 +391,7 @@ fn transactional_with_id(run: &mut Run, version: i16) -> Outcome {
     let records = records(run, 1).producer(id, epoch, 0).transactional();
     let request = produce(version, &topic, vec![(0, Some(records.build()))]);
     let name = TransactionalId(run.name("transactions"));
-    let _ = run.ask(
+    let _ = run.call(
         "with an id",
         &request.with_transactional_id(Some(name)),
         version,
@@ -402,8 +402,8 @@ fn transactional_with_id(run: &mut Run, version: i16) -> Outcome {
 fn min_insync(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic_with("topic", 1, &[("min.insync.replicas", "2")])?;
     let request = produce(version, &topic, vec![(0, Some(batch(run, 1)))]);
-    run.ask("acks all", &request, version)?;
-    run.ask("acks 1", &request.with_acks(1), version)?;
+    run.call("acks all", &request, version)?;
+    run.call("acks 1", &request.with_acks(1), version)?;
     Ok(())
 }
 
@@ -412,7 +412,7 @@ fn idempotent(run: &mut Run, version: i16) -> Outcome {
     let request = InitProducerIdRequest::default().with_transactional_id(None);
     for timeout in [60_000, 0, -1, i32::MAX] {
         let request = request.clone().with_transaction_timeout_ms(timeout);
-        run.ask(&format!("time-out {timeout}"), &request, version)?;
+        run.call(&format!("timeout {timeout}"), &request, version)?;
     }
     Ok(())
 }
@@ -429,7 +429,7 @@ fn own_epoch(run: &mut Run, version: i16) -> Outcome {
         ("negative", -2, -2),
     ] {
         let request = request.clone().with_producer_epoch(epoch);
-        run.ask(label, &request.with_producer_id(ProducerId(id)), version)?;
+        run.call(label, &request.with_producer_id(ProducerId(id)), version)?;
     }
     Ok(())
 }
@@ -440,14 +440,14 @@ fn transactions(run: &mut Run, version: i16) -> Outcome {
     let empty = request
         .with_transactional_id(empty)
         .with_transaction_timeout_ms(60_000);
-    run.ask("empty id", &empty, version)?;
+    run.call("empty id", &empty, version)?;
     wait_transactions(run)?;
     let named = TransactionalId(run.name("transactions"));
     let named = empty.with_transactional_id(Some(named));
-    run.ask("an id", &named, version)?;
+    run.call("an id", &named, version)?;
     for timeout in [0, -1, 900_001] {
         let request = named.clone().with_transaction_timeout_ms(timeout);
-        run.ask(&format!("time-out {timeout}"), &request, version)?;
+        run.call(&format!("timeout {timeout}"), &request, version)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932): members, sessions, acknowledgements, and how far groups have come.
+//! Share groups (KIP-932): members, sessions, acknowledgements and offsets.
 
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -17,27 +17,27 @@ use thalweg::wire::shares::{
 
 use super::Case;
 use super::groups::{group, wait_coordinator};
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Stop, Topic};
 
 pub const CASES: &[Case] = &[
     Case::new(ApiKey::ShareGroupHeartbeat, "members", members),
     Case::new(ApiKey::ShareGroupDescribe, "described", described),
     Case::new(ApiKey::ShareFetch, "fetches", fetches),
-    Case::new(ApiKey::ShareAcknowledge, "verdicts", verdicts),
+    Case::new(ApiKey::ShareAcknowledge, "verdicts", acknowledgements),
     Case::new(ApiKey::DescribeShareGroupOffsets, "offsets", offsets),
     Case::new(ApiKey::AlterShareGroupOffsets, "altered", altered),
     Case::new(ApiKey::DeleteShareGroupOffsets, "deleted", deleted),
 ];
 
-/// Kafka takes none that is not a random id of its own form.
+/// The member id. Kafka requires a base64-encoded UUID.
 const MEMBER: StrBytes = StrBytes::from_static_str("AAAAAAAAAAAAAAAAAAAAAQ");
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-fn beat(group: &GroupId, epoch: i32, topics: Option<&[&Topic]>) -> ShareGroupHeartbeatRequest {
+fn heartbeat(group: &GroupId, epoch: i32, topics: Option<&[&Topic]>) -> ShareGroupHeartbeatRequest {
     let names = topics.map(|topics| topics.iter().map(|topic| topic.name.clone()).collect());
     ShareGroupHeartbeatRequest::default()
         .with_group_id(group.clone())
@@ -46,15 +46,15 @@ fn beat(group: &GroupId, epoch: i32, topics: Option<&[&Topic]>) -> ShareGroupHea
         .with_subscribed_topic_names(names)
 }
 
-/// A group with a member that reads `topic`.
+/// Creates a share group with one member that is assigned `topic`.
 fn joined(run: &mut Run, topic: &Topic) -> Result<GroupId, Stop> {
     let group = group(run);
     wait_coordinator(run, &group)?;
     run.wait("a member of a share group", |run| {
-        let reply = run.quietly(&beat(&group, 0, Some(&[topic])), 1)?;
+        let reply = run.unrecorded(&heartbeat(&group, 0, Some(&[topic])), 1)?;
         let has_any = reply
             .assignment
-            .is_some_and(|own| !own.topic_partitions.is_empty());
+            .is_some_and(|it| !it.topic_partitions.is_empty());
         Ok((reply.error_code == 0 && has_any).then_some(()))
     })?;
     Ok(group)
@@ -63,18 +63,18 @@ fn joined(run: &mut Run, topic: &Topic) -> Result<GroupId, Stop> {
 fn members(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
     let group = joined(run, &topic)?;
-    run.ask("unknown epoch", &beat(&group, 99, None), version)?;
-    run.ask("below all epochs", &beat(&group, -2, None), version)?;
-    run.ask("no topics", &beat(&group, 0, None), version)?;
-    let nobody = beat(&group, 1, None);
+    run.call("unknown epoch", &heartbeat(&group, 99, None), version)?;
+    run.call("below all epochs", &heartbeat(&group, -2, None), version)?;
+    run.call("no topics", &heartbeat(&group, 0, None), version)?;
+    let nobody = heartbeat(&group, 1, None);
     let unknown = nobody.clone().with_member_id("another".into());
-    run.ask("unknown member", &unknown, version)?;
+    run.call("unknown member", &unknown, version)?;
     let unnamed = nobody.clone().with_member_id(StrBytes::default());
-    run.ask("no member", &unnamed, version)?;
+    run.call("no member", &unnamed, version)?;
     let no_group = nobody.with_group_id(GroupId::default());
-    run.ask("no group", &no_group, version)?;
-    run.ask("leave", &beat(&group, -1, None), version)?;
-    run.ask("leave again", &beat(&group, -1, None), version)?;
+    run.call("no group", &no_group, version)?;
+    run.call("leave", &heartbeat(&group, -1, None), version)?;
+    run.call("leave again", &heartbeat(&group, -1, None), version)?;
     Ok(())
 }
 
@@ -85,7 +85,7 @@ fn described(run: &mut Run, version: i16) -> Outcome {
     let request = ShareGroupDescribeRequest::default()
         .with_group_ids(vec![group, unknown])
         .with_include_authorized_operations(true);
-    run.ask("one and none", &request, version)?;
+    run.call("one and none", &request, version)?;
     Ok(())
 }
 
@@ -129,18 +129,18 @@ fn fetch_of(group: &GroupId, topic: &Topic, epoch: i32, acks: Acks<'_>) -> Share
 fn fetches(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let group = joined(run, &topic)?;
-    run.ask("no session", &fetch_of(&group, &topic, 1, &[]), version)?;
+    run.call("no session", &fetch_of(&group, &topic, 1, &[]), version)?;
     let early = fetch_of(&group, &topic, 0, &[(0, 0, &[ACCEPT])]);
-    run.ask("acknowledgements first", &early, version)?;
-    run.ask("nothing", &fetch_of(&group, &topic, 0, &[]), version)?;
-    run.quietly(&produce(9, &topic, vec![(0, Some(batch(run, 4)))]), 9)?;
-    run.ask("four", &fetch_of(&group, &topic, 1, &[]), version)?;
+    run.call("acknowledgements first", &early, version)?;
+    run.call("nothing", &fetch_of(&group, &topic, 0, &[]), version)?;
+    run.unrecorded(&produce(9, &topic, vec![(0, Some(batch(run, 4)))]), 9)?;
+    run.call("four", &fetch_of(&group, &topic, 1, &[]), version)?;
     let mixed = [ACCEPT, RELEASE, ACCEPT, ACCEPT];
     let mixed = fetch_of(&group, &topic, 2, &[(0, 3, &mixed)]);
-    run.ask("one again", &mixed, version)?;
-    run.ask("old epoch", &fetch_of(&group, &topic, 2, &[]), version)?;
+    run.call("one again", &mixed, version)?;
+    run.call("old epoch", &fetch_of(&group, &topic, 2, &[]), version)?;
     let nowhere = unknown_topic(run);
-    run.ask(
+    run.call(
         "unknown topic",
         &fetch_of(&group, &nowhere, 3, &[]),
         version,
@@ -149,16 +149,16 @@ fn fetches(run: &mut Run, version: i16) -> Outcome {
         group_id: None,
         ..fetch_of(&group, &topic, 4, &[])
     };
-    run.ask("no group", &unnamed, version)?;
+    run.call("no group", &unnamed, version)?;
     if version >= 2 {
-        run.quietly(&produce(9, &topic, vec![(0, Some(batch(run, 4)))]), 9)?;
+        run.unrecorded(&produce(9, &topic, vec![(0, Some(batch(run, 4)))]), 9)?;
         let mut strict = fetch_of(&group, &topic, 4, &[]);
         (strict.share_acquire_mode, strict.max_records) = (1, 2);
-        run.ask("two of four", &strict, version)?;
+        run.call("two of four", &strict, version)?;
     }
     let last = fetch_of(&group, &topic, -1, &[(1, 1, &[ACCEPT])]);
-    run.ask("end", &last, version)?;
-    run.ask("after the end", &fetch_of(&group, &topic, 4, &[]), version)?;
+    run.call("end", &last, version)?;
+    run.call("after the end", &fetch_of(&group, &topic, 4, &[]), version)?;
     Ok(())
 }
 
@@ -172,40 +172,40 @@ fn ack_of(group: &GroupId, topic: &Topic, epoch: i32, acks: Acks<'_>) -> ShareAc
     }
 }
 
-fn verdicts(run: &mut Run, version: i16) -> Outcome {
+fn acknowledgements(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let group = joined(run, &topic)?;
     let accept = |epoch, first, last| ack_of(&group, &topic, epoch, &[(first, last, &[ACCEPT])]);
-    run.ask("no session", &accept(1, 0, 0), version)?;
-    run.ask("first epoch", &accept(0, 0, 0), version)?;
-    run.ask("begin", &fetch_of(&group, &topic, 0, &[]), 1)?;
-    run.quietly(&produce(9, &topic, vec![(0, Some(batch(run, 4)))]), 9)?;
-    run.ask("four", &fetch_of(&group, &topic, 1, &[]), 1)?;
-    run.ask("one", &accept(2, 0, 0), version)?;
-    run.ask("the same", &accept(3, 0, 0), version)?;
-    run.ask("beyond the end", &accept(4, 3, 9), version)?;
-    run.ask("backwards", &accept(5, 3, 2), version)?;
+    run.call("no session", &accept(1, 0, 0), version)?;
+    run.call("first epoch", &accept(0, 0, 0), version)?;
+    run.call("begin", &fetch_of(&group, &topic, 0, &[]), 1)?;
+    run.unrecorded(&produce(9, &topic, vec![(0, Some(batch(run, 4)))]), 9)?;
+    run.call("four", &fetch_of(&group, &topic, 1, &[]), 1)?;
+    run.call("one", &accept(2, 0, 0), version)?;
+    run.call("the same", &accept(3, 0, 0), version)?;
+    run.call("beyond the end", &accept(4, 3, 9), version)?;
+    run.call("backwards", &accept(5, 3, 2), version)?;
     let odd = ack_of(&group, &topic, 6, &[(1, 1, &[9])]);
-    run.ask("unknown type", &odd, version)?;
+    run.call("unknown type", &odd, version)?;
     let few = ack_of(&group, &topic, 7, &[(1, 3, &[ACCEPT, ACCEPT])]);
-    run.ask("too few types", &few, version)?;
+    run.call("too few types", &few, version)?;
     let mut renewal = ack_of(&group, &topic, 8, &[(1, 1, &[RENEW])]);
-    run.ask("renewed unsaid", &renewal, version)?;
+    run.call("renewed unsaid", &renewal, version)?;
     if version >= 2 {
         (renewal.share_session_epoch, renewal.is_renew_ack) = (9, true);
-        run.ask("renewed", &renewal, version)?;
+        run.call("renewed", &renewal, version)?;
         let mut fetch = fetch_of(&group, &topic, 10, &[(1, 2, &[RENEW])]);
         fetch.is_renew_ack = true;
-        run.ask("renewed with records", &fetch, version)?;
+        run.call("renewed with records", &fetch, version)?;
         (fetch.max_wait_ms, fetch.min_bytes) = (0, 0);
         (fetch.max_bytes, fetch.max_records) = (0, 0);
-        run.ask("renewed without", &fetch, version)?;
+        run.call("renewed without", &fetch, version)?;
     }
-    run.ask("end", &accept(-1, 1, 3), version)?;
+    run.call("end", &accept(-1, 1, 3), version)?;
     Ok(())
 }
 
-/// About some partitions of a topic, or all that the group reads.
+/// Builds a DescribeShareGroupOffsets request for `parts`, or for all partitions if `None`.
 pub fn offsets_of(
     group: &GroupId,
     parts: Option<(&Topic, &[i32])>,
@@ -233,32 +233,32 @@ fn offsets(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let group = joined(run, &topic)?;
     let unknown = GroupId(run.name("unknown"));
-    run.ask("unknown group", &offsets_of(&unknown, None), version)?;
+    run.call("unknown group", &offsets_of(&unknown, None), version)?;
     let nowhere = unknown_topic(run);
     let request = offsets_of(&group, Some((&nowhere, &[0])));
-    run.ask("unknown topic", &request, version)?;
+    run.call("unknown topic", &request, version)?;
     let known = offsets_of(&group, Some((&topic, &[0])));
-    run.ask("nothing read", &known, version)?;
+    run.call("nothing read", &known, version)?;
 
-    run.ask("begin", &fetch_of(&group, &topic, 0, &[]), 1)?;
-    run.quietly(&produce(9, &topic, vec![(0, Some(batch(run, 6)))]), 9)?;
-    run.ask("six", &fetch_of(&group, &topic, 1, &[]), 1)?;
-    let verdicts = [RELEASE, ACCEPT, RELEASE, REJECT];
-    let verdicts = ack_of(&group, &topic, 2, &[(0, 3, &verdicts)]);
-    run.ask("four verdicts", &verdicts, 1)?;
-    run.ask("two of six", &known, version)?;
-    run.ask("all topics", &offsets_of(&group, None), version)?;
+    run.call("begin", &fetch_of(&group, &topic, 0, &[]), 1)?;
+    run.unrecorded(&produce(9, &topic, vec![(0, Some(batch(run, 6)))]), 9)?;
+    run.call("six", &fetch_of(&group, &topic, 1, &[]), 1)?;
+    let acks = [RELEASE, ACCEPT, RELEASE, REJECT];
+    let acks = ack_of(&group, &topic, 2, &[(0, 3, &acks)]);
+    run.call("four verdicts", &acks, 1)?;
+    run.call("two of six", &known, version)?;
+    run.call("all topics", &offsets_of(&group, None), version)?;
 
     let mut end = ack_of(&group, &topic, -1, &[]);
     end.topics.clear();
-    run.ask("end", &end, 1)?;
-    run.quietly(&beat(&group, -1, None), 1)?;
-    run.quietly(&altered_to(&group, &topic, (0, 2)), 0)?;
-    run.ask("sent elsewhere", &known, version)?;
+    run.call("end", &end, 1)?;
+    run.unrecorded(&heartbeat(&group, -1, None), 1)?;
+    run.unrecorded(&altered_to(&group, &topic, (0, 2)), 0)?;
+    run.call("sent elsewhere", &known, version)?;
     Ok(())
 }
 
-/// One partition, and where the group is to begin in it.
+/// Builds a request that sets the group's start offset in one partition.
 pub fn altered_to(
     group: &GroupId,
     topic: &Topic,
@@ -279,14 +279,14 @@ fn altered(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let group = joined(run, &topic)?;
     let alter = |group: &GroupId, topic: &Topic, index| altered_to(group, topic, (index, 0));
-    run.ask("with a member", &alter(&group, &topic, 0), version)?;
-    run.quietly(&beat(&group, -1, None), 1)?;
-    run.ask("alone", &alter(&group, &topic, 0), version)?;
-    run.ask("unknown partition", &alter(&group, &topic, 7), version)?;
+    run.call("with a member", &alter(&group, &topic, 0), version)?;
+    run.unrecorded(&heartbeat(&group, -1, None), 1)?;
+    run.call("alone", &alter(&group, &topic, 0), version)?;
+    run.call("unknown partition", &alter(&group, &topic, 7), version)?;
     let nowhere = unknown_topic(run);
-    run.ask("unknown topic", &alter(&group, &nowhere, 0), version)?;
+    run.call("unknown topic", &alter(&group, &nowhere, 0), version)?;
     let unknown = GroupId(run.name("unknown"));
-    run.ask("unknown group", &alter(&unknown, &topic, 0), version)?;
+    run.call("unknown group", &alter(&unknown, &topic, 0), version)?;
     Ok(())
 }
 
@@ -300,12 +300,12 @@ fn deleted(run: &mut Run, version: i16) -> Outcome {
             .with_group_id(group.clone())
             .with_topics(vec![topic])
     };
-    run.ask("with a member", &delete(&group, &topic), version)?;
-    run.quietly(&beat(&group, -1, None), 1)?;
-    run.ask("alone", &delete(&group, &topic), version)?;
+    run.call("with a member", &delete(&group, &topic), version)?;
+    run.unrecorded(&heartbeat(&group, -1, None), 1)?;
+    run.call("alone", &delete(&group, &topic), version)?;
     let nowhere = unknown_topic(run);
-    run.ask("unknown topic", &delete(&group, &nowhere), version)?;
+    run.call("unknown topic", &delete(&group, &nowhere), version)?;
     let unknown = GroupId(run.name("unknown"));
-    run.ask("unknown group", &delete(&unknown, &topic), version)?;
+    run.call("unknown group", &delete(&unknown, &topic), version)?;
     Ok(())
 }

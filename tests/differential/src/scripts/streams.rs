@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071): what is refused, and a member at work.
+//! Streams groups (KIP-1071): invalid requests and the lifecycle of a member.
 
 use kafka_protocol::protocol::StrBytes;
 use thalweg::wire::ApiKey;
@@ -17,7 +17,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::StreamsGroupDescribe, "stable", described),
 ];
 
-/// Of a member that joins, and reads a topic.
+/// Builds a joining heartbeat with a topology that reads `topic`.
 fn join(group: &StrBytes, topic: &StrBytes) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         group_id: group.clone(),
@@ -44,24 +44,24 @@ fn refused(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     wait_coordinator(run, &group)?;
     let good = join(&group.0, &"not-there".into());
-    let mut ask = |label: &str, change: fn(&mut StreamsGroupHeartbeatRequest)| {
+    let mut call = |label: &str, change: fn(&mut StreamsGroupHeartbeatRequest)| {
         let mut request = good.clone();
         change(&mut request);
-        run.ask(label, &request, version).map(drop)
+        run.call(label, &request, version).map(drop)
     };
-    ask("no group", |it| it.group_id = "".into())?;
-    ask("no member", |it| it.member_id = "".into())?;
-    ask("an epoch that can not be", |it| it.member_epoch = -5)?;
-    ask("no time-out", |it| it.rebalance_timeout_ms = -1)?;
-    ask("no topology", |it| it.topology = None)?;
-    ask("a stranger", |it| {
+    call("no group", |it| it.group_id = "".into())?;
+    call("no member", |it| it.member_id = "".into())?;
+    call("an invalid epoch", |it| it.member_epoch = -5)?;
+    call("no timeout", |it| it.rebalance_timeout_ms = -1)?;
+    call("no topology", |it| it.topology = None)?;
+    call("unknown member", |it| {
         it.member_epoch = 3;
         it.topology = None;
     })
 }
 
-/// Of a member with nothing new to tell.
-fn beat(group: &StrBytes, member_epoch: i32) -> StreamsGroupHeartbeatRequest {
+/// Builds a heartbeat that reports no changes.
+fn heartbeat(group: &StrBytes, member_epoch: i32) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         group_id: group.clone(),
         member_id: "one".into(),
@@ -71,23 +71,23 @@ fn beat(group: &StrBytes, member_epoch: i32) -> StreamsGroupHeartbeatRequest {
     }
 }
 
-/// The member has joined and says that it has all tasks of the topic. Returns its epoch.
-fn begin(run: &mut Run, group: &StrBytes, topic: &Topic, version: i16) -> Result<i32, Stop> {
-    let joined = run.ask("it joins", &join(group, &topic.name.0), version)?;
+/// Joins the group, acknowledges all tasks of the topic, and returns the member epoch.
+fn start_member(run: &mut Run, group: &StrBytes, topic: &Topic, version: i16) -> Result<i32, Stop> {
+    let joined = run.call("it joins", &join(group, &topic.name.0), version)?;
     let mut epoch = joined.member_epoch;
-    // A new group waits a little for more members.
+    // A new group waits for the initial rebalance delay.
     let given = run.wait("tasks", |run| {
-        let reply = run.quietly(&beat(group, epoch), version)?;
+        let reply = run.unrecorded(&heartbeat(group, epoch), version)?;
         epoch = reply.member_epoch;
         let has_tasks = reply.active_tasks.as_ref().is_some_and(|it| !it.is_empty());
         Ok(has_tasks.then_some(reply))
     })?;
-    run.show("its tasks", &given);
-    let mut has = beat(group, given.member_epoch);
+    run.record_part("its tasks", &given);
+    let mut has = heartbeat(group, given.member_epoch);
     has.active_tasks = given.active_tasks;
     has.standby_tasks = Some(Vec::new());
     has.warmup_tasks = Some(Vec::new());
-    run.ask("it has them", &has, version)?;
+    run.call("it has them", &has, version)?;
     Ok(given.member_epoch)
 }
 
@@ -95,8 +95,8 @@ fn works(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     wait_coordinator(run, &group)?;
     let topic = run.topic(2)?;
-    let epoch = begin(run, &group.0, &topic, version)?;
-    let mut strange = beat(&group.0, epoch);
+    let epoch = start_member(run, &group.0, &topic, version)?;
+    let mut strange = heartbeat(&group.0, epoch);
     strange.active_tasks = Some(vec![TaskIds {
         subtopology_id: "7".into(),
         partitions: vec![0],
@@ -104,10 +104,10 @@ fn works(run: &mut Run, version: i16) -> Outcome {
     }]);
     strange.standby_tasks = Some(Vec::new());
     strange.warmup_tasks = Some(Vec::new());
-    run.ask("a task that is not there", &strange, version)?;
-    run.ask("an epoch of the future", &beat(&group.0, 99), version)?;
-    run.ask("it leaves", &beat(&group.0, -1), version)?;
-    run.ask("it has left", &beat(&group.0, epoch), version)?;
+    run.call("a task that is not there", &strange, version)?;
+    run.call("an epoch of the future", &heartbeat(&group.0, 99), version)?;
+    run.call("it leaves", &heartbeat(&group.0, -1), version)?;
+    run.call("it has left", &heartbeat(&group.0, epoch), version)?;
     Ok(())
 }
 
@@ -115,14 +115,14 @@ fn described(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     wait_coordinator(run, &group)?;
     let topic = run.topic(2)?;
-    begin(run, &group.0, &topic, version)?;
+    start_member(run, &group.0, &topic, version)?;
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![group.0.clone()],
         ..StreamsGroupDescribeRequest::default()
     };
-    run.ask("at work", &request, version)?;
-    run.quietly(&beat(&group.0, -1), version)?;
-    run.ask("left", &request, version)?;
+    run.call("at work", &request, version)?;
+    run.unrecorded(&heartbeat(&group.0, -1), version)?;
+    run.call("left", &request, version)?;
     Ok(())
 }
 
@@ -133,5 +133,5 @@ fn unknown(run: &mut Run, version: i16) -> Outcome {
         group_ids: vec![group.0, "".into()],
         ..StreamsGroupDescribeRequest::default()
     };
-    run.ask("no such group", &request, version).map(drop)
+    run.call("no such group", &request, version).map(drop)
 }

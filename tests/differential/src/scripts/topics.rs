@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg::wire::ApiKey;
 
 use super::Case;
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Topic};
 
 pub const CASES: &[Case] = &[
@@ -40,7 +40,7 @@ pub const CASES: &[Case] = &[
     ),
 ];
 
-pub(super) fn wanted(name: StrBytes, partitions: i32, replicas: i16) -> CreatableTopic {
+pub(super) fn creatable(name: StrBytes, partitions: i32, replicas: i16) -> CreatableTopic {
     CreatableTopic::default()
         .with_name(TopicName(name))
         .with_num_partitions(partitions)
@@ -53,33 +53,33 @@ pub(super) fn create(topics: Vec<CreatableTopic>) -> CreateTopicsRequest {
         .with_timeout_ms(30_000)
 }
 
-/// -1 for a count asks for the broker's own from version 4 on.
-const OWN_COUNTS: i16 = 4;
+/// The first CreateTopics version in which a count of -1 selects the broker's default.
+const DEFAULTS_SINCE: i16 = 4;
 
 fn plain(run: &mut Run, version: i16) -> Outcome {
-    let one = wanted(run.name("one"), 3, 1);
-    run.ask("one", &create(vec![one.clone()]), version)?;
-    run.ask("again", &create(vec![one.clone()]), version)?;
-    let two = wanted(run.name("two"), 1, 1);
-    run.ask("one old, one new", &create(vec![one, two.clone()]), version)?;
-    run.ask("none", &create(Vec::new()), version)?;
-    let three = wanted(run.name("three"), 1, 1);
-    run.ask(
+    let one = creatable(run.name("one"), 3, 1);
+    run.call("one", &create(vec![one.clone()]), version)?;
+    run.call("again", &create(vec![one.clone()]), version)?;
+    let two = creatable(run.name("two"), 1, 1);
+    run.call("one old, one new", &create(vec![one, two.clone()]), version)?;
+    run.call("none", &create(Vec::new()), version)?;
+    let three = creatable(run.name("three"), 1, 1);
+    run.call(
         "one twice",
         &create(vec![three.clone(), three, two]),
         version,
     )?;
-    run.ask(
+    run.call(
         "its own counts",
-        &create(vec![wanted(run.name("own"), -1, -1)]),
+        &create(vec![creatable(run.name("own"), -1, -1)]),
         version,
     )?;
     let collides = run.name("a.b");
-    run.ask("a dot", &create(vec![wanted(collides, 1, 1)]), version)?;
+    run.call("a dot", &create(vec![creatable(collides, 1, 1)]), version)?;
     let collides = run.name("a_b");
-    run.ask(
+    run.call(
         "an underscore",
-        &create(vec![wanted(collides, 1, 1)]),
+        &create(vec![creatable(collides, 1, 1)]),
         version,
     )?;
     Ok(())
@@ -87,7 +87,11 @@ fn plain(run: &mut Run, version: i16) -> Outcome {
 
 fn names(run: &mut Run, version: i16) -> Outcome {
     let long = StrBytes::from_string("n".repeat(250));
-    run.ask("250 characters", &create(vec![wanted(long, 1, 1)]), version)?;
+    run.call(
+        "250 characters",
+        &create(vec![creatable(long, 1, 1)]),
+        version,
+    )?;
     for name in [
         "",
         ".",
@@ -99,14 +103,14 @@ fn names(run: &mut Run, version: i16) -> Outcome {
         "a,b",
         "__consumer_offsets\n",
     ] {
-        let request = create(vec![wanted(name.into(), 1, 1)]);
-        run.ask(&format!("{name:?}"), &request, version)?;
+        let request = create(vec![creatable(name.into(), 1, 1)]);
+        run.call(&format!("{name:?}"), &request, version)?;
     }
     let length = 249 - run.name("").len();
     let longest = run.name(&"n".repeat(length));
-    run.ask(
+    run.call(
         "249 characters",
-        &create(vec![wanted(longest, 1, 1)]),
+        &create(vec![creatable(longest, 1, 1)]),
         version,
     )?;
     Ok(())
@@ -126,8 +130,8 @@ fn counts(run: &mut Run, version: i16) -> Outcome {
         (1, 99),
     ] {
         let name = run.name(&format!("p{partitions}r{replicas}"));
-        let request = create(vec![wanted(name, partitions, replicas)]);
-        run.ask(
+        let request = create(vec![creatable(name, partitions, replicas)]);
+        run.call(
             &format!("{partitions} partitions, {replicas} replicas"),
             &request,
             version,
@@ -168,9 +172,9 @@ fn good_configs(run: &mut Run, version: i16) -> Outcome {
         ("follower.replication.throttled.replicas", "*"),
     ];
     for (at, (key, value)) in good.into_iter().enumerate() {
-        let topic = wanted(run.name(&at.to_string()), 1, 1);
+        let topic = creatable(run.name(&at.to_string()), 1, 1);
         let request = create(vec![with_config(topic, key, Some(value))]);
-        run.ask(&format!("{key}={value}"), &request, version)?;
+        run.call(&format!("{key}={value}"), &request, version)?;
     }
     Ok(())
 }
@@ -198,21 +202,21 @@ fn bad_configs(run: &mut Run, version: i16) -> Outcome {
         ("message.format.version", Some("3.0")),
     ];
     for (at, (key, value)) in bad.into_iter().enumerate() {
-        let topic = wanted(run.name(&at.to_string()), 1, 1);
+        let topic = creatable(run.name(&at.to_string()), 1, 1);
         let request = create(vec![with_config(topic, key, value)]);
-        run.ask(&format!("{key}={value:?}"), &request, version)?;
+        run.call(&format!("{key}={value:?}"), &request, version)?;
     }
     let config = |value: &'static str| {
         CreatableTopicConfig::default()
             .with_name("retention.ms".into())
             .with_value(Some(value.into()))
     };
-    let twice = wanted(run.name("twice"), 1, 1).with_configs(vec![config("1"), config("2")]);
-    run.ask("one key twice", &create(vec![twice]), version)?;
+    let twice = creatable(run.name("twice"), 1, 1).with_configs(vec![config("1"), config("2")]);
+    run.call("one key twice", &create(vec![twice]), version)?;
     Ok(())
 }
 
-/// A label, partitions, replicas, and each partition's brokers.
+/// A test case: (label, partition count, replication factor, replica assignment).
 type Assigned = (&'static str, i32, i16, &'static [(i32, &'static [i32])]);
 
 pub(super) fn assigned(parts: &[(i32, &[i32])]) -> Vec<CreatableReplicaAssignment> {
@@ -237,42 +241,42 @@ fn assignments(run: &mut Run, version: i16) -> Outcome {
         ("negative broker", -1, -1, &[(0, &[-1])]),
     ];
     for (label, partitions, replicas, parts) in cases {
-        let topic = wanted(run.name(&label.replace(' ', "-")), *partitions, *replicas);
+        let topic = creatable(run.name(&label.replace(' ', "-")), *partitions, *replicas);
         let request = create(vec![topic.with_assignments(assigned(parts))]);
-        run.ask(label, &request, version)?;
+        run.call(label, &request, version)?;
     }
     Ok(())
 }
 
 fn validate_only(run: &mut Run, version: i16) -> Outcome {
-    let topic = wanted(run.name("one"), 3, 1);
+    let topic = creatable(run.name("one"), 3, 1);
     for label in ["once", "again"] {
         let request = create(vec![topic.clone()]).with_validate_only(true);
-        run.ask(label, &request, version)?;
+        run.call(label, &request, version)?;
     }
     let bad = with_config(topic.clone(), "retention.ms", Some("soon"));
-    run.ask(
+    run.call(
         "bad config",
         &create(vec![bad]).with_validate_only(true),
         version,
     )?;
     let bad = topic.clone().with_replication_factor(3);
-    run.ask(
+    run.call(
         "too many replicas",
         &create(vec![bad]).with_validate_only(true),
         version,
     )?;
-    run.ask("then in earnest", &create(vec![topic.clone()]), version)?;
-    run.ask(
+    run.call("then in earnest", &create(vec![topic.clone()]), version)?;
+    run.call(
         "it exists",
         &create(vec![topic]).with_validate_only(true),
         version,
     )?;
-    let own = wanted(run.name("own"), -1, -1);
-    if version >= OWN_COUNTS {
-        run.ask(
+    let defaults = creatable(run.name("own"), -1, -1);
+    if version >= DEFAULTS_SINCE {
+        run.call(
             "its own counts",
-            &create(vec![own]).with_validate_only(true),
+            &create(vec![defaults]).with_validate_only(true),
             version,
         )?;
     }
@@ -294,31 +298,31 @@ fn delete(version: i16, names: &[TopicName]) -> DeleteTopicsRequest {
 fn by_name(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     let nowhere = unknown_topic(run);
-    run.ask("none", &delete(version, &[]), version)?;
-    run.ask(
+    run.call("none", &delete(version, &[]), version)?;
+    run.call(
         "unknown",
         &delete(version, std::slice::from_ref(&nowhere.name)),
         version,
     )?;
     for name in ["", "..", "a b"] {
-        run.ask(
+        run.call(
             &format!("{name:?}"),
             &delete(version, &[named(name).name]),
             version,
         )?;
     }
-    run.ask(
+    run.call(
         "some",
         &delete(version, &[topic.name.clone(), nowhere.name]),
         version,
     )?;
-    run.ask(
+    run.call(
         "gone",
         &delete(version, std::slice::from_ref(&topic.name)),
         version,
     )?;
     let other = run.topic_with("other", 1, &[])?;
-    run.ask(
+    run.call(
         "twice",
         &delete(version, &[other.name.clone(), other.name]),
         version,
@@ -336,16 +340,16 @@ fn by_id(run: &mut Run, version: i16) -> Outcome {
             .with_topic_id(topic.id)
     };
     let nothing = DeleteTopicState::default().with_name(None);
-    run.ask("unknown", &of(vec![id(&nowhere)]), version)?;
-    run.ask("neither id nor name", &of(vec![nothing]), version)?;
+    run.call("unknown", &of(vec![id(&nowhere)]), version)?;
+    run.call("neither id nor name", &of(vec![nothing]), version)?;
     let both = id(&topic).with_name(Some(topic.name.clone()));
-    run.ask("both id and name", &of(vec![both]), version)?;
-    run.ask("known", &of(vec![id(&topic)]), version)?;
-    run.ask("gone", &of(vec![id(&topic)]), version)?;
+    run.call("both id and name", &of(vec![both]), version)?;
+    run.call("known", &of(vec![id(&topic)]), version)?;
+    run.call("gone", &of(vec![id(&topic)]), version)?;
     Ok(())
 }
 
-pub(super) fn more(topic: &Topic, count: i32) -> CreatePartitionsRequest {
+pub(super) fn grow(topic: &Topic, count: i32) -> CreatePartitionsRequest {
     let wanted = CreatePartitionsTopic::default()
         .with_name(topic.name.clone())
         .with_count(count)
@@ -355,13 +359,14 @@ pub(super) fn more(topic: &Topic, count: i32) -> CreatePartitionsRequest {
         .with_timeout_ms(30_000)
 }
 
-/// Up to `count`, each new one on these brokers.
-pub(super) fn more_on(topic: &Topic, count: i32, parts: &[&[i32]]) -> CreatePartitionsRequest {
+/// Builds a CreatePartitions request for `count` partitions, with `parts` as the new ones'
+/// replicas.
+pub(super) fn grow_on(topic: &Topic, count: i32, parts: &[&[i32]]) -> CreatePartitionsRequest {
     let parts = parts.iter().map(|brokers| {
         let ids = brokers.iter().map(|id| BrokerId(*id)).collect();
         CreatePartitionsAssignment::default().with_broker_ids(ids)
     });
-    let mut request = more(topic, count);
+    let mut request = grow(topic, count);
     request.topics[0].assignments = Some(parts.collect());
     request
 }
@@ -369,16 +374,16 @@ pub(super) fn more_on(topic: &Topic, count: i32, parts: &[&[i32]]) -> CreatePart
 fn partition_counts(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
     for count in [2, 1, 0, -1, 3] {
-        run.ask(&format!("{count}"), &more(&topic, count), version)?;
+        run.call(&format!("{count}"), &grow(&topic, count), version)?;
     }
-    run.wait_led(&topic.name, 3)?;
-    run.ask("3 again", &more(&topic, 3), version)?;
-    run.ask("unknown topic", &more(&unknown_topic(run), 3), version)?;
-    run.ask("a bad name", &more(&named(".."), 3), version)?;
-    run.ask("nothing", &more(&topic, 3).with_topics(Vec::new()), version)?;
-    let mut twice = more(&topic, 4);
-    twice.topics.extend(more(&topic, 5).topics);
-    run.ask("one topic twice", &twice, version)?;
+    run.wait_for_leaders(&topic.name, 3)?;
+    run.call("3 again", &grow(&topic, 3), version)?;
+    run.call("unknown topic", &grow(&unknown_topic(run), 3), version)?;
+    run.call("a bad name", &grow(&named(".."), 3), version)?;
+    run.call("nothing", &grow(&topic, 3).with_topics(Vec::new()), version)?;
+    let mut twice = grow(&topic, 4);
+    twice.topics.extend(grow(&topic, 5).topics);
+    run.call("one topic twice", &twice, version)?;
     Ok(())
 }
 
@@ -393,7 +398,7 @@ fn partition_assignments(run: &mut Run, version: i16) -> Outcome {
         ("good", 3, &[&[1000], &[1000]]),
     ];
     for (label, count, parts) in cases {
-        run.ask(label, &more_on(&topic, *count, parts), version)?;
+        run.call(label, &grow_on(&topic, *count, parts), version)?;
     }
     Ok(())
 }
@@ -401,9 +406,9 @@ fn partition_assignments(run: &mut Run, version: i16) -> Outcome {
 fn partitions_validate_only(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
     for count in [3, 1, 0] {
-        let request = more(&topic, count).with_validate_only(true);
-        run.ask(&format!("{count}"), &request, version)?;
+        let request = grow(&topic, count).with_validate_only(true);
+        run.call(&format!("{count}"), &request, version)?;
     }
-    run.ask("in earnest", &more(&topic, 3), version)?;
+    run.call("in earnest", &grow(&topic, 3), version)?;
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! Transactions: AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn, WriteTxnMarkers, and
-//! what administrators see of one that is open.
+//! the admin view of an open transaction.
 
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -21,26 +21,26 @@ use thalweg::wire::ApiKey;
 use super::Case;
 use super::broker::wait_transactions;
 use super::groups::{group, wait_coordinator};
-use super::help::*;
+use super::helpers::*;
 use crate::run::{Outcome, Run, Stop, Topic};
 
-/// The last transaction's markers are still being written.
+/// The error code CONCURRENT_TRANSACTIONS: the previous markers are still being written.
 const CONCURRENT: i16 = 51;
 
 pub const CASES: &[Case] = &[
     Case::new(ApiKey::AddPartitionsToTxn, "partitions", partitions)
         .until(3)
-        .alone(),
+        .exclusive(),
     Case::new(ApiKey::AddPartitionsToTxn, "several", several)
         .since(4)
-        .alone(),
-    Case::new(ApiKey::EndTxn, "ends", ends).until(4).alone(),
-    Case::new(ApiKey::AddOffsetsToTxn, "offsets", offsets).alone(),
+        .exclusive(),
+    Case::new(ApiKey::EndTxn, "ends", ends).until(4).exclusive(),
+    Case::new(ApiKey::AddOffsetsToTxn, "offsets", offsets).exclusive(),
     Case::new(ApiKey::TxnOffsetCommit, "commits", commits)
         .until(4)
-        .alone(),
-    Case::new(ApiKey::WriteTxnMarkers, "markers", markers).alone(),
-    Case::new(ApiKey::ListTransactions, "open", seen).alone(),
+        .exclusive(),
+    Case::new(ApiKey::WriteTxnMarkers, "markers", markers).exclusive(),
+    Case::new(ApiKey::ListTransactions, "open", admin_view).exclusive(),
 ];
 
 /// A producer with its transactional id.
@@ -50,14 +50,14 @@ pub struct Producer {
     pub epoch: i16,
 }
 
-pub fn begin(run: &Run, suffix: &str) -> Result<Producer, Stop> {
+pub fn init_producer(run: &Run, suffix: &str) -> Result<Producer, Stop> {
     wait_transactions(run)?;
     let name = TransactionalId(run.name(suffix));
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(name.clone()))
         .with_transaction_timeout_ms(60_000);
     let begun = run.wait("a transactional producer", |run| {
-        let reply = run.quietly(&request, 4)?;
+        let reply = run.unrecorded(&request, 4)?;
         Ok((reply.error_code == 0).then_some(reply))
     })?;
     Ok(Producer {
@@ -88,9 +88,9 @@ impl Producer {
     }
 
     /// Adds partition 0, once the last transaction has ended.
-    fn go_on(&self, run: &Run, topic: &Topic) -> Outcome {
+    fn begin_next(&self, run: &Run, topic: &Topic) -> Outcome {
         run.wait("the end of the last transaction", |run| {
-            let reply = run.quietly(&self.add(topic, &[0]), 3)?;
+            let reply = run.unrecorded(&self.add(topic, &[0]), 3)?;
             let part = &reply.results_by_topic_v3_and_below[0].results_by_partition[0];
             Ok((part.partition_error_code != CONCURRENT).then_some(()))
         })
@@ -99,30 +99,32 @@ impl Producer {
 
 fn partitions(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
-    let own = begin(run, "tx")?;
-    run.ask("one", &own.add(&topic, &[0]), version)?;
-    run.ask("again and another", &own.add(&topic, &[0, 1]), version)?;
-    run.ask("unknown partition", &own.add(&topic, &[0, 7]), version)?;
+    let producer = init_producer(run, "tx")?;
+    run.call("one", &producer.add(&topic, &[0]), version)?;
+    run.call("again and another", &producer.add(&topic, &[0, 1]), version)?;
+    run.call("unknown partition", &producer.add(&topic, &[0, 7]), version)?;
     let nowhere = unknown_topic(run);
-    run.ask("unknown topic", &own.add(&nowhere, &[0]), version)?;
-    let other = own.add(&topic, &[0]).with_v3_and_below_producer_epoch(9);
-    run.ask("another epoch", &other, version)?;
-    let other = own
+    run.call("unknown topic", &producer.add(&nowhere, &[0]), version)?;
+    let other = producer
+        .add(&topic, &[0])
+        .with_v3_and_below_producer_epoch(9);
+    run.call("another epoch", &other, version)?;
+    let other = producer
         .add(&topic, &[0])
         .with_v3_and_below_producer_id(7.into());
-    run.ask("another producer", &other, version)?;
+    run.call("another producer", &other, version)?;
     let unknown = TransactionalId(run.name("unknown"));
-    let other = own.add(&topic, &[0]);
+    let other = producer.add(&topic, &[0]);
     let unknown = other.clone().with_v3_and_below_transactional_id(unknown);
-    run.ask("unknown id", &unknown, version)?;
+    run.call("unknown id", &unknown, version)?;
     let empty = other.with_v3_and_below_transactional_id(TransactionalId("".into()));
-    run.ask("no id", &empty, version)?;
+    run.call("no id", &empty, version)?;
     Ok(())
 }
 
 fn several(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
-    let (one, other) = (begin(run, "one")?, begin(run, "other")?);
+    let (one, other) = (init_producer(run, "one")?, init_producer(run, "other")?);
     let add = |producer: &Producer, partitions: &[i32]| {
         AddPartitionsToTxnTransaction::default()
             .with_transactional_id(producer.name.clone())
@@ -149,66 +151,69 @@ fn several(run: &mut Run, version: i16) -> Outcome {
         ),
     ] {
         let request = AddPartitionsToTxnRequest::default().with_transactions(transactions);
-        run.ask(label, &request, version)?;
+        run.call(label, &request, version)?;
     }
-    run.quietly(&one.end(false), 3).map(drop)
+    run.unrecorded(&one.end(false), 3).map(drop)
 }
 
 fn ends(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
-    let own = begin(run, "tx")?;
-    run.ask("nothing has begun", &own.end(true), version)?;
-    own.go_on(run, &topic)?;
+    let producer = init_producer(run, "tx")?;
+    run.call("nothing has begun", &producer.end(true), version)?;
+    producer.begin_next(run, &topic)?;
     let batch = records(run, 2)
-        .producer(own.id, own.epoch, 0)
+        .producer(producer.id, producer.epoch, 0)
         .transactional();
     let request = produce(9, &topic, vec![(0, Some(batch.build()))]);
-    run.quietly(&request.with_transactional_id(Some(own.name.clone())), 9)?;
-    run.ask(
+    run.unrecorded(
+        &request.with_transactional_id(Some(producer.name.clone())),
+        9,
+    )?;
+    run.call(
         "another epoch",
-        &own.end(true).with_producer_epoch(9),
+        &producer.end(true).with_producer_epoch(9),
         version,
     )?;
-    run.ask(
+    run.call(
         "another producer",
-        &own.end(true).with_producer_id(7.into()),
+        &producer.end(true).with_producer_id(7.into()),
         version,
     )?;
-    run.ask("commits", &own.end(true), version)?;
-    own.go_on(run, &topic)?;
-    run.ask("aborts", &own.end(false), version)?;
+    run.call("commits", &producer.end(true), version)?;
+    producer.begin_next(run, &topic)?;
+    run.call("aborts", &producer.end(false), version)?;
     let describe = DescribeTransactionsRequest::default();
-    let describe = describe.with_transactional_ids(vec![own.name.clone()]);
+    let describe = describe.with_transactional_ids(vec![producer.name.clone()]);
     run.wait("the end", |run| {
-        let reply = run.quietly(&describe, 0)?;
+        let reply = run.unrecorded(&describe, 0)?;
         let state = &reply.transaction_states[0].transaction_state;
         Ok((state.as_str() == "CompleteAbort").then_some(()))
     })?;
-    run.ask("aborts again", &own.end(false), version)?;
-    run.ask("turns round", &own.end(true), version)?;
-    run.ask("then described", &describe, 0)?;
+    run.call("aborts again", &producer.end(false), version)?;
+    run.call("turns round", &producer.end(true), version)?;
+    run.call("then described", &describe, 0)?;
     let fetch: FetchRequest = fetch(11, &topic, &[(0, 0)]);
-    run.ask("then read", &fetch.with_isolation_level(1), 11)?;
+    run.call("then read", &fetch.with_isolation_level(1), 11)?;
     Ok(())
 }
 
 fn offsets(run: &mut Run, version: i16) -> Outcome {
-    let own = begin(run, "tx")?;
+    let producer = init_producer(run, "tx")?;
     let group = group(run);
     wait_coordinator(run, &group)?;
     let request = AddOffsetsToTxnRequest::default()
-        .with_transactional_id(own.name.clone())
-        .with_producer_id(own.id.into())
-        .with_producer_epoch(own.epoch)
+        .with_transactional_id(producer.name.clone())
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
         .with_group_id(group);
-    run.ask("a group", &request, version)?;
-    run.ask("again", &request, version)?;
-    run.ask(
+    run.call("a group", &request, version)?;
+    run.call("again", &request, version)?;
+    run.call(
         "another epoch",
         &request.clone().with_producer_epoch(9),
         version,
     )?;
-    run.ask(
+    run.call(
         "another producer",
         &request.with_producer_id(7.into()),
         version,
@@ -218,15 +223,15 @@ fn offsets(run: &mut Run, version: i16) -> Outcome {
 
 fn commits(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
-    let own = begin(run, "tx")?;
+    let producer = init_producer(run, "tx")?;
     let group = group(run);
     wait_coordinator(run, &group)?;
     let adds = AddOffsetsToTxnRequest::default()
-        .with_transactional_id(own.name.clone())
-        .with_producer_id(own.id.into())
-        .with_producer_epoch(own.epoch)
+        .with_transactional_id(producer.name.clone())
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
         .with_group_id(group.clone());
-    run.quietly(&adds, 3)?;
+    run.unrecorded(&adds, 3)?;
     let commit = |partition: i32| {
         let part = TxnOffsetCommitRequestPartition::default()
             .with_partition_index(partition)
@@ -236,88 +241,95 @@ fn commits(run: &mut Run, version: i16) -> Outcome {
             .with_name(topic.name.clone())
             .with_partitions(vec![part]);
         let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(own.name.clone())
+            .with_transactional_id(producer.name.clone())
             .with_group_id(group.clone())
-            .with_producer_id(own.id.into())
-            .with_producer_epoch(own.epoch)
+            .with_producer_id(producer.id.into())
+            .with_producer_epoch(producer.epoch)
             .with_topics(vec![topic]);
         match version {
             ..3 => request,
             _ => request.with_generation_id(-1),
         }
     };
-    run.ask("an offset", &commit(0), version)?;
-    run.ask("unknown partition", &commit(7), version)?;
+    run.call("an offset", &commit(0), version)?;
+    run.call("unknown partition", &commit(7), version)?;
     if version >= 3 {
         let of_nobody = commit(0)
             .with_generation_id(3)
             .with_member_id("nobody".into());
-        run.ask("of no member", &of_nobody, version)?;
+        run.call("of no member", &of_nobody, version)?;
     }
-    run.ask("ended", &own.end(true), 3)?;
+    run.call("ended", &producer.end(true), 3)?;
     Ok(())
 }
 
 fn markers(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(1)?;
-    let own = begin(run, "tx")?;
+    let producer = init_producer(run, "tx")?;
     let of = |partitions: &[i32], epoch: i16| {
         let topic = WritableTxnMarkerTopic::default()
             .with_name(topic.name.clone())
             .with_partition_indexes(partitions.to_vec());
         let marker = WritableTxnMarker::default()
-            .with_producer_id(own.id.into())
+            .with_producer_id(producer.id.into())
             .with_producer_epoch(epoch)
             .with_topics(vec![topic]);
         WriteTxnMarkersRequest::default().with_markers(vec![marker])
     };
-    run.ask("one", &of(&[0], own.epoch), version)?;
-    run.ask("of a later epoch", &of(&[0], own.epoch + 1), version)?;
-    run.ask("of an older epoch", &of(&[0], own.epoch), version)?;
-    run.ask("unknown partition", &of(&[7], own.epoch), version)?;
-    run.ask("none", &WriteTxnMarkersRequest::default(), version)?;
+    run.call("one", &of(&[0], producer.epoch), version)?;
+    run.call("of a later epoch", &of(&[0], producer.epoch + 1), version)?;
+    run.call("of an older epoch", &of(&[0], producer.epoch), version)?;
+    run.call("unknown partition", &of(&[7], producer.epoch), version)?;
+    run.call("none", &WriteTxnMarkersRequest::default(), version)?;
     Ok(())
 }
 
-fn seen(run: &mut Run, version: i16) -> Outcome {
+fn admin_view(run: &mut Run, version: i16) -> Outcome {
     let topic = run.topic(2)?;
-    let own = begin(run, "tx")?;
-    own.go_on(run, &topic)?;
+    let producer = init_producer(run, "tx")?;
+    producer.begin_next(run, &topic)?;
     let batch = records(run, 2)
-        .producer(own.id, own.epoch, 0)
+        .producer(producer.id, producer.epoch, 0)
         .transactional();
     let request = produce(9, &topic, vec![(0, Some(batch.build()))]);
-    run.quietly(&request.with_transactional_id(Some(own.name.clone())), 9)?;
+    run.unrecorded(
+        &request.with_transactional_id(Some(producer.name.clone())),
+        9,
+    )?;
 
     let all = ListTransactionsRequest::default();
     let ongoing = all.clone().with_state_filters(vec!["Ongoing".into()]);
     let ended = all
         .clone()
         .with_state_filters(vec!["CompleteCommit".into()]);
-    let of_it = all.clone().with_producer_id_filters(vec![own.id.into()]);
-    let mut asked = vec![("all", all.clone()), ("ongoing", ongoing), ("ended", ended)];
-    asked.push(("of its producer", of_it));
+    let of_it = all
+        .clone()
+        .with_producer_id_filters(vec![producer.id.into()]);
+    let mut requests = vec![("all", all.clone()), ("ongoing", ongoing), ("ended", ended)];
+    requests.push(("of its producer", of_it));
     if version >= 1 {
-        asked.push(("for an hour", all.clone().with_duration_filter(3_600_000)));
+        requests.push(("for an hour", all.clone().with_duration_filter(3_600_000)));
     }
     if version >= 2 {
         let pattern = all.with_transactional_id_pattern(Some(".*-tx".into()));
-        asked.push(("by its name", pattern));
+        requests.push(("by its name", pattern));
     }
-    for (label, request) in asked {
-        // Others may have left theirs.
-        let listed = run.quietly(&request, version)?.transaction_states;
-        let row = listed.iter().find(|row| row.transactional_id == own.name);
-        run.show(label, &row);
+    for (label, request) in requests {
+        // Ignore transactions that other scripts left open.
+        let listed = run.unrecorded(&request, version)?.transaction_states;
+        let row = listed
+            .iter()
+            .find(|row| row.transactional_id == producer.name);
+        run.record_part(label, &row);
     }
     let describe = DescribeTransactionsRequest::default();
-    let describe = describe.with_transactional_ids(vec![own.name.clone()]);
-    run.ask("described", &describe, 0)?;
+    let describe = describe.with_transactional_ids(vec![producer.name.clone()]);
+    run.call("described", &describe, 0)?;
     let written = ProducersOf::default()
         .with_name(topic.name.clone())
         .with_partition_indexes(vec![0, 1]);
     let producers = DescribeProducersRequest::default().with_topics(vec![written]);
-    run.ask("its producer", &producers, 0)?;
-    run.quietly(&own.end(true), 3)?;
+    run.call("its producer", &producers, 0)?;
+    run.unrecorded(&producer.end(true), 3)?;
     Ok(())
 }

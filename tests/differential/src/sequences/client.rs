@@ -12,7 +12,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use crate::connection::{Connection, Received};
 
-/// A sequence fails if a broker has not reached an expected state after 25 s.
+/// The maximum time for a broker to reach an expected state.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 const BACKOFF_MIN: Duration = Duration::from_millis(4);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
@@ -22,13 +22,13 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 const RETRIABLE: [i16; 4] = [14, 15, 16, 51];
 const GROUP_RESOURCE: i8 = 32;
 
-/// The error says why the sequence cannot continue on this broker.
+/// A result whose error explains why the sequence cannot continue on this broker.
 pub type Fallible<T = ()> = Result<T, String>;
 
 pub struct Client {
     address: SocketAddr,
     connection: Connection,
-    /// Begins every name, so that no two sequences share a topic, group or transactional id.
+    /// The prefix of every name, so that sequences share no topic, group or transactional id.
     prefix: String,
     /// Milliseconds since 1970, the same for both brokers.
     pub now: i64,
@@ -89,7 +89,7 @@ impl Client {
         StrBytes::from_string(format!("{}-{suffix}", self.prefix))
     }
 
-    /// The only group of the sequence.
+    /// Returns the id of the sequence's only group.
     pub fn group(&self) -> GroupId {
         GroupId(self.name("group"))
     }
@@ -155,12 +155,12 @@ fn open(address: SocketAddr) -> Fallible<Connection> {
     Connection::open(address).map_err(|error| format!("connect: {error}"))
 }
 
-/// The first error among the codes of a response, or 0.
+/// Returns the first nonzero error code, or 0.
 pub fn first_error(codes: impl IntoIterator<Item = i16>) -> i16 {
     codes.into_iter().find(|code| *code != 0).unwrap_or(0)
 }
 
-/// For requests that must succeed for the sequence to continue.
+/// Converts a nonzero error code into an error that stops the sequence.
 pub fn succeeded(what: &str, code: i16) -> Fallible {
     match code {
         0 => Ok(()),

@@ -22,18 +22,18 @@ pub enum Step {
     Topic(TopicChange),
     Member(MemberChange),
     Stabilize,
-    /// The member commits each partition, its own or not, in a transaction if a version is given.
+    /// The member commits every partition, owned or not, in a transaction if a version is given.
     Commit(usize, Epoch, Option<Version>),
     CommitWithoutMember(Partition),
     DeleteOffset(Partition),
     DeleteGroup,
 }
 
-/// Which of its epochs a member commits with.
+/// The member epoch to send with a commit.
 #[derive(Clone, Copy, Debug)]
 pub enum Epoch {
     Current,
-    /// As when a commit crosses a heartbeat (KIP-1251).
+    /// The previous epoch, as when a commit races with a heartbeat (KIP-1251).
     Previous,
     Future,
 }
@@ -101,7 +101,7 @@ impl GroupPlayer {
         })
     }
 
-    /// Observes the error codes by how the member stands to each partition.
+    /// Commits every partition and records the error codes, grouped by the member's ownership.
     fn commit_all(
         &mut self,
         member: &Member,

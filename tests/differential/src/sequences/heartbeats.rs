@@ -26,7 +26,7 @@ pub enum Protocol {
     Streams,
 }
 
-/// What a member sends. Like a real client, it sends its subscription only when that is news.
+/// A member's heartbeat. As in a real client, the subscription is sent only when it changes.
 pub struct Heartbeat<'a> {
     pub member_id: StrBytes,
     pub instance_id: Option<StrBytes>,
@@ -39,7 +39,7 @@ pub struct HeartbeatResult {
     pub code: i16,
     pub epoch: i32,
     pub interval_ms: i32,
-    /// None if it has not changed.
+    /// The new assignment, or `None` if it is unchanged.
     pub assignment: Option<Partitions>,
 }
 
@@ -66,7 +66,7 @@ macro_rules! describe {
 }
 
 impl Protocol {
-    /// What the names of the protocol's group configs begin with.
+    /// Returns the prefix of the protocol's group config names.
     pub fn config_prefix(self) -> &'static str {
         match self {
             Self::Consumer { .. } => "consumer",
@@ -179,7 +179,7 @@ fn share(
     })
 }
 
-/// Leaves out topic ids that are not known any more, as clients do.
+/// Resolves the topic ids of an assignment, skipping unknown ids as clients do.
 fn resolve(topics: &Topics, assigned: impl Iterator<Item = (Uuid, Vec<i32>)>) -> Partitions {
     flatten(assigned.filter_map(|(id, partitions)| Some((topics.index_of_id(id)?, partitions))))
 }

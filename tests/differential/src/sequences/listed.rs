@@ -1,15 +1,15 @@
-//! The differences from Kafka 4.4.0 that the sequences meet and that are intended. A difference
-//! that no longer occurs in its seed fails the run.
+//! Intended differences from Kafka 4.4.0 in the random sequences. A difference that no longer
+//! occurs in its seed fails the run.
 
 use super::outcome::Mismatch;
-use crate::compare::fits;
+use crate::compare::glob_matches;
 
 pub struct Listed {
     /// The kind of sequence and the step, as a failing seed prints them. `*` stands for anything.
     step: &'static str,
     /// The error codes of Kafka and Thalweg.
     errors: [&'static str; 2],
-    /// A seed that meets the difference. It is one of the default seeds.
+    /// A seed that triggers the difference. Every default run includes it.
     pub seed: u64,
     pub why: &'static str,
 }
@@ -29,10 +29,10 @@ pub const LISTED: &[Listed] = &[
     },
 ];
 
-/// The index of the entry that covers a mismatch in this step.
+/// Returns the index of the entry that covers a mismatch in `step`.
 pub fn find(step: &str, found: &Mismatch) -> Option<usize> {
     let errors = [found.kafka.as_str(), found.ours.as_str()];
     let is_error = found.name == "error";
-    let covers = |it: &Listed| is_error && it.errors == errors && fits(it.step, step);
+    let covers = |it: &Listed| is_error && it.errors == errors && glob_matches(it.step, step);
     LISTED.iter().position(covers)
 }

@@ -1,8 +1,8 @@
 //! The members of a consumer, share or streams group: they join, leave, change their subscription
 //! and time out, and heartbeat until the group is stable.
 //!
-//! Which member gets which partition is the broker's choice. Observed is only that every
-//! subscribed partition is assigned, to a subscriber, and outside share groups to one at a time.
+//! The assignment is the broker's choice. The test checks only that every subscribed partition is
+//! assigned to a subscriber, and, except in share groups, to one at a time.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ const SUBSCRIPTIONS: &[&[usize]] = &[ALL_TOPICS, ALL_TOPICS, &[0], &[1]];
 const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// A session timeout, and the heartbeat interval by which a member sees that it applies.
+/// A session timeout, with a heartbeat interval that shows a member when the config is applied.
 #[derive(Clone, Copy)]
 struct Timing {
     session_ms: i32,
@@ -41,7 +41,7 @@ const SHORT: Timing = Timing {
 
 #[derive(Clone, Copy, Debug)]
 pub enum MemberChange {
-    /// The member, and the topics that it subscribes to.
+    /// The member joins, subscribing to the given topics.
     Join(usize, &'static [usize]),
     Subscribe(usize, &'static [usize]),
     Leave(usize),
@@ -55,12 +55,12 @@ pub enum MemberChange {
     LateHeartbeat(usize),
 }
 
-/// Which members are in the group, for the generators.
+/// The group membership, as tracked by the step generators.
 #[derive(Default)]
 pub struct Roster {
     is_present: [bool; MEMBERS],
     has_joined: [bool; MEMBERS],
-    /// Each timeout takes a second, so a sequence has at most one.
+    /// Whether a member has timed out. A timeout takes a second, so a sequence has at most one.
     has_timed_out: bool,
 }
 
@@ -95,7 +95,7 @@ impl Roster {
         }
     }
 
-    /// Lets every member leave.
+    /// Removes all members and returns their leave steps.
     pub fn empty(&mut self) -> Vec<MemberChange> {
         let was_present = std::mem::take(&mut self.is_present);
         let present = (0..MEMBERS).filter(|member| was_present[*member]);
@@ -103,12 +103,12 @@ impl Roster {
     }
 }
 
-/// Half of the members of a consumer group have an instance id (KIP-345).
+/// Returns whether the member is static (KIP-345), as half of a consumer group's members are.
 fn is_static(protocol: Protocol, member: usize) -> bool {
     matches!(protocol, Protocol::Consumer { .. }) && member % 2 == 1
 }
 
-/// What a client knows of its membership. It keeps that after it has left.
+/// A member's client-side state, which is kept after it leaves.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
     pub id: StrBytes,
@@ -117,7 +117,7 @@ pub struct Member {
     pub epoch: i32,
     /// The epoch before the current one, if the member has had another since it joined.
     pub previous_epoch: Option<i32>,
-    /// Its partitions, each with the epoch in which it was assigned.
+    /// The member's partitions, each with the epoch in which it was assigned.
     pub owned: BTreeMap<Partition, i32>,
     subscription: &'static [usize],
 }
@@ -240,8 +240,8 @@ impl Group {
         succeeded("leaving", self.send(member, epoch, false)?.code)
     }
 
-    /// Only this member heartbeats while the session timeout is short. The sessions of the others
-    /// stay long, so they cannot expire on a slow machine.
+    /// Expires a member's session. Only this member heartbeats while the session timeout is short,
+    /// so the other sessions cannot expire on a slow machine.
     fn time_out(&mut self, member: usize) -> Fallible {
         self.set_timing(SHORT)?;
         let mut backoff = Backoff::new();
@@ -315,8 +315,8 @@ impl Group {
     }
 
     fn check_exclusive(&self, member: usize) -> Fallible {
-        let own = self.members[member].partitions();
-        let overlaps = |other: &usize| !self.members[*other].partitions().is_disjoint(&own);
+        let owned = self.members[member].partitions();
+        let overlaps = |other: &usize| !self.members[*other].partitions().is_disjoint(&owned);
         match self.present().filter(|it| *it != member).find(overlaps) {
             Some(other) if self.protocol != Protocol::Share => {
                 Err(format!("members {member} and {other} own one partition"))
@@ -325,7 +325,7 @@ impl Group {
         }
     }
 
-    /// Lets all members heartbeat until every subscribed partition is assigned and nothing moves.
+    /// Sends heartbeats for all members until every subscribed partition is stably assigned.
     pub fn stabilize(&mut self, outcome: &mut Outcome) -> Fallible {
         let mut backoff = Backoff::new();
         loop {
@@ -351,7 +351,7 @@ impl Group {
         Ok(())
     }
 
-    /// The partitions that the member may be assigned.
+    /// Returns the partitions that the member may be assigned.
     fn subscribed(&self, member: usize) -> Partitions {
         let layout = &self.topics.layout;
         let is_ready = self.protocol != Protocol::Streams || layout.has_all_topics();
@@ -390,7 +390,7 @@ impl Group {
         }
     }
 
-    /// No member could take a partition from another that has at least two more.
+    /// Returns whether no member could take a partition from another that has at least two more.
     fn is_balanced(&self) -> bool {
         let could_take = |taker: usize, giver: usize| {
             let given = self.members[giver].partitions();

@@ -1,12 +1,12 @@
 //! Seeded random sequences for share groups, consumer groups, streams groups and transactions.
 //!
-//! A seed determines a list of steps, which is played on each broker. Compared is what an
-//! application can observe in each step (`outcome`), not the broker's free choices, such as epochs
-//! or which member gets which partition. No step relies on elapsed time: each waits for a
-//! condition, and a timeout is short only while the step that provokes it is played.
+//! A seed determines a list of steps, which is played on each broker. Only what an application can
+//! observe is compared (`outcome`), not the broker's free choices, such as epochs or which member
+//! gets which partition. No step relies on elapsed time: each waits for a condition, and a timeout
+//! is short only during the step that provokes it.
 //!
-//! A new kind of step is a variant of `Step` in `shares`, `groups` or `transactions`, with a line
-//! in `generate` and one in `play`. That changes the steps of every seed of that kind.
+//! To add a kind of step, add a variant of `Step` in `shares`, `groups` or `transactions`, with a
+//! line in `generate` and one in `play`. That changes the steps of every seed of that kind.
 
 mod client;
 mod draw;
@@ -38,20 +38,20 @@ use heartbeats::Protocol;
 use listed::LISTED;
 use outcome::{Mismatch, Outcome, mismatches};
 
-/// A run without flags plays these seeds, the kept ones, and those of the listed differences.
+/// The seeds of a default run, along with `REGRESSION_SEEDS` and those of the listed differences.
 const DEFAULT_SEEDS: Range<u64> = 0..28;
 
-/// Later seeds that have found a fault.
-const KEPT_SEEDS: [u64; 3] = [1028, 1134, 1486];
+/// Seeds that have found a bug.
+const REGRESSION_SEEDS: [u64; 3] = [1028, 1134, 1486];
 
 /// How many seeds are played at once, so that their waiting overlaps.
 const CONCURRENCY: usize = 12;
 
-/// How often a sequence is played on Kafka at most. Like `steady`, a later answer of Kafka's counts
-/// if its first one differs from ours, while we have only one attempt.
+/// The maximum number of attempts on Kafka, whose responses can be transient (see `retry`). Thalweg
+/// gets only one attempt.
 const KAFKA_ATTEMPTS: u32 = 3;
 
-/// The indexes of the listed differences that a seed met. None if it failed.
+/// The indexes of the listed differences that a seed hit, or `None` if the seed failed.
 type Verdict = Option<BTreeSet<usize>>;
 
 /// Plays the steps of one kind of sequence on one broker.
@@ -73,7 +73,7 @@ pub struct Sequences {
 
 pub fn default_seeds() -> Vec<u64> {
     let seeds = DEFAULT_SEEDS
-        .chain(KEPT_SEEDS)
+        .chain(REGRESSION_SEEDS)
         .chain(LISTED.iter().map(|it| it.seed));
     Vec::from_iter(seeds.collect::<BTreeSet<_>>())
 }
@@ -81,10 +81,10 @@ pub fn default_seeds() -> Vec<u64> {
 impl Sequences {
     /// Plays the seeds, prints those that fail, and returns whether all passed.
     pub fn run(&self, seeds: Vec<u64>) -> bool {
-        let began = Instant::now();
+        let started = Instant::now();
         let queue = Mutex::new(seeds.into_iter());
         let next = || queue.lock().ok()?.next();
-        let work = || Vec::from_iter(std::iter::from_fn(next).map(|it| (it, self.judge(it))));
+        let work = || Vec::from_iter(std::iter::from_fn(next).map(|it| (it, self.run_seed(it))));
         let verdicts: Vec<(u64, Verdict)> = thread::scope(|scope| {
             let workers: Vec<_> = (0..CONCURRENCY).map(|_| scope.spawn(work)).collect();
             let results = workers.into_iter().map(|it| it.join());
@@ -92,25 +92,25 @@ impl Sequences {
         });
         let failed = verdicts.iter().filter(|it| it.1.is_none());
         let failed: BTreeSet<u64> = failed.map(|it| it.0).collect();
-        let mut is_well = failed.is_empty();
+        let mut passed = failed.is_empty();
         for (index, listed) in LISTED.iter().enumerate() {
             let is_without = |met: &BTreeSet<usize>| !met.contains(&index);
-            let mut own = verdicts.iter().filter(|it| it.0 == listed.seed);
-            if own.any(|it| it.1.as_ref().is_some_and(is_without)) {
+            let mut of_seed = verdicts.iter().filter(|it| it.0 == listed.seed);
+            if of_seed.any(|it| it.1.as_ref().is_some_and(is_without)) {
                 println!("GONE     seed {}: {}", listed.seed, listed.why);
-                is_well = false;
+                passed = false;
             }
         }
         println!(
             "differential: {} random sequences in {:.0?}; failed seeds: {failed:?}",
             verdicts.len(),
-            began.elapsed(),
+            started.elapsed(),
         );
-        is_well
+        passed
     }
 
-    /// The kinds take turns, so that any four consecutive seeds cover all of them.
-    fn judge(&self, seed: u64) -> Verdict {
+    /// Runs one seed. The kind of sequence rotates, so any four consecutive seeds cover all kinds.
+    fn run_seed(&self, seed: u64) -> Verdict {
         let random = &mut Random::with_seed(seed);
         let protocol = match seed % 4 {
             0 => {
@@ -172,7 +172,7 @@ impl Sequences {
     }
 }
 
-/// The outcome of each step, up to the first that stops the sequence.
+/// Plays the steps and returns their outcomes, up to the first that stops the sequence.
 fn play<P: Player>(mut player: Fallible<P>, steps: &[P::Step]) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for (index, step) in steps.iter().enumerate() {
@@ -198,7 +198,7 @@ fn play<P: Player>(mut player: Fallible<P>, steps: &[P::Step]) -> Vec<Outcome> {
     outcomes
 }
 
-/// Each step with Kafka's outcome, and below it the observations that differ.
+/// Formats each step with Kafka's outcome, followed by the observations that differ.
 fn trace(steps: &[impl Debug], kafka: &[Outcome], found: &[Mismatch]) -> String {
     let mut text = String::new();
     for (index, (step, outcome)) in steps.iter().zip(kafka).enumerate() {

@@ -28,7 +28,7 @@ pub struct Commit {
 }
 
 impl Commit {
-    /// A commit of an admin tool, or of a consumer that assigns partitions to itself.
+    /// Creates a commit as sent by an admin tool or a consumer with manual assignment.
     pub fn without_member(partition: Partition, offset: i64) -> Self {
         Self {
             member_id: StrBytes::default(),

@@ -10,7 +10,7 @@ pub struct Outcome(BTreeMap<String, Observation>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Observation {
     value: String,
-    /// Whether it can be made depends on a free choice of the broker, such as the assignment.
+    /// Whether the observation may be absent because of a free choice, such as the assignment.
     is_optional: bool,
 }
 
@@ -28,12 +28,12 @@ pub struct Mismatch {
 const STOPPED: &str = "stopped";
 
 impl Outcome {
-    /// Records what both brokers must show.
+    /// Records an observation that must be equal on both brokers.
     pub fn observe(&mut self, name: impl Into<String>, value: impl Debug) {
         self.insert(name.into(), format!("{value:?}"), false);
     }
 
-    /// Records what is compared only if the other broker gave the occasion to observe it, too.
+    /// Records an observation that is compared only if it is made on both brokers.
     pub fn observe_optional(&mut self, name: impl Into<String>, value: impl Debug) {
         self.insert(name.into(), format!("{value:?}"), true);
     }
@@ -58,8 +58,8 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Every difference, in the order of the steps. A sequence that stopped early is a difference even
-/// if it did so on both brokers, because its remaining steps were not compared.
+/// Returns all differences in step order. A sequence that stopped early is a difference even if it
+/// did so on both brokers, because its remaining steps were not compared.
 pub fn mismatches(kafka: &[Outcome], ours: &[Outcome]) -> Vec<Mismatch> {
     let mut found = Vec::new();
     for (step, (kafka, ours)) in kafka.iter().zip(ours).enumerate() {

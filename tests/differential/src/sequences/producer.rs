@@ -16,7 +16,7 @@ use thalweg::wire::batch::BatchBuilder;
 use super::client::{Client, Fallible, first_error, succeeded};
 use super::offsets::Commit;
 use super::topics::{Partition, Topics, produced};
-use crate::scripts::help::produce;
+use crate::scripts::helpers::produce;
 
 /// A transaction timeout that no sequence reaches.
 pub const LONG_TIMEOUT_MS: i32 = 600_000;
@@ -29,7 +29,7 @@ pub enum Version {
     V2,
 }
 
-/// The methods that send a request return its error code.
+/// A transactional producer. Methods that send a request return its error code.
 #[derive(Clone, Debug)]
 pub struct Producer {
     transactional_id: TransactionalId,

@@ -18,7 +18,7 @@ pub enum Acknowledgement {
     Reject = 3,
 }
 
-/// How much a member asks for.
+/// The record limit of a ShareFetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchSize {
     pub max_records: i32,
@@ -36,7 +36,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// The first fetch opens the session.
+    /// Creates a session, which the first fetch opens on the broker.
     pub fn new(member_id: StrBytes, partitions: Partitions) -> Self {
         Self {
             member_id,
@@ -99,7 +99,7 @@ impl Session {
         Ok(fetched)
     }
 
-    /// Returns the error code of the partition.
+    /// Acknowledges records of one partition and returns its error code.
     pub fn acknowledge(
         &mut self,
         client: &mut Client,

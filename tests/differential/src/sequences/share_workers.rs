@@ -21,23 +21,24 @@ const LOCK_DURATION: &str = "share.record.lock.duration.ms";
 const LONG_LOCK_MS: i32 = 60_000;
 const SHORT_LOCK_MS: i32 = 1_000;
 
-/// What the application does with a record.
+/// The way the application handles a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handling {
     Accept,
     Reject,
     /// The worker releases the record the given number of times, and then accepts it.
     Release(i16),
-    /// It fails, and releases all records that it fetched from the partition with this one.
+    /// The worker fails, and releases this record and all others fetched with it from the
+    /// partition.
     Fail,
 }
 
-/// What happens to the first records that are acquired, before the others are processed.
+/// A fault applied to the first acquired records, before normal processing starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
     None,
     CloseSession,
-    /// They are never acknowledged, and come back when their lock expires.
+    /// The records are not acknowledged, and are redelivered when their lock expires.
     LockTimeout,
 }
 
@@ -57,7 +58,7 @@ struct Progress {
     accepted: Vec<(usize, i16)>,
     /// The numbers of the other records, with their last delivery count.
     others: BTreeMap<usize, i16>,
-    /// The delivery counts depend on which records the broker happened to deliver together.
+    /// Whether delivery counts depend on how the broker grouped records, and so cannot be compared.
     has_free_counts: bool,
 }
 
@@ -66,7 +67,7 @@ impl Progress {
         self.reached >= Some(self.marker) && self.pending.is_empty()
     }
 
-    /// Notes a delivery, and what the member does with the record.
+    /// Records a delivery and its acknowledgement.
     fn note(&mut self, (offset, count): (i64, i16), number: Option<usize>, ack: Acknowledgement) {
         self.reached = self.reached.max(Some(offset));
         if ack == Acknowledgement::Release && count < DELIVERY_LIMIT {
@@ -197,8 +198,8 @@ impl Workers<'_> {
         ))
     }
 
-    /// A partition that starts at the latest offset skips the markers before its first fetch, so
-    /// it gets another until it has delivered something.
+    /// Appends an end marker to each partition that has delivered nothing yet. A partition that
+    /// starts at the latest offset skips the markers written before its first fetch.
     fn append_markers(&mut self) -> Fallible {
         let Group { client, topics, .. } = &mut *self.group;
         for (partition, progress) in &mut self.progress {

@@ -25,7 +25,7 @@ pub enum Step {
     StartAt(&'static str),
     Topic(TopicChange),
     Member(MemberChange),
-    /// One batch. The application accepts all of its records, except for the one at `special`.
+    /// Produces one batch. The application accepts all its records except the one at `special`.
     Produce {
         to: Partition,
         records: usize,
@@ -112,7 +112,7 @@ fn draw_produce(random: &mut Random, to: Partition) -> Step {
 pub struct SharePlayer {
     group: Group,
     records: Records,
-    /// How many records were produced. That is the number of the next one.
+    /// The count of records produced, which is also the number of the next record.
     produced: usize,
 }
 

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::client::{Client, Fallible, first_error, succeeded};
 use super::draw::{below, pick};
 use crate::run::Topic;
-use crate::scripts::help::{list_offsets, produce};
+use crate::scripts::helpers::{list_offsets, produce};
 
 pub const TOPICS: usize = 2;
 const PARTITIONS_MAX: i32 = 6;
@@ -33,11 +33,11 @@ pub enum TopicChange {
     Delete { topic: usize },
 }
 
-/// Which topics exist, with how many partitions. Generators and players both keep one.
+/// The existing topics and their partition counts. Generators and players each keep a copy.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
-    /// A deleted topic keeps its count, and is created with it again: a streams application
-    /// cannot continue with fewer partitions.
+    /// The partition count of each topic. A deleted topic is recreated with the same count, because
+    /// a streams application cannot continue with fewer partitions.
     counts: [i32; TOPICS],
     exists: [bool; TOPICS],
 }
@@ -98,7 +98,7 @@ impl Layout {
 /// The topics on one broker.
 pub struct Topics {
     pub layout: Layout,
-    /// A deleted topic keeps its last id.
+    /// Each topic's name and id. A deleted topic keeps its last id.
     pub all: [Topic; TOPICS],
 }
 
@@ -179,7 +179,7 @@ impl Topics {
         Ok(first_error(results.iter().map(|it| it.error_code)))
     }
 
-    /// Deletes what exists, so that a long run does not slow the brokers down.
+    /// Deletes all existing topics, so that a long run does not slow the brokers down.
     pub fn delete_all(&self, client: &mut Client) -> Fallible {
         let existing = (0..TOPICS).filter(|topic| self.layout.exists[*topic]);
         let code = self.delete(client, &existing.collect::<Vec<_>>())?;
@@ -194,18 +194,20 @@ impl Topics {
     }
 }
 
-/// The error code and base offset of a response about one partition.
+/// Returns the error code and base offset of a single-partition Produce response.
 pub fn produced(response: &ProduceResponse) -> (i16, i64) {
     let mut all = (response.responses.iter()).flat_map(|it| &it.partition_responses);
     all.next()
         .map_or((-1, -1), |it| (it.error_code, it.base_offset))
 }
 
-/// The partitions of each topic that has some.
+/// Groups partitions by topic, omitting topics that have none.
 pub fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (usize, Vec<i32>)> {
     let of_topic = |topic| {
-        let own = partitions.iter().filter(|it| it.0 == topic);
-        (topic, own.map(|it| it.1).collect::<Vec<_>>())
+        let matching = partitions.iter().filter(|it| it.0 == topic);
+        (topic, matching.map(|it| it.1).collect::<Vec<_>>())
     };
-    (0..TOPICS).map(of_topic).filter(|(_, own)| !own.is_empty())
+    (0..TOPICS)
+        .map(of_topic)
+        .filter(|(_, matching)| !matching.is_empty())
 }

@@ -15,14 +15,14 @@ use super::offsets::{self, Commit};
 use super::outcome::Outcome;
 use super::producer::{LONG_TIMEOUT_MS, Producer, Version};
 use super::topics::{Layout, Partition, TopicChange, Topics, by_topic};
-use crate::scripts::help::fetch;
+use crate::scripts::helpers::fetch;
 
 const DRAWS: usize = 50;
 const IDS: usize = 2;
 const SHORT_TIMEOUT_MS: i32 = 1_000;
 const READ_COMMITTED: i8 = 1;
 
-/// A `usize` is the index of a transactional id.
+/// A step of a transaction sequence. Each `usize` is the index of a transactional id.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Topic(TopicChange),
@@ -133,7 +133,7 @@ impl TransactionPlayer {
         }
     }
 
-    /// Lets the current instance act, and returns the error code.
+    /// Performs the action with the current producer instance and returns the error code.
     fn send(&mut self, id: usize, action: Action) -> Fallible<i16> {
         let before = self.current[&id].clone();
         let mut producer = before.clone();
@@ -246,7 +246,7 @@ impl Player for TransactionPlayer {
     }
 }
 
-/// The timestamps of the batches that a `read_committed` consumer returns.
+/// Returns the timestamps of the batches that a `read_committed` consumer would deliver.
 fn committed_timestamps(data: &PartitionData) -> Vec<i64> {
     let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
     let mut aborting = BTreeSet::new();

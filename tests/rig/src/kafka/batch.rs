@@ -4,21 +4,21 @@ use thalweg::base::crc;
 
 use super::bytes::{Reader, Writer};
 
-/// Bytes of a batch before its length counts, and before its checksum does.
+/// The position in a batch from which its length field counts.
 const LENGTH_FROM: usize = 12;
-const SUM_FROM: usize = 21;
+const CRC_FROM: usize = 21;
 
-/// The producer's identity, for the broker's idempotence; by default it has none.
+/// The producer id, epoch and sequence of a batch, used for idempotence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     pub id: i64,
     pub epoch: i16,
-    /// Of the batch's first record.
+    /// The sequence number of the batch's first record.
     pub sequence: i32,
 }
 
 impl Producer {
-    pub const NOBODY: Self = Self {
+    pub const NONE: Self = Self {
         id: -1,
         epoch: -1,
         sequence: -1,
@@ -36,7 +36,7 @@ pub struct Record {
 pub struct Batch {
     pub producer: Producer,
     /// Milliseconds since the epoch.
-    pub stamp: i64,
+    pub timestamp: i64,
     pub records: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -44,7 +44,10 @@ impl Batch {
     pub fn encode(&self) -> Vec<u8> {
         let count = self.records.len() as i32;
         let mut tail = Writer::default();
-        tail.i16(0).i32(count - 1).i64(self.stamp).i64(self.stamp);
+        tail.i16(0)
+            .i32(count - 1)
+            .i64(self.timestamp)
+            .i64(self.timestamp);
         tail.i64(self.producer.id).i16(self.producer.epoch);
         tail.i32(self.producer.sequence).i32(count);
         for (delta, (key, value)) in self.records.iter().enumerate() {
@@ -55,16 +58,16 @@ impl Batch {
             tail.varint(record.0.len() as i64).raw(&record.0);
         }
         let mut batch = Writer::default();
-        let length = SUM_FROM - LENGTH_FROM + tail.0.len();
+        let length = CRC_FROM - LENGTH_FROM + tail.0.len();
         batch.i64(0).i32(length as i32).i32(-1).i8(2);
         batch.raw(&crc::crc32c(&tail.0).to_be_bytes()).raw(&tail.0);
         batch.0
     }
 }
 
-/// The records of whole batches; a last one that the byte limit cut is left out.
+/// Decodes the records of all complete batches, ignoring a truncated last batch.
 ///
-/// A batch whose checksum or layout is wrong is an error: the broker served damage.
+/// Returns an error if a batch has an invalid checksum or layout.
 pub fn decode_batches(mut bytes: &[u8]) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
     while bytes.len() > LENGTH_FROM {
@@ -110,7 +113,7 @@ fn decode_record(base: i64, reader: &mut Reader<'_>) -> Option<Record> {
     let mut record = Reader(reader.raw(length)?);
     let (_attributes, _stamp) = (record.i8()?, record.varint()?);
     let offset = base + record.varint()?;
-    // No key is taken for an empty one.
+    // Treat a null key as empty.
     let key_length = usize::try_from(record.varint()?.max(0)).ok()?;
     let key = record.raw(key_length)?.to_vec();
     let value_length = usize::try_from(record.varint()?).ok()?;
@@ -123,14 +126,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_comes_back_and_a_changed_byte_is_noticed() {
+    fn a_batch_round_trips_and_corruption_is_detected() {
         let sent = [
             (b"k".to_vec(), vec![7; 300]),
             (Vec::new(), b"second".to_vec()),
         ];
         let batch = Batch {
-            producer: Producer::NOBODY,
-            stamp: 1_760_000_000_000,
+            producer: Producer::NONE,
+            timestamp: 1_760_000_000_000,
             records: sent.to_vec(),
         };
 

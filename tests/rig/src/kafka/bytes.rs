@@ -1,6 +1,6 @@
 //! Kafka's primitive types, to and from bytes.
 
-/// Appends values as the protocol writes them.
+/// An encoder of Kafka's primitive types.
 #[derive(Default)]
 pub struct Writer(pub Vec<u8>);
 
@@ -33,7 +33,7 @@ impl Writer {
         self.i32(value.len() as i32).raw(value)
     }
 
-    /// Zigzag, seven bits a byte, as inside record batches.
+    /// Appends a zigzag varint, as used inside record batches.
     pub fn varint(&mut self, value: i64) -> &mut Self {
         let mut rest = ((value << 1) ^ (value >> 63)) as u64;
         while rest >= 0x80 {
@@ -50,7 +50,7 @@ impl Writer {
     }
 }
 
-/// Takes values off the front; what is too short or malformed is `None`.
+/// A decoder of Kafka's primitive types. Methods return `None` on short or malformed input.
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.raw(length)?).ok()
     }
 
-    /// Null, written as a length of -1, reads as empty.
+    /// Reads a length-prefixed byte string, treating null as empty.
     pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.i32()?.max(0);
         self.raw(usize::try_from(length).ok()?)
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn varints_come_back() {
+    fn varints_round_trip() {
         for value in [0, -1, 1, 63, 64, -65, 300, i64::from(i32::MAX), i64::MIN] {
             let mut written = Writer::default();
             written.varint(value);

@@ -1,4 +1,4 @@
-//! One connection, blocking: requests out, replies in, in order.
+//! A blocking connection with in-order responses.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -8,25 +8,25 @@ use std::time::Duration;
 use super::batch::{Record, decode_batches};
 use super::bytes::{Reader, Writer};
 
-/// Longer than any healthy broker takes to flush; a silence beyond it is a failure.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The socket timeout, longer than any flush of a healthy broker.
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: usize = 256 << 20;
 const FETCH_BYTES: i32 = 8 << 20;
 
 #[derive(Debug)]
 pub enum Error {
-    /// The connection is of no use any more; what was in flight is unknown.
+    /// The connection failed. The outcome of in-flight requests is unknown.
     Broken(io::Error),
     /// The broker answered with a Kafka error code.
     Code(i16),
-    /// The broker answered something else than was asked, or damaged batches.
-    Wrong(String),
+    /// The response was malformed or unexpected, or contained corrupt batches.
+    BadResponse(String),
 }
 
 impl Error {
-    /// Codes by which a broker says that it cannot tell, or not now: leader not available, not
-    /// leader, timed out, network exception, storage error. A batch is in doubt, nothing more.
-    pub fn is_doubtful(code: i16) -> bool {
+    /// Returns whether an error code leaves a batch's outcome unknown: leader not available, not
+    /// leader, request timed out, network exception or storage error.
+    pub fn is_indeterminate(code: i16) -> bool {
         [5, 6, 7, 13, 56].contains(&code)
     }
 }
@@ -36,7 +36,7 @@ impl fmt::Display for Error {
         match self {
             Self::Broken(error) => write!(f, "connection: {error}"),
             Self::Code(code) => write!(f, "Kafka error code {code}"),
-            Self::Wrong(what) => write!(f, "{what}"),
+            Self::BadResponse(what) => write!(f, "{what}"),
         }
     }
 }
@@ -47,7 +47,7 @@ impl From<io::Error> for Error {
     }
 }
 
-/// A part of one partition.
+/// The result of fetching from one partition.
 pub struct Fetched {
     pub high_watermark: i64,
     pub records: Vec<Record>,
@@ -61,12 +61,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// All partitions spoken of are of this topic.
+    /// Connects to a broker. All requests on the connection refer to `topic`.
     pub fn open(address: SocketAddr, topic: &str) -> Result<Self, Error> {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+        let stream = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(Self {
             stream,
             topic: topic.to_string(),
@@ -75,7 +75,7 @@ impl Connection {
         })
     }
 
-    /// Error 36 says that it exists already.
+    /// Creates the topic. Fails with error code 36 if it already exists.
     pub fn create_topic(&mut self, partitions: i32) -> Result<(), Error> {
         let mut body = Writer::default();
         body.i32(1).string(&self.topic).i32(partitions).i16(1);
@@ -90,7 +90,7 @@ impl Connection {
         check_code(code)
     }
 
-    /// A producer id and its epoch.
+    /// Obtains a producer id and epoch.
     pub fn init_producer(&mut self) -> Result<(i64, i16), Error> {
         let mut body = Writer::default();
         body.null_string().i32(60_000);
@@ -101,11 +101,11 @@ impl Connection {
         reader.i64().zip(reader.i16()).ok_or_else(malformed)
     }
 
-    /// First offset (`stamp` -2), end (-1), or the first offset at or after a time.
-    pub fn list_offset(&mut self, partition: i32, stamp: i64) -> Result<i64, Error> {
+    /// Returns the earliest offset (-2), the latest (-1), or the first at or after `timestamp`.
+    pub fn list_offset(&mut self, partition: i32, timestamp: i64) -> Result<i64, Error> {
         let mut body = Writer::default();
         body.i32(-1).i32(1).string(&self.topic);
-        body.i32(1).i32(partition).i64(stamp);
+        body.i32(1).i32(partition).i64(timestamp);
         let reply = self.call(2, 1, &body.0)?;
         let mut reader = Reader(&reply);
         let code = (|| {
@@ -119,7 +119,7 @@ impl Connection {
         reader.i64().ok_or_else(malformed)
     }
 
-    /// Sends a batch with acks=all; the answer is to be read by `produced`, in order.
+    /// Sends a batch with acks=all. Call `produced` to read the responses in order.
     pub fn produce(&mut self, partition: i32, batch: &[u8]) -> Result<(), Error> {
         let mut body = Writer::default();
         body.null_string().i16(-1).i32(30_000);
@@ -128,7 +128,7 @@ impl Connection {
         self.send(0, 7, &body.0)
     }
 
-    /// The first offset of the oldest batch that is not yet answered.
+    /// Receives the next Produce response and returns its base offset.
     pub fn produced(&mut self) -> Result<i64, Error> {
         let reply = self.receive()?;
         let mut reader = Reader(&reply);
@@ -142,7 +142,7 @@ impl Connection {
         reader.i64().ok_or_else(malformed)
     }
 
-    /// What lies at and after an offset, without waiting for more.
+    /// Fetches records from `offset` on, without waiting for new ones.
     pub fn fetch(&mut self, partition: i32, offset: i64) -> Result<Fetched, Error> {
         let mut body = Writer::default();
         body.i32(-1).i32(0).i32(0).i32(FETCH_BYTES).i8(0);
@@ -165,8 +165,8 @@ impl Connection {
             Some((high_watermark, reader.bytes()?))
         })();
         let (high_watermark, bytes) = rest.ok_or_else(malformed)?;
-        let mut records = decode_batches(bytes).map_err(Error::Wrong)?;
-        // A fetch inside a batch brings the whole batch.
+        let mut records = decode_batches(bytes).map_err(Error::BadResponse)?;
+        // A fetch from the middle of a batch returns the whole batch.
         records.retain(|record| record.offset >= offset);
         Ok(Fetched {
             high_watermark,
@@ -200,12 +200,14 @@ impl Connection {
         let (length, correlation) = reader.i32().zip(reader.i32()).expect("eight bytes");
         if correlation != self.answered {
             let expected = self.answered;
-            return Err(Error::Wrong(format!("reply {correlation}, not {expected}")));
+            return Err(Error::BadResponse(format!(
+                "reply {correlation}, not {expected}"
+            )));
         }
         self.answered += 1;
         let length = usize::try_from(length - 4).unwrap_or(usize::MAX);
         if length > REPLY_BYTES_MAX {
-            return Err(Error::Wrong(format!("a reply of {length} bytes")));
+            return Err(Error::BadResponse(format!("a reply of {length} bytes")));
         }
         let mut reply = vec![0; length];
         self.stream.read_exact(&mut reply)?;
@@ -214,7 +216,7 @@ impl Connection {
 }
 
 fn malformed() -> Error {
-    Error::Wrong("a reply that is too short".to_string())
+    Error::BadResponse("a reply that is too short".to_string())
 }
 
 fn check_code(code: Option<i16>) -> Result<(), Error> {

@@ -1,7 +1,7 @@
-//! A Kafka client as small as it gets: one topic, requests of old fixed versions, no batching.
+//! A minimal Kafka client: one topic, fixed old API versions, no batching.
 //!
-//! Knows: the bytes of Produce 7, Fetch 4, ListOffsets 1, CreateTopics 4, InitProducerId 1.
-//! Begin at `Connection`.
+//! Knows: the wire format of Produce 7, Fetch 4, ListOffsets 1, CreateTopics 4, InitProducerId 1.
+//! Start reading at `Connection`.
 
 mod batch;
 mod bytes;

@@ -1,4 +1,4 @@
-//! The judge: everything that is read, against everything that was acknowledged.
+//! Checks every record read against every record acknowledged.
 
 use std::fmt;
 use std::time::Instant;
@@ -7,16 +7,16 @@ use super::value::ValueId;
 use super::writer::{Outcome, Writer};
 use crate::kafka::Connection;
 
-/// Each check reads 2,000 of the records again that were read before; the last one reads all.
+/// The number of already verified records per partition that an incremental check rereads.
 const READ_AGAIN: usize = 2_000;
-/// Enough of a kind to see what is going on.
+/// The maximum number of violations to print.
 const SHOWN: usize = 5;
 
-/// What the ledger has seen so far.
+/// The ledger's running totals, in records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count {
     pub acknowledged: u64,
-    /// Acknowledged, and not there when it was looked for.
+    /// The number of acknowledged records that were missing.
     pub lost: u64,
     pub in_doubt: u64,
     pub read: u64,
@@ -37,14 +37,14 @@ impl fmt::Display for Count {
     }
 }
 
-/// Per partition every value read so far, by offset.
+/// The id of every value read so far, by partition and offset.
 pub struct Ledger {
     partitions: Vec<Vec<ValueId>>,
-    /// Per writer the offset at which each of its values was read; -1 if not yet.
-    places: Vec<Vec<i64>>,
-    /// Per writer how many of its batches have been judged.
-    judged: Vec<usize>,
-    offences: Vec<String>,
+    /// The offset at which each value was read, by writer and number, or -1 if it was not read.
+    offsets: Vec<Vec<i64>>,
+    /// The number of batches already checked, per writer.
+    checked: Vec<usize>,
+    violations: Vec<String>,
     count: Count,
 }
 
@@ -52,9 +52,9 @@ impl Ledger {
     pub fn new(partitions: usize, writers: usize) -> Self {
         Self {
             partitions: vec![Vec::new(); partitions],
-            places: vec![Vec::new(); writers],
-            judged: vec![0; writers],
-            offences: Vec::new(),
+            offsets: vec![Vec::new(); writers],
+            checked: vec![0; writers],
+            violations: Vec::new(),
             count: Count::default(),
         }
     }
@@ -63,21 +63,22 @@ impl Ledger {
         self.count
     }
 
-    /// How much of a partition has been read.
+    /// Returns the number of records read from a partition.
     pub fn known(&self, partition: usize) -> i64 {
         self.partitions[partition].len() as i64
     }
 
-    /// What a consumer read while the writers wrote: once visible, it must stay.
+    /// Records a value that the consumer read under load. Once visible, it must never disappear.
     pub fn observed(&mut self, partition: usize, offset: i64, id: ValueId) {
         if offset > self.known(partition) {
-            self.offend(format!("skipped: offset {offset} of partition {partition}"));
+            self.violate(format!("skipped: offset {offset} of partition {partition}"));
         } else {
             self.see(partition, offset as usize, id);
         }
     }
 
-    /// Reads what is new, or `all`, while no writer runs. The error lists what was broken.
+    /// Reads and verifies the new records, or all if `all` is set. No writer may be running. The
+    /// error lists the violations.
     pub fn check(
         &mut self,
         connection: &mut Connection,
@@ -86,27 +87,27 @@ impl Ledger {
     ) -> Result<(), String> {
         for partition in 0..self.partitions.len() {
             if let Err(error) = self.read(connection, partition, all) {
-                self.offend(format!("unreadable: partition {partition}: {error}"));
+                self.violate(format!("unreadable: partition {partition}: {error}"));
             }
         }
         for writer in writers {
-            self.judge(writer);
+            self.check_writer(writer);
         }
-        self.judge_real_time(writers);
+        self.check_real_time(writers);
         for writer in writers {
-            self.judged[writer.id as usize] = writer.settled();
+            self.checked[writer.id as usize] = writer.settled();
         }
-        match self.offences.len() {
+        match self.violations.len() {
             0 => Ok(()),
             many => Err(format!(
                 "{many} offences:\n  {}",
-                self.offences[..many.min(SHOWN)].join("\n  ")
+                self.violations[..many.min(SHOWN)].join("\n  ")
             )),
         }
     }
 
-    fn offend(&mut self, offence: String) {
-        self.offences.push(offence);
+    fn violate(&mut self, violation: String) {
+        self.violations.push(violation);
     }
 
     fn read(
@@ -127,7 +128,7 @@ impl Ledger {
             return Err(format!("it begins at {start}, and nothing was deleted"));
         }
         if end < known as i64 {
-            self.offend(format!(
+            self.violate(format!(
                 "lost: partition {partition} ends at {end}, and {known} records had been read"
             ));
         }
@@ -155,12 +156,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// One value, read at one offset: again, or for the first time.
+    /// Records a value read at an offset, checking for changes, duplicates and reordering.
     fn see(&mut self, partition: usize, offset: usize, id: ValueId) {
         let seen = &mut self.partitions[partition];
         if let Some(before) = seen.get(offset).copied() {
             if before != id {
-                self.offend(format!(
+                self.violate(format!(
                     "two values at one offset: {before:?}, now {id:?}, partition {partition} \
                      offset {offset}"
                 ));
@@ -169,69 +170,70 @@ impl Ledger {
         }
         seen.push(id);
         self.count.read += 1;
-        let places = &mut self.places[id.writer as usize];
+        let offsets = &mut self.offsets[id.writer as usize];
         let number = id.number as usize;
-        if places.len() <= number {
-            places.resize(number + 1, -1);
+        if offsets.len() <= number {
+            offsets.resize(number + 1, -1);
         }
-        let before = std::mem::replace(&mut places[number], offset as i64);
-        let later = places[number + 1..].iter().any(|place| *place >= 0);
+        let before = std::mem::replace(&mut offsets[number], offset as i64);
+        let later = offsets[number + 1..].iter().any(|position| *position >= 0);
         if before >= 0 {
-            self.offend(format!(
+            self.violate(format!(
                 "duplicate: {id:?} at offsets {before} and {offset}"
             ));
         } else if later {
-            self.offend(format!(
+            self.violate(format!(
                 "order: {id:?} at offset {offset}, after a later one"
             ));
         }
     }
 
-    /// What became of a writer's new batches.
-    fn judge(&mut self, writer: &Writer) {
+    /// Checks that a writer's new batches are at their acknowledged offsets, and that
+    /// unacknowledged ones are complete or absent.
+    fn check_writer(&mut self, writer: &Writer) {
         let partition = writer.partition;
-        for sent in &writer.history[self.judged[writer.id as usize]..writer.settled()] {
-            let place = |number: u64| {
-                let places = &self.places[writer.id as usize];
-                places.get(number as usize).copied().unwrap_or(-1)
+        for sent in &writer.history[self.checked[writer.id as usize]..writer.settled()] {
+            let position = |number: u64| {
+                let offsets = &self.offsets[writer.id as usize];
+                offsets.get(number as usize).copied().unwrap_or(-1)
             };
             let numbers = sent.first..sent.first + u64::from(sent.count);
-            let places: Vec<i64> = numbers.clone().map(place).collect();
+            let offsets: Vec<i64> = numbers.clone().map(position).collect();
             let range = format!("writer {} {numbers:?}", writer.id);
             match sent.outcome {
                 Outcome::Acknowledged { offset, .. } => {
                     self.count.acknowledged += u64::from(sent.count);
                     let wanted = offset..offset + i64::from(sent.count);
-                    let right = wanted.clone().eq(places.iter().copied());
-                    let missing = places.iter().filter(|place| **place < 0).count();
+                    let right = wanted.clone().eq(offsets.iter().copied());
+                    let missing = offsets.iter().filter(|position| **position < 0).count();
                     self.count.lost += missing as u64;
                     if missing > 0 {
-                        self.offend(format!(
+                        self.violate(format!(
                             "lost: {range}, acknowledged at {offset} of partition {partition}"
                         ));
                     } else if !right {
-                        self.offend(format!(
-                            "elsewhere: {range}, acknowledged at {wanted:?}, read at {places:?}"
+                        self.violate(format!(
+                            "elsewhere: {range}, acknowledged at {wanted:?}, read at {offsets:?}"
                         ));
                     }
                 }
                 Outcome::Unknown => {
                     self.count.in_doubt += u64::from(sent.count);
-                    let kept = places.iter().filter(|place| **place >= 0).count();
-                    if kept != 0 && kept != places.len() {
-                        self.offend(format!("torn: {range}, read at {places:?}"));
+                    let kept = offsets.iter().filter(|position| **position >= 0).count();
+                    if kept != 0 && kept != offsets.len() {
+                        self.violate(format!("torn: {range}, read at {offsets:?}"));
                     }
                 }
             }
         }
     }
 
-    /// Acknowledged before another was sent, and yet behind it in the partition.
-    fn judge_real_time(&mut self, writers: &[Writer]) {
+    /// Checks that a batch acknowledged before another was sent has the lower offset.
+    fn check_real_time(&mut self, writers: &[Writer]) {
         for partition in 0..self.partitions.len() as i32 {
             let mut batches: Vec<(i64, Instant, Instant)> = Vec::new();
             for writer in writers.iter().filter(|w| w.partition == partition) {
-                for sent in &writer.history[self.judged[writer.id as usize]..writer.settled()] {
+                for sent in &writer.history[self.checked[writer.id as usize]..writer.settled()] {
                     if let Outcome::Acknowledged { offset, at } = sent.outcome {
                         batches.push((offset, sent.at, at));
                     }
@@ -241,7 +243,7 @@ impl Ledger {
             let mut latest_sent = None;
             for (offset, sent, answered) in batches {
                 if latest_sent.is_some_and(|earlier| answered < earlier) {
-                    self.offend(format!(
+                    self.violate(format!(
                         "real time: partition {partition} offset {offset} was acknowledged \
                          before a batch was sent that lies before it"
                     ));

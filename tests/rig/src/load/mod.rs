@@ -1,7 +1,7 @@
-//! Writers whose every batch is remembered, and the judge of what became of it.
+//! Writers that record every batch they send, and a ledger that verifies the results.
 //!
-//! A value says by itself which writer sent it as its how many-th, and all its other bytes follow
-//! from these two, so that anything read can be judged alone. Begin at `Writer`, then `Ledger`.
+//! Each value contains its writer's id and a serial number, which determine its other bytes, so any
+//! record can be verified on its own. Start reading at `Writer`, then `Ledger`.
 
 mod ledger;
 mod reader;

@@ -1,4 +1,4 @@
-//! A consumer that follows the writers: what it saw before a strike must be there after it.
+//! A consumer that tails the writers. Records it saw before a crash must still exist afterwards.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::value::ValueId;
 use crate::kafka::{Connection, Error};
 
-/// Partition, offset, and whose value lay there.
+/// The partition, offset and value id of a consumed record.
 pub type Observed = (usize, i64, ValueId);
 
 pub struct Reader {
-    /// Per partition the offset to go on from.
+    /// The next offset to fetch in each partition.
     next: Vec<i64>,
     observed: Vec<Observed>,
 }
@@ -23,7 +23,8 @@ impl Reader {
         }
     }
 
-    /// Reads until the connection breaks, or until `stop`. An error is a broken promise.
+    /// Reads until the connection breaks or `stop` is set. An error means that the broker
+    /// misbehaved.
     pub fn run(
         mut self,
         address: SocketAddr,
@@ -32,7 +33,7 @@ impl Reader {
     ) -> Result<Vec<Observed>, String> {
         match self.follow(address, topic, stop) {
             Ok(()) | Err(Error::Broken(_)) => Ok(self.observed),
-            Err(Error::Code(code)) if Error::is_doubtful(code) => Ok(self.observed),
+            Err(Error::Code(code)) if Error::is_indeterminate(code) => Ok(self.observed),
             Err(error) => Err(format!("the consumer: {error}")),
         }
     }
@@ -46,7 +47,7 @@ impl Reader {
                     let id = ValueId::of(&record.key, &record.value);
                     let id = id.filter(|_| record.offset == *next).ok_or_else(|| {
                         let found = record.offset;
-                        Error::Wrong(format!(
+                        Error::BadResponse(format!(
                             "partition {partition}, {next} asked, {found} found"
                         ))
                     })?;

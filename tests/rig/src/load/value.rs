@@ -1,4 +1,4 @@
-//! The one record that writer W sends as its N-th.
+//! Deterministic record contents, derived from a writer id and a serial number.
 
 use thalweg::base::random::Random;
 
@@ -25,7 +25,7 @@ impl ValueId {
         bytes
     }
 
-    /// Whose value this is; none if any byte differs from what that writer sent.
+    /// Identifies a record. Returns `None` if any byte differs from what its writer sent.
     pub fn of(key: &[u8], value: &[u8]) -> Option<Self> {
         let (writer, rest) = value.split_first_chunk()?;
         let (number, _) = rest.split_first_chunk()?;
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_names_its_writer_and_a_changed_one_names_nobody() {
+    fn a_value_identifies_its_writer_unless_it_is_corrupt() {
         let id = ValueId {
             writer: 3,
             number: 41,

@@ -1,4 +1,4 @@
-//! One producer of one partition, over any number of broker lives.
+//! A producer for one partition that continues across broker restarts.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -11,27 +11,28 @@ use thalweg::base::random::Random;
 use super::value::ValueId;
 use crate::kafka::{Batch, Connection, Error, Producer};
 
-/// What Java's producer keeps in flight, and what a broker remembers of a producer.
+/// The maximum number of batches in flight: the Java producer's default, and the size of the
+/// broker's deduplication window.
 const IN_FLIGHT_MAX: usize = 5;
 const BATCH_RECORDS_MAX: u64 = 20;
-const COORDINATOR: Duration = Duration::from_secs(30);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Outcome {
-    /// The broker promised to keep it, at this offset.
+    /// The broker acknowledged the batch at this offset.
     Acknowledged { offset: i64, at: Instant },
-    /// Not answered: it may be there, whole, or not at all.
+    /// No acknowledgement arrived. The batch must be either complete or absent.
     Unknown,
 }
 
-/// A batch as it was sent, and what was said about it.
+/// A sent batch and its outcome.
 #[derive(Clone, Debug)]
 pub struct Sent {
     pub first: u64,
     pub count: u32,
     pub at: Instant,
     pub outcome: Outcome,
-    /// The producer's number of its first record.
+    /// The sequence number of the batch's first record.
     sequence: i32,
 }
 
@@ -39,12 +40,12 @@ pub struct Writer {
     pub id: u32,
     pub partition: i32,
     pub history: Vec<Sent>,
-    /// Idempotent: what is in doubt is sent again, as the same batch.
+    /// Whether the writer is idempotent, and so retries batches whose outcome is unknown.
     idempotent: bool,
     producer: Option<(i64, i16)>,
     next_sequence: i32,
-    /// Batches in doubt that are to be sent again, oldest first.
-    again: VecDeque<usize>,
+    /// The indexes in `history` of the batches to retry, oldest first.
+    retries: VecDeque<usize>,
     random: Random,
 }
 
@@ -57,19 +58,20 @@ impl Writer {
             idempotent,
             producer: None,
             next_sequence: 0,
-            again: VecDeque::new(),
+            retries: VecDeque::new(),
             random,
         }
     }
 
-    /// How many batches, from the first on, will not be sent again.
+    /// Returns the number of leading batches in `history` that will not be retried.
     pub fn settled(&self) -> usize {
-        self.history.len() - self.again.len()
+        self.history.len() - self.retries.len()
     }
 
-    /// Sends until the connection breaks, or until `stop`. An error is a broken promise.
+    /// Produces until the connection breaks or `stop` is set. An error means that the broker
+    /// misbehaved.
     ///
-    /// At most `in_flight` batches wait for their answers; `on_ack` is called at each answer.
+    /// Keeps up to `IN_FLIGHT_MAX` batches in flight, and calls `on_ack` for each acknowledgement.
     pub fn run(
         &mut self,
         address: SocketAddr,
@@ -82,13 +84,13 @@ impl Writer {
             self.send_on(&mut connection, stop, &mut waiting, &mut on_ack)
         });
         if self.idempotent {
-            // What was not answered goes first, then what was not even sent again.
-            let unsent = std::mem::take(&mut self.again);
-            self.again = waiting.into_iter().chain(unsent).collect();
+            // Retry the in-flight batches first, then those that were still waiting for a retry.
+            let unsent = std::mem::take(&mut self.retries);
+            self.retries = waiting.into_iter().chain(unsent).collect();
         }
         match outcome {
             Ok(()) | Err(Error::Broken(_)) => Ok(()),
-            Err(Error::Code(code)) if Error::is_doubtful(code) => Ok(()),
+            Err(Error::Code(code)) if Error::is_indeterminate(code) => Ok(()),
             Err(error) => Err(format!("writer {}: {error}", self.id)),
         }
     }
@@ -105,7 +107,10 @@ impl Writer {
         }
         loop {
             while waiting.len() < IN_FLIGHT_MAX && !stop.load(Ordering::Relaxed) {
-                let index = self.again.pop_front().unwrap_or_else(|| self.next_batch());
+                let index = self
+                    .retries
+                    .pop_front()
+                    .unwrap_or_else(|| self.next_batch());
                 waiting.push_back(index);
                 let batch = self.batch(index).encode();
                 connection.produce(self.partition, &batch)?;
@@ -121,7 +126,7 @@ impl Writer {
         }
     }
 
-    /// Exactly one batch, and the wait for its answer.
+    /// Sends one batch and waits for its acknowledgement.
     pub fn send_one(&mut self, connection: &mut Connection) -> Result<(), Error> {
         let index = self.next_batch();
         connection.produce(self.partition, &self.batch(index).encode())?;
@@ -162,16 +167,16 @@ impl Writer {
         });
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Batch {
-            producer: producer.unwrap_or(Producer::NOBODY),
-            stamp: now.expect("the clock is past 1970").as_millis() as i64,
+            producer: producer.unwrap_or(Producer::NONE),
+            timestamp: now.expect("the clock is past 1970").as_millis() as i64,
             records: values.collect(),
         }
     }
 }
 
-/// A coordinator that loads or moves (14, 15) asks for patience.
+/// Obtains a producer id, retrying while the coordinator is loading (14) or unavailable (15).
 fn init_producer(connection: &mut Connection) -> Result<(i64, i16), Error> {
-    let until = Instant::now() + COORDINATOR;
+    let until = Instant::now() + COORDINATOR_TIMEOUT;
     loop {
         match connection.init_producer() {
             Err(Error::Code(14 | 15)) if Instant::now() < until => {

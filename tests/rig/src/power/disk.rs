@@ -9,20 +9,20 @@ use std::str::FromStr;
 use thalweg::base::random::Random;
 
 const BLOCK: usize = 4096;
-/// What a disk writes whole: a cut may tear a block between sectors, never a sector.
+/// The atomic write unit. A power cut can tear a block between sectors, but not within one.
 const SECTOR: usize = 512;
 
-/// What becomes of the writes that were not flushed.
+/// The effect of a power cut on unflushed writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// None of them reached the medium.
+    /// All unflushed writes are lost.
     DropAll,
-    /// Each sector did or did not, by this seed.
+    /// Each unflushed sector survives or not at random, from this seed.
     KeepSome(u64),
 }
 
 impl Cut {
-    /// As one word, for the daemon's standard input.
+    /// Encodes the cut as an argument of the daemon's `cut` command.
     pub fn word(self) -> String {
         match self {
             Self::DropAll => "all".to_string(),
@@ -46,12 +46,12 @@ impl FromStr for Cut {
 }
 
 pub struct VolatileDisk {
-    /// What the medium holds.
+    /// The image file with the durable contents.
     medium: File,
     length: u64,
-    /// Blocks written since the last flush, whole, by number.
+    /// The blocks written since the last flush, by block number.
     pending: BTreeMap<u64, Box<[u8; BLOCK]>>,
-    /// False from the cut on: then everything fails.
+    /// Whether the power is on. After a cut, all operations fail.
     powered: bool,
 }
 
@@ -71,7 +71,7 @@ impl VolatileDisk {
         self.length
     }
 
-    /// What was written last, flushed or not. Shorter than asked for at the end of the disk.
+    /// Reads the latest data, including unflushed writes. The read is short at the end of the disk.
     pub fn read(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         self.check_power()?;
         let end = (offset + length as u64).min(self.length);
@@ -105,7 +105,7 @@ impl VolatileDisk {
         Ok(())
     }
 
-    /// All that was written before is on the medium when this returns.
+    /// Makes all earlier writes durable.
     pub fn flush(&mut self) -> io::Result<()> {
         self.check_power()?;
         for (number, block) in std::mem::take(&mut self.pending) {

@@ -16,13 +16,13 @@ use fuser::{
 use super::disk::{Cut, VolatileDisk};
 
 const DISK: INodeNo = INodeNo(2);
-/// Attributes never change while it is mounted.
-const KEPT: Duration = Duration::from_secs(3600);
+/// The TTL of cached attributes, which never change while mounted.
+const ATTRIBUTE_TTL: Duration = Duration::from_secs(3600);
 
-/// Serves an image as `mount`/disk until standard input ends.
+/// Serves an image as `mount`/disk until standard input closes.
 ///
-/// Prints `mounted` when it serves. A line `cut all` or `cut SEED` cuts the power and is answered
-/// by `cut` once nothing more can reach the medium.
+/// Prints `mounted` when ready. An input line `cut all` or `cut SEED` cuts the power; `cut` is
+/// printed once no more writes can reach the image.
 pub fn serve(image: &Path, mount: &Path) -> io::Result<()> {
     let medium = File::options().read(true).write(true).open(image)?;
     let disk = Arc::new(Mutex::new(VolatileDisk::new(medium)?));
@@ -32,27 +32,30 @@ pub fn serve(image: &Path, mount: &Path) -> io::Result<()> {
     let mut session = Session::new(OneFile(disk.clone()), mount, &config)?;
     let mut unmounter = session.unmount_callable();
     std::thread::spawn(move || session.run());
-    say("mounted")?;
+    respond("mounted")?;
     for line in io::stdin().lock().lines() {
         let line = line?;
         let word = line.strip_prefix("cut ").ok_or_else(|| unknown(&line))?;
         let cut: Cut = word.parse().map_err(|_| unknown(&line))?;
         lock(&disk).cut(cut)?;
-        say("cut")?;
+        respond("cut")?;
     }
-    // The rig has unmounted it already, unless it died; then the end of this process does.
+    // Normally the rig has already unmounted. If it died, this process's exit does.
     drop(unmounter.unmount());
     Ok(())
 }
 
-fn say(word: &str) -> io::Result<()> {
+fn respond(word: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{word}")?;
     out.flush()
 }
 
 fn unknown(line: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, format!("not an order: {line}"))
+    io::Error::new(
+        io::ErrorKind::InvalidInput,
+        format!("unknown command: {line}"),
+    )
 }
 
 fn lock(disk: &Mutex<VolatileDisk>) -> MutexGuard<'_, VolatileDisk> {
@@ -94,19 +97,19 @@ impl Filesystem for OneFile {
             return reply.error(Errno::ENOENT);
         }
         match self.attributes(DISK) {
-            Ok(attributes) => reply.entry(&KEPT, &attributes, Generation(0)),
+            Ok(attributes) => reply.entry(&ATTRIBUTE_TTL, &attributes, Generation(0)),
             Err(error) => reply.error(error),
         }
     }
 
     fn getattr(&self, _: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.attributes(inode) {
-            Ok(attributes) => reply.attr(&KEPT, &attributes),
+            Ok(attributes) => reply.attr(&ATTRIBUTE_TTL, &attributes),
             Err(error) => reply.error(error),
         }
     }
 
-    /// The kernel stamps the file when it is written to; a disk has no such stamps.
+    /// Ignores attribute changes. The kernel updates timestamps on writes, but a disk has none.
     fn setattr(
         &self,
         _: &Request,
@@ -126,7 +129,7 @@ impl Filesystem for OneFile {
         reply: ReplyAttr,
     ) {
         match self.attributes(inode) {
-            Ok(attributes) => reply.attr(&KEPT, &attributes),
+            Ok(attributes) => reply.attr(&ATTRIBUTE_TTL, &attributes),
             Err(error) => reply.error(error),
         }
     }
@@ -166,7 +169,7 @@ impl Filesystem for OneFile {
         }
     }
 
-    /// Sent when a descriptor is closed: not a reason to keep anything.
+    /// Does nothing: FUSE sends this on close, which must not make data durable.
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
         reply.ok();
     }

@@ -1,15 +1,14 @@
-//! Power cuts: an ext4 file system whose disk forgets what was not flushed.
+//! Simulated power cuts: an ext4 file system on a disk that loses unflushed writes.
 //!
 //! ```text
 //! broker -> ext4 -> loop device -> file `disk` in a FUSE file system -> VolatileDisk -> image
 //! ```
 //!
-//! The FUSE daemon is a process of its own and never touches the mount that it serves: a process
-//! that waits for itself through the kernel waits for ever. All mounts live in a mount namespace
-//! of the rig's own, and the loop device is cleared with its last user, so that nothing is left
-//! behind however the rig ends.
+//! The FUSE daemon is a separate process and never accesses the mount that it serves, which would
+//! deadlock. All mounts are in a private mount namespace, and the loop device detaches with its
+//! last user, so nothing is left behind however the rig exits.
 //!
-//! Begin at `PowerRig`.
+//! Start reading at `PowerRig`.
 
 mod disk;
 mod fuse;

@@ -1,4 +1,4 @@
-//! The power supply: on, cut, and on again over what the medium kept.
+//! Powers the simulated disk on and off, keeping only its durable contents.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use super::disk::Cut;
 use super::system::{die_with_parent, run};
 
-/// How long tearing down may take before the rig calls itself broken.
+/// The timeout of each teardown step.
 const TEARDOWN: Duration = Duration::from_secs(20);
 
-/// An image, and while the power is on, the stack of mounts over it.
+/// A disk image and, while the power is on, the mounts stacked on it.
 pub struct PowerRig {
     image: PathBuf,
     fuse: PathBuf,
     data: PathBuf,
-    /// Program and arguments that end in `serve(image, mount)`; the two paths are appended.
+    /// The command of a daemon that calls `serve(image, mount)`. The two paths are appended.
     daemon: Vec<OsString>,
     formatted: bool,
     on: Option<Powered>,
@@ -26,14 +26,14 @@ pub struct PowerRig {
 
 struct Powered {
     daemon: Child,
-    orders: ChildStdin,
-    answers: BufReader<ChildStdout>,
-    /// Such as `/dev/loop0`; none until it is set up.
+    commands: ChildStdin,
+    responses: BufReader<ChildStdout>,
+    /// The loop device, such as `/dev/loop0`, once it is set up.
     device: Option<String>,
 }
 
 impl PowerRig {
-    /// An empty disk of `bytes` bytes (sparse), its files below `folder`.
+    /// Creates an empty sparse image of `bytes` bytes and its mount points in the given directory.
     pub fn new(folder: &Path, bytes: u64, daemon: Vec<OsString>) -> Result<Self, String> {
         let rig = Self {
             image: folder.join("image"),
@@ -51,7 +51,7 @@ impl PowerRig {
         Ok(rig)
     }
 
-    /// Mounts the disk, formatted at first; the folder for the broker's data.
+    /// Mounts the disk, formatting it the first time, and returns the mount point.
     pub fn power_on(&mut self) -> Result<PathBuf, String> {
         assert!(self.on.is_none(), "the power is on already");
         self.on = Some(self.start_daemon()?);
@@ -68,41 +68,41 @@ impl PowerRig {
         run(Command::new("mount")
             .args(["-t", "ext4", &device])
             .arg(&self.data))?;
-        // With its last user, which is the mount, the device is to go, too.
+        // Mark the loop device to detach automatically when it is unmounted.
         run(Command::new("losetup").args(["-d", &device]))?;
         Ok(self.data.clone())
     }
 
-    /// Name of the loop device, as `/sys/block` has it, while the power is on.
+    /// Returns the loop device's name in `/sys/block`, while the power is on.
     pub fn device(&self) -> Option<&str> {
         let device = self.on.as_ref()?.device.as_deref()?;
         device.strip_prefix("/dev/")
     }
 
-    /// From the return of this call on, nothing reaches the medium any more; everything fails.
+    /// Cuts the power. After this returns, all I/O fails and nothing reaches the image.
     pub fn cut(&mut self, cut: Cut) -> Result<(), String> {
         let on = self.on.as_mut().ok_or("the power is off already")?;
-        let ordered = writeln!(on.orders, "cut {}", cut.word());
-        ordered.map_err(|e| format!("the daemon takes no orders: {e}"))?;
+        let ordered = writeln!(on.commands, "cut {}", cut.word());
+        ordered.map_err(|e| format!("cannot write to the daemon: {e}"))?;
         on.expect("cut")
     }
 
-    /// Takes the stack apart after a cut, or after an orderly stop. Users must have ended.
+    /// Unmounts everything and stops the daemon. Processes that use the disk must have exited.
     pub fn take_down(&mut self) -> Result<(), String> {
         let Some(mut on) = self.on.take() else {
             return Ok(());
         };
         if run(Command::new("umount").arg(&self.data)).is_err() {
-            // A user is still dying, or the mount never came to be.
+            // A process is still exiting, or the disk was never mounted.
             drop(run(Command::new("umount").arg("-l").arg(&self.data)));
         }
         if let Some(device) = &on.device {
             wait_until_cleared(device)?;
         }
-        // The kernel lets go of the device's file a little later than it says.
+        // The kernel releases the backing file slightly after it reports the device detached.
         let unmount = || run(Command::new("umount").arg(&self.fuse)).is_ok();
         wait_until(unmount, "the FUSE file system is still in use")?;
-        drop(on.orders);
+        drop(on.commands);
         let status = on.daemon.wait().map_err(|e| format!("the daemon: {e}"))?;
         match status.success() {
             true => Ok(()),
@@ -121,8 +121,8 @@ impl PowerRig {
             .spawn()
             .map_err(|e| format!("{:?}: {e}", self.daemon))?;
         let mut on = Powered {
-            orders: daemon.stdin.take().expect("piped"),
-            answers: BufReader::new(daemon.stdout.take().expect("piped")),
+            commands: daemon.stdin.take().expect("piped"),
+            responses: BufReader::new(daemon.stdout.take().expect("piped")),
             daemon,
             device: None,
         };
@@ -142,7 +142,7 @@ impl Drop for PowerRig {
 impl Powered {
     fn expect(&mut self, word: &str) -> Result<(), String> {
         let mut line = String::new();
-        let read = self.answers.read_line(&mut line);
+        let read = self.responses.read_line(&mut line);
         read.map_err(|e| format!("the daemon: {e}"))?;
         match line.trim() == word {
             true => Ok(()),

@@ -1,4 +1,5 @@
-//! The rig on trial: a writer that flushes must lose nothing, one that does not must be caught.
+//! Tests the rig itself: a writer that flushes must lose nothing, and one that does not must lose
+//! data.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,18 +11,18 @@ use std::time::{Duration, Instant};
 
 use super::{Cut, PowerRig};
 
-/// As much as the writer must have acknowledged before the cut, so that there is what to lose.
+/// The minimum number of records to acknowledge before the power cut.
 const ACKNOWLEDGED_MIN: u64 = 200;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Acknowledged and lost records of the tiny writer, over one cut.
+/// The number of records that the test writer acknowledged and lost in one power cut.
 #[derive(Debug)]
 pub struct Trial {
     pub acknowledged: u64,
     pub lost: u64,
 }
 
-/// Writes, cuts, and counts what is missing afterwards.
+/// Writes records, cuts the power, and counts the records lost.
 pub fn trial(rig: &mut PowerRig, flushes: bool, cut: Cut) -> Result<Trial, String> {
     let path = rig.power_on()?.join("records");
     drop(fs::remove_file(&path));
@@ -30,7 +31,7 @@ pub fn trial(rig: &mut PowerRig, flushes: bool, cut: Cut) -> Result<Trial, Strin
         let (path, acknowledged) = (path.clone(), acknowledged.clone());
         thread::spawn(move || write_records(&path, flushes, &acknowledged))
     };
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while acknowledged.load(Ordering::Acquire) < ACKNOWLEDGED_MIN && !writer.is_finished() {
         if Instant::now() > until {
             return Err("the writer gets nowhere".into());
@@ -38,7 +39,7 @@ pub fn trial(rig: &mut PowerRig, flushes: bool, cut: Cut) -> Result<Trial, Strin
         thread::sleep(Duration::from_millis(1));
     }
     rig.cut(cut)?;
-    // Its next flush fails. Without flushes it would never notice, so it ends by count.
+    // The writer's next flush fails. A writer that never flushes stops after a fixed count.
     let ended = writer.join().expect("the writer does not panic");
     let acknowledged = acknowledged.load(Ordering::Acquire);
     if flushes && ended.is_ok() {

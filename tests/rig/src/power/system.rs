@@ -1,4 +1,4 @@
-//! The system calls and tools that the rig stands on.
+//! System calls and external tools that the rig needs.
 
 use std::env;
 use std::fs::File;
@@ -7,9 +7,9 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-/// Moves this process to a mount namespace of its own, so that its mounts end with it.
+/// Moves this process to a private mount namespace, so that its mounts disappear when it exits.
 ///
-/// To be called before any thread is started: a namespace is a thread's, and inherited.
+/// Call this before starting threads: a namespace is per thread, and inherited.
 pub fn own_mounts() -> Result<(), String> {
     // SAFETY: no pointers; only this process's view of mounts changes.
     if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
@@ -18,7 +18,7 @@ pub fn own_mounts() -> Result<(), String> {
     run(Command::new("mount").args(["--make-rprivate", "/"])).map(drop)
 }
 
-/// Whether power cuts can be made here; otherwise one sentence that says what is missing.
+/// Checks the prerequisites for power cuts. The error names the missing one.
 pub fn required() -> Result<(), String> {
     // SAFETY: no arguments, and it cannot fail.
     let is_root = unsafe { libc::geteuid() } == 0;
@@ -52,7 +52,7 @@ fn missing(
     ))
 }
 
-/// The child is killed when the thread that started it ends, even by kill -9.
+/// Arranges for the child to be killed when the spawning thread exits, even by SIGKILL.
 pub fn die_with_parent(command: &mut Command) -> &mut Command {
     // SAFETY: prctl is safe to call between fork and exec, and takes no pointers here.
     unsafe {
@@ -65,7 +65,7 @@ pub fn die_with_parent(command: &mut Command) -> &mut Command {
     }
 }
 
-/// Runs a tool to its end; its output, or what it said when it failed.
+/// Runs a tool and returns its stdout, or an error with its stderr.
 pub fn run(command: &mut Command) -> Result<String, String> {
     let shown = format!("{command:?}");
     let Output {
@@ -87,15 +87,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_keeps_the_power_from_being_cut_is_named() {
+    fn a_missing_prerequisite_is_named() {
         let all = |_: &str| true;
-        let said = |is_root, without: &'static str| {
+        let error = |is_root, without: &'static str| {
             missing(is_root, |it| it != without, |it| it != without).unwrap_or_default()
         };
 
         assert_eq!(missing(true, all, all), None);
-        assert!(said(false, "").contains("need root"));
-        assert!(said(true, "/dev/fuse").contains("/dev/fuse"));
-        assert!(said(true, "losetup").contains("losetup"));
+        assert!(error(false, "").contains("need root"));
+        assert!(error(true, "/dev/fuse").contains("/dev/fuse"));
+        assert!(error(true, "losetup").contains("losetup"));
     }
 }

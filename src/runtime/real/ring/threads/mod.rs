@@ -1,9 +1,7 @@
-//! A ring without io_uring: sockets are waited for with epoll, and a few threads do the disk's
-//! work.
+//! The ring without io_uring: epoll for sockets, and worker threads for disk I/O.
 //!
-//! It costs what io_uring spares: a wake of a thread and a wake of the core for each disk
-//! operation, and a system call for each look at the sockets. What is on stable storage before it
-//! is acknowledged is the same.
+//! It costs two extra wake-ups per disk operation and a system call per socket poll. Durability is
+//! the same.
 
 mod readiness;
 mod workers;
@@ -24,15 +22,15 @@ use crate::runtime::system::{self, Errno};
 pub(in crate::runtime::real) struct ThreadRing {
     readiness: Readiness,
     workers: Workers,
-    /// A worker that has done something wakes the core with it.
+    /// The doorbell by which workers wake the core.
     bell: Arc<Doorbell>,
-    /// Few: those of the timer, and operations that are to be tried again.
+    /// The few pending timeouts, for the timer and for retries.
     timeouts: Vec<(Ticks, Tag)>,
-    ended: VecDeque<Completion>,
+    completions: VecDeque<Completion>,
 }
 
 impl ThreadRing {
-    /// Made on a thread that is not pinned, so that the workers are not either.
+    /// Creates the ring. The caller must not be pinned, since the workers inherit its affinity.
     pub(in crate::runtime::real) fn new(
         core: usize,
         bell: Arc<Doorbell>,
@@ -42,19 +40,19 @@ impl ThreadRing {
             workers: Workers::start(core, &bell)?,
             bell,
             timeouts: Vec::new(),
-            ended: VecDeque::new(),
+            completions: VecDeque::new(),
         })
     }
 
     pub(super) fn poll(&mut self, descriptor: RawFd, events: i16, tag: Tag) {
-        if self.readiness.ask(descriptor, events, tag) {
-            self.end(tag, 0);
+        if self.readiness.arm(descriptor, events, tag) {
+            self.complete(tag, 0);
         }
     }
 
     pub(super) fn cancel_poll(&mut self, descriptor: RawFd, tag: Tag) {
         if self.readiness.cancel(descriptor, tag) {
-            self.end(tag, -libc::ECANCELED);
+            self.complete(tag, -libc::ECANCELED);
         }
     }
 
@@ -62,71 +60,73 @@ impl ThreadRing {
         self.readiness.forget(descriptor);
     }
 
-    fn end(&mut self, tag: Tag, result: i32) {
-        self.ended.push_back(Completion { tag, result });
+    fn complete(&mut self, tag: Tag, result: i32) {
+        self.completions.push_back(Completion { tag, result });
     }
 
     pub(super) fn timeout(&mut self, at: Ticks, tag: Tag) {
         self.timeouts.push((at, tag));
     }
 
+    /// Queues a file operation.
+    ///
     /// # Safety
-    /// As `Ring::transfer`.
+    /// See `Ring::transfer`.
     pub(super) unsafe fn transfer(&mut self, transfer: Transfer, tag: Tag) {
-        // SAFETY: the caller's.
+        // SAFETY: the caller upholds this function's contract.
         unsafe { self.workers.put(transfer, tag) };
     }
 
     pub(super) fn submit(&mut self) -> Result<(), Errno> {
-        self.workers.hand_over();
-        self.look(Some(Duration::ZERO))
+        self.workers.submit();
+        self.poll_events(Some(Duration::ZERO))
     }
 
     pub(super) fn wait(&mut self) -> Result<(), Errno> {
-        self.workers.hand_over();
-        // Before the look at what has ended: a worker that ends something later rings.
-        self.bell.lie_down();
+        self.workers.submit();
+        // Mark the core asleep before collecting, so that any later completion rings the doorbell.
+        self.bell.mark_asleep();
         self.collect();
         let next = self.timeouts.iter().map(|(at, _)| *at).min();
         let left = next.map(|at| Duration::from_nanos(at.since(system::ticks()).0));
-        match self.ended.is_empty() {
-            true => self.look(left),
-            false => self.look(Some(Duration::ZERO)),
+        match self.completions.is_empty() {
+            true => self.poll_events(left),
+            false => self.poll_events(Some(Duration::ZERO)),
         }
     }
 
-    /// Waits for sockets and the doorbell; without a time for as long as it takes.
-    fn look(&mut self, at_most: Option<Duration>) -> Result<(), Errno> {
-        let ended = &mut self.ended;
-        self.readiness.look(at_most, |tag| {
-            ended.push_back(Completion { tag, result: 0 })
+    /// Waits for sockets and the doorbell, indefinitely if `timeout` is `None`.
+    fn poll_events(&mut self, timeout: Option<Duration>) -> Result<(), Errno> {
+        let completions = &mut self.completions;
+        self.readiness.wait(timeout, |tag| {
+            completions.push_back(Completion { tag, result: 0 })
         })
     }
 
-    /// Takes in what ended without a look at the sockets.
+    /// Collects the workers' completions and the expired timeouts.
     fn collect(&mut self) {
-        self.workers.collect(&mut self.ended);
+        self.workers.collect(&mut self.completions);
         if self.timeouts.is_empty() {
             return;
         }
-        let (now, ended) = (system::ticks(), &mut self.ended);
+        let (now, completions) = (system::ticks(), &mut self.completions);
         self.timeouts.retain(|(at, tag)| {
             if *at <= now {
                 let result = -libc::ETIME;
-                ended.push_back(Completion { tag: *tag, result });
+                completions.push_back(Completion { tag: *tag, result });
             }
             *at > now
         });
     }
 
-    pub(super) fn has_ended(&mut self) -> bool {
+    pub(super) fn has_completions(&mut self) -> bool {
         self.collect();
-        !self.ended.is_empty()
+        !self.completions.is_empty()
     }
 
     pub(super) fn reap(&mut self, into: &mut VecDeque<Completion>) {
         self.collect();
-        let count = self.ended.len().min(REAP_MAX);
-        into.extend(self.ended.drain(..count));
+        let count = self.completions.len().min(REAP_MAX);
+        into.extend(self.completions.drain(..count));
     }
 }

@@ -1,8 +1,7 @@
-//! Which descriptors have something to tell, by epoll.
+//! One-shot readiness polls on top of edge-triggered epoll.
 //!
-//! A descriptor is registered once, and epoll tells of each change; so a wait costs no system call
-//! of its own. A change that comes while no operation waits is remembered. It may be stale by the
-//! time that one does: then the operation tries once in vain, and waits again.
+//! A descriptor is registered once, so a wait needs no system call. An edge without a waiter is
+//! remembered. If it is stale by then, the operation tries once in vain and waits again.
 
 use std::os::fd::RawFd;
 use std::time::Duration;
@@ -13,69 +12,67 @@ use mio::{Events, Interest, Poll, Token};
 use super::super::Tag;
 use crate::runtime::system::{self, Errno};
 
-/// Descriptors that one look tells of.
+/// Maximum events per `epoll_wait`.
 const EVENTS_MAX: usize = 256;
 
 pub(super) struct Readiness {
     poll: Poll,
     events: Events,
-    /// By descriptor.
+    /// The registrations, indexed by descriptor.
     watched: Vec<Watched>,
 }
 
-/// A descriptor, as far as it is known here.
+/// The readiness state of one descriptor.
 #[derive(Clone, Copy, Default)]
 struct Watched {
-    /// The connection or file that it belongs to. The number of a closed descriptor is soon used
-    /// for another one.
+    /// The tag of the descriptor's current user, since descriptor numbers are reused.
     owner: Option<Tag>,
     to_read: Side,
     to_write: Side,
 }
 
-/// Half of a connection.
+/// The readiness of one direction of a descriptor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Side {
     #[default]
-    Quiet,
-    /// An operation waits for a change.
-    Asked,
-    /// A change came, for the next operation that asks.
-    News,
-    /// No more news will come: the peer has finished, or the connection is broken. The next
-    /// operation will see it.
-    Over,
+    Idle,
+    /// An operation is waiting for readiness.
+    Waiting,
+    /// The descriptor became ready while no operation was waiting.
+    Ready,
+    /// EOF or an error occurred, so the descriptor stays ready without further events.
+    Closed,
 }
 
 impl Side {
-    /// An operation asks; true if a change has come already.
-    fn ask(&mut self) -> bool {
+    /// Starts a wait. Returns true if the descriptor is already ready.
+    fn arm(&mut self) -> bool {
         match *self {
-            Self::Quiet | Self::Asked => {
-                *self = Self::Asked;
+            Self::Idle | Self::Waiting => {
+                *self = Self::Waiting;
                 false
             }
-            Self::News => {
-                *self = Self::Quiet;
+            Self::Ready => {
+                *self = Self::Idle;
                 true
             }
-            Self::Over => true,
+            Self::Closed => true,
         }
     }
 
-    /// A change has come; true if an operation waits for it.
-    fn tell(&mut self, is_over: bool) -> bool {
-        let was_asked = *self == Self::Asked;
-        *self = match (is_over || *self == Self::Over, was_asked) {
-            (true, _) => Self::Over,
-            (false, true) => Self::Quiet,
-            (false, false) => Self::News,
+    /// Records a readiness event. Returns true if an operation was waiting.
+    fn notify(&mut self, is_closed: bool) -> bool {
+        let was_waiting = *self == Self::Waiting;
+        *self = match (is_closed || *self == Self::Closed, was_waiting) {
+            (true, _) => Self::Closed,
+            (false, true) => Self::Idle,
+            (false, false) => Self::Ready,
         };
-        was_asked
+        was_waiting
     }
 }
 
-/// The tag that all of a descriptor's have in common.
+/// Returns one common tag for both directions of a descriptor.
 fn owner_of(tag: Tag) -> Tag {
     match tag {
         Tag::Writable(number) => Tag::Readable(number),
@@ -99,28 +96,28 @@ impl Readiness {
         })
     }
 
-    /// Waits for `events` of a descriptor; true if there are some at once, or may be.
-    pub(super) fn ask(&mut self, descriptor: RawFd, events: i16, tag: Tag) -> bool {
-        let place = descriptor as usize;
-        if self.watched.len() <= place {
-            self.watched.resize(place + 1, Watched::default());
+    /// Starts a wait for `events`. Returns true if the descriptor may already be ready.
+    pub(super) fn arm(&mut self, descriptor: RawFd, events: i16, tag: Tag) -> bool {
+        let index = descriptor as usize;
+        if self.watched.len() <= index {
+            self.watched.resize(index + 1, Watched::default());
         }
         let owner = owner_of(tag);
-        if self.watched[place].owner != Some(owner) {
-            self.watched[place] = Watched {
+        if self.watched[index].owner != Some(owner) {
+            self.watched[index] = Watched {
                 owner: Some(owner),
                 ..Watched::default()
             };
-            // Refused for want of memory: no change will be told, so the operation polls.
+            // Without memory for the registration no event will come, so the caller must retry.
             if self.register(descriptor, owner).is_err() {
-                self.watched[place] = Watched::default();
+                self.watched[index] = Watched::default();
                 return true;
             }
         }
-        let watched = &mut self.watched[place];
+        let watched = &mut self.watched[index];
         match events & libc::POLLOUT != 0 {
-            true => watched.to_write.ask(),
-            false => watched.to_read.ask(),
+            true => watched.to_write.arm(),
+            false => watched.to_read.arm(),
         }
     }
 
@@ -132,7 +129,7 @@ impl Readiness {
         let (registry, token) = (self.poll.registry(), Token(descriptor as usize));
         let mut source = SourceFd(&descriptor);
         match registry.register(&mut source, token, interest) {
-            // It has gone to another core and come back.
+            // The descriptor migrated to another core and back.
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
                 registry.reregister(&mut source, token, interest)
             }
@@ -140,7 +137,7 @@ impl Readiness {
         }
     }
 
-    /// Waits no longer; false if the answer is there already.
+    /// Cancels a wait. Returns false if it has already completed.
     pub(super) fn cancel(&mut self, descriptor: RawFd, tag: Tag) -> bool {
         let Some(watched) = self.watched.get_mut(descriptor as usize) else {
             return false;
@@ -149,32 +146,32 @@ impl Readiness {
             Tag::Writable(_) => &mut watched.to_write,
             _ => &mut watched.to_read,
         };
-        let was_asked = watched.owner == Some(owner_of(tag)) && *side == Side::Asked;
-        if was_asked {
-            *side = Side::Quiet;
+        let was_waiting = watched.owner == Some(owner_of(tag)) && *side == Side::Waiting;
+        if was_waiting {
+            *side = Side::Idle;
         }
-        was_asked
+        was_waiting
     }
 
-    /// The descriptor is another core's from here on.
+    /// Deregisters a descriptor that migrates to another core.
     pub(super) fn forget(&mut self, descriptor: RawFd) {
         let Some(watched) = self.watched.get_mut(descriptor as usize) else {
             return;
         };
         if watched.owner.is_some() {
             *watched = Watched::default();
-            // Refused if it was never registered, or was closed: then there is nothing to undo.
+            // This fails harmlessly if the descriptor was never registered or is closed.
             let _ = self.poll.registry().deregister(&mut SourceFd(&descriptor));
         }
     }
 
-    /// Waits for a change, up to a limit, and names the operations that asked for it.
-    pub(super) fn look(
+    /// Waits up to `timeout` for events, and calls `notify` for each wait that completes.
+    pub(super) fn wait(
         &mut self,
-        at_most: Option<Duration>,
-        mut tell: impl FnMut(Tag),
+        timeout: Option<Duration>,
+        mut notify: impl FnMut(Tag),
     ) -> Result<(), Errno> {
-        match self.poll.poll(&mut self.events, at_most) {
+        match self.poll.poll(&mut self.events, timeout) {
             Ok(()) => {}
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => return Ok(()),
             Err(error) => return Err(system::errno_of(&error)),
@@ -188,11 +185,11 @@ impl Readiness {
             };
             let is_broken = event.is_error() || event.is_write_closed();
             let has_ended = is_broken || event.is_read_closed();
-            if (event.is_readable() || has_ended) && watched.to_read.tell(has_ended) {
-                tell(owner);
+            if (event.is_readable() || has_ended) && watched.to_read.notify(has_ended) {
+                notify(owner);
             }
-            if (event.is_writable() || is_broken) && watched.to_write.tell(is_broken) {
-                tell(writable_of(owner));
+            if (event.is_writable() || is_broken) && watched.to_write.notify(is_broken) {
+                notify(writable_of(owner));
             }
         }
         Ok(())

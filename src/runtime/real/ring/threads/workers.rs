@@ -13,10 +13,10 @@ use crate::runtime::real::error::RunError;
 use crate::runtime::real::mesh::Doorbell;
 use crate::runtime::system::{self, Errno};
 
-/// Six threads for each core. A journal has two write groups under way at a time.
+/// Disk threads per core. A journal has two write groups in flight.
 const WORKERS: usize = 6;
 
-/// The most threads that read at a time: writes, for which producers wait, always find one free.
+/// Maximum concurrent reads, which leaves threads free for the writes that producers wait for.
 const READERS_MAX: usize = 4;
 
 struct Job {
@@ -24,8 +24,8 @@ struct Job {
     tag: Tag,
 }
 
-// SAFETY: file and memory of a job are its worker's alone until its completion has been taken, as
-// `Ring::transfer` has it.
+// SAFETY: by the contract of `Ring::transfer`, only the worker uses a job's file and memory until
+// its completion has been reaped.
 unsafe impl Send for Job {}
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct Queue {
     /// Writes and flushes.
     writes: VecDeque<Job>,
     reads: VecDeque<Job>,
-    /// Workers that read.
+    /// Number of workers that are currently reading.
     reading: usize,
     closed: bool,
 }
@@ -63,7 +63,7 @@ impl Shared {
         self.queue.lock().expect("no holder panics")
     }
 
-    /// The next job; None once there will be none.
+    /// Waits for the next job. Returns `None` once the queue is closed.
     fn next(&self) -> Option<Job> {
         let mut queue = self.lock();
         loop {
@@ -81,19 +81,19 @@ impl Shared {
 pub(super) struct Workers {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
-    /// What the core has decided in this turn.
+    /// Jobs queued in this turn and not yet submitted.
     waiting: Vec<Job>,
-    ended: Receiver<Completion>,
+    completions: Receiver<Completion>,
 }
 
 impl Workers {
     pub(super) fn start(core: usize, bell: &Arc<Doorbell>) -> Result<Self, RunError> {
-        let (sender, ended) = channel();
+        let (sender, completions) = channel();
         let mut workers = Self {
             shared: Arc::default(),
             threads: Vec::new(),
             waiting: Vec::new(),
-            ended,
+            completions,
         };
         for number in 0..WORKERS {
             let (shared, sender, bell) = (workers.shared.clone(), sender.clone(), bell.clone());
@@ -106,14 +106,16 @@ impl Workers {
         Ok(workers)
     }
 
+    /// Queues a file operation until the next `submit`.
+    ///
     /// # Safety
-    /// As `Ring::transfer`.
+    /// See `Ring::transfer`.
     pub(super) unsafe fn put(&mut self, transfer: Transfer, tag: Tag) {
         self.waiting.push(Job { transfer, tag });
     }
 
-    /// Gives the workers what was put.
-    pub(super) fn hand_over(&mut self) {
+    /// Passes the queued jobs to the workers.
+    pub(super) fn submit(&mut self) {
         if self.waiting.is_empty() {
             return;
         }
@@ -131,40 +133,40 @@ impl Workers {
         }
     }
 
-    /// Takes what they have done.
+    /// Moves the workers' completions to `into`.
     pub(super) fn collect(&self, into: &mut VecDeque<Completion>) {
-        into.extend(self.ended.try_iter());
+        into.extend(self.completions.try_iter());
     }
 }
 
-/// A worker may be using memory that is freed after this, so it is waited for.
+/// Joins the workers, since they may be using memory that is freed afterwards.
 impl Drop for Workers {
     fn drop(&mut self) {
         self.shared.lock().closed = true;
         self.shared.more.notify_all();
         for thread in self.threads.drain(..) {
-            // One that panicked has ended, too.
+            // A worker that panicked has exited too.
             let _ = thread.join();
         }
     }
 }
 
-fn work(shared: &Shared, ended: &Sender<Completion>, bell: &Doorbell) {
+fn work(shared: &Shared, completions: &Sender<Completion>, bell: &Doorbell) {
     while let Some(Job { transfer, tag }) = shared.next() {
-        let result = match carry_out(transfer) {
+        let result = match execute(transfer) {
             Ok(count) => count as i32,
             Err(errno) => -errno,
         };
         if transfer.kind == TransferKind::Read {
             shared.lock().reading -= 1;
         }
-        if ended.send(Completion { tag, result }).is_ok() {
+        if completions.send(Completion { tag, result }).is_ok() {
             bell.ring();
         }
     }
 }
 
-fn carry_out(transfer: Transfer) -> Result<usize, Errno> {
+fn execute(transfer: Transfer) -> Result<usize, Errno> {
     let length = transfer.length as usize;
     // SAFETY: the descriptor is open until the completion has been taken, and is not closed here.
     let file = ManuallyDrop::new(unsafe { File::from_raw_fd(transfer.file) });
@@ -188,7 +190,7 @@ fn write(file: &File, data: &[u8], at: u64, durable: bool) -> Result<(), Errno> 
         return system::write_at(file, data, at);
     }
     match system::write_durably(file, data, at) {
-        // A sandbox may know no flags of single writes.
+        // A sandbox may not support per-write flags.
         Err(libc::EOPNOTSUPP | libc::ENOSYS) => {
             system::write_at(file, data, at)?;
             flush(file)

@@ -1,19 +1,19 @@
-//! An administrator who changes topics and configs while the cluster is under load.
+//! A simulated admin client that changes topics and configs while the cluster is under load.
 
 use std::fmt::Debug;
 
 use kafka_protocol::protocol::Request;
 
-use super::super::clients::{Answer, Line};
-use super::super::raising::moves;
+use super::super::clients::{ClientChannel, RequestState};
+use super::super::reassignment::reassignment_of;
 use super::focus::Focus;
 use super::ledger::PartitionId;
 use super::scenario::pick;
 use super::sim::Sim;
 use crate::base::NodeId;
-use crate::cluster::MINIMUM;
+use crate::cluster::MIN_ISR_KEY;
 use crate::shard::tests::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
-use crate::shard::tests::{creation, name};
+use crate::shard::tests::{create_topic_request, name};
 use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use crate::wire::messages::delete_topics_request::DeleteTopicState;
@@ -23,9 +23,9 @@ use crate::wire::messages::*;
 pub const FIRST_TOPIC: &str = "t";
 /// The one topic that is deleted and created again.
 pub const TEMPORARY_TOPIC: &str = "temporary";
-/// No topics or partitions are added beyond this, to keep a run short.
+/// The partition count above which no more are added, to keep a run short.
 const PARTITIONS_MAX: usize = 12;
-/// A request is given up after this many failures.
+/// The number of failures after which a request is abandoned.
 const ATTEMPTS_MAX: u32 = 20;
 
 const FLUSH_MESSAGES: &str = "flush.messages";
@@ -46,20 +46,21 @@ enum Operation {
 }
 
 pub struct Admin {
-    line: Line,
-    /// What is being done, and the event that its success counts as.
+    client: ClientChannel,
+    /// The operation in progress, and the event that its success counts as.
     operation: Option<(&'static str, Operation)>,
     attempts: u32,
     topics_created: usize,
 }
 
-/// A request for a topic with a random size, replication factor, minimum and cleanup policy.
+/// Builds a CreateTopics request with a random size, replication factor, min ISR and cleanup
+/// policy.
 pub fn draw_topic(sim: &mut Sim, topic: &str) -> CreateTopicsRequest {
     let factor = sim.scenario.factor(&mut sim.random);
     let minimum = draw_minimum(sim, factor as usize);
     let mut configs = Vec::new();
     if sim.random.one_in(2) {
-        configs.push((MINIMUM, minimum.as_str()));
+        configs.push((MIN_ISR_KEY, minimum.as_str()));
     }
     if topic == FIRST_TOPIC {
         configs.push(("max.message.bytes", "20000000"));
@@ -72,19 +73,19 @@ pub fn draw_topic(sim: &mut Sim, topic: &str) -> CreateTopicsRequest {
     }
     let (partitions, factor) = match sim.scenario.focus {
         Some(Focus::DivergentLogs) if topic != FIRST_TOPIC => (3, 3),
-        // Writes to it do not wait for the delayed link.
+        // Writes to an unreplicated topic do not wait for the delayed link.
         Some(Focus::LateMetadata) if configs.is_empty() => (1, 1),
         Some(Focus::LateMetadata) => (1, factor),
         _ => (1 + sim.random.below(3) as i32, factor),
     };
     configs.extend(sim.draw_flush_messages().map(|it| (FLUSH_MESSAGES, it)));
-    let mut request = creation(topic, partitions, &configs);
+    let mut request = create_topic_request(topic, partitions, &configs);
     request.topics[0].replication_factor = factor;
     request.with_timeout_ms(2_000)
 }
 
-fn draw_minimum(sim: &mut Sim, most: usize) -> String {
-    let minimum = 1 + sim.random.below(most as u64);
+fn draw_minimum(sim: &mut Sim, max: usize) -> String {
+    let minimum = 1 + sim.random.below(max as u64);
     minimum.max(sim.scenario.copies_min()).to_string()
 }
 
@@ -99,7 +100,7 @@ fn draw_durability(sim: &mut Sim) -> Option<(&'static str, Operation)> {
 impl Admin {
     pub fn new(sim: &mut Sim) -> Self {
         Self {
-            line: sim.line(),
+            client: sim.client(),
             operation: None,
             attempts: 0,
             topics_created: 0,
@@ -111,14 +112,14 @@ impl Admin {
     }
 
     /// Abandons the current request, which may still take effect.
-    pub fn give_up(&mut self, sim: &mut Sim) {
-        self.line.give_up(&mut sim.cluster);
+    pub fn abandon(&mut self, sim: &mut Sim) {
+        self.client.disconnect(&mut sim.cluster);
         self.operation = None;
     }
 
-    pub fn step(&mut self, sim: &mut Sim, may_begin: bool) {
+    pub fn step(&mut self, sim: &mut Sim, may_start: bool) {
         let steps = if sim.scenario.focus.is_some() { 10 } else { 40 };
-        if self.operation.is_none() && may_begin && sim.random.one_in(steps) {
+        if self.operation.is_none() && may_start && sim.random.one_in(steps) {
             let operation = draw_durability(sim).or_else(|| self.draw(sim));
             (self.operation, self.attempts) = (operation, 0);
         }
@@ -134,7 +135,7 @@ impl Admin {
             }
         }
         if result.is_some() {
-            self.line.give_up(&mut sim.cluster);
+            self.client.disconnect(&mut sim.cluster);
             self.attempts += 1;
         }
         // Only a DeleteRecords is retried: the cluster may be right to refuse any other request.
@@ -151,12 +152,12 @@ impl Admin {
         let minimum = draw_minimum(sim, sim.cluster.nodes.min(4));
         let edit = |kind, name: &str, edit| Operation::Config(edit_of(kind, name, &[edit]));
         let set_minimum = match sim.random.below(4) {
-            0 => (MINIMUM, DELETE, None),
-            _ => (MINIMUM, SET, Some(minimum.as_str())),
+            0 => (MIN_ISR_KEY, DELETE, None),
+            _ => (MIN_ISR_KEY, SET, Some(minimum.as_str())),
         };
         let retention = (1_000_000_000 + sim.random.below(1_000)).to_string();
         let set_retention = ("log.retention.ms", SET, Some(retention.as_str()));
-        let has_room = live.len() < PARTITIONS_MAX;
+        let may_grow = live.len() < PARTITIONS_MAX;
         let operation = match sim.scenario.focus {
             Some(focus) => pick(&mut sim.random, focus.operations()),
             None => sim.random.below(13),
@@ -174,13 +175,13 @@ impl Admin {
                 "admin: cluster retention changed",
                 edit(BROKER, "", set_retention),
             ),
-            5 if has_room => {
+            5 if may_grow => {
                 self.topics_created += 1;
                 let request = draw_topic(sim, &format!("later-{}", self.topics_created));
                 ("admin: topic created", Operation::CreateTopic(request))
             }
             6 | 7 => delete_or_create(sim),
-            8 if has_room && topic != FIRST_TOPIC => {
+            8 if may_grow && topic != FIRST_TOPIC => {
                 let count = sim.metadata.topic_by_id(id.topic)?.partition_count() as i32;
                 let more = CreatePartitionsTopic::default()
                     .with_name(name(&topic))
@@ -199,22 +200,22 @@ impl Admin {
     /// Returns the error code once the request has ended, -1 if there was no response.
     fn send(&mut self, sim: &mut Sim, operation: &Operation) -> Option<i16> {
         match operation {
-            Operation::Config(it) => self.ask(sim, it, 1, |it| it.responses[0].error_code),
-            Operation::CreateTopic(it) => self.ask(sim, it, 7, |it| it.topics[0].error_code),
-            Operation::DeleteTopic(it) => self.ask(sim, it, 6, |it| it.responses[0].error_code),
-            Operation::AddPartitions(it) => self.ask(sim, it, 3, |it| it.results[0].error_code),
-            Operation::AddReplicas(it) => self.ask(sim, it, 1, |it| {
+            Operation::Config(it) => self.call(sim, it, 1, |it| it.responses[0].error_code),
+            Operation::CreateTopic(it) => self.call(sim, it, 7, |it| it.topics[0].error_code),
+            Operation::DeleteTopic(it) => self.call(sim, it, 6, |it| it.responses[0].error_code),
+            Operation::AddPartitions(it) => self.call(sim, it, 3, |it| it.results[0].error_code),
+            Operation::AddReplicas(it) => self.call(sim, it, 1, |it| {
                 let topic = it.responses.first();
                 topic.map_or(it.error_code, |it| it.partitions[0].error_code)
             }),
             Operation::ElectLeaders => {
                 let request = ElectLeadersRequest::default().with_topic_partitions(None);
-                self.ask(sim, &request, 2, |it| it.error_code)
+                self.call(sim, &request, 2, |it| it.error_code)
             }
             Operation::DeleteRecords(id, offset) => {
-                if !self.line.waits() {
+                if !self.client.is_waiting() {
                     let leader = sim.place(*id).and_then(|it| sim.metadata.leader_of(it));
-                    self.line.node = leader.map(|(node, _)| usize::from(node.0));
+                    self.client.node = leader.map(|(node, _)| usize::from(node.0));
                 }
                 let partition = DeleteRecordsPartition::default()
                     .with_partition_index(id.index)
@@ -226,38 +227,41 @@ impl Admin {
                 let request = DeleteRecordsRequest::default()
                     .with_topics(vec![topic])
                     .with_timeout_ms(100);
-                self.ask(sim, &request, 2, |it| it.topics[0].partitions[0].error_code)
+                self.call(sim, &request, 2, |it| it.topics[0].partitions[0].error_code)
             }
         }
     }
 
-    fn ask<R: Request<Response: Debug> + Clone + Debug>(
+    fn call<R: Request<Response: Debug> + Clone + Debug>(
         &mut self,
         sim: &mut Sim,
         request: &R,
         version: i16,
         code: fn(&R::Response) -> i16,
     ) -> Option<i16> {
-        match self.line.ask(&mut sim.cluster, || request.clone(), version) {
-            Answer::None => None,
-            Answer::Failed => Some(-1),
-            Answer::Came(response) => Some(code(&response)),
+        match self
+            .client
+            .poll_request(&mut sim.cluster, || request.clone(), version)
+        {
+            RequestState::Pending => None,
+            RequestState::Failed => Some(-1),
+            RequestState::Received(response) => Some(code(&response)),
         }
     }
 }
 
 fn delete_or_create(sim: &mut Sim) -> (&'static str, Operation) {
     let partitions = sim.ledger.partitions.values_mut();
-    let mut own: Vec<_> = partitions.filter(|it| !is_permanent(&it.topic)).collect();
+    let mut temporary: Vec<_> = partitions.filter(|it| !is_permanent(&it.topic)).collect();
     let Some(topic) = sim.metadata.topic(TEMPORARY_TOPIC) else {
         let events = ["admin: topic created again", "admin: topic created"];
-        let event = events[usize::from(own.is_empty())];
+        let event = events[usize::from(temporary.is_empty())];
         return (
             event,
             Operation::CreateTopic(draw_topic(sim, TEMPORARY_TOPIC)),
         );
     };
-    own.iter_mut().for_each(|it| it.may_be_deleted = true);
+    temporary.iter_mut().for_each(|it| it.may_be_deleted = true);
     let topic = DeleteTopicState::default()
         .with_name(None)
         .with_topic_id(topic.id);
@@ -276,7 +280,7 @@ fn add_replica(sim: &mut Sim, id: PartitionId) -> Option<Operation> {
     nodes.push(node);
     let brokers: Vec<i32> = nodes.iter().map(|node| node.broker_id()).collect();
     let topic = &sim.ledger.partitions[&id].topic;
-    Some(Operation::AddReplicas(moves(
+    Some(Operation::AddReplicas(reassignment_of(
         topic,
         &[(id.index, &brokers)],
     )))

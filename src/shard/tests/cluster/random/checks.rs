@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::clients::Answer;
+use super::super::clients::RequestState;
 use super::admin::{FIRST_TOPIC, TEMPORARY_TOPIC};
 use super::consumer::Consumer;
 use super::ledger::{PartitionId, RecordId, Transaction, key_of};
@@ -11,19 +11,19 @@ use super::scenario::{DiskLoss, SCRUB_INTERVAL};
 use super::sim::Sim;
 use super::tombstones::Tombstones;
 use crate::base::Span;
-use crate::cluster::MINIMUM;
+use crate::cluster::MIN_ISR_KEY;
 use crate::shard::tests::configs::{TOPIC, describe_of};
-use crate::shard::tests::{creation, name, text};
+use crate::shard::tests::{create_topic_request, name, text};
 use crate::wire::messages::*;
 
 /// After this time without new faults, every node that is down has been fenced.
 const SETTLING: Span = Span::seconds(7);
 
 impl Run {
-    /// The cluster is healthy.
+    /// Runs all end-of-run checks. The cluster must be healthy.
     pub fn check_all(&mut self) -> Option<()> {
         let before = self.progress();
-        self.until("a client does not go on", |run| {
+        self.until("a client makes no progress", |run| {
             run.sim.keep_active();
             let now = run.progress();
             before
@@ -46,10 +46,11 @@ impl Run {
         self.read_everything()?;
         if self.sim.scenario.disk_loss == DiskLoss::RecordBits {
             // The first read may have caused a repair, which must change nothing.
-            self.pass(Span::millis(500));
+            self.advance(Span::millis(500));
             self.read_everything()?;
         }
-        // Consumers do not notice one whose records were deleted before their leader got them.
+        // Consumers cannot see an open transaction whose records were deleted before their leader
+        // got them.
         self.until("a transaction stays open on a replica", |run| {
             run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
         })?;
@@ -90,7 +91,7 @@ impl Run {
         }
         if sim.scenario.disk_loss == DiskLoss::RecordBits && !sim.suspects.is_empty() {
             // No client may have read the damaged replica, so the scrub must find and repair it.
-            sim.cluster.pass(Span(3 * SCRUB_INTERVAL.0));
+            sim.cluster.advance(Span(3 * SCRUB_INTERVAL.0));
         }
         // A bit in the header of a write group is noticed only at the next start.
         let is_unscrubbed = matches!(sim.scenario.disk_loss, DiskLoss::AnyBits { .. });
@@ -104,7 +105,7 @@ impl Run {
         }
     }
 
-    /// For each client, a count that rises while it works.
+    /// Returns a progress counter for each client.
     fn progress(&self) -> BTreeMap<String, usize> {
         let mut all = BTreeMap::new();
         for (number, producer) in self.producers.iter().enumerate() {
@@ -126,7 +127,7 @@ impl Run {
         if let Some(groups) = &self.groups {
             let counts = [
                 ("committer", groups.committer.acked as usize),
-                ("consumer group", groups.owners.acked()),
+                ("consumer group", groups.consumer_group.acked()),
                 ("classic group", groups.classic.synced),
                 ("streams group", groups.streams.heartbeats),
                 ("share group", groups.share.accepted.len()),
@@ -139,7 +140,7 @@ impl Run {
     /// Names the clients that make no progress within the next five seconds.
     pub fn stalled(&mut self) -> String {
         let before = self.progress();
-        self.pass(Span::seconds(5));
+        self.advance(Span::seconds(5));
         let mut after = self.progress();
         after.retain(|client, count| self.is_writing && before.get(client) == Some(count));
         let behind = self.consumers.iter().filter(|it| !it.is_at_end);
@@ -148,17 +149,17 @@ impl Run {
         format!("stalled: {:?}; not at the end: {behind:?}", after.keys())
     }
 
-    /// What `thalweg cluster status` derives from Metadata and DescribeConfigs must agree with what
-    /// producers experience. Some nodes may be down.
+    /// Checks that the writability which `thalweg cluster status` derives from Metadata and
+    /// DescribeConfigs matches what producers see. Some nodes may be down.
     pub fn check_status(&mut self) {
-        self.pass(SETTLING);
+        self.advance(SETTLING);
         let Some(before) = self.writable_by_status() else {
             return;
         };
-        // Acknowledgements that were on their way are not counted.
-        self.pass(Span::millis(100));
+        // Do not count acknowledgements that were already in flight.
+        self.advance(Span::millis(100));
         let counts = self.progress();
-        self.pass(Span::seconds(4));
+        self.advance(Span::seconds(4));
         let now = self.progress();
         if self.writable_by_status().as_ref() != Some(&before) {
             return;
@@ -177,7 +178,8 @@ impl Run {
         }
     }
 
-    /// None: the metadata has no leader, which the status reports instead.
+    /// Returns whether each partition is writable according to the status. Returns `None` if there
+    /// is no controller, which the status reports instead.
     fn writable_by_status(&mut self) -> Option<BTreeMap<String, bool>> {
         let sim = &mut self.sim;
         let node = (0..sim.cluster.nodes).find(|node| {
@@ -193,7 +195,7 @@ impl Run {
         let request = MetadataRequest::default().with_topics(None);
         let response = sim
             .cluster
-            .ask_within(Span::seconds(1), node, &request, 12)?;
+            .call_within(Span::seconds(1), node, &request, 12)?;
         let mut writable = BTreeMap::new();
         for topic in response.topics.iter().filter(|it| !it.is_internal) {
             let name = topic.name.as_ref()?.as_str();
@@ -212,7 +214,7 @@ impl Run {
         Some(writable)
     }
 
-    /// The `min.insync.replicas` that is described for a topic is the one in force.
+    /// Checks that the described `min.insync.replicas` of each topic is the effective one.
     fn check_minimums(&mut self) {
         let sim = &mut self.sim;
         for id in sim.ledger.live() {
@@ -228,16 +230,17 @@ impl Run {
         }
     }
 
-    /// A large topic is spread evenly, whichever nodes have been away. No client gets to use it.
+    /// Checks that a new large topic is spread evenly, whichever nodes have been down. No client
+    /// uses it.
     pub fn check_placement(&mut self) -> Option<()> {
         let sim = &mut self.sim;
         let nodes = Some(sim.cluster.nodes).filter(|nodes| *nodes > 3)?;
-        let request = creation("large", 96 * nodes as i32, &[]).with_timeout_ms(30_000);
-        assert_eq!(sim.cluster.ask(0, &request, 7).topics[0].error_code, 0);
-        let known = sim.cluster.metadata(0)?;
+        let request = create_topic_request("large", 96 * nodes as i32, &[]).with_timeout_ms(30_000);
+        assert_eq!(sim.cluster.call(0, &request, 7).topics[0].error_code, 0);
+        let metadata = sim.cluster.metadata(0)?;
         let mut counts = vec![0; nodes];
-        for place in known.topic("large")?.partitions() {
-            for node in &known.set(place.set?)?.nodes {
+        for place in metadata.topic("large")?.partitions() {
+            for node in &metadata.set(place.set?)?.nodes {
                 counts[usize::from(node.0)] += 1;
             }
         }
@@ -248,13 +251,14 @@ impl Run {
         Some(())
     }
 
-    /// A new consumer group gets all partitions of all topics, whichever node coordinates it.
+    /// Checks that new consumer groups are assigned all partitions, whichever node coordinates
+    /// them.
     fn check_assignments(&mut self) -> Option<()> {
         let live = self.sim.ledger.live();
         let topics = live.iter().map(|id| &self.sim.ledger.partitions[id].topic);
         let topics: BTreeSet<String> = topics.cloned().chain([FIRST_TOPIC.to_owned()]).collect();
         for number in 0..6 {
-            let (group, mut line) = (format!("last-{number}"), self.sim.line());
+            let (group, mut client) = (format!("last-{number}"), self.sim.client());
             let request = ConsumerGroupHeartbeatRequest::default()
                 .with_group_id(GroupId(text(&group)))
                 .with_member_id(text("a"))
@@ -263,15 +267,15 @@ impl Run {
                 .with_topic_partitions(Some(Vec::new()));
             self.until("a group is not assigned all partitions", |run| {
                 let cluster = &mut run.sim.cluster;
-                if line.node.is_none() {
-                    line.find_coordinator(cluster, &group, 0);
+                if client.node.is_none() {
+                    client.find_coordinator(cluster, &group, 0);
                     return false;
                 }
-                let answer = line.ask(cluster, || request.clone(), 1);
-                let Answer::Came(response) = answer else {
+                let result = client.poll_request(cluster, || request.clone(), 1);
+                let RequestState::Received(response) = result else {
                     return false;
                 };
-                line.give_up(cluster);
+                client.disconnect(cluster);
                 let topics = response
                     .assignment
                     .iter()
@@ -284,10 +288,10 @@ impl Run {
 }
 
 fn described_minimum(sim: &mut Sim, node: usize, topic: &str) -> Option<usize> {
-    let request = describe_of(TOPIC, topic, Some(&[MINIMUM]));
+    let request = describe_of(TOPIC, topic, Some(&[MIN_ISR_KEY]));
     let response = sim
         .cluster
-        .ask_within(Span::seconds(1), node, &request, 4)?;
+        .call_within(Span::seconds(1), node, &request, 4)?;
     response.results[0]
         .configs
         .first()?
@@ -297,7 +301,7 @@ fn described_minimum(sim: &mut Sim, node: usize, topic: &str) -> Option<usize> {
         .ok()
 }
 
-/// Each producer's records are in the log once, in the order in which they were sent.
+/// Checks that each producer's records are in the log once, in the order in which they were sent.
 fn check_order(sim: &mut Sim, consumer: &Consumer) {
     let name = sim.ledger.name(consumer.partition);
     let mut offsets = BTreeMap::new();
@@ -305,22 +309,22 @@ fn check_order(sim: &mut Sim, consumer: &Consumer) {
     // Every record that was ever seen counts, also one that is deleted or compacted by now.
     for (offset, record) in sim.ledger.partitions[&consumer.partition].records.clone() {
         let detail = || format!("{name}: record {record} at {offset}");
-        let own = &sim.ledger.records[record];
-        assert_eq!(own.partition, consumer.partition, "{}", detail());
+        let entry = &sim.ledger.records[record];
+        assert_eq!(entry.partition, consumer.partition, "{}", detail());
         // A batch of an aborted transaction may arrive late.
         let is_aborted = |it: usize| sim.ledger.transactions[it] == Transaction::NotCommitted;
         if offsets.insert(record, offset).is_some() {
             sim.violate("a record is written twice", detail());
-        } else if !own.transaction.is_some_and(is_aborted)
-            && last.insert(own.producer, record) > Some(record)
+        } else if !entry.transaction.is_some_and(is_aborted)
+            && last.insert(entry.producer, record) > Some(record)
         {
             sim.violate("records are out of order", detail());
         }
     }
 }
 
-/// Every acknowledged record was read, unless it was aborted, deleted or compacted. A transaction
-/// whose commit got no answer is there as a whole, or not at all.
+/// Checks that every acknowledged record was read, unless it was aborted, deleted or compacted. A
+/// transaction whose commit got no response must be entirely present or absent.
 fn check_nothing_is_lost(sim: &mut Sim, read: &BTreeSet<RecordId>) {
     let records = sim.ledger.records.clone();
     let visible = read.iter().filter_map(|it| records[*it].transaction);

@@ -1,8 +1,8 @@
-//! A consumer of one partition, and the checks of everything that a fetch tells it.
+//! A simulated consumer of one partition, which checks every Fetch response.
 
 use std::collections::BTreeSet;
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::ledger::{PartitionId, RecordId, Transaction, record_in};
 use super::sim::{Leader, Sim};
 use crate::shard::tests::fetch_of;
@@ -16,15 +16,15 @@ pub struct Consumer {
     pub partition: PartitionId,
     reads_committed: bool,
     leader: Leader,
-    line: Line,
+    client: ClientChannel,
     position: i64,
-    /// The highest that this consumer was told.
+    /// The highest high watermark that this consumer has seen.
     high_watermark: i64,
-    /// The confirmed deletion when the request in flight was sent.
+    /// The highest confirmed DeleteRecords offset when the in-flight fetch was sent.
     deleted_below: i64,
-    /// The last response said that nothing follows, and that no transaction is open.
+    /// Whether the last response showed no further records and no open transaction.
     pub is_at_end: bool,
-    /// Offset and record, in the order in which they were read.
+    /// The offset and id of each record read, in order.
     pub read: Vec<(i64, RecordId)>,
     pub last_error: i16,
 }
@@ -35,7 +35,7 @@ impl Consumer {
             partition,
             reads_committed,
             leader: Leader::new(sim),
-            line: sim.line(),
+            client: sim.client(),
             position: 0,
             high_watermark: 0,
             deleted_below: 0,
@@ -46,11 +46,11 @@ impl Consumer {
     }
 
     pub fn step(&mut self, sim: &mut Sim) {
-        self.line.node = self.leader.find(sim, self.partition);
-        if self.line.node.is_none() {
+        self.client.node = self.leader.find(sim, self.partition);
+        if self.client.node.is_none() {
             return;
         }
-        if !self.line.waits() {
+        if !self.client.is_waiting() {
             self.deleted_below = sim.ledger.partitions[&self.partition].deletion_confirmed;
         }
         let request = || {
@@ -60,10 +60,10 @@ impl Consumer {
             request.topics[0].partitions[0].current_leader_epoch = self.leader.epoch;
             request
         };
-        let response = match self.line.ask(&mut sim.cluster, request, 13) {
-            Answer::None => return,
-            Answer::Failed => return self.leader.node = None,
-            Answer::Came(response) => response,
+        let response = match self.client.poll_request(&mut sim.cluster, request, 13) {
+            RequestState::Pending => return,
+            RequestState::Failed => return self.leader.node = None,
+            RequestState::Received(response) => response,
         };
         let data = &response.responses[0].partitions[0];
         let name = sim.ledger.name(self.partition);
@@ -74,19 +74,19 @@ impl Consumer {
             OFFSET_OUT_OF_RANGE if self.position < requested => self.position = requested,
             code => {
                 sim.expect_retriable("Fetch", code, &name);
-                self.line.give_up(&mut sim.cluster);
+                self.client.disconnect(&mut sim.cluster);
                 self.leader.node = None;
             }
         }
     }
 
     fn on_data(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {
-        let (told, before) = (data.high_watermark, self.high_watermark);
-        if (0..before).contains(&told) {
-            let detail = format!("{name}: {told} after {before}");
+        let (reported, before) = (data.high_watermark, self.high_watermark);
+        if (0..before).contains(&reported) {
+            let detail = format!("{name}: {reported} after {before}");
             sim.violate("a high watermark went back", detail);
         }
-        self.high_watermark = told.max(before);
+        self.high_watermark = reported.max(before);
         // A deposed leader does not know of a later deletion, so only the newest one counts.
         let newest = sim.place(self.partition);
         let newest = newest.and_then(|place| sim.metadata.leader_of(place));
@@ -97,8 +97,9 @@ impl Consumer {
             sim.violate("deleted records are back", detail);
         }
         self.read_batches(sim, data, name);
-        self.is_at_end = (0..=self.position).contains(&told) && data.last_stable_offset == told;
-        self.line.rest(&sim.cluster, sim.pause(50));
+        self.is_at_end =
+            (0..=self.position).contains(&reported) && data.last_stable_offset == reported;
+        self.client.back_off(&sim.cluster, sim.pause(50));
     }
 
     fn read_batches(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {

@@ -15,8 +15,8 @@ impl Run {
             DiskLoss::AnyBits { node } => (node, true),
             _ => (node, false),
         };
-        // The other clients would take most of the processor time.
-        (self.is_writing, self.is_administered) = (false, false);
+        // The other clients would take most of the CPU time.
+        (self.is_writing, self.is_admin_active) = (false, false);
         // A round over a large partition takes long enough for a whole repair.
         let chore_millis = pick(&mut self.sim.random, &[5, 5, 300, 2_000, 5_000]);
         self.sim.cluster.net.world(node).chore_delay_max = Span::millis(chore_millis);

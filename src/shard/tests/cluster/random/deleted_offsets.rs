@@ -1,7 +1,7 @@
 //! A consumer of the topic that is deleted and created again. It commits one offset for each topic
 //! of that name, and checks that the next one does not inherit it.
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::admin::TEMPORARY_TOPIC;
 use super::ledger::PartitionId;
 use super::sim::Sim;
@@ -22,7 +22,7 @@ enum State {
 }
 
 pub struct DeletedOffsets {
-    coordinator: Line,
+    coordinator: ClientChannel,
     state: State,
     /// The offset of the last commit. Each commit has another one.
     offset: i64,
@@ -31,7 +31,7 @@ pub struct DeletedOffsets {
 impl DeletedOffsets {
     pub fn new(sim: &mut Sim) -> Self {
         Self {
-            coordinator: sim.line(),
+            coordinator: sim.client(),
             state: State::Idle,
             offset: 0,
         }
@@ -51,25 +51,25 @@ impl DeletedOffsets {
             State::Committing(topic) => self.commit(sim, topic),
             State::Committed(topic) if topic == current => {}
             // A node that is behind may still answer about the deleted topic.
-            State::Committed(_) if self.coordinator.waits() || knows(sim, node, current) => {
+            State::Committed(_) if self.coordinator.is_waiting() || knows(sim, node, current) => {
                 self.check(sim);
             }
-            State::Committed(_) => self.coordinator.give_up(&mut sim.cluster),
+            State::Committed(_) => self.coordinator.disconnect(&mut sim.cluster),
         }
     }
 
     fn commit(&mut self, sim: &mut Sim, topic: Uuid) {
         let request = || commit_of(GROUP, TEMPORARY_TOPIC, &[(0, self.offset)]);
-        let code = match self.coordinator.ask(&mut sim.cluster, request, 7) {
-            Answer::None => return,
-            Answer::Failed => -1,
-            Answer::Came(response) => response.topics[0].partitions[0].error_code,
+        let code = match self.coordinator.poll_request(&mut sim.cluster, request, 7) {
+            RequestState::Pending => return,
+            RequestState::Failed => -1,
+            RequestState::Received(response) => response.topics[0].partitions[0].error_code,
         };
         if code == 0 && sim.ledger.is_live(PartitionId { topic, index: 0 }) {
             self.state = State::Committed(topic);
         } else {
             self.state = State::Idle;
-            self.coordinator.give_up(&mut sim.cluster);
+            self.coordinator.disconnect(&mut sim.cluster);
         }
     }
 
@@ -80,12 +80,15 @@ impl DeletedOffsets {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(GROUP)))
             .with_topics(Some(vec![topic]));
-        let Answer::Came(response) = self.coordinator.ask(&mut sim.cluster, || request, 7) else {
+        let RequestState::Received(response) =
+            self.coordinator
+                .poll_request(&mut sim.cluster, || request, 7)
+        else {
             return;
         };
         if response.error_code != 0 {
             sim.expect_retriable("OffsetFetch", response.error_code, GROUP);
-            return self.coordinator.give_up(&mut sim.cluster);
+            return self.coordinator.disconnect(&mut sim.cluster);
         }
         sim.tally.hit("check: offset of a deleted topic");
         if response.topics[0].partitions[0].committed_offset == self.offset {
@@ -96,7 +99,7 @@ impl DeletedOffsets {
     }
 }
 
-/// True if every shard of the node has this topic.
+/// Returns true if every shard of the node has this topic in its metadata.
 fn knows(sim: &mut Sim, node: usize, topic: Uuid) -> bool {
     sim.cluster.shards(node).into_iter().all(|shard| {
         let machine = sim.cluster.net.world(node).machine(shard);

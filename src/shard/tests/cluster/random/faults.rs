@@ -64,7 +64,7 @@ impl Faults {
             return;
         }
         let disks = sim.cluster.net.world(node).disks().map(|disk| {
-            let mut copy = disk.copy_with_fate(3);
+            let mut copy = disk.copy_with_crash_seed(3);
             copy.cut_power();
             copy
         });
@@ -74,7 +74,7 @@ impl Faults {
     /// Empties the disks of a node that is down, or rolls one or all of them back.
     pub fn replace_disks(&mut self, sim: &mut Sim, node: usize) {
         sim.suspects.insert(node);
-        sim.flushed.retain(|(own, _), _| *own != node);
+        sim.flushed.retain(|(other, _), _| *other != node);
         let backup = self.backups[node].take();
         let backup = backup.filter(|(_, wiped)| *wiped == sim.cluster.wiped[node]);
         let Some((disks, _)) = backup.filter(|_| !sim.random.one_in(3)) else {
@@ -91,7 +91,7 @@ impl Faults {
                 *disk = earlier;
             }
         }
-        sim.cluster.mend_disks(node);
+        sim.cluster.clear_disk_faults(node);
     }
 
     /// Damages one replica of a record that at least one other replica has.
@@ -135,7 +135,7 @@ impl Faults {
         let index = crate::groups::partition_of(super::run::GROUP, topic.partition_count());
         let set = topic.partition(index).and_then(|place| place.set);
         let set = set.and_then(|set| sim.metadata.set(set)).cloned();
-        let Some(set) = set.filter(|set| set.is_whole() && self.damaged.insert(RecordId::MAX))
+        let Some(set) = set.filter(|set| set.has_full_isr() && self.damaged.insert(RecordId::MAX))
         else {
             return;
         };
@@ -232,7 +232,7 @@ fn repair(sim: &mut Sim, node: usize, other: usize) {
     if !sim.cluster.is_up(node) {
         return restart(sim, node);
     }
-    sim.cluster.mend_disks(node);
+    sim.cluster.clear_disk_faults(node);
     if node != other && sim.cluster.is_up(other) {
         repair_link(sim, node, other);
         repair_link(sim, other, node);
@@ -240,14 +240,14 @@ fn repair(sim: &mut Sim, node: usize, other: usize) {
 }
 
 fn repair_link(sim: &mut Sim, from: usize, to: usize) {
-    sim.cluster.net.mend(from, to);
+    sim.cluster.net.heal_link(from, to);
     let speed = sim.scenario.usual_speed(&mut sim.random);
     sim.cluster.net.set_link(from, to, speed);
 }
 
 /// Starts a node that is down. A power cut has also cut its links.
 pub fn restart(sim: &mut Sim, node: usize) {
-    (0..sim.cluster.nodes).for_each(|other| sim.cluster.net.mend(node, other));
+    (0..sim.cluster.nodes).for_each(|other| sim.cluster.net.heal_link(node, other));
     sim.boot(node);
 }
 
@@ -257,5 +257,5 @@ pub fn repair_all(sim: &mut Sim) {
     for (from, to) in pairs(sim.cluster.nodes) {
         repair_link(sim, from, to);
     }
-    (0..sim.cluster.nodes).for_each(|node| sim.cluster.mend_disks(node));
+    (0..sim.cluster.nodes).for_each(|node| sim.cluster.clear_disk_faults(node));
 }

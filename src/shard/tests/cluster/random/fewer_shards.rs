@@ -28,9 +28,9 @@ impl Run {
         sim.cluster.net.world(node).set_shards(fewer);
         restart(sim, node);
         self.until("a node does not start", |run| run.sim.serves(node))?;
-        self.pass_under_load(Span::seconds(1));
-        ask_about_everything(&mut self.sim, node);
-        self.pass_under_load(Span::seconds(1));
+        self.advance_under_load(Span::seconds(1));
+        query_everything(&mut self.sim, node);
+        self.advance_under_load(Span::seconds(1));
         let sim = &mut self.sim;
         sim.cluster.kill(node);
         sim.cluster.net.world(node).set_shards(shards);
@@ -39,8 +39,8 @@ impl Run {
     }
 }
 
-/// Sends the requests with which tools look at one node. Each must get a response.
-fn ask_about_everything(sim: &mut Sim, node: usize) {
+/// Sends the requests with which tools inspect one node. Each must get a response.
+fn query_everything(sim: &mut Sim, node: usize) {
     for id in sim.ledger.live() {
         let topic = sim.ledger.partitions[&id].topic.clone();
         let fetch = fetch_of(&[(&topic, id.index, 0)], 0, 0);
@@ -87,7 +87,7 @@ fn ask_about_everything(sim: &mut Sim, node: usize) {
 fn expect_response<R: Request>(sim: &mut Sim, node: usize, request: &R, version: i16) {
     let response = sim
         .cluster
-        .ask_within(Span::seconds(3), node, request, version);
+        .call_within(Span::seconds(3), node, request, version);
     if response.is_none() {
         let detail = format!("API {} on node {node}", R::KEY);
         sim.violate("a request gets no response", detail);

@@ -1,7 +1,7 @@
-//! The check at each acknowledgement: the record is on stable storage of every in-sync replica.
-//! That of a relaxed topic may be in the write buffer instead.
+//! Checks at each acknowledgement that the record is on stable storage of every ISR member. A
+//! relaxed topic's record may be in the write buffer instead.
 //!
-//! It looks at the simulated disks, and believes nothing that a broker says about them.
+//! The check reads the simulated disks directly, and does not trust the brokers.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl Sim {
         }
         if !found.contains(&record) {
             // It may have become durable by a separate flush.
-            let mut copy = disk.copy_with_fate(7);
+            let mut copy = disk.copy_with_crash_seed(7);
             copy.cut_power();
             copy.images().for_each(|image| collect(&image, found));
         }

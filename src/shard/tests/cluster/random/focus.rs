@@ -5,13 +5,14 @@ use std::ops::Range;
 
 use crate::base::random::Random;
 
-/// One in this many seeds above `FOCUSED_SEEDS` has a focus.
+/// The inverse share of the seeds above `FOCUSED_SEEDS` that have a focus.
 const ONE_IN: u64 = 8;
-/// With these a change can be tried against the races alone. Those below have no focus, so that
-/// kept seeds stay in the scenarios in which they have found their faults.
+/// The seeds reserved for focused runs, to test a change against the races alone. Lower seeds have
+/// no focus, so that regression seeds keep their original scenarios.
 const FOCUSED_SEEDS: Range<u64> = 1_000_000..2_000_000;
-/// The first block of `FOCUSED_SEEDS` alternates between the first four kinds. Each further block
-/// has one kind, in the order of `Focus`: 1,100,000 to 1,199,999 have `LateMetadata`.
+/// The size of a block of `FOCUSED_SEEDS`. The first block alternates between the first four kinds.
+/// Each further block has one kind, in the order of `Focus`: 1,100,000 to 1,199,999 have
+/// `LateMetadata`.
 const BLOCK: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,8 @@ impl Focus {
         }
     }
 
-    /// More producers make it likely that one of them ends a transaction during the race.
+    /// Returns the number of transactional producers. With more, one likely commits during the
+    /// race.
     pub fn transactors(self) -> usize {
         match self {
             Self::LateMetadata | Self::DivergentLogs => 6,
@@ -59,7 +61,7 @@ impl Focus {
         }
     }
 
-    /// The operations to draw from, as `Admin::draw` numbers them.
+    /// Returns the admin operations to draw from, as `Admin::draw` numbers them.
     pub fn operations(self) -> &'static [u64] {
         const TOPIC_MINIMUM: u64 = 0;
         const CREATE_TOPIC: u64 = 5;

@@ -15,10 +15,10 @@ impl Run {
     pub fn inject_focused_faults(&mut self, focus: Focus) -> Option<()> {
         let end = self.sim.now() + Span(2 * self.sim.scenario.duration.0);
         while self.sim.now() < end {
-            // A run has room for few topics, so they are created only during the fault.
-            self.is_administered = focus != Focus::LateMetadata;
-            self.pass_under_load(Span::millis(300));
-            self.is_administered = true;
+            // A run allows only a few topics, so they are created only during the fault.
+            self.is_admin_active = focus != Focus::LateMetadata;
+            self.advance_under_load(Span::millis(300));
+            self.is_admin_active = true;
             let node = self.sim.random.below(self.sim.cluster.nodes as u64) as usize;
             let detail = format_args!("{focus:?}, node {node}");
             self.sim.event("fault: focused", detail);
@@ -49,7 +49,7 @@ impl Run {
             };
             net.set_link(from, node, speed);
             self.sim.event("fault: metadata delayed", node);
-            self.pass_under_load(Span::seconds(1));
+            self.advance_under_load(Span::seconds(1));
         }
     }
 
@@ -60,7 +60,7 @@ impl Run {
             ..LinkSpeed::default()
         };
         self.sim.cluster.net.set_link(node, other, speed);
-        self.pass_under_load(Span::seconds(2));
+        self.advance_under_load(Span::seconds(2));
     }
 
     fn isolate_and_kill(&mut self, node: usize) -> Option<()> {
@@ -70,8 +70,8 @@ impl Run {
         self.send_tails(node);
         for _ in 0..8 {
             // The first deletion would wait for the node, and keep others from being tried.
-            self.admin.give_up(&mut self.sim);
-            self.pass_under_load(Span::millis(50));
+            self.admin.abandon(&mut self.sim);
+            self.advance_under_load(Span::millis(50));
         }
         // What the node has sent must not arrive when the links are repaired.
         for (from, to) in pairs(self.sim.cluster.nodes).filter(|it| it.0 == node) {
@@ -83,7 +83,7 @@ impl Run {
             return self.restart_survivors(node);
         }
         let absence = pick(&mut self.sim.random, &[500, 1_500]);
-        self.pass_under_load(Span::millis(absence));
+        self.advance_under_load(Span::millis(absence));
         restart(&mut self.sim, node);
         Some(())
     }
@@ -109,33 +109,34 @@ impl Run {
             let batch = batch_of(BatchBuilder::new(), &records);
             let request = produce_of(topic, partition.index, -1, batch);
             if let Some(socket) = sim.cluster.net.world(node).connect() {
-                sim.cluster.ask_on((node, socket), &request, 9);
+                sim.cluster.send_on((node, socket), &request, 9);
             }
         }
     }
 
-    /// No deletion is retried meanwhile, so the dead node may return with the highest log start.
+    /// Restarts the surviving nodes in turn. No DeleteRecords is retried meanwhile, so the dead
+    /// node may return with the highest log start offset.
     fn restart_survivors(&mut self, dead: usize) -> Option<()> {
-        self.admin.give_up(&mut self.sim);
-        self.is_administered = false;
+        self.admin.abandon(&mut self.sim);
+        self.is_admin_active = false;
         for node in (0..self.sim.cluster.nodes).filter(|it| *it != dead) {
-            self.pass_under_load(Span::millis(700));
+            self.advance_under_load(Span::millis(700));
             self.sim.event("fault: planned stop", node);
             self.sim.cluster.stop(node);
             self.until("a node does not stop", |run| !run.sim.cluster.is_up(node))?;
             restart(&mut self.sim, node);
         }
-        self.pass_under_load(Span::millis(700));
+        self.advance_under_load(Span::millis(700));
         self.heal()
     }
 
-    /// A leader that reaches the controller but no follower must let the followers take over.
+    /// Checks that a leader which reaches the controller but no follower hands over its leadership.
     pub fn check_isolated_leader(&mut self) -> Option<()> {
         let sim = &mut self.sim;
-        let controller = NodeId(sim.cluster.quorum_leader() as u16);
+        let controller = NodeId(sim.cluster.controller_node() as u16);
         let mut sets = sim.ledger.live().into_iter().filter_map(|id| sim.set(id));
         let set = sets.find(|it| {
-            (2..it.nodes.len()).contains(&it.minimum().into()) && !it.nodes.contains(&controller)
+            (2..it.nodes.len()).contains(&it.min_isr().into()) && !it.nodes.contains(&controller)
         })?;
         let leader = set.leader?;
         sim.event("check: leader isolated", format_args!("{set:?}"));
@@ -144,7 +145,7 @@ impl Run {
         }
         self.until("an isolated leader keeps its replica set", |run| {
             let now = run.sim.metadata.set(set.id);
-            now.is_none_or(|now| now.leader != set.leader && now.has_minimum())
+            now.is_none_or(|now| now.leader != set.leader && now.has_min_isr())
         })
     }
 }

@@ -1,14 +1,14 @@
-//! One member each of a classic group, a streams group and a share group. Members of the consumer
-//! protocol (KIP-848) are in `owners`.
+//! One simulated member each of a classic group, a streams group and a share group. Members of the
+//! consumer protocol (KIP-848) are in `consumer_group`.
 
 use std::collections::BTreeSet;
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::ledger::PartitionId;
 use super::sim::{Leader, Sim};
 use crate::base::Span;
-use crate::shard::tests::shares::{ACCEPT, Reader, beat_of};
-use crate::shard::tests::streams::{beating, joining};
+use crate::shard::tests::shares::{ACCEPT, Reader, heartbeat_of};
+use crate::shard::tests::streams::{heartbeat_request, join_request};
 use crate::shard::tests::text;
 use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
 use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -16,22 +16,23 @@ use crate::wire::messages::*;
 use crate::wire::streams::TaskIds;
 
 const HEARTBEAT_INTERVAL: Span = Span::millis(300);
-/// Illegal generation, unknown member, rebalance in progress, group not found, fenced member epoch.
+/// The error codes that make a member rejoin: illegal generation, unknown member, rebalance in
+/// progress, group not found, fenced member epoch.
 const REJOIN: [i16; 5] = [22, 25, 27, 69, 110];
 
 /// Handles an error of a group's coordinator. Returns true if the member must join again.
-fn on_error(sim: &mut Sim, line: &mut Line, api: &str, code: i16) -> bool {
+fn on_error(sim: &mut Sim, client: &mut ClientChannel, api: &str, code: i16) -> bool {
     let must_rejoin = REJOIN.contains(&code);
     if !must_rejoin {
         sim.expect_retriable(api, code, "a group");
-        line.give_up(&mut sim.cluster);
+        client.disconnect(&mut sim.cluster);
     }
     must_rejoin
 }
 
-/// Joins, syncs, and joins again. A generation in which it got an assignment is durable.
+/// A classic group member that rejoins repeatedly, and checks that a synced generation is durable.
 pub struct ClassicMember {
-    line: Line,
+    client: ClientChannel,
     member_id: String,
     joined: Option<i32>,
     generation: i32,
@@ -43,7 +44,7 @@ impl ClassicMember {
 
     pub fn new(sim: &mut Sim) -> Self {
         Self {
-            line: sim.line(),
+            client: sim.client(),
             member_id: String::new(),
             joined: None,
             generation: 0,
@@ -52,8 +53,10 @@ impl ClassicMember {
     }
 
     pub fn step(&mut self, sim: &mut Sim) {
-        match (self.line.node, self.joined) {
-            (None, _) => self.line.find_coordinator(&mut sim.cluster, Self::GROUP, 0),
+        match (self.client.node, self.joined) {
+            (None, _) => self
+                .client
+                .find_coordinator(&mut sim.cluster, Self::GROUP, 0),
             (Some(_), None) => self.join(sim),
             (Some(_), Some(generation)) => self.sync(sim, generation),
         }
@@ -70,14 +73,16 @@ impl ClassicMember {
                 .with_protocol_type(text("workers"))
                 .with_protocols(vec![protocol])
         };
-        let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 5) else {
+        let RequestState::Received(response) =
+            self.client.poll_request(&mut sim.cluster, request, 5)
+        else {
             return;
         };
         match response.error_code {
             0 => self.joined = Some(response.generation_id),
             // MEMBER_ID_REQUIRED
             79 => self.member_id = response.member_id.to_string(),
-            code if on_error(sim, &mut self.line, "JoinGroup", code) => self.member_id.clear(),
+            code if on_error(sim, &mut self.client, "JoinGroup", code) => self.member_id.clear(),
             _ => {}
         }
     }
@@ -85,21 +90,21 @@ impl ClassicMember {
     fn sync(&mut self, sim: &mut Sim, generation: i32) {
         let request = || {
             let member = text(&self.member_id);
-            let own = SyncGroupRequestAssignment::default().with_member_id(member.clone());
+            let assignment = SyncGroupRequestAssignment::default().with_member_id(member.clone());
             SyncGroupRequest::default()
                 .with_group_id(GroupId(text(Self::GROUP)))
                 .with_generation_id(generation)
                 .with_member_id(member)
-                .with_assignments(vec![own])
+                .with_assignments(vec![assignment])
         };
-        let response = match self.line.ask(&mut sim.cluster, request, 3) {
-            Answer::None => return,
-            Answer::Failed => return self.joined = None,
-            Answer::Came(response) => response,
+        let response = match self.client.poll_request(&mut sim.cluster, request, 3) {
+            RequestState::Pending => return,
+            RequestState::Failed => return self.joined = None,
+            RequestState::Received(response) => response,
         };
         self.joined = None;
         if response.error_code != 0 {
-            on_error(sim, &mut self.line, "SyncGroup", response.error_code);
+            on_error(sim, &mut self.client, "SyncGroup", response.error_code);
             return;
         }
         if generation < self.generation {
@@ -108,13 +113,13 @@ impl ClassicMember {
         }
         (self.generation, self.synced) = (generation, self.synced + 1);
         sim.tally.hit("group: classic member synced");
-        self.line.rest(&sim.cluster, HEARTBEAT_INTERVAL);
+        self.client.back_off(&sim.cluster, HEARTBEAT_INTERVAL);
     }
 }
 
-/// Sends heartbeats. Its epoch never goes back while it is a member.
+/// A streams group member that sends heartbeats, and checks that its epoch never decreases.
 pub struct StreamsMember {
-    line: Line,
+    client: ClientChannel,
     epoch: i32,
     tasks: Vec<TaskIds>,
     pub heartbeats: usize,
@@ -125,7 +130,7 @@ impl StreamsMember {
 
     pub fn new(sim: &mut Sim) -> Self {
         Self {
-            line: sim.line(),
+            client: sim.client(),
             epoch: 0,
             tasks: Vec::new(),
             heartbeats: 0,
@@ -133,13 +138,15 @@ impl StreamsMember {
     }
 
     pub fn step(&mut self, sim: &mut Sim) {
-        if self.line.node.is_none() {
-            return self.line.find_coordinator(&mut sim.cluster, Self::GROUP, 0);
+        if self.client.node.is_none() {
+            return self
+                .client
+                .find_coordinator(&mut sim.cluster, Self::GROUP, 0);
         }
         let request = || {
             let mut request = match self.epoch {
-                0 => joining("a"),
-                epoch => beating("a", epoch, &self.tasks),
+                0 => join_request("a"),
+                epoch => heartbeat_request("a", epoch, &self.tasks),
             };
             request.group_id = text(Self::GROUP);
             if let Some(topology) = &mut request.topology {
@@ -150,11 +157,18 @@ impl StreamsMember {
             }
             request
         };
-        let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 1) else {
+        let RequestState::Received(response) =
+            self.client.poll_request(&mut sim.cluster, request, 1)
+        else {
             return;
         };
         if response.error_code != 0 {
-            if on_error(sim, &mut self.line, "StreamsHeartbeat", response.error_code) {
+            if on_error(
+                sim,
+                &mut self.client,
+                "StreamsHeartbeat",
+                response.error_code,
+            ) {
                 (self.epoch, self.tasks) = (0, Vec::new());
             }
             return;
@@ -166,14 +180,14 @@ impl StreamsMember {
         (self.epoch, self.heartbeats) = (response.member_epoch, self.heartbeats + 1);
         self.tasks = response.active_tasks.unwrap_or(self.tasks.clone());
         sim.tally.hit("group: streams heartbeat");
-        self.line.rest(&sim.cluster, HEARTBEAT_INTERVAL);
+        self.client.back_off(&sim.cluster, HEARTBEAT_INTERVAL);
     }
 }
 
-/// Acquires the records of one partition and accepts them. An accepted record never comes again.
+/// A share consumer that accepts one partition's records, and checks that none is then redelivered.
 pub struct ShareMember {
     partition: PartitionId,
-    line: Line,
+    client: ClientChannel,
     leader: Leader,
     reader: Option<Reader>,
     /// Ranges that are acquired, and are accepted with the next fetch.
@@ -185,7 +199,7 @@ impl ShareMember {
     pub fn new(sim: &mut Sim, partition: PartitionId) -> Self {
         Self {
             partition,
-            line: sim.line(),
+            client: sim.client(),
             leader: Leader::new(sim),
             reader: None,
             acquired: Vec::new(),
@@ -197,15 +211,15 @@ impl ShareMember {
         let Some(reader) = &mut self.reader else {
             return self.join(sim);
         };
-        self.line.node = self.leader.find(sim, self.partition);
-        if self.line.node.is_none() {
+        self.client.node = self.leader.find(sim, self.partition);
+        if self.client.node.is_none() {
             return;
         }
         let request = || reader.fetch(200, &self.acquired);
-        let response = match self.line.ask(&mut sim.cluster, request, 1) {
-            Answer::None => return,
-            Answer::Failed => return self.reset_session(sim),
-            Answer::Came(response) => response,
+        let response = match self.client.poll_request(&mut sim.cluster, request, 1) {
+            RequestState::Pending => return,
+            RequestState::Failed => return self.reset_session(sim),
+            RequestState::Received(response) => response,
         };
         let data = response.responses.first().map(|topic| &topic.partitions[0]);
         if response.error_code != 0 || data.is_some_and(|it| it.error_code != 0) {
@@ -225,26 +239,29 @@ impl ShareMember {
             }
             self.acquired.push((first, last, ACCEPT));
         }
-        self.line.rest(&sim.cluster, sim.pause(50));
+        self.client.back_off(&sim.cluster, sim.pause(50));
     }
 
     fn reset_session(&mut self, sim: &mut Sim) {
-        self.line.give_up(&mut sim.cluster);
+        self.client.disconnect(&mut sim.cluster);
         self.acquired.clear();
         (self.reader, self.leader.node) = (None, None);
     }
 
     fn join(&mut self, sim: &mut Sim) {
-        if self.line.node.is_none() {
-            return self.line.find_coordinator(&mut sim.cluster, "g", 0);
+        if self.client.node.is_none() {
+            return self.client.find_coordinator(&mut sim.cluster, "g", 0);
         }
-        let Answer::Came(response) = self.line.ask(&mut sim.cluster, || beat_of("a"), 1) else {
+        let RequestState::Received(response) =
+            self.client
+                .poll_request(&mut sim.cluster, || heartbeat_of("a"), 1)
+        else {
             return;
         };
         match response.error_code {
             0 => self.reader = Reader::joined("a", &response),
             code => sim.expect_retriable("ShareGroupHeartbeat", code, "a group"),
         }
-        self.line.give_up(&mut sim.cluster);
+        self.client.disconnect(&mut sim.cluster);
     }
 }

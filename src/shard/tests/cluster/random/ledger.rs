@@ -1,4 +1,4 @@
-//! What clients have sent and what they were told, to compare with what is read.
+//! The ledger: what clients sent and what was acknowledged, to compare with what is read.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use bytes::Bytes;
 use crate::cluster::Uuid;
 use crate::wire::batch::{BatchBuilder, NewRecord};
 
-/// Every value begins with this and with its record's number, as `DIGITS` decimal digits.
+/// The prefix of every record value. The record id follows as `DIGITS` decimal digits.
 pub const VALUE_PREFIX: &[u8] = b"<record ";
 const DIGITS: usize = 7;
 
-/// A partition. A topic that is created again has another id.
+/// A partition's identity. A recreated topic has another topic id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionId {
     pub topic: Uuid,
@@ -25,9 +25,9 @@ pub type RecordId = usize;
 pub struct Record {
     pub partition: PartitionId,
     pub producer: usize,
-    /// The index in `Ledger::transactions`.
+    /// The record's transaction, as an index into `Ledger::transactions`.
     pub transaction: Option<usize>,
-    /// The offset at which it was acknowledged, or the lowest possible one if it was not told.
+    /// The record's acknowledged offset, or the lowest possible one if the response had none.
     pub acknowledged: Option<i64>,
 }
 
@@ -44,11 +44,11 @@ pub enum Transaction {
 pub struct Partition {
     pub topic: String,
     pub is_compacted: bool,
-    /// A deletion of the topic was requested, so nothing is promised of it any more.
+    /// Whether the topic's deletion was requested, which voids all guarantees for it.
     pub may_be_deleted: bool,
     /// Every record that was acknowledged or read, by offset.
     pub records: BTreeMap<i64, RecordId>,
-    /// The highest offset below which a DeleteRecords was requested, and confirmed.
+    /// The highest offset of any DeleteRecords request, confirmed or not.
     pub deletion_requested: i64,
     pub deletion_confirmed: i64,
 }
@@ -61,7 +61,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// The partitions of which no deletion was requested.
+    /// Returns the partitions of all topics whose deletion has not been requested.
     pub fn live(&self) -> Vec<PartitionId> {
         let all = self.partitions.iter();
         let live = all.filter(|(_, partition)| !partition.may_be_deleted);
@@ -72,23 +72,23 @@ impl Ledger {
         !self.partitions[&id].may_be_deleted
     }
 
-    /// The partition as Kafka's tools name it.
+    /// Formats a partition as `topic-index`.
     pub fn name(&self, id: PartitionId) -> String {
         format!("{}-{}", self.partitions[&id].topic, id.index)
     }
 }
 
-/// The key of a record. There are few, so that compaction has work.
+/// Returns a record's key. There are few distinct keys, so that compaction has work.
 pub fn key_of(record: RecordId) -> u8 {
     (record % 5) as u8
 }
 
-/// The bytes with which the value of a record begins.
+/// Returns the bytes with which a record's value starts.
 pub fn label_of(record: RecordId) -> Vec<u8> {
     [VALUE_PREFIX, format!("{record:0DIGITS$}").as_bytes()].concat()
 }
 
-/// The record whose value begins with these bytes.
+/// Parses the record id from the start of a value.
 pub fn record_in(value: &[u8]) -> Option<RecordId> {
     let digits = value.strip_prefix(VALUE_PREFIX)?.get(..DIGITS)?;
     std::str::from_utf8(digits).ok()?.parse().ok()

@@ -1,17 +1,17 @@
-//! Random clusters: each seed draws its own nodes, shards, links, topics, workload and faults, runs
-//! them, heals everything, and checks what clients were promised.
+//! Randomized cluster simulation: each seed draws nodes, shards, links, topics, workload and
+//! faults, runs them, heals everything, and checks the guarantees given to clients.
 //!
-//!     cargo test --profile sim --lib cluster::random          a few seeds
+//!     cargo test --profile sim --lib cluster::random                 a few seeds
 //!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     seeds 500 to 999
-//!     THALWEG_SIM_SEED=17 cargo test ...     one seed, with its events
-//!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...     the same, with the brokers' logs
-//!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...     and with the clients' requests
-//!     THALWEG_SIM_PLANT='stale ISR elected' cargo test ...     which seeds notice a planted bug
+//!     THALWEG_SIM_SEED=17 cargo test ...                             one seed, with its events
+//!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...           also the brokers' logs
+//!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...       also the clients' requests
+//!     THALWEG_SIM_PLANT='stale ISR elected' cargo test ...           seeds that catch a bug
 //!
-//! `scenario` is what a seed draws. `sim` holds the cluster, and `ledger` what clients sent and
-//! were told. The clients are in `producer`, `transactions`, `consumer`, `groups`,
-//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. `faults`, `focused_faults`,
-//! `damaged_compaction`, `fewer_shards` and `outage` break things. `run` puts them together, and
+//! `scenario` has the parameters that a seed draws. `sim` holds the cluster, and `ledger` what
+//! clients sent and received. The clients are in `producer`, `transactions`, `consumer`, `groups`,
+//! `deleted_offsets`, `tombstones`, `admin` and `unclean`. Faults are injected by `faults`,
+//! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run.
 
 mod admin;
@@ -39,14 +39,14 @@ mod transactional_offsets;
 mod transactions;
 mod unclean;
 
-use super::chance::number_from;
+use super::chance::env_number;
 use crate::base::plant::plant;
 use crate::runtime::sim::Tally;
 use run::run;
 
-/// Seeds that have found a fault, and the first ones with relaxed topics. They run with any number
-/// of seeds from 0 on.
-const KEPT_SEEDS: &[u64] = &[
+/// Seeds that have found a bug, and the first ones with relaxed topics. They are added whenever
+/// `THALWEG_SIM_SEEDS` is set without `THALWEG_SIM_FIRST`.
+const REGRESSION_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
     30, 31, 32, 33, 41, 119, 297, 344, 508, 545, 1003, 1012, 1149, 1151, 1204, 1262, 1398, 2143,
     2238, 2549, 3089, 3181, 3211, 5679, 5974, 6220, 10087, 10179, 21008, 22032, 22081, 22087,
@@ -134,7 +134,7 @@ const EVENTS: &[&str] = &[
 #[test]
 fn random_clusters_keep_their_promises() {
     let _planted = std::env::var("THALWEG_SIM_PLANT").map(|bug| plant(bug.leak()));
-    if let Some(seed) = number_from("THALWEG_SIM_SEED") {
+    if let Some(seed) = env_number("THALWEG_SIM_SEED") {
         let outcome = run(seed);
         println!("{}\n{}", outcome.events.join("\n"), outcome.tally);
         for (check, detail) in &outcome.violations {
@@ -142,9 +142,9 @@ fn random_clusters_keep_their_promises() {
         }
         return assert!(outcome.violations.is_empty());
     }
-    let first = number_from("THALWEG_SIM_FIRST");
-    let count = number_from("THALWEG_SIM_SEEDS");
-    let kept = KEPT_SEEDS
+    let first = env_number("THALWEG_SIM_FIRST");
+    let count = env_number("THALWEG_SIM_SEEDS");
+    let kept = REGRESSION_SEEDS
         .iter()
         .filter(|_| first.is_none() && count.is_some());
     let (first, count) = (first.unwrap_or(0), count.unwrap_or(4));

@@ -9,8 +9,8 @@ use crate::base::{NodeId, ShardId, Span};
 use crate::cluster::Metadata;
 
 impl Run {
-    /// All nodes lose power, or several stop one after the other. Some lose their disks meanwhile.
-    /// They return in any order.
+    /// Cuts the power of all nodes, or kills several in turn. Some lose their disks meanwhile, and
+    /// they return in random order.
     pub fn outage(&mut self) -> Option<()> {
         // A backup from before the healing may have records that are truncated during it.
         self.back_up_all();
@@ -21,7 +21,7 @@ impl Run {
         if self.sim.random.one_in(2) {
             self.back_up_all();
         }
-        self.pass_under_load(Span::millis(300));
+        self.advance_under_load(Span::millis(300));
         self.stop_and_restart();
         Some(())
     }
@@ -47,7 +47,7 @@ impl Run {
                 proposed.extend(self.proposed_by(*node));
                 self.sim.cluster.kill(*node);
                 let gap = pick(&mut self.sim.random, &[5, 100, 400]);
-                self.pass_under_load(Span::millis(gap));
+                self.advance_under_load(Span::millis(gap));
             }
         }
         proposed.extend((0..self.sim.cluster.nodes).filter_map(|node| self.proposed_by(node)));
@@ -60,8 +60,8 @@ impl Run {
             }
         }
         lost.iter().for_each(|node| self.restart_alone(*node));
-        // The newest metadata may be on a minority of the sound nodes only. Those return first:
-        // no protocol could tell that a majority without them has forgotten a decision.
+        // The newest metadata may be on only a minority of the intact nodes. Those return first: no
+        // protocol could detect that a majority without them has lost a decision.
         let version = self.sim.metadata.version();
         let is_first = |node: &usize| !lost.is_empty() && self.versions[*node] == version;
         let mut first: Vec<usize> = nodes.iter().copied().filter(is_first).collect();
@@ -75,11 +75,11 @@ impl Run {
         for node in first.into_iter().chain(nodes) {
             restart(&mut self.sim, node);
             let gap = pick(&mut self.sim.random, &[0, 0, 100, 1_000, 2_500]);
-            self.pass(Span::millis(gap));
+            self.advance(Span::millis(gap));
             // Longer than an election in a flushed set would wait for the other replicas.
             let relaxed = self.sim.scenario.relaxed;
             if relaxed.is_some_and(|it| it.loses_power == Some(node)) && self.sim.random.one_in(2) {
-                self.pass(Span::seconds(8));
+                self.advance(Span::seconds(8));
             }
         }
     }
@@ -93,14 +93,14 @@ impl Run {
         self.sim.event("fault: restarts without a controller", node);
         for _ in 0..self.sim.random.below(20) {
             restart(&mut self.sim, node);
-            self.pass(Span::millis(70));
+            self.advance(Span::millis(70));
             self.sim.cluster.kill(node);
         }
     }
 
     fn proposed_by(&mut self, node: usize) -> Option<Metadata> {
         let machine = self.sim.cluster.net.world(node).machine(ShardId::ZERO)?;
-        let quorum = machine.controller.as_ref()?.seen_quorum()?;
+        let quorum = machine.controller.as_ref()?.quorum_ref()?;
         quorum.proposed().cloned()
     }
 
@@ -108,7 +108,7 @@ impl Run {
     /// the `proposed` changes.
     fn may_lose(&self, node: usize, proposed: &[Metadata]) -> bool {
         let sim = &self.sim;
-        let is_sound = |other: usize| other != node && !sim.suspects.contains(&other);
+        let is_intact = |other: usize| other != node && !sim.suspects.contains(&other);
         let version = sim.metadata.version();
         let holders = (0..sim.cluster.nodes).filter(|it| self.versions[*it] == version);
         let voters = sim.cluster.nodes - 1 + sim.cluster.nodes % 2;
@@ -116,9 +116,9 @@ impl Run {
         let states = proposed.iter().chain([&sim.metadata]);
         let mut sets = states.flat_map(|it| it.sets().filter(|set| it.set_load(set.id) > 0));
         2 * lost < voters
-            && holders.filter(|it| is_sound(*it)).count() >= lost
+            && holders.filter(|it| is_intact(*it)).count() >= lost
             && sets.all(|set| {
-                let is_good = |it: &NodeId| is_sound(usize::from(it.0)) && set.may_lead(*it);
+                let is_good = |it: &NodeId| is_intact(usize::from(it.0)) && set.may_lead(*it);
                 set.nodes.iter().any(is_good)
             })
     }

@@ -1,39 +1,39 @@
 //! An idempotent producer that writes to several partitions.
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::admin::FIRST_TOPIC;
 use super::ledger::PartitionId;
 use super::scenario::HUGE_BATCH_BYTES;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
-use crate::base::{Seldom, Span};
+use crate::base::{LogThrottle, Span};
 use crate::wire::messages::InitProducerIdRequest;
 
 pub const OUT_OF_ORDER: &str = "a correct producer got OUT_OF_ORDER_SEQUENCE_NUMBER";
 
-/// The application blocks while this many batches of a partition are not acknowledged.
+/// The number of unacknowledged batches per partition at which the application blocks.
 const QUEUED_MAX: usize = 8;
-/// Every partition gets a record this often, which the check of the status relies on.
+/// The longest time without a record to each partition. The status check relies on it.
 const IDLE_MAX: Span = Span::seconds(2);
 
 pub struct Producer {
     number: usize,
-    line: Line,
+    client: ClientChannel,
     /// Producer id and epoch.
     identity: Option<(i64, i16)>,
     pub senders: Vec<Sender>,
-    /// When it last wrote to all partitions at once.
-    rounds: Seldom,
+    /// The timer for writing to all partitions at once, every `IDLE_MAX`.
+    rounds: LogThrottle,
 }
 
 impl Producer {
     pub fn new(sim: &mut Sim, number: usize) -> Self {
         Self {
             number,
-            line: sim.line(),
+            client: sim.client(),
             identity: None,
             senders: Vec::new(),
-            rounds: Seldom::default(),
+            rounds: LogThrottle::default(),
         }
     }
 
@@ -41,7 +41,7 @@ impl Producer {
         self.identity.map(|(id, _)| id)
     }
 
-    /// It writes to this partition, too.
+    /// Adds a partition for this producer to write to.
     pub fn assign(&mut self, sim: &mut Sim, partition: PartitionId) {
         self.senders.push(Sender::new(sim, partition, self.number));
     }
@@ -54,7 +54,7 @@ impl Producer {
         sender.queue(sim, (self.number, None), &[HUGE_BATCH_BYTES]);
     }
 
-    /// `is_writing`: the application still has new records.
+    /// Advances the producer by one step. Queues new records only if `is_writing`.
     pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
         let Some((id, epoch)) = self.identity else {
             return self.init(sim);
@@ -66,7 +66,7 @@ impl Producer {
             transactional_id: None,
             version: 13,
         };
-        let is_overdue = self.rounds.may(sim.now(), IDLE_MAX);
+        let is_overdue = self.rounds.allow(sim.now(), IDLE_MAX);
         let mut needs_epoch = false;
         for sender in &mut self.senders {
             if is_writing && (is_overdue || sim.is_due(20)) {
@@ -99,12 +99,14 @@ impl Producer {
 
     fn init(&mut self, sim: &mut Sim) {
         let request = || InitProducerIdRequest::default().with_transactional_id(None);
-        if let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 3) {
+        if let RequestState::Received(response) =
+            self.client.poll_request(&mut sim.cluster, request, 3)
+        {
             match response.error_code {
                 0 => self.identity = Some((response.producer_id.0, response.producer_epoch)),
                 code => sim.expect_retriable("InitProducerId", code, "a producer"),
             }
-            self.line.give_up(&mut sim.cluster);
+            self.client.disconnect(&mut sim.cluster);
         }
     }
 }

@@ -9,7 +9,7 @@ use super::sim::Sim;
 use crate::base::random::Random;
 use crate::cluster::Metadata;
 
-/// These seeds have relaxed topics, and so has every third one above them.
+/// The seeds that always have relaxed topics. One in three of the higher seeds has them too.
 const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;
 
 impl Relaxed {
@@ -41,8 +41,8 @@ impl Sim {
         Some(pick(&mut self.random, &["1", "20", "1000000", "1000000"]))
     }
 
-    /// An eligible replica of a relaxed set must not become one of a flushed set, which would take
-    /// it for complete.
+    /// Checks that no ELR member of a relaxed replica set moves into the ELR of a flushed set,
+    /// which would treat its log as complete.
     pub fn check_moves_from_relaxed_sets(&mut self, earlier: &Metadata) {
         if self.scenario.relaxed.is_none() || earlier.version() + 1 != self.metadata.version() {
             return;
@@ -75,7 +75,7 @@ impl Sim {
             );
             self.cluster.cut_power(node);
         } else {
-            self.cluster.cut_off(node);
+            self.cluster.isolate(node);
             self.cluster.kill(node);
         }
     }

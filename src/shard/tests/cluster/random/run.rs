@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::super::clients::Committer;
-use super::super::owners::Owners;
+use super::super::consumer_group::SimGroup;
 use super::admin::{Admin, FIRST_TOPIC, draw_topic};
 use super::consumer::Consumer;
 use super::deleted_offsets::DeletedOffsets;
@@ -28,12 +28,12 @@ use crate::wire::messages::FindCoordinatorRequest;
 
 /// The group whose offsets are committed without members.
 pub const GROUP: &str = "committers";
-/// A line in the log, after which nodes have a reason to log errors.
-pub const DAMAGE_BEGINS: &str = "the simulator has damaged a sound disk";
+/// The log line that marks deliberate disk damage, after which nodes may log errors.
+pub const DAMAGE_BEGINS: &str = "the simulator has damaged a healthy disk";
 const STEP: Span = Span::millis(5);
-/// Longer than any timeout that a healed cluster may have to wait for.
-const PATIENCE: Span = Span::seconds(35);
-/// A journal that was full or hung several times is distrusted for up to this long.
+/// A timeout longer than any that a healed cluster may have to wait out.
+const TIMEOUT: Span = Span::seconds(35);
+/// The longest backoff for a journal that was repeatedly full or hung.
 const DISK_BACKOFF_MAX: Span = Span::seconds(60);
 
 pub struct Outcome {
@@ -44,7 +44,7 @@ pub struct Outcome {
 
 pub struct Groups {
     pub committer: Committer,
-    pub owners: Owners,
+    pub consumer_group: SimGroup,
     pub classic: ClassicMember,
     pub streams: StreamsMember,
     pub share: ShareMember,
@@ -65,9 +65,9 @@ pub struct Run {
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
     pub versions: Vec<u64>,
-    /// Clients begin new work, and the administrator does.
+    /// Whether clients start new writes.
     pub is_writing: bool,
-    pub is_administered: bool,
+    pub is_admin_active: bool,
 }
 
 pub fn run(seed: u64) -> Outcome {
@@ -88,8 +88,8 @@ pub fn run(seed: u64) -> Outcome {
     scale_down(None);
     let mut sim = run.sim;
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
-        if line.contains(" ERROR ") && sim.scenario.has_sound_disks() {
-            sim.violate("a node with sound disks logged an error", line.clone());
+        if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() {
+            sim.violate("a node with healthy disks logged an error", line.clone());
         } else if line.contains("the metadata was replaced by a snapshot") {
             sim.tally.hit("event: snapshot on a running node");
         }
@@ -141,7 +141,7 @@ impl Run {
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
             is_writing: true,
-            is_administered: false,
+            is_admin_active: false,
             sim,
         }
     }
@@ -149,10 +149,10 @@ impl Run {
     fn run(&mut self) -> Option<()> {
         self.count_scenario();
         self.form()?;
-        self.is_administered = true;
+        self.is_admin_active = true;
         if let Some(focus) = self.sim.scenario.focus {
             self.inject_focused_faults(focus)?;
-            self.is_administered = false;
+            self.is_admin_active = false;
             self.heal()?;
             self.check_all()?;
             return self.check_isolated_leader();
@@ -169,7 +169,7 @@ impl Run {
             }
         }
         self.inject_faults(Span(duration.0 / 2));
-        self.is_administered = false;
+        self.is_admin_active = false;
         // A rollback can go unnoticed if the only other eligible replica stays away for seconds.
         let may_stay_away =
             self.sim.scenario.disk_loss != DiskLoss::Replaced || self.sim.suspects.is_empty();
@@ -179,7 +179,7 @@ impl Run {
         }
         self.heal()?;
         self.check_all()?;
-        if !self.sim.scenario.has_sound_disks() || self.sim.random.one_in(8) {
+        if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
             return self.check_placement();
         }
         self.check_tolerated_fault()
@@ -189,7 +189,7 @@ impl Run {
         let scenario = self.sim.scenario.clone();
         self.sim.event("scenario", format_args!("{scenario:?}"));
         let shards = &scenario.shards;
-        for (is_so, kind) in [
+        for (condition, kind) in [
             (shards.len() == 1, "cluster: 1 node"),
             (shards.len() == 7, "cluster: 7 nodes"),
             (shards.contains(&8), "cluster: 8 shards"),
@@ -204,7 +204,7 @@ impl Run {
             ),
             (scenario.has_small_limits, "cluster: small limits"),
         ] {
-            self.sim.tally.add(kind, u64::from(is_so));
+            self.sim.tally.add(kind, u64::from(condition));
         }
     }
 
@@ -213,13 +213,13 @@ impl Run {
         let sim = &mut self.sim;
         if sim.scenario.is_grown {
             sim.cluster.boot_as(0, false);
-            sim.cluster.pass(Span::millis(100));
+            sim.cluster.advance(Span::millis(100));
             sim.cluster.create_topic(0, "older-than-the-cluster", 2);
             if sim.random.one_in(2) {
                 // The coordinators are then on all shards of this node, too.
                 for kind in [0, 1] {
                     let request = FindCoordinatorRequest::default().with_key(text("any"));
-                    sim.cluster.ask(0, &request.with_key_type(kind), 3);
+                    sim.cluster.call(0, &request.with_key_type(kind), 3);
                 }
             }
             sim.cluster.kill(0);
@@ -232,7 +232,7 @@ impl Run {
             let request = draw_topic(&mut self.sim, topic).with_timeout_ms(30_000);
             self.sim
                 .event("topic", format_args!("{:?}", request.topics[0]));
-            let response = self.sim.cluster.ask(0, &request, 7);
+            let response = self.sim.cluster.call(0, &request, 7);
             assert_eq!(response.topics[0].error_code, 0, "{response:?}");
         }
         let sim = &mut self.sim;
@@ -243,7 +243,7 @@ impl Run {
         let mut random = || Random::with_seed(sim.random.next_u64());
         self.groups = Some(Groups {
             committer: Committer::new(FIRST_TOPIC, GROUP, random()),
-            owners: Owners::new(FIRST_TOPIC, 2, random()),
+            consumer_group: SimGroup::new(FIRST_TOPIC, 2, random()),
             classic: ClassicMember::new(sim),
             streams: StreamsMember::new(sim),
             share: ShareMember::new(sim, PartitionId { topic, index: 0 }),
@@ -273,7 +273,7 @@ impl Run {
     /// Repairs everything, starts all nodes, and waits until the cluster is healthy.
     pub fn heal(&mut self) -> Option<()> {
         repair_all(&mut self.sim);
-        let was_administered = std::mem::take(&mut self.is_administered);
+        let was_admin_active = std::mem::take(&mut self.is_admin_active);
         let mut operator = None;
         self.until("the cluster does not heal", |run| {
             elect_after_last_disk_is_lost(&mut run.sim, &mut operator);
@@ -284,33 +284,33 @@ impl Run {
             }
             run.admin.is_idle() && run.sim.is_healthy()
         })?;
-        (operator.iter_mut()).for_each(|it| it.give_up(&mut self.sim.cluster));
-        self.is_administered = was_administered;
+        (operator.iter_mut()).for_each(|it| it.disconnect(&mut self.sim.cluster));
+        self.is_admin_active = was_admin_active;
         Some(())
     }
 
-    pub fn pass(&mut self, span: Span) {
+    pub fn advance(&mut self, span: Span) {
         let end = self.sim.now() + span;
         while self.sim.now() < end {
             self.step();
         }
     }
 
-    /// As `pass`, while clients write at the rate of the scenario.
-    pub fn pass_under_load(&mut self, span: Span) {
+    /// Advances time by `span` while clients write at the scenario's full rate.
+    pub fn advance_under_load(&mut self, span: Span) {
         self.sim.active_until = self.sim.now() + span;
-        self.pass(span);
+        self.advance(span);
     }
 
     /// Steps until the condition holds. If it never does, that is a violation of `check`.
     pub fn until(
         &mut self,
         check: &'static str,
-        mut is_so: impl FnMut(&mut Self) -> bool,
+        mut condition: impl FnMut(&mut Self) -> bool,
     ) -> Option<()> {
         let backoff = Span(DISK_BACKOFF_MAX.0 * u64::from(self.sim.scenario.has_disk_faults));
-        let end = self.sim.now() + PATIENCE + backoff;
-        while !is_so(self) {
+        let end = self.sim.now() + TIMEOUT + backoff;
+        while !condition(self) {
             if self.sim.now() > end {
                 let cluster = &mut self.sim.cluster;
                 let states: Vec<_> = (0..cluster.nodes).map(|it| cluster.state(it)).collect();
@@ -318,14 +318,14 @@ impl Run {
                 self.sim.violate(check, detail);
                 return None;
             }
-            self.pass(Span::millis(20));
+            self.advance(Span::millis(20));
         }
         Some(())
     }
 
     pub fn step(&mut self) {
         let sim = &mut self.sim;
-        sim.cluster.pass(STEP);
+        sim.cluster.advance(STEP);
         sim.follow_metadata();
         for (node, version) in self.versions.iter_mut().enumerate() {
             *version = sim
@@ -353,7 +353,7 @@ impl Run {
         let Some(groups) = &mut self.groups else {
             return;
         };
-        self.admin.step(sim, self.is_administered);
+        self.admin.step(sim, self.is_admin_active);
         (self.unclean.iter_mut()).for_each(|it| it.step(sim, is_writing));
         self.transactors
             .iter_mut()
@@ -362,7 +362,7 @@ impl Run {
             // Commits would otherwise be most of what a run writes.
             if sim.random.one_in(sim.pause(40).0 / STEP.0) {
                 groups.committer.step(&mut sim.cluster);
-                groups.owners.step(&mut sim.cluster);
+                groups.consumer_group.step(&mut sim.cluster);
             }
             groups.classic.step(sim);
             groups.streams.step(sim);

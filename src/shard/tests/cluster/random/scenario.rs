@@ -1,4 +1,4 @@
-//! What a seed draws before its run begins.
+//! The parameters that a seed draws before its run starts.
 
 use super::super::Cluster;
 use super::focus::Focus;
@@ -6,18 +6,18 @@ use crate::base::random::Random;
 use crate::base::{ByteCount, Span};
 use crate::runtime::sim::LinkSpeed;
 
-/// More than the 16 MiB that limit every request except Produce.
+/// A batch size above the 16 MiB that limit every request except Produce.
 pub const HUGE_BATCH_BYTES: usize = 17 << 20;
 
-/// The topic of `has_unclean_elections`.
+/// The topic that gets unclean elections, if `Scenario::has_unclean_elections`.
 pub const UNCLEAN_TOPIC: &str = "unclean";
-/// It is not in the ledger, whose records all have a value.
+/// The topic that gets tombstones. It is not in the ledger, whose records all have a value.
 pub const TOMBSTONES_TOPIC: &str = "tombstones";
 
 /// How long a pass of the scrub takes, in runs that wait for one.
 pub const SCRUB_INTERVAL: Span = Span::seconds(5);
 
-/// From this seed on, one cluster in four steers its clients. Kept seeds below stay as they were.
+/// The first seed from which one cluster in four uses steering. Lower seeds keep their scenarios.
 const STEERED_SEEDS_FROM: u64 = 1_700_000;
 
 /// How disks lose data in a run. Each kind leaves one good copy of every record.
@@ -34,7 +34,7 @@ pub enum DiskLoss {
     Replaced,
 }
 
-/// Most topics of the run are relaxed: see `relaxed`.
+/// The parameters of a run in which most topics are relaxed; see `relaxed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Relaxed {
     /// The node whose power can fail. Any other is only killed.
@@ -45,34 +45,35 @@ pub struct Relaxed {
 pub struct Scenario {
     /// The number of shards of each node.
     pub shards: Vec<u16>,
-    /// Node 0 first runs alone and gets a topic; the others join later.
+    /// Whether node 0 first runs standalone and gets a topic before the others join.
     pub is_grown: bool,
     pub has_small_limits: bool,
-    /// One producer sends a batch of `HUGE_BATCH_BYTES`.
+    /// Whether one producer sends a batch of `HUGE_BATCH_BYTES`.
     pub has_huge_batch: bool,
-    /// One record in 20 has up to this many bytes.
+    /// The maximum size of the one record in 20 that is large.
     pub record_bytes_max: usize,
     pub disk_loss: DiskLoss,
-    /// Disks become full, or hang.
+    /// Whether disks become full or hang.
     pub has_disk_faults: bool,
     pub has_slow_links: bool,
     /// The average number of simulation steps between two faults.
     pub fault_steps: u64,
-    /// Each bit allows one kind of fault: a fault that is always there would hide others.
+    /// A bit mask of the enabled fault kinds. A kind that was always enabled would hide others.
     pub fault_kinds: u64,
-    /// How long faults go on.
+    /// The duration of the fault injection phase.
     pub duration: Span,
-    /// One more partition gets an unclean leader whenever it has none.
+    /// Whether an extra partition gets an unclean election whenever it has no leader.
     pub has_unclean_elections: bool,
-    /// One more partition is compacted, and drops its tombstones at once.
+    /// Whether there is an extra compacted partition, which drops its tombstones at once.
     pub has_tombstones: bool,
-    /// Clients pause this many times as long between writes, so that partitions are idle too.
+    /// The factor applied to the clients' pauses between writes, so that partitions are idle at
+    /// times.
     pub slowdown: u64,
     pub focus: Option<Focus>,
     pub relaxed: Option<Relaxed>,
 }
 
-/// One of the values, each as likely as the others.
+/// Picks one of `values` uniformly at random.
 pub fn pick<T: Clone>(random: &mut Random, values: &[T]) -> T {
     values[random.below(values.len() as u64) as usize].clone()
 }
@@ -80,14 +81,14 @@ pub fn pick<T: Clone>(random: &mut Random, values: &[T]) -> T {
 impl Scenario {
     pub fn draw(random: &mut Random) -> Self {
         let nodes = pick(random, &[1, 2, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5, 6, 7]);
-        let most = pick(random, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 8]);
+        let max = pick(random, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 8]);
         let is_unequal = random.one_in(3);
-        let shards = (0..nodes).map(|_| most - u16::from(is_unequal) * below(random, most));
+        let shards = (0..nodes).map(|_| max - u16::from(is_unequal) * below(random, max));
         let mut shards: Vec<u16> = shards.collect();
         let is_grown = nodes >= 3 && random.one_in(15);
-        if is_grown && most < 8 && random.one_in(2) {
+        if is_grown && max < 8 && random.one_in(2) {
             // The partitions on the first node's last shard cannot be replicated.
-            shards[0] = most + 1;
+            shards[0] = max + 1;
         }
         let node = random.below(nodes) as usize;
         let losses = [
@@ -100,7 +101,7 @@ impl Scenario {
             DiskLoss::Replaced,
         ];
         let disk_loss = pick(random, &losses[..if nodes < 3 || is_grown { 1 } else { 7 }]);
-        let has_huge_batch = nodes <= 3 && most <= 2 && random.one_in(25);
+        let has_huge_batch = nodes <= 3 && max <= 2 && random.one_in(25);
         Self {
             shards,
             is_grown,
@@ -152,22 +153,22 @@ impl Scenario {
         self.shards.len()
     }
 
-    pub fn has_sound_disks(&self) -> bool {
+    pub fn has_healthy_disks(&self) -> bool {
         self.disk_loss == DiskLoss::None && !self.has_disk_faults
     }
 
-    /// A replication factor for a new topic. It is at least 2 where disks lose data.
+    /// Draws a replication factor for a new topic: at least 2 if disks lose data.
     pub fn factor(&self, random: &mut Random) -> i16 {
-        let least = if self.disk_loss == DiskLoss::None {
+        let min = if self.disk_loss == DiskLoss::None {
             self.copies_min() as i16
         } else {
             2
         };
         let factor = pick(random, &[1, 2, 3, 3, 3, 4, 5]);
-        factor.clamp(least, self.nodes() as i16)
+        factor.clamp(min, self.nodes() as i16)
     }
 
-    /// The cluster, before any node has started.
+    /// Creates the scenario's cluster, without booting any node.
     pub fn cluster(&self, seed: u64, random: &mut Random) -> Cluster {
         let mut cluster = Cluster::down_of(seed, &self.shards);
         let journal = &mut cluster.journal;
@@ -220,7 +221,7 @@ impl Scenario {
         cluster
     }
 
-    /// The speed of a link that works.
+    /// Draws the speed of a healthy link.
     pub fn usual_speed(&self, random: &mut Random) -> LinkSpeed {
         if !self.has_slow_links {
             return LinkSpeed::default();
@@ -237,7 +238,7 @@ fn below(random: &mut Random, bound: u16) -> u16 {
     random.below(u64::from(bound)) as u16
 }
 
-/// All ordered pairs of different nodes.
+/// Returns all ordered pairs of different nodes.
 pub fn pairs(nodes: usize) -> impl Iterator<Item = (usize, usize)> {
     let all = (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to)));
     all.filter(|(from, to)| from != to)

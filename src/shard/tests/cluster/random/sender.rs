@@ -12,7 +12,7 @@ use std::fmt::Arguments;
 use kafka_protocol::protocol::Request;
 
 use super::super::sequences::java_versions;
-use super::super::{Asked, End, Reply};
+use super::super::{ClientSocket, Reply, SentRequest};
 use super::ledger::{PartitionId, Record, RecordId, batch_of};
 use super::sim::{Leader, Sim};
 use crate::base::{Span, Ticks};
@@ -31,21 +31,21 @@ pub struct Identity<'a> {
     pub id: i64,
     pub epoch: i16,
     pub transactional_id: Option<&'a str>,
-    /// Of the request. Produce 13 names the topic by its id.
+    /// The API version of the request. Produce 13 identifies the topic by id.
     pub version: i16,
 }
 
 struct Batch {
     sequence: i32,
-    /// Each with the size of its value.
+    /// The batch's records, each with the size of its value.
     records: Vec<(RecordId, usize)>,
     was_sent: bool,
 }
 
 #[derive(Clone, Copy)]
 struct InFlight {
-    asked: Asked,
-    /// Of the batch. None: the request is the ApiVersions with which Java opens a connection.
+    sent: SentRequest,
+    /// The batch's base sequence, or `None` for the ApiVersions with which Java opens a connection.
     sequence: Option<i32>,
     deadline: Ticks,
 }
@@ -55,18 +55,18 @@ pub struct Sender {
     is_java: bool,
     leader: Leader,
     /// The connection for the next request. Java may have requests in flight on earlier ones.
-    connection: Option<End>,
-    /// Not acknowledged yet, oldest first.
+    connection: Option<ClientSocket>,
+    /// The unacknowledged batches, oldest first.
     batches: VecDeque<Batch>,
     in_flight: Vec<InFlight>,
-    /// A request has failed, so the leader is looked up again.
+    /// Whether a request has failed, so that the leader must be looked up again.
     has_failed: bool,
     next_sequence: i32,
     pub acknowledged: usize,
 }
 
 impl Sender {
-    /// Producers with an odd number behave as Java's.
+    /// Creates a sender that behaves like Java if `producer` is odd, and like librdkafka otherwise.
     pub fn new(sim: &mut Sim, partition: PartitionId, producer: usize) -> Self {
         Self {
             partition,
@@ -108,10 +108,10 @@ impl Sender {
         sim.ledger.records.extend(all);
     }
 
-    /// The producer has a new epoch: what is not acknowledged is numbered from 0 again.
+    /// Renumbers the unacknowledged batches from sequence 0, after a producer epoch bump.
     pub fn restart_sequence(&mut self, sim: &mut Sim) {
         while let Some(request) = self.in_flight.first() {
-            self.disconnect(sim, request.asked.end);
+            self.disconnect(sim, request.sent.end);
         }
         self.next_sequence = 0;
         for batch in &mut self.batches {
@@ -126,10 +126,10 @@ impl Sender {
         self.restart_sequence(sim);
     }
 
-    fn disconnect(&mut self, sim: &mut Sim, connection: End) {
-        self.in_flight.retain(|it| it.asked.end != connection);
+    fn disconnect(&mut self, sim: &mut Sim, connection: ClientSocket) {
+        self.in_flight.retain(|it| it.sent.end != connection);
         self.connection.take_if(|it| *it == connection);
-        sim.cluster.hang_up(connection);
+        sim.cluster.disconnect(connection);
     }
 
     /// Reads responses and sends what may be sent. Returns an error code that a response had.
@@ -138,7 +138,8 @@ impl Sender {
             self.leader.refresh(sim, self.partition);
             while !self.has_failed && self.send_next(sim, identity).is_some() {}
         }
-        let connections: BTreeSet<End> = self.in_flight.iter().map(|it| it.asked.end).collect();
+        let connections: BTreeSet<ClientSocket> =
+            self.in_flight.iter().map(|it| it.sent.end).collect();
         for connection in connections {
             if let Some(code) = self.receive(sim, identity, connection) {
                 self.has_failed = true;
@@ -154,17 +155,22 @@ impl Sender {
     }
 
     /// Reads the responses of one connection, up to the first with an error code.
-    fn receive(&mut self, sim: &mut Sim, identity: Identity<'_>, connection: End) -> Option<i16> {
+    fn receive(
+        &mut self,
+        sim: &mut Sim,
+        identity: Identity<'_>,
+        connection: ClientSocket,
+    ) -> Option<i16> {
         loop {
-            let place = self
+            let index = self
                 .in_flight
                 .iter()
-                .position(|it| it.asked.end == connection)?;
-            let Some(sequence) = self.in_flight[place].sequence else {
-                self.take_response::<ApiVersionsRequest>(sim, place)?;
+                .position(|it| it.sent.end == connection)?;
+            let Some(sequence) = self.in_flight[index].sequence else {
+                self.take_response::<ApiVersionsRequest>(sim, index)?;
                 continue;
             };
-            let response = self.take_response::<ProduceRequest>(sim, place)?;
+            let response = self.take_response::<ProduceRequest>(sim, index)?;
             let result = &response.responses[0].partition_responses[0];
             let (code, offset) = (result.error_code, result.base_offset);
             self.trace(
@@ -184,18 +190,16 @@ impl Sender {
         }
     }
 
-    fn take_response<R: Request>(&mut self, sim: &mut Sim, place: usize) -> Option<R::Response> {
-        let InFlight {
-            asked, deadline, ..
-        } = self.in_flight[place];
-        match sim.cluster.reply::<R>(asked) {
-            Reply::Came(response) => {
-                self.in_flight.remove(place);
+    fn take_response<R: Request>(&mut self, sim: &mut Sim, index: usize) -> Option<R::Response> {
+        let InFlight { sent, deadline, .. } = self.in_flight[index];
+        match sim.cluster.reply::<R>(sent) {
+            Reply::Received(response) => {
+                self.in_flight.remove(index);
                 return Some(response);
             }
             Reply::Pending if sim.now() < deadline => {}
             Reply::Pending | Reply::Lost => {
-                self.disconnect(sim, asked.end);
+                self.disconnect(sim, sent.end);
                 self.has_failed = true;
             }
         }
@@ -214,10 +218,10 @@ impl Sender {
     }
 
     fn on_acknowledged(&mut self, sim: &mut Sim, sequence: i32, base_offset: Option<i64>) {
-        let Some(place) = self.batches.iter().position(|it| it.sequence == sequence) else {
+        let Some(index) = self.batches.iter().position(|it| it.sequence == sequence) else {
             return;
         };
-        for (offset, (record, _)) in (base_offset.unwrap_or(0)..).zip(&self.batches[place].records)
+        for (offset, (record, _)) in (base_offset.unwrap_or(0)..).zip(&self.batches[index].records)
         {
             sim.ledger.records[*record].acknowledged = Some(offset);
             if base_offset.is_some() {
@@ -226,21 +230,21 @@ impl Sender {
             sim.check_flushed(self.partition, offset, *record);
         }
         // librdkafka sends a batch again that is behind a failed one.
-        if place == 0 || self.is_java {
-            self.batches.remove(place);
+        if index == 0 || self.is_java {
+            self.batches.remove(index);
             self.acknowledged += 1;
         }
     }
 
     /// Returns the connection to the leader.
-    fn connect(&mut self, sim: &mut Sim) -> Option<End> {
+    fn connect(&mut self, sim: &mut Sim) -> Option<ClientSocket> {
         let node = self.leader.find(sim, self.partition)?;
-        let mut busy = self.in_flight.iter().map(|it| it.asked.end);
+        let mut busy = self.in_flight.iter().map(|it| it.sent.end);
         if let Some(old) = self.connection.take_if(|it| it.0 != node) {
             if busy.clone().any(|it| it == old) {
                 sim.tally.hit("producer: requests in flight to two leaders");
             } else {
-                sim.cluster.hang_up(old);
+                sim.cluster.disconnect(old);
             }
         }
         self.connection = self.connection.or_else(|| busy.find(|it| it.0 == node));
@@ -249,17 +253,17 @@ impl Sender {
             self.has_failed = socket.is_none();
             self.connection = Some((node, socket?));
             if self.is_java {
-                let asked = sim.cluster.ask_on((node, socket?), &java_versions(), 3);
-                self.await_response(sim, asked, None);
+                let sent = sim.cluster.send_on((node, socket?), &java_versions(), 3);
+                self.await_response(sim, sent, None);
             }
         }
         self.connection
     }
 
-    fn await_response(&mut self, sim: &Sim, asked: Asked, sequence: Option<i32>) {
+    fn await_response(&mut self, sim: &Sim, sent: SentRequest, sequence: Option<i32>) {
         let deadline = sim.now() + REQUEST_TIMEOUT;
         self.in_flight.push(InFlight {
-            asked,
+            sent,
             sequence,
             deadline,
         });
@@ -271,21 +275,21 @@ impl Sender {
                 .iter()
                 .all(|it| it.sequence != Some(batch.sequence))
         };
-        let place = self.batches.iter().position(waits)?;
-        if self.is_java && self.batches[place].was_sent && place > 0 {
+        let index = self.batches.iter().position(waits)?;
+        if self.is_java && self.batches[index].was_sent && index > 0 {
             return None;
         }
         let connection = self.connect(sim)?;
         let in_flight = self
             .in_flight
             .iter()
-            .filter(|it| it.asked.end == connection)
+            .filter(|it| it.sent.end == connection)
             .count();
         if in_flight == IN_FLIGHT_MAX {
             return None;
         }
-        self.batches[place].was_sent = true;
-        let batch = &self.batches[place];
+        self.batches[index].was_sent = true;
+        let batch = &self.batches[index];
         let mut builder = BatchBuilder::new().producer(identity.id, identity.epoch, batch.sequence);
         if identity.transactional_id.is_some() {
             builder = builder.transactional();
@@ -300,9 +304,9 @@ impl Sender {
             request.topic_data[0].name = Default::default();
             request.topic_data[0].topic_id = self.partition.topic;
         }
-        let asked = sim.cluster.ask_on(connection, &request, identity.version);
+        let sent = sim.cluster.send_on(connection, &request, identity.version);
         self.trace(sim, identity, batch.sequence, format_args!("sent"));
-        self.await_response(sim, asked, Some(batch.sequence));
+        self.await_response(sim, sent, Some(batch.sequence));
         if in_flight + 1 == IN_FLIGHT_MAX {
             sim.tally.hit("producer: five requests in flight");
         }
@@ -310,10 +314,10 @@ impl Sender {
     }
 }
 
-/// The sizes of the values of a new batch.
+/// Draws the value sizes of a new batch.
 pub fn draw_sizes(sim: &mut Sim) -> Vec<usize> {
-    let (random, most) = (&mut sim.random, sim.scenario.record_bytes_max as u64);
+    let (random, max) = (&mut sim.random, sim.scenario.record_bytes_max as u64);
     let count = 1 + random.below(2);
-    let size = |_| usize::from(random.one_in(20)) * random.below(most) as usize;
+    let size = |_| usize::from(random.one_in(20)) * random.below(max) as usize;
     (0..count).map(size).collect()
 }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::super::Cluster;
-use super::super::clients::{Answer, Line, node_of};
+use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use crate::base::random::Random;
 use crate::base::{ShardId, Span, Ticks};
-use crate::cluster::{Metadata, PartitionPlace, ReplicaSet, Uuid};
+use crate::cluster::{Metadata, PartitionLocation, ReplicaSet, Uuid};
 use crate::log::LeaderEpoch;
 use crate::runtime::sim::Tally;
 use crate::shard::clients::listeners::ListenState;
@@ -17,8 +17,8 @@ use crate::shard::tests::name;
 use crate::wire::messages::MetadataRequest;
 use crate::wire::messages::metadata_request::MetadataRequestTopic;
 
-/// `Scenario::slowdown` while a run only waits for a timeout. Most of its simulated time passes so,
-/// and a full load then would cost most of its processor time.
+/// The `Scenario::slowdown` while a run only waits for a timeout. That is most of its simulated
+/// time, so a full load then would dominate its CPU time.
 const QUIET_SLOWDOWN: u64 = 32;
 /// How long clients stay active after a fault could occur, or the metadata has changed.
 const ACTIVE: Span = Span::millis(100);
@@ -40,12 +40,12 @@ pub struct Sim {
     pub had_minimum_of_one: BTreeSet<Uuid>,
     /// The topics that have been relaxed at some time.
     pub were_relaxed: BTreeSet<Uuid>,
-    /// Until then clients write at the rate of the scenario.
+    /// The time until which clients write at the scenario's full rate.
     pub active_until: Ticks,
     pub tally: Tally,
-    /// What has happened, in order.
+    /// The run's event log, in order.
     pub events: Vec<String>,
-    /// The first violation of each check. A run goes on, so that one fault does not hide another.
+    /// The first violation of each check. A run continues, so that one bug does not hide another.
     pub violations: BTreeMap<&'static str, String>,
 }
 
@@ -59,8 +59,8 @@ impl Sim {
         self.cluster.net.now()
     }
 
-    pub fn line(&mut self) -> Line {
-        Line::new(Random::with_seed(self.random.next_u64()))
+    pub fn client(&mut self) -> ClientChannel {
+        ClientChannel::new(Random::with_seed(self.random.next_u64()))
     }
 
     /// Lets clients write at the rate of the scenario for a while.
@@ -113,19 +113,19 @@ impl Sim {
         }
     }
 
-    /// The node's process starts.
+    /// Boots a node and logs the event.
     pub fn boot(&mut self, node: usize) {
         self.event("start", format_args!("node {node}"));
         self.cluster.boot_as(node, self.cluster.nodes > 1);
     }
 
-    /// Takes over the newest metadata, and enters new partitions in the ledger.
+    /// Adopts the newest metadata of any node, and adds new partitions to the ledger.
     pub fn follow_metadata(&mut self) {
         let before = self.metadata.version();
         for node in 0..self.cluster.nodes {
-            let known = self.cluster.metadata(node);
-            if let Some(known) = known.filter(|it| it.version() > self.metadata.version()) {
-                let earlier = std::mem::replace(&mut self.metadata, known.clone());
+            let metadata = self.cluster.metadata(node);
+            if let Some(metadata) = metadata.filter(|it| it.version() > self.metadata.version()) {
+                let earlier = std::mem::replace(&mut self.metadata, metadata.clone());
                 self.check_moves_from_relaxed_sets(&earlier);
                 if is_logged() {
                     self.log_changed_sets(&earlier);
@@ -140,7 +140,7 @@ impl Sim {
             let mut sets = topic
                 .partitions()
                 .filter_map(|it| self.metadata.set(it.set?));
-            if sets.any(|set| set.minimum() == 1) {
+            if sets.any(|set| set.min_isr() == 1) {
                 self.had_minimum_of_one.insert(topic.id);
             }
             if topic.config.flush_within(0).is_some() {
@@ -181,12 +181,12 @@ impl Sim {
         }
     }
 
-    pub fn place(&self, id: PartitionId) -> Option<PartitionPlace> {
+    pub fn place(&self, id: PartitionId) -> Option<PartitionLocation> {
         let topic = self.metadata.topic_by_id(id.topic)?;
         topic.partition(id.index as u32)
     }
 
-    /// None: the partition is deleted, or is not replicated.
+    /// Returns a partition's replica set, or `None` if it is deleted or unreplicated.
     pub fn set(&self, id: PartitionId) -> Option<Arc<ReplicaSet>> {
         self.metadata.set(self.place(id)?.set?).cloned()
     }
@@ -194,7 +194,7 @@ impl Sim {
     /// True if all nodes serve, have the same metadata, and are in all of their ISRs.
     pub fn is_healthy(&mut self) -> bool {
         if self.cluster.nodes > 1 {
-            return self.cluster.stopping.is_empty() && self.cluster.is_whole();
+            return self.cluster.stopping.is_empty() && self.cluster.is_healthy();
         }
         self.cluster.stopping.is_empty() && self.serves(0)
     }
@@ -204,7 +204,7 @@ impl Sim {
         machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening)
     }
 
-    /// A client was told that a record is at this offset, by an acknowledgement or by a fetch.
+    /// Records that an acknowledgement or fetch showed `record` at `offset`, and reports conflicts.
     pub fn observe(&mut self, id: PartitionId, offset: i64, record: RecordId) {
         let partition = self.ledger.partitions.get_mut(&id).expect("it is known");
         let before = *partition.records.entry(offset).or_insert(record);
@@ -231,7 +231,7 @@ impl Sim {
 /// A client's knowledge of the leader of one partition. As in Kafka's clients, metadata with an
 /// older leader epoch is ignored (KIP-320).
 pub struct Leader {
-    line: Line,
+    client: ClientChannel,
     pub node: Option<usize>,
     pub epoch: i32,
 }
@@ -239,7 +239,7 @@ pub struct Leader {
 impl Leader {
     pub fn new(sim: &mut Sim) -> Self {
         Self {
-            line: sim.line(),
+            client: sim.client(),
             node: None,
             epoch: -1,
         }
@@ -263,10 +263,12 @@ impl Leader {
             let topic = MetadataRequestTopic::default().with_name(Some(topic));
             MetadataRequest::default().with_topics(Some(vec![topic]))
         };
-        let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 12) else {
+        let RequestState::Received(response) =
+            self.client.poll_request(&mut sim.cluster, request, 12)
+        else {
             return None;
         };
-        self.line.give_up(&mut sim.cluster);
+        self.client.disconnect(&mut sim.cluster);
         let topic = response.topics.iter().find(|it| it.topic_id == id.topic)?;
         let mut partitions = topic.partitions.iter();
         let partition = partitions.find(|it| it.partition_index == id.index)?;

@@ -1,7 +1,7 @@
 //! Faults that a healthy cluster must tolerate. They come one at a time, after all other checks,
 //! because any other fault could explain a fenced node.
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::admin::FIRST_TOPIC;
 use super::faults::restart;
 use super::run::{DAMAGE_BEGINS, GROUP, Run};
@@ -16,14 +16,15 @@ use crate::wire::messages::offset_commit_request::*;
 use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use crate::wire::messages::{ElectLeadersRequest, GroupId, OffsetFetchRequest};
 
-/// Five batches of this size occupy a saturated link for two seconds.
+/// A batch size of which five occupy a saturated link for two seconds.
 const BATCH_BYTES: usize = 40_000;
 const SATURATED_BYTES_PER_SECOND: u64 = 100_000;
 /// The offset whose commit is damaged. Its bytes occur nowhere else on a disk.
 const LAST_OFFSET: i64 = i64::from_be_bytes(*b"<offset>");
 
 impl Run {
-    /// The cluster is healthy, its disks are sound, and no client writes.
+    /// Injects one fault that must be tolerated. Needs a healthy cluster and disks, and idle
+    /// clients.
     pub fn check_tolerated_fault(&mut self) -> Option<()> {
         if self.sim.cluster.nodes < 3 {
             return Some(());
@@ -59,11 +60,11 @@ impl Run {
         for sender in &mut self.producers[0].senders {
             (0..5).for_each(|_| sender.queue(sim, (0, None), &[BATCH_BYTES]));
         }
-        self.pass(Span::millis(200));
+        self.advance(Span::millis(200));
         let request = edit_of(TOPIC, FIRST_TOPIC, &[("retention.ms", SET, Some("-1"))]);
         let sim = &mut self.sim;
         let node = sim.random.below(sim.cluster.nodes as u64) as usize;
-        let response = sim.cluster.ask_within(Span::seconds(1), node, &request, 1);
+        let response = sim.cluster.call_within(Span::seconds(1), node, &request, 1);
         if response.is_none() {
             sim.violate("metadata waits behind records", format!("node {node}"));
         }
@@ -73,9 +74,9 @@ impl Run {
     fn expect_no_fencing(&mut self, check: &'static str, span: Span) {
         let end = self.sim.now() + span;
         while self.sim.now() < end {
-            self.pass(Span::millis(5));
+            self.advance(Span::millis(5));
             let mut nodes = (0..self.sim.cluster.nodes as u16).map(NodeId);
-            if let Some(node) = nodes.find(|it| !self.sim.metadata.is_there(*it)) {
+            if let Some(node) = nodes.find(|it| !self.sim.metadata.is_live(*it)) {
                 return self.sim.violate(check, format!("{node:?}"));
             }
         }
@@ -83,15 +84,15 @@ impl Run {
 
     /// Damages a group's newest commit on its coordinator, which then restarts and loads it.
     fn damage_last_commit(&mut self) -> Option<()> {
-        let mut line = self.sim.line();
-        self.until("a client does not go on", |run| {
-            commit_last_offset(&mut run.sim, &mut line)
+        let mut client = self.sim.client();
+        self.until("a client makes no progress", |run| {
+            commit_last_offset(&mut run.sim, &mut client)
         })?;
         let sim = &mut self.sim;
         let topic = sim.metadata.topic(OFFSETS_TOPIC)?;
         let place = topic.partition(partition_of(GROUP, topic.partition_count()))?;
         let set = sim.metadata.set(place.set?)?;
-        let node = line.node.filter(|_| set.in_sync.len() > 1)?;
+        let node = client.node.filter(|_| set.in_sync.len() > 1)?;
         sim.event("check: last commit damaged", node);
         // After a crash, recovery would verify the end of the journal and find the damage itself.
         sim.cluster.stop(node);
@@ -103,24 +104,24 @@ impl Run {
         restart(sim, node);
         self.heal()?;
         let request = ElectLeadersRequest::default().with_topic_partitions(None);
-        let mut operator = self.sim.line();
-        operator.ask(&mut self.sim.cluster, || request, 2);
+        let mut operator = self.sim.client();
+        operator.poll_request(&mut self.sim.cluster, || request, 2);
         // The wrong offset may be served for a few milliseconds only.
         let end = self.sim.now() + Span::millis(500);
-        line.give_up(&mut self.sim.cluster);
+        client.disconnect(&mut self.sim.cluster);
         while self.sim.now() < end {
-            self.sim.cluster.pass(Span::millis(2));
-            line.node = Some(node);
-            check_last_offset(&mut self.sim, &mut line);
+            self.sim.cluster.advance(Span::millis(2));
+            client.node = Some(node);
+            check_last_offset(&mut self.sim, &mut client);
         }
         Some(())
     }
 }
 
 /// Returns true once the commit is acknowledged.
-fn commit_last_offset(sim: &mut Sim, line: &mut Line) -> bool {
-    if line.node.is_none() {
-        line.find_coordinator(&mut sim.cluster, GROUP, 0);
+fn commit_last_offset(sim: &mut Sim, client: &mut ClientChannel) -> bool {
+    if client.node.is_none() {
+        client.find_coordinator(&mut sim.cluster, GROUP, 0);
         return false;
     }
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(LAST_OFFSET);
@@ -131,24 +132,25 @@ fn commit_last_offset(sim: &mut Sim, line: &mut Line) -> bool {
         .with_group_id(GroupId(text(GROUP)))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
-    let Answer::Came(response) = line.ask(&mut sim.cluster, || request, 7) else {
+    let RequestState::Received(response) = client.poll_request(&mut sim.cluster, || request, 7)
+    else {
         return false;
     };
     let is_acknowledged = response.topics[0].partitions[0].error_code == 0;
     if !is_acknowledged {
-        line.give_up(&mut sim.cluster);
+        client.disconnect(&mut sim.cluster);
     }
     is_acknowledged
 }
 
-fn check_last_offset(sim: &mut Sim, line: &mut Line) {
+fn check_last_offset(sim: &mut Sim, client: &mut ClientChannel) {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(name(FIRST_TOPIC))
         .with_partition_indexes(vec![0]);
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(text(GROUP)))
         .with_topics(Some(vec![topic]));
-    if let Answer::Came(response) = line.ask(&mut sim.cluster, || request, 5)
+    if let RequestState::Received(response) = client.poll_request(&mut sim.cluster, || request, 5)
         && response.error_code == 0
     {
         let found = response.topics[0].partitions[0].committed_offset;

@@ -3,22 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::scenario::{TOMBSTONES_TOPIC, pick};
 use super::sim::Sim;
-use crate::cluster::PartitionPlace;
-use crate::shard::tests::{creation, produce_of};
+use crate::cluster::PartitionLocation;
+use crate::shard::tests::{create_topic_request, produce_of};
 use crate::wire::batch::{BatchBuilder, NewRecord};
 
 pub const KEY_IS_BACK: &str = "a deleted key is back";
 
-/// Batch n deletes key n, and writes the key that a batch this much later deletes.
+/// The possible key lifetimes, in batches: batch n deletes key n and writes key n + lifetime.
 const LIFETIMES: [usize; 3] = [2, 20, 60];
 /// One batch in this many also has a key that is never deleted, so compaction only shortens it.
 const PERMANENT_ONE_IN: usize = 3;
 
 pub struct Tombstones {
-    line: Line,
+    client: ClientChannel,
     lifetime: usize,
     /// The base offset of each acknowledged batch.
     acknowledged: Vec<i64>,
@@ -33,26 +33,27 @@ impl Tombstones {
             ("max.compaction.lag.ms", "500"),
             ("delete.retention.ms", "0"),
         ];
-        let mut request = creation(TOMBSTONES_TOPIC, 1, &configs).with_timeout_ms(30_000);
+        let mut request =
+            create_topic_request(TOMBSTONES_TOPIC, 1, &configs).with_timeout_ms(30_000);
         request.topics[0].replication_factor = sim.cluster.nodes.min(3) as i16;
-        assert_eq!(sim.cluster.ask(0, &request, 7).topics[0].error_code, 0);
-        let mut line = sim.line();
+        assert_eq!(sim.cluster.call(0, &request, 7).topics[0].error_code, 0);
+        let mut client = sim.client();
         Self {
-            lifetime: pick(&mut line.random, &LIFETIMES),
-            line,
+            lifetime: pick(&mut client.random, &LIFETIMES),
+            client,
             acknowledged: Vec::new(),
             damaged: BTreeSet::new(),
         }
     }
 
-    pub fn place(sim: &Sim) -> PartitionPlace {
+    pub fn place(sim: &Sim) -> PartitionLocation {
         let place = sim.metadata.partition(TOMBSTONES_TOPIC, 0);
         place.expect("the topic is never deleted")
     }
 
     pub fn step(&mut self, sim: &mut Sim) {
-        if !self.line.waits() {
-            self.line.node = sim.leader_of(TOMBSTONES_TOPIC).map(|(node, _)| node);
+        if !self.client.is_waiting() {
+            self.client.node = sim.leader_of(TOMBSTONES_TOPIC).map(|(node, _)| node);
         }
         let number = self.acknowledged.len();
         let request = || {
@@ -70,7 +71,9 @@ impl Tombstones {
             }
             produce_of(TOMBSTONES_TOPIC, 0, -1, builder.build())
         };
-        let Answer::Came(response) = self.line.ask(&mut sim.cluster, request, 9) else {
+        let RequestState::Received(response) =
+            self.client.poll_request(&mut sim.cluster, request, 9)
+        else {
             return;
         };
         let result = &response.responses[0].partition_responses[0];
@@ -78,19 +81,19 @@ impl Tombstones {
             0 => self.acknowledged.push(result.base_offset),
             code => sim.expect_retriable("Produce", code, TOMBSTONES_TOPIC),
         }
-        self.line.rest(&sim.cluster, sim.pause(100));
+        self.client.back_off(&sim.cluster, sim.pause(100));
     }
 
     /// Flips a bit in a batch on `node`: as it was produced, as compaction has rewritten it, or in
     /// both. `hits_group`: the bit is in the header of the batch's write group instead.
     pub fn damage(&mut self, sim: &mut Sim, node: usize, hits_group: bool) -> Option<()> {
-        let (place, random) = (Self::place(sim), &mut self.line.random);
+        let (place, random) = (Self::place(sim), &mut self.client.random);
         let set = sim.metadata.set(place.set?)?;
         let age_max = pick(random, &[10, 40, self.acknowledged.len().max(1)]);
         let age = 1 + random.below(age_max as u64) as usize;
         let number = self.acknowledged.len().checked_sub(age)?;
         let has_replica = set.nodes.iter().any(|it| usize::from(it.0) == node);
-        if !has_replica || !set.is_whole() || self.damaged.contains(&number) {
+        if !has_replica || !set.has_full_isr() || self.damaged.contains(&number) {
             return None;
         }
         let disk = sim.cluster.net.world(node).disk(place.shard);

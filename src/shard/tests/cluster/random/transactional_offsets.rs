@@ -3,7 +3,7 @@
 //! A transaction commits its own index in the ledger as the offset, so every fetched offset names
 //! the transaction that wrote it.
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::admin::FIRST_TOPIC;
 use super::ledger::Transaction;
 use super::sender::Identity;
@@ -19,7 +19,7 @@ const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 pub struct TransactionalOffsets {
     pub group: GroupId,
-    coordinator: Line,
+    coordinator: ClientChannel,
     /// The offset of the last transaction whose commit was confirmed, or that was fetched.
     pub committed: i64,
 }
@@ -28,12 +28,12 @@ impl TransactionalOffsets {
     pub fn new(sim: &mut Sim, number: usize) -> Self {
         Self {
             group: GroupId(text(&format!("copiers-{number}"))),
-            coordinator: sim.line(),
+            coordinator: sim.client(),
             committed: -1,
         }
     }
 
-    /// Returns true if the coordinator is known, and otherwise looks for it.
+    /// Returns true if the coordinator is known, and otherwise advances its lookup.
     fn has_coordinator(&mut self, sim: &mut Sim) -> bool {
         if self.coordinator.node.is_none() {
             (self.coordinator).find_coordinator(&mut sim.cluster, &self.group, 0);
@@ -42,9 +42,14 @@ impl TransactionalOffsets {
     }
 
     /// Sends TxnOffsetCommit in `producer.version`, and returns the error code.
-    pub fn commit(&mut self, sim: &mut Sim, producer: Identity<'_>, offset: i64) -> Answer<i16> {
+    pub fn commit(
+        &mut self,
+        sim: &mut Sim,
+        producer: Identity<'_>,
+        offset: i64,
+    ) -> RequestState<i16> {
         if !self.has_coordinator(sim) {
-            return Answer::None;
+            return RequestState::Pending;
         }
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
@@ -57,15 +62,15 @@ impl TransactionalOffsets {
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch)
             .with_topics(vec![topic]);
-        match (self.coordinator).ask(&mut sim.cluster, || request, producer.version) {
-            Answer::None => Answer::None,
-            Answer::Failed => Answer::Failed,
-            Answer::Came(response) => {
+        match (self.coordinator).poll_request(&mut sim.cluster, || request, producer.version) {
+            RequestState::Pending => RequestState::Pending,
+            RequestState::Failed => RequestState::Failed,
+            RequestState::Received(response) => {
                 let code = response.topics[0].partitions[0].error_code;
                 if code != 0 {
-                    self.coordinator.give_up(&mut sim.cluster);
+                    self.coordinator.disconnect(&mut sim.cluster);
                 }
-                Answer::Came(code)
+                RequestState::Received(code)
             }
         }
     }
@@ -83,7 +88,10 @@ impl TransactionalOffsets {
             .with_group_id(self.group.clone())
             .with_topics(Some(vec![topic]))
             .with_require_stable(true);
-        let Answer::Came(response) = self.coordinator.ask(&mut sim.cluster, || request, 7) else {
+        let RequestState::Received(response) =
+            self.coordinator
+                .poll_request(&mut sim.cluster, || request, 7)
+        else {
             return false;
         };
         let partition = response.topics.first().map(|it| &it.partitions[0]);
@@ -95,7 +103,7 @@ impl TransactionalOffsets {
             (0, Some(it)) => assert_eq!(it.error_code, UNSTABLE_OFFSET_COMMIT),
             (code, _) => sim.expect_retriable("OffsetFetch", code, &self.group),
         }
-        self.coordinator.give_up(&mut sim.cluster);
+        self.coordinator.disconnect(&mut sim.cluster);
         false
     }
 

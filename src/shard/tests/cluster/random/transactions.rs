@@ -1,7 +1,7 @@
 //! A transactional producer of either protocol. It writes to several partitions at once,
 //! commits offsets, and sometimes aborts while batches are in flight.
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::focus::Focus;
 use super::ledger::{PartitionId, Transaction};
 use super::scenario::pick;
@@ -15,8 +15,8 @@ use crate::wire::messages::*;
 
 const TIMEOUT_MS: i32 = 10_000;
 const CONCURRENT_TRANSACTIONS: i16 = 51;
-/// Invalid producer epoch, invalid transaction state, producer fenced, transaction abortable: the
-/// answers to a producer whose transaction has timed out.
+/// The error codes that a producer gets after its transaction timed out: invalid producer epoch,
+/// invalid transaction state, producer fenced, transaction abortable.
 const TIMED_OUT: [i16; 4] = [47, 48, 90, 120];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ enum State {
     Init,
     Ready,
     AddPartitions,
-    /// `aborts_at`: the application gives up then, whatever is in flight.
+    /// Sending batches. At `aborts_at` the application aborts, even with batches in flight.
     Send {
         aborts_at: Option<Ticks>,
     },
@@ -39,18 +39,19 @@ enum State {
 pub struct Transactor {
     number: usize,
     transactional_id: String,
-    /// KIP-890: leaders add partitions, and each transaction has a new epoch.
+    /// Whether the producer uses KIP-890: leaders add partitions, and each transaction has a new
+    /// epoch.
     is_protocol_2: bool,
-    pub coordinator: Line,
+    pub coordinator: ClientChannel,
     identity: (i64, i16),
     state: State,
     senders: Vec<Sender>,
-    /// The open transaction, when it began, and its partitions.
+    /// The ledger index of the open transaction.
     transaction: usize,
     began: Ticks,
     partitions: Vec<PartitionId>,
     offsets: TransactionalOffsets,
-    /// The open transaction has committed an offset.
+    /// Whether the open transaction has committed an offset.
     has_offsets: bool,
     pub committed: usize,
 }
@@ -61,7 +62,7 @@ impl Transactor {
             number,
             transactional_id: format!("tx-{}-{number}", sim.random.below(100)),
             is_protocol_2,
-            coordinator: sim.line(),
+            coordinator: sim.client(),
             identity: (-1, -1),
             state: State::Init,
             senders: Vec::new(),
@@ -104,7 +105,7 @@ impl Transactor {
     /// Returns true if the coordinator's response is a success.
     fn on_response(&mut self, sim: &mut Sim, api: &str, code: i16) -> bool {
         if code != 0 && !self.on_error(sim, api, code) {
-            self.coordinator.give_up(&mut sim.cluster);
+            self.coordinator.disconnect(&mut sim.cluster);
         }
         code == 0
     }
@@ -136,13 +137,18 @@ impl Transactor {
             .with_transaction_timeout_ms(TIMEOUT_MS);
         // A request that timed out could arrive after its retry and fence this producer, unless
         // it names the epoch that it replaces (KIP-360). The first one cannot.
-        match self.coordinator.ask(&mut sim.cluster, || request, 4) {
-            Answer::Failed => self.transactional_id.push('+'),
-            Answer::Came(response) if self.on_response(sim, "Init", response.error_code) => {
+        match self
+            .coordinator
+            .poll_request(&mut sim.cluster, || request, 4)
+        {
+            RequestState::Failed => self.transactional_id.push('+'),
+            RequestState::Received(response)
+                if self.on_response(sim, "Init", response.error_code) =>
+            {
                 self.on_new_epoch(sim, (response.producer_id.0, response.producer_epoch));
                 self.state = State::Ready;
             }
-            Answer::None | Answer::Came(_) => {}
+            RequestState::Pending | RequestState::Received(_) => {}
         }
     }
 
@@ -154,7 +160,7 @@ impl Transactor {
     fn begin(&mut self, sim: &mut Sim) {
         let is_focused = sim.scenario.focus.is_some();
         if sim.random.one_in(if is_focused { 3 } else { 8 }) {
-            // The producer's next marker would hide a transaction that has stayed open by mistake.
+            // The same producer's next marker would hide a hanging transaction.
             sim.tally.hit("transaction: producer replaced");
             self.transactional_id.push('+');
             return self.state = State::Init;
@@ -198,7 +204,10 @@ impl Transactor {
             .with_v3_and_below_producer_id(self.identity.0.into())
             .with_v3_and_below_producer_epoch(self.identity.1)
             .with_v3_and_below_topics(topics);
-        if let Answer::Came(response) = self.coordinator.ask(&mut sim.cluster, || request, 3) {
+        if let RequestState::Received(response) =
+            self.coordinator
+                .poll_request(&mut sim.cluster, || request, 3)
+        {
             let topics = response.results_by_topic_v3_and_below.iter();
             let mut results = topics.flat_map(|topic| &topic.results_by_partition);
             let failed = results.find(|it| it.partition_error_code != 0);
@@ -235,8 +244,8 @@ impl Transactor {
             transactional_id: Some(&transactional_id),
             version: if self.is_protocol_2 { 12 } else { 9 },
         };
-        for place in 0..self.senders.len() {
-            if let Some(code) = self.senders[place].step(sim, identity)
+        for index in 0..self.senders.len() {
+            if let Some(code) = self.senders[index].step(sim, identity)
                 && self.on_error(sim, "Produce", code)
             {
                 return;
@@ -262,7 +271,9 @@ impl Transactor {
             .with_producer_id(self.identity.0.into())
             .with_producer_epoch(self.identity.1)
             .with_group_id(self.offsets.group.clone());
-        if let Answer::Came(response) = self.coordinator.ask(&mut sim.cluster, || request, 3)
+        if let RequestState::Received(response) =
+            self.coordinator
+                .poll_request(&mut sim.cluster, || request, 3)
             && self.on_response(sim, "AddOffsetsToTxn", response.error_code)
         {
             self.state = State::CommitOffsets;
@@ -277,18 +288,18 @@ impl Transactor {
             version: if self.is_protocol_2 { 5 } else { 3 },
         };
         match self.offsets.commit(sim, identity, self.transaction as i64) {
-            Answer::Came(0) => {
+            RequestState::Received(0) => {
                 self.has_offsets = true;
                 self.decide(sim);
             }
-            Answer::Came(code) => drop(self.on_error(sim, "TxnOffsetCommit", code)),
+            RequestState::Received(code) => drop(self.on_error(sim, "TxnOffsetCommit", code)),
             // In protocol 1 the request could still join the next transaction of the same epoch.
-            Answer::Failed if !self.is_protocol_2 => self.state = State::Init,
-            Answer::None | Answer::Failed => {}
+            RequestState::Failed if !self.is_protocol_2 => self.state = State::Init,
+            RequestState::Pending | RequestState::Failed => {}
         }
     }
 
-    /// The application commits or aborts what it has written.
+    /// Chooses at random whether to commit or abort the open transaction.
     fn decide(&mut self, sim: &mut Sim) {
         let commits = !sim.random.one_in(5);
         if commits {
@@ -304,12 +315,15 @@ impl Transactor {
             .with_producer_epoch(self.identity.1)
             .with_committed(commits);
         let version = if self.is_protocol_2 { 5 } else { 3 };
-        let response = match self.coordinator.ask(&mut sim.cluster, || request, version) {
-            Answer::Came(response) => response,
+        let response = match self
+            .coordinator
+            .poll_request(&mut sim.cluster, || request, version)
+        {
+            RequestState::Received(response) => response,
             // In protocol 1 a late EndTxn can end the next transaction of the same epoch, as in
             // Kafka. The application avoids that by starting again.
-            Answer::Failed if !self.is_protocol_2 => return self.state = State::Init,
-            Answer::None | Answer::Failed => return,
+            RequestState::Failed if !self.is_protocol_2 => return self.state = State::Init,
+            RequestState::Pending | RequestState::Failed => return,
         };
         if !self.on_response(sim, "EndTxn", response.error_code) {
             return;

@@ -2,14 +2,14 @@
 //! so it is not in the ledger. Its replicas must still end up equal, it must keep what was
 //! acknowledged after the last election, and the other partitions of its set must lose nothing.
 
-use super::super::clients::{Answer, Line};
+use super::super::clients::{ClientChannel, RequestState};
 use super::scenario::{DiskLoss, UNCLEAN_TOPIC};
 use super::sim::Sim;
 use crate::base::{Span, Ticks};
-use crate::cluster::{MINIMUM, PartitionPlace};
+use crate::cluster::{MIN_ISR_KEY, PartitionLocation};
 use crate::log::LeaderEpoch;
-use crate::shard::tests::answers::deletion_of;
-use crate::shard::tests::{batch_of, creation, name, produce_of};
+use crate::shard::tests::admin_apis::deletion_of;
+use crate::shard::tests::{batch_of, create_topic_request, name, produce_of};
 use crate::wire::messages::ElectLeadersRequest;
 use crate::wire::messages::elect_leaders_request::TopicPartitions;
 
@@ -17,11 +17,11 @@ use crate::wire::messages::elect_leaders_request::TopicPartitions;
 const ELECTION_DELAY_MAX: Span = Span::seconds(15);
 
 pub struct UncleanPartition {
-    writer: Line,
-    operator: Line,
+    writer: ClientChannel,
+    operator: ClientChannel,
     /// The number of the record in flight, and the leader epoch when it was sent.
     sent: (usize, Option<LeaderEpoch>),
-    /// Until then a requested election may still happen.
+    /// The time until which a requested election may still happen.
     may_elect_until: Ticks,
     /// The records that were acknowledged since the last election.
     promised: Vec<usize>,
@@ -30,7 +30,7 @@ pub struct UncleanPartition {
     pub acknowledged: usize,
 }
 
-fn place(sim: &Sim) -> Option<PartitionPlace> {
+fn place(sim: &Sim) -> Option<PartitionLocation> {
     sim.metadata.partition(UNCLEAN_TOPIC, 0)
 }
 
@@ -46,11 +46,11 @@ fn election_of(topic: &str, partition: u32) -> ElectLeadersRequest {
 /// Requests an unclean election for a partition whose only in-sync replica has lost its disk. With
 /// `min.insync.replicas=1` the controller cannot know whether another replica is complete, so it
 /// waits for the operator. The ledger still checks that no record is lost.
-pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<Line>) {
+pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<ClientChannel>) {
     if sim.scenario.disk_loss != DiskLoss::Replaced {
         return;
     }
-    let needs_election = |place: &PartitionPlace| {
+    let needs_election = |place: &PartitionLocation| {
         let set = place.set.and_then(|set| sim.metadata.set(set));
         // Running replicas report their logs.
         set.is_some_and(|set| set.is_lost() && set.candidates.logs.len() == set.nodes.len())
@@ -65,22 +65,23 @@ pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<Line>)
     let Some(request) = request else {
         return;
     };
-    let operator = operator.get_or_insert_with(|| sim.line());
-    if let Answer::Came(_) = operator.ask(&mut sim.cluster, || request, 2) {
+    let operator = operator.get_or_insert_with(|| sim.client());
+    if let RequestState::Received(_) = operator.poll_request(&mut sim.cluster, || request, 2) {
         sim.event("admin: election after the last disk was lost", "");
-        operator.give_up(&mut sim.cluster);
+        operator.disconnect(&mut sim.cluster);
     }
 }
 
 impl UncleanPartition {
     /// Creates the topic. With two replicas and a minimum of one, a replica often lacks records.
     pub fn create(sim: &mut Sim) -> Self {
-        let mut request = creation(UNCLEAN_TOPIC, 1, &[(MINIMUM, "1")]).with_timeout_ms(30_000);
+        let mut request =
+            create_topic_request(UNCLEAN_TOPIC, 1, &[(MIN_ISR_KEY, "1")]).with_timeout_ms(30_000);
         request.topics[0].replication_factor = 2;
-        assert_eq!(sim.cluster.ask(0, &request, 7).topics[0].error_code, 0);
+        assert_eq!(sim.cluster.call(0, &request, 7).topics[0].error_code, 0);
         Self {
-            writer: sim.line(),
-            operator: sim.line(),
+            writer: sim.client(),
+            operator: sim.client(),
             sent: (0, None),
             may_elect_until: Ticks(0),
             promised: Vec::new(),
@@ -91,13 +92,13 @@ impl UncleanPartition {
 
     pub fn step(&mut self, sim: &mut Sim, is_writing: bool) {
         let leader = sim.leader_of(UNCLEAN_TOPIC);
-        if leader.is_none() || self.operator.waits() {
+        if leader.is_none() || self.operator.is_waiting() {
             self.elect(sim);
         }
         if leader.is_none() && sim.now() < self.may_elect_until {
             self.promised.clear();
         }
-        if !self.writer.waits() {
+        if !self.writer.is_waiting() {
             let Some((node, epoch)) = leader.filter(|_| is_writing) else {
                 return;
             };
@@ -106,7 +107,9 @@ impl UncleanPartition {
         }
         let value = self.sent.0.to_string();
         let request = || produce_of(UNCLEAN_TOPIC, 0, -1, batch_of(value.as_bytes()));
-        let Answer::Came(response) = self.writer.ask(&mut sim.cluster, request, 9) else {
+        let RequestState::Received(response) =
+            self.writer.poll_request(&mut sim.cluster, request, 9)
+        else {
             return;
         };
         let result = &response.responses[0].partition_responses[0];
@@ -117,7 +120,7 @@ impl UncleanPartition {
             0 => {}
             code => sim.expect_retriable("Produce", code, UNCLEAN_TOPIC),
         }
-        self.writer.rest(&sim.cluster, sim.pause(40));
+        self.writer.back_off(&sim.cluster, sim.pause(40));
     }
 
     /// Sometimes deletes all earlier records, so that the replicas' log starts differ too.
@@ -127,7 +130,7 @@ impl UncleanPartition {
         }
         if let Some(node) = self.writer.node.filter(|_| sim.random.one_in(12)) {
             let request = deletion_of(UNCLEAN_TOPIC, &[(0, offset)]);
-            sim.cluster.ask_later(node, &request, 2);
+            sim.cluster.send_request(node, &request, 2);
             self.promised.clear();
         }
         self.acknowledged += 1;
@@ -137,16 +140,19 @@ impl UncleanPartition {
     fn elect(&mut self, sim: &mut Sim) {
         self.may_elect_until = sim.now() + ELECTION_DELAY_MAX;
         let request = || election_of(UNCLEAN_TOPIC, 0);
-        if let Answer::Came(response) = self.operator.ask(&mut sim.cluster, request, 2) {
+        if let RequestState::Received(response) =
+            self.operator.poll_request(&mut sim.cluster, request, 2)
+        {
             let mut results = response.replica_election_results.iter();
             if results.any(|it| it.partition_result[0].error_code == 0) {
                 sim.event("admin: unclean election", "");
             }
-            self.operator.give_up(&mut sim.cluster);
+            self.operator.disconnect(&mut sim.cluster);
         }
     }
 
-    /// The cluster is healthy, and its replicas are equal.
+    /// Checks that the records acknowledged since the last election are stored. The cluster must be
+    /// healthy and its replicas equal.
     pub fn check(&self, sim: &mut Sim) {
         let (place, (node, _)) = place(sim)
             .zip(sim.leader_of(UNCLEAN_TOPIC))

@@ -1,0 +1,23 @@
+//! Downloads and starts the brokers to compare.
+//!
+//! Knows: Maven, Java, each broker's settings, readiness checks.
+//! Must not know: workloads, reports.
+//! Start reading at `Kafka::start`.
+
+mod child;
+mod jars;
+mod kafka;
+mod membership;
+mod nodes;
+mod ready;
+mod thalweg;
+
+pub use child::{Broker, child_command};
+pub use jars::{KAFKA_VERSION, tool_jars};
+pub use kafka::{Kafka, KafkaCommand};
+pub use membership::Membership;
+pub use nodes::Nodes;
+pub use ready::wait_until_ready;
+pub use thalweg::Thalweg;
+#[cfg(feature = "pull-the-plug")]
+pub use thalweg::sibling_binary;

@@ -1,0 +1,72 @@
+//! The processes of one broker under test: a single node or a local cluster.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::{Broker, Membership, wait_until_ready};
+
+/// The broker processes of a cluster, killed on drop.
+pub struct Nodes {
+    all: Vec<Broker>,
+    /// The startup timeout.
+    ready_within: Duration,
+}
+
+impl Nodes {
+    /// Launches all `count` nodes, then waits until each lists all brokers. `launch` gets `None`
+    /// for a standalone node.
+    pub fn start(
+        count: u16,
+        ready_within: Duration,
+        launch: impl Fn(Option<Membership>) -> Result<Broker, String>,
+    ) -> Result<Self, String> {
+        let memberships = match count {
+            1 => vec![None],
+            _ => {
+                let cluster = Membership::cluster(count)
+                    .map_err(|error| format!("no port is free: {error}"))?;
+                cluster.into_iter().map(Some).collect()
+            }
+        };
+        let mut nodes = Self {
+            all: memberships
+                .into_iter()
+                .map(launch)
+                .collect::<Result<_, _>>()?,
+            ready_within,
+        };
+        nodes.await_ready()?;
+        Ok(nodes)
+    }
+
+    pub fn await_ready(&mut self) -> Result<(), String> {
+        let count = self.all.len();
+        let mut all = self.all.iter_mut();
+        all.try_for_each(|it| wait_until_ready(it, count, self.ready_within))
+    }
+
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Returns a bootstrap address.
+    pub fn address(&self) -> SocketAddr {
+        self.all[0].address
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.all.iter().map(Broker::pid).collect()
+    }
+
+    /// Returns a single node's metrics address, or `None` for a cluster, whose shard ids collide.
+    pub fn metrics(&self) -> Option<SocketAddr> {
+        match &self.all[..] {
+            [only] => only.metrics,
+            _ => None,
+        }
+    }
+
+    pub fn at(&mut self, index: usize) -> &mut Broker {
+        &mut self.all[index]
+    }
+}

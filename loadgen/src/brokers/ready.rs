@@ -1,0 +1,33 @@
+//! The readiness check: a broker responds to Metadata and lists all brokers.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use thalweg::load::admin::Admin;
+
+use super::Broker;
+
+const TRY_EVERY: Duration = Duration::from_millis(50);
+/// The request timeout. A cluster node may listen long before it responds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Waits until the broker lists `nodes` brokers. Fails if it exits or times out.
+pub fn wait_until_ready(broker: &mut Broker, nodes: usize, within: Duration) -> Result<(), String> {
+    let started = Instant::now();
+    let see = format!("; see {}", broker.log.display());
+    loop {
+        if let Some(end) = broker.exit_message() {
+            return Err(format!("{end}, before it was ready{see}"));
+        }
+        let connected = Admin::connect_within(broker.address, REQUEST_TIMEOUT);
+        let listed = connected.and_then(|mut admin| admin.brokers());
+        if listed.is_ok_and(|count| count >= nodes) {
+            return Ok(());
+        }
+        if started.elapsed() > within {
+            let name = broker.name;
+            return Err(format!("{name} was not ready within {within:?}{see}"));
+        }
+        thread::sleep(TRY_EVERY);
+    }
+}

@@ -1,0 +1,241 @@
+//! Observes a run: shows progress, and samples the broker, the disk and loadgen itself at the start
+//! and end of the measured phase.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use thalweg::load::{Observer, Tick};
+
+use crate::kills::BrokerKiller;
+use crate::metrics::{MetricsSample, MetricsUrl};
+use crate::process::{DiskSample, Machine, ProcessSample, data_folder};
+
+/// The sources for sampling a broker on this machine.
+#[derive(Clone, Debug, Default)]
+pub struct LocalBroker {
+    /// The process ids of all brokers of the cluster.
+    pub pids: Vec<u32>,
+    /// The data directory, to find the disk. By default it is inferred from the open files.
+    pub data: Option<PathBuf>,
+    /// Thalweg's metrics endpoint.
+    pub metrics: Option<MetricsUrl>,
+}
+
+pub struct RunObserver<'a> {
+    local: LocalBroker,
+    killer: Option<BrokerKiller<'a>>,
+    bar: ProgressBar,
+    before: Samples,
+    after: Samples,
+    last: (Duration, u64, u64),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Samples {
+    pub broker: Option<ProcessSample>,
+    pub client: Option<ProcessSample>,
+    pub disk: Option<DiskSample>,
+    pub metrics: Option<MetricsSample>,
+    /// Number of brokers killed so far.
+    pub kills: u32,
+}
+
+impl LocalBroker {
+    /// Returns a note for reports if several brokers share this machine's cores.
+    pub fn shared_cores(&self) -> Option<String> {
+        let brokers = self.pids.len();
+        (brokers > 1).then(|| {
+            let cores = Machine::here().cores;
+            format!("all {brokers} brokers and the client shared {cores} cores")
+        })
+    }
+}
+
+impl<'a> RunObserver<'a> {
+    pub fn new(local: LocalBroker, killer: Option<BrokerKiller<'a>>) -> Self {
+        let bar = ProgressBar::new_spinner();
+        if let Ok(style) = ProgressStyle::with_template("{spinner} {elapsed:>4} {msg}") {
+            bar.set_style(style);
+        }
+        Self {
+            local,
+            killer,
+            bar,
+            before: Samples::default(),
+            after: Samples::default(),
+            last: (Duration::ZERO, 0, 0),
+        }
+    }
+
+    pub fn shared_cores(&self) -> Option<String> {
+        self.local.shared_cores()
+    }
+
+    /// Returns the samples from the start and the end of the measured phase.
+    pub fn finish(self) -> (Samples, Samples) {
+        self.bar.finish_and_clear();
+        (self.before, self.after)
+    }
+
+    fn sample(&self) -> Samples {
+        let metrics = self.local.metrics.as_ref().map(MetricsUrl::read);
+        if let Some(Err(error)) = &metrics {
+            self.bar
+                .suspend(|| eprintln!("loadgen: cannot read the shard metrics: {error}"));
+        }
+        Samples {
+            broker: match &self.killer {
+                Some(killer) => killer.sample(),
+                None => ProcessSample::of_all(&self.local.pids),
+            },
+            kills: self.killer.as_ref().map_or(0, |it| it.kills),
+            client: ProcessSample::of_self(),
+            disk: self.local.data.as_deref().and_then(DiskSample::under),
+            metrics: metrics.and_then(Result::ok),
+        }
+    }
+}
+
+impl Observer for RunObserver<'_> {
+    fn stage(&mut self, what: &str) {
+        self.bar.set_message(what.to_string());
+        self.bar.tick();
+    }
+
+    fn measuring_begins(&mut self) {
+        // Only now is the broker sure to have written its data files.
+        if self.local.data.is_none() {
+            self.local.data = self.local.pids.first().copied().and_then(data_folder);
+        }
+        self.before = self.sample();
+    }
+
+    fn tick(&mut self, tick: &Tick) {
+        if let Some(killer) = self.killer.as_mut().filter(|_| tick.measuring) {
+            killer.poll();
+        }
+        let line = self.line(tick);
+        self.bar.set_message(line);
+        self.bar.tick();
+    }
+
+    fn measuring_ends(&mut self) {
+        self.after = self.sample();
+        if let Some(killer) = &mut self.killer {
+            killer.end();
+        }
+    }
+}
+
+impl RunObserver<'_> {
+    /// Formats the progress line: the rate since the previous tick and the last second's p99.
+    fn line(&mut self, tick: &Tick) -> String {
+        let seconds = (tick.since_begun - self.last.0).as_secs_f64().max(1e-6);
+        let (records, bytes) = shown(tick);
+        // Saturate, since the line may switch once from consumed to produced counts.
+        let rate = records.saturating_sub(self.last.1) as f64 / seconds;
+        let speed = bytes.saturating_sub(self.last.2) as f64 / seconds / 1e6;
+        self.last = (tick.since_begun, records, bytes);
+        let p99 = tick
+            .recent
+            .as_ref()
+            .map_or(0, |it| it.value_at_quantile(0.99));
+        let phase = if tick.measuring {
+            "measuring"
+        } else {
+            "warming up"
+        };
+        format!(
+            "{phase}: {rate:>11.0} records/s {speed:>7.1} MB/s  p99 {:.2} ms",
+            p99 as f64 / 1e6
+        )
+    }
+}
+
+/// Returns the records and bytes produced, or else consumed. A sum would count records twice.
+fn shown(tick: &Tick) -> (u64, u64) {
+    match tick.produced_records {
+        0 => (tick.consumed_records, tick.consumed_bytes),
+        records => (records, tick.produced_bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg::load::Outcome;
+
+    #[test]
+    fn a_record_that_is_produced_and_consumed_is_shown_once() {
+        let tick = |produced, consumed| Tick {
+            since_begun: Duration::from_secs(1),
+            measuring: true,
+            produced_records: produced,
+            produced_bytes: 100 * produced,
+            consumed_records: consumed,
+            consumed_bytes: 100 * consumed,
+            recent: None,
+        };
+
+        assert_eq!(shown(&tick(7, 7)), (7, 700));
+        assert_eq!(shown(&tick(7, 0)), (7, 700));
+        assert_eq!(shown(&tick(0, 5)), (5, 500));
+    }
+
+    #[test]
+    fn the_disk_is_found_by_the_process_that_writes_to_it() {
+        let folder = std::env::temp_dir();
+        let file = folder.join(format!("loadgen-watch-{}", std::process::id()));
+        std::fs::write(&file, "data").unwrap();
+        let log = std::fs::File::options().append(true).open(&file).unwrap();
+        let mut broker = std::process::Command::new("sleep")
+            .arg("60")
+            .stdout(log)
+            .stderr(std::process::Stdio::null())
+            .spawn()
+            .unwrap();
+        let local = LocalBroker {
+            pids: vec![broker.id()],
+            ..LocalBroker::default()
+        };
+        let mut watch = RunObserver::new(local, None);
+
+        watch.measuring_begins();
+
+        broker.kill().unwrap();
+        broker.wait().unwrap();
+        std::fs::remove_file(&file).unwrap();
+        let has_disk = DiskSample::under(&folder).is_some();
+        assert_eq!(watch.finish().0.disk.is_some(), has_disk);
+    }
+
+    #[test]
+    fn the_progress_line_shows_the_current_rate_and_not_the_mean() {
+        let mut watch = RunObserver::new(LocalBroker::default(), None);
+        let mut recent = Outcome::default().produced.latencies;
+        recent.saturating_record(3_000_000);
+        let mut line = |milliseconds, records, measuring| {
+            watch.line(&Tick {
+                since_begun: Duration::from_millis(milliseconds),
+                measuring,
+                produced_records: records,
+                produced_bytes: 1_000 * records,
+                consumed_records: 0,
+                consumed_bytes: 0,
+                recent: Some(recent.clone()),
+            })
+        };
+
+        let before = line(1_000, 9_000, false);
+        let now = line(1_500, 11_000, true);
+
+        assert!(before.starts_with("warming up:"), "{before}");
+        assert!(before.contains(" 9000 records/s     9.0 MB/s"), "{before}");
+        assert!(now.starts_with("measuring:"), "{now}");
+        assert!(
+            now.contains(" 4000 records/s     4.0 MB/s  p99 3.0"),
+            "{now}"
+        );
+    }
+}

@@ -1,0 +1,40 @@
+//! Heartbeats of a group member. They use a separate thread and connection, because the consumer
+//! can block on slow output or a failed leader for longer than the session timeout.
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+use crate::cli::Failure;
+use crate::cli::client::NEWEST;
+use crate::cli::coordinator::Coordinator;
+use crate::wire::messages::HeartbeatRequest;
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A thread that sends heartbeats until the generation ends or this handle is dropped.
+#[derive(Debug)]
+pub struct HeartbeatThread {
+    /// Receives the error code or failure that stopped the heartbeats.
+    pub ended: Receiver<Result<i16, Failure>>,
+    /// Never sent on; dropping it stops the thread.
+    _stop: Sender<()>,
+}
+
+impl HeartbeatThread {
+    pub fn start(mut coordinator: Coordinator, request: HeartbeatRequest) -> Self {
+        let (stop, stopped) = channel();
+        let (end, ended) = channel();
+        std::thread::spawn(move || {
+            while stopped.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let reply = coordinator.call(&request, NEWEST, |reply| reply.error_code);
+                let code = reply.map(|reply| reply.error_code);
+                if code != Ok(0) {
+                    // The receiver is gone if the member has already rejoined.
+                    let _ = end.send(code);
+                    break;
+                }
+            }
+        });
+        Self { ended, _stop: stop }
+    }
+}

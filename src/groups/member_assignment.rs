@@ -1,0 +1,101 @@
+//! A member's current assignment and reconciliation state. `T` is a set of partitions (KIP-848) or
+//! tasks (KIP-1071).
+
+use super::error::GroupError;
+
+/// The epoch with which a static member leaves temporarily (KIP-345).
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
+/// The epoch with which a member leaves permanently.
+pub const LEAVE_EPOCH: i32 = -1;
+
+/// A member's progress in reconciling with its target assignment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MemberState {
+    /// The member has its full assignment for its epoch.
+    #[default]
+    Stable,
+    /// The member must revoke partitions or tasks before its epoch can advance.
+    Unrevoked,
+    /// The member waits for other members to release part of its target assignment.
+    Unreleased,
+}
+
+/// A member's epoch and current assignment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CurrentAssignment<T> {
+    pub epoch: i32,
+    /// The previous member epoch, kept in case the response with the new one was lost.
+    pub previous_epoch: i32,
+    pub progress: MemberState,
+    pub assigned: T,
+    /// Partitions or tasks pending revocation. The member owns them until it confirms.
+    pub revoking: T,
+}
+
+impl<T> CurrentAssignment<T> {
+    /// Returns true if the member is stable at `target_epoch`.
+    pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
+        self.progress == MemberState::Stable && self.epoch == target_epoch
+    }
+
+    /// Validates a non-zero member epoch. The previous epoch is accepted if the member owns a
+    /// subset of its assignment, because the response with the new epoch may have been lost.
+    pub fn check_epoch(
+        &self,
+        epoch: i32,
+        owns_subset: impl FnOnce() -> bool,
+    ) -> Result<(), GroupError> {
+        let is_previous = || epoch < self.epoch && epoch == self.previous_epoch;
+        match epoch == self.epoch || is_previous() && owns_subset() {
+            true => Ok(()),
+            false => Err(GroupError::FencedMemberEpoch),
+        }
+    }
+
+    /// Returns the epoch at which reconciliation continues, or `None` if the member is reconciled
+    /// or still revoking. `may_own` reports whether the member may still own any of a given set.
+    pub fn next_epoch(&self, target: i32, may_own: impl FnOnce(&T) -> bool) -> Option<i32> {
+        match self.progress {
+            MemberState::Stable if self.epoch == target => None,
+            MemberState::Stable | MemberState::Unreleased => Some(self.epoch),
+            MemberState::Unrevoked if may_own(&self.revoking) => None,
+            // The revocation completes the next epoch, even if the target has changed since.
+            MemberState::Unrevoked => Some(self.epoch.saturating_add(1).min(target)),
+        }
+    }
+
+    /// Returns the assignment after one reconciliation step, tracking the previous epoch.
+    pub fn advanced(&self, epoch: i32, progress: MemberState, assigned: T, revoking: T) -> Self {
+        Self {
+            epoch,
+            previous_epoch: match epoch == self.epoch {
+                true => self.previous_epoch,
+                false => self.epoch,
+            },
+            progress,
+            assigned,
+            revoking,
+        }
+    }
+
+    /// Marks a static member as temporarily absent, keeping its assignment.
+    pub fn after_static_leave(self) -> Self
+    where
+        T: Default,
+    {
+        Self {
+            epoch: STATIC_LEAVE_EPOCH,
+            revoking: T::default(),
+            ..self
+        }
+    }
+
+    /// Resets the epochs of a rejoining static member, keeping its assignment.
+    pub fn after_static_rejoin(self) -> Self {
+        Self {
+            epoch: 0,
+            previous_epoch: 0,
+            ..self
+        }
+    }
+}

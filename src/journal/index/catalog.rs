@@ -1,0 +1,374 @@
+//! The catalog of streams and segments. Staging and recovery update it in the same way, one row at
+//! a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use crate::base::Ticks;
+use crate::journal::entry::{Sequence, StreamId};
+use crate::journal::format::group::{Kind, Row, UNIT};
+use crate::journal::format::pages::{Footer, PAGES_PER_READ, PageId, RunId};
+use crate::runtime::FileId;
+
+use super::parts::{Change, NONE, Part};
+use super::segment::SegmentIndex;
+use super::streams::{Stream, Streams};
+
+/// One segment of the journal.
+#[derive(Debug)]
+pub struct Segment {
+    pub number: u32,
+    pub file: FileId,
+    /// The end position of the last known write group.
+    pub used: u32,
+    /// The segment's first write group.
+    pub first: Sequence,
+    /// When the segment was opened, or `None` if an earlier process opened it.
+    pub opened_at: Option<Ticks>,
+    /// Bytes of payloads and rows that streams still retain in this segment.
+    pub live_bytes: u64,
+    /// The number of live stream parts in this segment.
+    pub parts: u32,
+    /// The number of live parts that are folded and also span other segments.
+    pub folded: u32,
+    /// The number of streams whose recovery starts in this segment (`Stream::saved_in`).
+    pub saved: u32,
+    /// The in-memory index, unless evicted.
+    pub index: Option<SegmentIndex>,
+    /// The on-disk index, once it is durable.
+    pub footer: Option<Footer>,
+    /// Whether the footer was unreadable and the index was rebuilt from the groups.
+    pub footer_bad: bool,
+    /// Whether the rebuilt index lacks rows that could not be read.
+    pub has_holes: bool,
+    /// The number of reads in flight.
+    pub readers: u32,
+    /// The write group that must be durable before this empty segment is freed.
+    pub emptied: Option<Sequence>,
+}
+
+impl Segment {
+    pub fn new(number: u32, file: FileId) -> Self {
+        Self {
+            number,
+            file,
+            used: 0,
+            first: Sequence(0),
+            opened_at: None,
+            live_bytes: 0,
+            parts: 0,
+            folded: 0,
+            saved: 0,
+            index: Some(SegmentIndex::default()),
+            footer: None,
+            footer_bad: false,
+            has_holes: false,
+            readers: 0,
+            emptied: None,
+        }
+    }
+
+    /// Returns the footer, unless it is known to be damaged.
+    pub fn good_footer(&self) -> Option<Footer> {
+        self.footer.filter(|_| !self.footer_bad)
+    }
+}
+
+/// The position at which the next write group is appended.
+#[derive(Clone, Copy, Debug)]
+pub struct Tail {
+    pub segment: u32,
+    pub file: FileId,
+    pub at: u32,
+    pub sequence: Sequence,
+    pub previous_sum: u32,
+}
+
+/// The in-memory map of all streams and segments.
+#[derive(Debug)]
+pub struct Catalog {
+    pub streams: Streams,
+    /// The segments by number, oldest first.
+    pub segments: BTreeMap<u32, Segment>,
+    /// Whether a segment may have become empty since the last sweep.
+    pub sweep_due: bool,
+    /// The limit on parts per stream. Unlimited during recovery, whose rows refer to unfolded
+    /// parts.
+    pub parts_max: usize,
+    /// The segments being cleaned: no part is folded over them.
+    pub cleaned: Option<RangeInclusive<u32>>,
+    /// Streams that exceed `parts_max` and could not be folded.
+    pub fragmented: BTreeSet<StreamId>,
+    /// Streams with a truncated folded part, whose last segment is unknown (`Stream::unresolved`).
+    pub unresolved: BTreeSet<StreamId>,
+    /// Memory that the indexes of sealed segments take.
+    pub index_bytes: u64,
+}
+
+impl Catalog {
+    pub fn new() -> Self {
+        Self {
+            streams: Streams::default(),
+            segments: BTreeMap::new(),
+            sweep_due: false,
+            parts_max: usize::MAX,
+            cleaned: None,
+            fragmented: BTreeSet::new(),
+            unresolved: BTreeSet::new(),
+            index_bytes: 0,
+        }
+    }
+
+    /// Adds a row just staged in the open segment to the segment's index, and applies it to its
+    /// stream.
+    pub fn add_row(&mut self, segment: u32, row: &Row, at: u32) {
+        let stream = self.streams.get(row.stream);
+        let last = stream.map_or(NONE, |stream| stream.last_run(segment, row.kind));
+        let run = self.index_mut(segment).push(*row, at, last);
+        self.apply_row(segment, row, run);
+        if row.kind.is_data()
+            && let Some(stream) = self.streams.get_mut(row.stream)
+        {
+            stream.set_last_run(segment, row.kind, run);
+        } else if row.kind == Kind::Truncate {
+            self.truncate_runs(segment, row);
+        }
+    }
+
+    /// Truncates the stream's runs in the open segment, so that new rows can extend them.
+    fn truncate_runs(&mut self, segment: u32, row: &Row) {
+        let Some(stream) = self.streams.get_mut(row.stream) else {
+            return;
+        };
+        let index = self.segments.get_mut(&segment);
+        let Some(index) = index.and_then(|segment| segment.index.as_mut()) else {
+            return;
+        };
+        for kind in [Kind::Entry, Kind::Moved] {
+            let last = index.truncate(stream.last_run(segment, kind), row.first);
+            stream.set_last_run(segment, kind, last);
+            if let Some(run) = index.runs.get(last as usize)
+                && run.end == row.first
+            {
+                // This is the last remaining entry, and later entries may not have a lower term.
+                stream.term = index.entries[run.tail as usize].row.term;
+            }
+        }
+    }
+
+    /// Restores each stream's last run after recovery indexed the segment, so new rows can extend
+    /// it.
+    pub fn resume_runs(&mut self, segment: u32) {
+        let index = self.segments.get(&segment);
+        let Some(index) = index.and_then(|segment| segment.index.as_ref()) else {
+            return;
+        };
+        for (number, run) in index.runs.iter().enumerate() {
+            if let Some(head) = index.entries.get(run.head as usize)
+                && let Some(stream) = self.streams.get_mut(run.stream)
+            {
+                stream.set_last_run(segment, head.row.kind, number as u32);
+            }
+        }
+    }
+
+    /// Applies a row in `run` of `segment` to its stream and to the segment counters.
+    pub fn apply_row(&mut self, segment: u32, row: &Row, run: u32) {
+        match row.kind {
+            Kind::Entry => {
+                let stream = self.get_or_create(segment, row.stream);
+                let change = stream.append(row, RunId { segment, run });
+                self.change(change);
+                if change.parts > 0 {
+                    self.note_part(row.stream);
+                }
+            }
+            Kind::Moved => {
+                let (segments, due) = (&mut self.segments, &mut self.sweep_due);
+                if let Some(stream) = self.streams.get_mut(row.stream) {
+                    let run_id = RunId { segment, run };
+                    stream.relocate(row, run_id, |change| *due |= apply(segments, change));
+                    self.note_part(row.stream);
+                }
+            }
+            Kind::Trim => {
+                self.get_or_create(segment, row.stream);
+                let (segments, due) = (&mut self.segments, &mut self.sweep_due);
+                if let Some(stream) = self.streams.get_mut(row.stream) {
+                    stream.trim(row.first, |change| *due |= apply(segments, change));
+                }
+            }
+            Kind::Truncate => {
+                let (segments, due) = (&mut self.segments, &mut self.sweep_due);
+                if let Some(stream) = self.streams.get_mut(row.stream) {
+                    stream.truncate(row.first, segment, |change| *due |= apply(segments, change));
+                    self.note_unresolved(row.stream);
+                }
+            }
+            Kind::Drop => {
+                let Some(mut stream) = self.streams.remove(row.stream) else {
+                    return;
+                };
+                if let Some(segment) = self.segments.get_mut(&stream.saved_in) {
+                    segment.saved = segment.saved.saturating_sub(1);
+                }
+                let (segments, due) = (&mut self.segments, &mut self.sweep_due);
+                stream.trim(stream.end, |change| *due |= apply(segments, change));
+            }
+            Kind::Checkpoint => self.mark_saved(row.stream, segment),
+            Kind::Segments => {}
+        }
+    }
+
+    /// Adds the stream to `unresolved` if it has a truncated folded part.
+    pub fn note_unresolved(&mut self, stream: StreamId) {
+        let known = self.streams.get(stream);
+        if known.and_then(Stream::unresolved).is_some() {
+            self.unresolved.insert(stream);
+        }
+    }
+
+    /// Folds a stream that may have gained a part, or marks it as fragmented if that fails.
+    fn note_part(&mut self, stream: StreamId) {
+        if !self.fold(stream) {
+            self.fragmented.insert(stream);
+        }
+    }
+
+    /// Folds old parts of a stream that exceeds `parts_max`. Returns false if it still does.
+    pub fn fold(&mut self, stream: StreamId) -> bool {
+        let Some(stream) = self.streams.get_mut(stream) else {
+            return true;
+        };
+        if stream.parts.len() <= self.parts_max {
+            return true;
+        }
+        let (segments, cleaned) = (&self.segments, &self.cleaned);
+        let is_settled = |number: u32| {
+            let there = segments.get(&number).is_some_and(|it| it.footer.is_some());
+            there && !cleaned.as_ref().is_some_and(|it| it.contains(&number))
+        };
+        let mut changes = Vec::new();
+        stream.fold(self.parts_max, is_settled, |change| changes.push(change));
+        let is_folded = stream.parts.len() <= self.parts_max;
+        for change in changes {
+            self.change(change);
+        }
+        is_folded
+    }
+
+    /// Replaces one part of the stream with the pieces that it was split into.
+    pub fn replace(&mut self, stream: StreamId, number: usize, pieces: Vec<Part>) {
+        let (segments, due) = (&mut self.segments, &mut self.sweep_due);
+        if let Some(stream) = self.streams.get_mut(stream) {
+            stream.replace(number, pieces, |change| *due |= apply(segments, change));
+        }
+    }
+
+    /// Returns the stream, creating it if needed. Recovery of a new stream starts in `segment`.
+    pub fn get_or_create(&mut self, segment: u32, stream: StreamId) -> &mut Stream {
+        if self.streams.slot(stream).is_none() {
+            self.streams.get_or_create(stream);
+            self.mark_saved(stream, segment);
+        }
+        self.streams.get_or_create(stream)
+    }
+
+    /// Records that recovery of `stream` now starts in `segment`.
+    pub fn mark_saved(&mut self, stream: StreamId, segment: u32) {
+        let Some(stream) = self.streams.get_mut(stream) else {
+            return;
+        };
+        let before = std::mem::replace(&mut stream.saved_in, segment);
+        if let Some(segment) = self.segments.get_mut(&before) {
+            segment.saved = segment.saved.saturating_sub(1);
+        }
+        if let Some(segment) = self.segments.get_mut(&segment) {
+            segment.saved += 1;
+        }
+    }
+
+    /// Returns the first segment that recovery would replay if everything staged were durable.
+    pub fn replay_from(&self) -> Option<u32> {
+        let needed = self.segments.values().find(|segment| segment.saved > 0);
+        let newest = self.segments.values().next_back();
+        needed.or(newest).map(|segment| segment.number)
+    }
+
+    pub fn change(&mut self, change: Change) {
+        self.sweep_due |= apply(&mut self.segments, change);
+    }
+
+    /// Installs an index that was rebuilt from the segment's groups because its footer is
+    /// unreadable.
+    pub fn set_rebuilt_index(&mut self, number: u32, index: SegmentIndex, is_whole: bool) {
+        if let Some(segment) = self.segments.get_mut(&number) {
+            self.index_bytes += index.memory_bytes();
+            segment.footer_bad = true;
+            segment.has_holes = !is_whole;
+            segment.index = Some(index);
+        }
+    }
+
+    /// Evicts a segment's in-memory index if it has a valid footer.
+    pub fn drop_index(&mut self, number: u32) {
+        let segment = self.segments.get_mut(&number);
+        let saved = segment.filter(|segment| segment.good_footer().is_some());
+        if let Some(index) = saved.and_then(|segment| segment.index.take()) {
+            self.index_bytes = self.index_bytes.saturating_sub(index.memory_bytes());
+        }
+    }
+
+    /// Removes a segment that is no longer needed.
+    pub fn remove_segment(&mut self, number: u32) -> Option<Segment> {
+        let segment = self.segments.remove(&number)?;
+        let index = segment.index.as_ref().map_or(0, SegmentIndex::memory_bytes);
+        self.index_bytes = self.index_bytes.saturating_sub(index);
+        Some(segment)
+    }
+
+    /// Returns the index of a segment, which must be in memory.
+    pub fn index_mut(&mut self, segment: u32) -> &mut SegmentIndex {
+        self.segments
+            .get_mut(&segment)
+            .and_then(|segment| segment.index.as_mut())
+            .expect("an open segment has its index in memory")
+    }
+}
+
+/// Applies `change` to a segment's counters. Returns whether the segment is now empty.
+fn apply(segments: &mut BTreeMap<u32, Segment>, change: Change) -> bool {
+    // A segment lost to damage has no counters.
+    let Some(segment) = segments.get_mut(&change.segment) else {
+        return false;
+    };
+    segment.live_bytes = segment.live_bytes.saturating_add_signed(change.bytes);
+    segment.parts = segment.parts.saturating_add_signed(change.parts);
+    segment.folded = segment.folded.saturating_add_signed(change.folded);
+    segment.parts == 0
+}
+
+/// Pins a segment, so that its file is not freed during a read.
+pub fn pin(catalog: &mut Catalog, segment: u32) {
+    if let Some(segment) = catalog.segments.get_mut(&segment) {
+        segment.readers += 1;
+    }
+}
+
+pub fn unpin(catalog: &mut Catalog, segment: u32) {
+    if let Some(segment) = catalog.segments.get_mut(&segment) {
+        segment.readers -= 1;
+    }
+}
+
+/// Returns the file, position and length of the batch of footer pages that starts at `id`.
+pub fn page_batch_range(catalog: &Catalog, id: PageId) -> (FileId, u64, u64) {
+    let known = catalog.segments.get(&id.segment);
+    let Some((file, footer)) = known.and_then(|s| Some((s.file, s.footer?))) else {
+        return (FileId(0), 0, UNIT as u64);
+    };
+    let count = footer.pages().saturating_sub(id.page).min(PAGES_PER_READ);
+    let unit = UNIT as u64;
+    let at = u64::from(footer.at) + u64::from(id.page) * unit;
+    (file, at, u64::from(count) * unit)
+}

@@ -1,0 +1,93 @@
+//! Journal metrics.
+
+use crate::base::{Metric, Reading};
+
+use super::journal::Journal;
+
+static GROUPS: Metric = Metric::counter(
+    "thalweg_journal_groups_total",
+    "Write groups: each is one durable write for the batches of many partitions.",
+);
+static FLUSHES: Metric = Metric::counter(
+    "thalweg_journal_flushes_total",
+    "Flushes and durable writes that the journal issued.",
+);
+static FLUSH_LIMIT: Metric = Metric::gauge(
+    "thalweg_journal_flush_rate_limit",
+    "Small write groups per second to which the journal limits itself, because its disk stalled \
+     at a higher rate. 0: no limit.",
+);
+static STALLS: Metric = Metric::counter(
+    "thalweg_journal_write_stalls_total",
+    "Times that a small write took 3 ms or longer.",
+);
+static ENTRIES: Metric = Metric::counter(
+    "thalweg_journal_entries_total",
+    "Batches and other entries that were staged.",
+);
+static STAGED: Metric = Metric::counter(
+    "thalweg_journal_staged_bytes_total",
+    "Bytes of entries that were staged, excluding journal overhead.",
+);
+static WRITTEN: Metric = Metric::counter(
+    "thalweg_journal_written_bytes_total",
+    "Bytes of the write groups, headers and padding included; over groups_total it is their mean \
+     size.",
+);
+static BUFFERED: Metric = Metric::counter(
+    "thalweg_journal_buffered_entries_total",
+    "Batches of relaxed topics that were copied to the write buffer in the page cache.",
+);
+static HITS: Metric = Metric::counter(
+    "thalweg_cache_hits_total",
+    "Reads that were served entirely from memory.",
+);
+static MISSES: Metric = Metric::counter(
+    "thalweg_cache_misses_total",
+    "Reads that had to wait for the disk.",
+);
+static CACHE: Metric = Metric::gauge(
+    "thalweg_cache_bytes",
+    "Memory used by write groups cached for tail reads.",
+);
+static COLD: Metric = Metric::gauge(
+    "thalweg_cache_cold_bytes",
+    "Memory used by data that was read from disk for lagging readers and is cached.",
+);
+static SEGMENTS: Metric = Metric::gauge("thalweg_journal_segments", "Segments on the disk.");
+static SCRUBBED: Metric = Metric::counter(
+    "thalweg_scrub_bytes_total",
+    "Stored bytes that the scrub has read and checked.",
+);
+static SCRUB_PASSES: Metric = Metric::counter(
+    "thalweg_scrub_passes_total",
+    "Times that the scrub has reached the end of the stored data.",
+);
+static DAMAGED_READS: Metric = Metric::counter(
+    "thalweg_journal_damaged_reads_total",
+    "Reads that failed because records on this disk are damaged or missing.",
+);
+
+impl Journal {
+    /// Appends the journal's current metric values to `out`.
+    pub fn readings(&self, out: &mut Vec<Reading>) {
+        let mut whole = |metric, value| out.push(Reading::whole(metric, value));
+        let counts = self.writer.counts();
+        whole(&GROUPS, counts.groups);
+        whole(&FLUSHES, counts.flushes);
+        whole(&FLUSH_LIMIT, self.writer.pacer.rate().unwrap_or(0));
+        whole(&STALLS, self.writer.pacer.stalls);
+        whole(&ENTRIES, counts.entries);
+        whole(&STAGED, counts.staged.0);
+        whole(&WRITTEN, counts.written.0);
+        whole(&BUFFERED, self.stored_copy().0);
+        whole(&HITS, self.reads.hits);
+        whole(&MISSES, self.reads.misses);
+        whole(&CACHE, self.writer.cache.bytes());
+        whole(&COLD, self.reads.windows.bytes());
+        whole(&SEGMENTS, self.writer.catalog.segments.len() as u64);
+        whole(&SCRUBBED, self.scrub.read_bytes);
+        whole(&SCRUB_PASSES, self.scrub.passes);
+        whole(&DAMAGED_READS, self.reads.damaged);
+    }
+}

@@ -1,0 +1,61 @@
+//! The read-only first phase of recovery: discovering what the journal's files contain.
+//!
+//! After a clean stop the superblock names the last group, and the whole log is durable. Headers
+//! and tables are then enough, so opening 460 MB reads only a few MB. If they contradict the
+//! superblock or the segment table, everything is read, as after a crash.
+
+use crate::journal::error::JournalError;
+use crate::journal::format::superblock::Superblock;
+
+use super::recover::{Discovery, Recovery};
+use super::sources::MissingSegment;
+use super::torn::classify;
+
+impl Recovery<'_> {
+    pub fn discover(&mut self, superblock: Superblock) -> Result<Discovery, JournalError> {
+        if superblock.clean {
+            let discovery = self.discover_all(superblock, true)?;
+            if self.is_consistent(&discovery) {
+                return Ok(discovery);
+            }
+        }
+        self.discover_all(superblock, false)
+    }
+
+    fn discover_all(
+        &mut self,
+        mut superblock: Superblock,
+        closed: bool,
+    ) -> Result<Discovery, JournalError> {
+        self.find_segments(closed)?;
+        self.load_table(&mut superblock)?;
+        let (mut sources, before) = self.sources(&superblock);
+        let (losses, before_scan) = self.check_sealed(&mut sources)?;
+        let missing = self.missing(&superblock);
+        let scan_from = sources.last().map_or(0, |source| source.segment + 1);
+        let last = closed.then_some(superblock.flushed);
+        let items = self.scan(scan_from, before, last)?;
+        let verdict = classify(&items, self.known(before, &superblock));
+        Ok(Discovery {
+            superblock,
+            sources,
+            losses,
+            before_scan,
+            missing,
+            items,
+            verdict,
+        })
+    }
+
+    /// Returns whether a fast scan found every group, and no apparently spare file should hold a
+    /// segment.
+    fn is_consistent(&self, discovery: &Discovery) -> bool {
+        let verdict = &discovery.verdict;
+        let is_missed = |missing: &MissingSegment| self.spare.contains(&missing.file);
+        discovery.losses.is_empty()
+            && verdict.losses.is_empty()
+            && verdict.kept == discovery.items.len()
+            && verdict.last == discovery.superblock.flushed
+            && !discovery.missing.iter().any(is_missed)
+    }
+}

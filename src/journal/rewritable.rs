@@ -1,0 +1,120 @@
+//! Queries for compaction: how much of a stream can be rewritten, and how long the rest has waited.
+
+use crate::base::Ticks;
+
+use super::entry::{Index, StreamId};
+use super::format::group::Kind;
+use super::index::catalog::Segment;
+use super::index::parts::Part;
+use super::index::segment::IndexEntry;
+use super::journal::Journal;
+use super::requests::{Extent, Snapshots};
+
+/// Whether a part of a stream can be rewritten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    Now,
+    /// Recovery replays the segment of this or an earlier part until the journal rolls to a new
+    /// one.
+    Later,
+    /// This part or an earlier one is unreadable.
+    Never,
+}
+
+/// An estimate of when an entry was appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrival {
+    /// The entry's timestamp, or else the largest timestamp of its part.
+    pub time: i64,
+    /// A lower bound on the append time: when the entry's segment was opened.
+    pub after: Option<Ticks>,
+}
+
+impl Journal {
+    /// Returns the parts of `stream`, oldest first, each with whether it can be rewritten.
+    pub fn extents(&self, stream: StreamId) -> impl Iterator<Item = (Extent, Reach)> {
+        let replay_from = self.writer.replay_from();
+        let stream = self.writer.catalog.streams.get(stream).into_iter();
+        let parts = stream.flat_map(|stream| stream.parts.iter().map(|part| (stream.first, part)));
+        let mut reach = Reach::Now;
+        parts.map(move |(first, part)| {
+            let part_reach = if self.cleaner.is_stuck(part) {
+                Reach::Never
+            } else if part.segment >= replay_from {
+                Reach::Later
+            } else {
+                Reach::Now
+            };
+            reach = reach.max(part_reach);
+            (part.extent(first), reach)
+        })
+    }
+
+    /// Returns the parts of `stream` that can be rewritten now.
+    pub fn settled_extents(&self, stream: StreamId) -> impl Iterator<Item = Extent> {
+        let settled = self.extents(stream);
+        let settled = settled.take_while(|(_, reach)| *reach == Reach::Now);
+        settled.map(|(extent, _)| extent)
+    }
+
+    /// Returns the end of the last part of `stream` whose segment a restart does not replay.
+    pub(crate) fn settled_end(&self, stream: StreamId) -> Index {
+        let replay_from = self.writer.replay_from();
+        let stream = self.writer.catalog.streams.get(stream);
+        let last = stream.and_then(|it| it.parts.iter().rfind(|part| part.segment < replay_from));
+        last.map_or(Index(0), |part| part.end)
+    }
+
+    /// Estimates when the first entry of `stream` at or after `from` was appended.
+    pub fn arrival(&self, stream: StreamId, from: Index) -> Option<Arrival> {
+        let catalog = &self.writer.catalog;
+        let stream = catalog.streams.get(stream)?;
+        let next = stream.parts.partition_point(|part| part.end <= from);
+        let part = stream.parts.get(next)?;
+        let segment = catalog.segments.get(&part.segment)?;
+        let row = entry_at(segment, part, stream.id, from).map(|entry| entry.row);
+        let time = row.map(|row| row.time_max).filter(|time| *time >= 0);
+        // A relocated entry is much older than its segment.
+        let is_original = row.is_some_and(|row| row.kind == Kind::Entry);
+        Some(Arrival {
+            time: time.unwrap_or(part.time_max),
+            after: segment.opened_at.filter(|_| is_original),
+        })
+    }
+
+    /// Exempts `streams` from relocation until the next call, because they are about to be
+    /// rewritten.
+    pub fn spare(&mut self, streams: Vec<StreamId>) {
+        self.cleaner.set_exempt(streams, &self.writer.catalog);
+    }
+
+    /// Rolls to a new segment if one is prepared. Returns the number of the sealed segment.
+    pub fn end_segment(&mut self) -> Option<u32> {
+        let open = self.writer.open_segment();
+        self.writer.end_segment();
+        (self.writer.open_segment() != open).then_some(open)
+    }
+
+    /// Stages the caller's state of `stream` ahead of the next checkpoint, so that recovery sees
+    /// it. Without space, the next checkpoint saves it.
+    pub fn save_state(&mut self, stream: StreamId, snapshots: &dyn Snapshots) {
+        let _ = self.writer.stage_state(snapshots, stream);
+    }
+
+    /// Returns whether recovery no longer replays the segment, so its entries can be rewritten.
+    pub fn is_settled(&self, segment: u32) -> bool {
+        segment < self.writer.replay_from()
+    }
+}
+
+/// Returns the index entry at `from`, or `None` if the segment's index is not in memory.
+fn entry_at<'a>(
+    segment: &'a Segment,
+    part: &Part,
+    stream: StreamId,
+    from: Index,
+) -> Option<&'a IndexEntry> {
+    let index = segment.index.as_ref().filter(|_| part.is_plain())?;
+    let run = index.run_of(stream, part.run, from)?;
+    index.entries.get(index.find(run, from) as usize)
+}

@@ -1,0 +1,580 @@
+//! The open-loop producer: records are due on a fixed schedule regardless of the broker, and
+//! latency counts from the due time, which avoids coordinated omission. A stall shows in every
+//! record that had to wait, including those still waiting when the run ends.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::TcpStream;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use super::follow::{IN_FLIGHT_MAX, connect_lane, find_leaders, response_timeout, should_retry};
+use super::frame::Encoder;
+use super::measure::{Latencies, Phase, Tally, latencies};
+use super::progress::LaneProgress;
+use super::reader::Reader;
+use super::responses::Frame;
+use super::route::{BatchSlot, Lane, Route};
+use super::sender::{Job, ProducerResult, encoder, producer_id, send};
+use super::{LoadError, Plan};
+
+const REPLY_BUFFER_BYTES: usize = 64 << 10;
+/// How often a blocked receiver checks whether the run is over.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a sender with a full window checks for a free slot.
+const WINDOW_POLL_INTERVAL: Duration = Duration::from_micros(100);
+/// The longest that a sender sleeps before checking whether the run has stopped.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
+/// The delay before the first record is due, which lets all threads start.
+const START_AFTER_NS: u64 = 50_000_000;
+
+/// The due time of every record of every lane.
+pub struct Schedule<'a> {
+    /// The schedule's start time. Reset once, before any send, if consumers had to join first.
+    start_ns: AtomicU64,
+    /// The interval between two records, across all lanes.
+    record_ns: f64,
+    /// The offset between the first records of two consecutive producers.
+    stagger_ns: f64,
+    batch_records: u64,
+    request_records: f64,
+    /// The interval between two records of a batch, with sticky partitioning.
+    sticky_ns: Option<f64>,
+    route: &'a Route,
+}
+
+impl<'a> Schedule<'a> {
+    pub fn new(plan: &Plan, route: &'a Route, rate: u64, batch_records: u32, now_ns: u64) -> Self {
+        let record_ns = 1e9 / rate as f64;
+        // The route's shares include the backlog producers, which no longer send.
+        let idle = f64::from(plan.producers) / f64::from(plan.all_producers());
+        let record_ns = record_ns * idle;
+        let batches = plan.batches_per_request(route.leaders.len());
+        let request_records = f64::from(batch_records) * batches;
+        Self {
+            start_ns: AtomicU64::new(now_ns + START_AFTER_NS),
+            record_ns,
+            stagger_ns: record_ns / idle * request_records,
+            batch_records: u64::from(batch_records),
+            request_records,
+            sticky_ns: None,
+            route,
+        }
+    }
+
+    /// Enables sticky partitioning if `is_sticky`: a batch takes consecutive records of its
+    /// producer, so its fill time does not depend on the number of lanes. Send times are unchanged.
+    pub fn sticky(self, plan: &Plan, is_sticky: bool) -> Self {
+        let sticky_ns = is_sticky.then_some(self.record_ns * f64::from(plan.all_producers()));
+        Self { sticky_ns, ..self }
+    }
+
+    pub fn start_at(&self, now_ns: u64) {
+        self.start_ns
+            .store(now_ns + START_AFTER_NS, Ordering::Relaxed);
+    }
+
+    /// Returns the due time of record number `record` of `lane`.
+    pub fn due_ns(&self, lane: Lane, record: u64) -> u64 {
+        let Some(each_ns) = self.sticky_ns else {
+            return self.evenly_due_ns(lane, record);
+        };
+        let later = self.batch_records - 1 - record % self.batch_records;
+        self.evenly_due_ns(lane, record + later) - (each_ns * later as f64) as u64
+    }
+
+    fn evenly_due_ns(&self, lane: Lane, record: u64) -> u64 {
+        let each = self.interval_ns(lane);
+        // Stagger a producer's lanes. At low request rates, starting them together would cause an
+        // initial burst followed by less than the target rate.
+        let turn = f64::from(lane.leader) / self.route.leaders.len() as f64;
+        let stagger = self.stagger_ns * f64::from(lane.producer);
+        let stagger = stagger + turn * each * self.request_records;
+        self.start_ns.load(Ordering::Relaxed) + (stagger + each * record as f64) as u64
+    }
+
+    /// Returns the due time of a producer's record number `record`, allowing for lane splits.
+    fn producer_due_ns(&self, progress: &LaneProgress<'_>, record: u64) -> u64 {
+        self.due_ns(progress.lane, progress.record_in_lane(record))
+    }
+
+    /// Returns how many records of `lane` are due by `at_ns`. If sticky, only whole batches are
+    /// exact.
+    pub fn records_due(&self, lane: Lane, at_ns: u64) -> u64 {
+        let since_first = at_ns.checked_sub(self.evenly_due_ns(lane, 0));
+        since_first.map_or(0, |ns| (ns as f64 / self.interval_ns(lane)) as u64 + 1)
+    }
+
+    /// Returns the interval between two records of `lane`.
+    fn interval_ns(&self, lane: Lane) -> f64 {
+        self.record_ns / self.route.share(lane)
+    }
+
+    /// Returns the lane of a producer's batch, and the number of its first record in that lane.
+    pub fn first_record(&self, producer: u32, turn: BatchSlot) -> (Lane, u64) {
+        let (lane, sent) = self.route.sent_before(producer, turn);
+        (lane, sent * self.batch_records)
+    }
+}
+
+/// The state shared by a producer's sending and receiving threads.
+#[derive(Default)]
+struct Pipeline {
+    /// The number of the first record of each request in flight.
+    in_flight: Mutex<VecDeque<u64>>,
+    sender_done: AtomicBool,
+    receiver_failed: AtomicBool,
+}
+
+/// Drives a lane until the run stops or the lane has sent its quota. A failure ends the run.
+pub fn produce(job: &Job<'_>, schedule: &Schedule<'_>, lane: Lane) -> ProducerResult {
+    let tally = Tally::new(job.shared, &job.shared.produced);
+    let acked = LaneProgress::new(job, lane);
+    match connect_lane(job, lane).and_then(|stream| Ok((stream, producer_id(job)?))) {
+        Ok((stream, id)) => {
+            let producer = Producer {
+                job: *job,
+                frames: encoder(job, &acked, id, 1),
+                acked,
+                tally,
+                measured: 0,
+            };
+            producer.run(schedule, stream)
+        }
+        Err(error) => {
+            job.shared.enter(Phase::Stop);
+            ProducerResult {
+                failure: Some(error),
+                ..ProducerResult::default()
+            }
+        }
+    }
+}
+
+/// The producer for one lane, or for the part of a lane that shares a leader.
+struct Producer<'a> {
+    job: Job<'a>,
+    frames: Encoder<'a>,
+    /// The acknowledged offsets, updated by the receiving thread. The sending thread has a copy.
+    acked: LaneProgress<'a>,
+    tally: Tally<'a>,
+    /// The part of the record quota sent during the measurement phase.
+    measured: u64,
+}
+
+impl Producer<'_> {
+    /// Produces until done. The result includes those of producers split off for other leaders.
+    fn run(mut self, schedule: &Schedule<'_>, stream: TcpStream) -> ProducerResult {
+        thread::scope(|scope| {
+            let mut parts = Vec::new();
+            let ran = self.follow(schedule, stream, |part, stream| {
+                parts.push(scope.spawn(move || part.run(schedule, stream)));
+            });
+            if ran.is_err() {
+                self.job.shared.enter(Phase::Stop);
+            }
+            let mut end = ProducerResult {
+                side: self.tally.finish(),
+                streams: self.acked.into_streams(),
+                failure: ran.err(),
+            };
+            for part in parts {
+                end.absorb(part.join().unwrap_or_else(|_| ProducerResult::panicked()));
+            }
+            end
+        })
+    }
+
+    /// Produces, reconnecting after leader changes if the plan allows. Partitions that move to a
+    /// different leader than the rest are split off and passed to `start`.
+    fn follow(
+        &mut self,
+        schedule: &Schedule<'_>,
+        mut stream: TcpStream,
+        mut start: impl FnMut(Self, TcpStream),
+    ) -> Result<(), LoadError> {
+        let job = self.job;
+        while self.produce_to(schedule, stream)? {
+            let partitions = self.acked.partitions();
+            let mut leaders = find_leaders(job.plan, &job.route.brokers, &partitions)?;
+            stream = leaders.remove(0).stream;
+            let (id, is_split) = (self.frames.producer(), !leaders.is_empty());
+            for leader in leaders {
+                let acked = self.acked.split_off(&leader.partitions);
+                let part = Self {
+                    job,
+                    frames: encoder(&job, &acked, id, 1),
+                    acked,
+                    tally: self.tally.fork(),
+                    measured: self.measured,
+                };
+                start(part, leader.stream);
+            }
+            if is_split {
+                self.frames = encoder(&job, &self.acked, id, 1);
+            }
+        }
+        Ok(())
+    }
+
+    /// Produces on one connection. Returns true if the producer must reconnect and continue.
+    fn produce_to(
+        &mut self,
+        schedule: &Schedule<'_>,
+        stream: TcpStream,
+    ) -> Result<bool, LoadError> {
+        let (job, acked, tally) = (&self.job, &mut self.acked, &mut self.tally);
+        let pipeline = Pipeline::default();
+        let sending = Sending {
+            stream,
+            frames: &mut self.frames,
+            progress: acked.for_sender(),
+            measured: &mut self.measured,
+        };
+        match run_pipeline(job, schedule, sending, &pipeline, acked, tally) {
+            Err(error) if should_retry(job.plan, &error, tally.silence()) => {}
+            ran => return ran.map(|()| false),
+        }
+        if job.shared.phase() == Phase::Stop && job.quota.is_none() {
+            let first = acked.completed() * u64::from(job.batches.records);
+            let unsent = (first, acked.request_records());
+            tally.silent_until(job.shared.now_ns());
+            let due_ns = |record| schedule.producer_due_ns(acked, record);
+            count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
+            return Ok(false);
+        }
+        let unacked = lock(&pipeline.in_flight).len() as u64;
+        tally.repeat((unacked * acked.request_batches()) as usize);
+        self.measured -= self.measured.min(unacked * acked.request_quota());
+        Ok(true)
+    }
+}
+
+fn run_pipeline(
+    job: &Job<'_>,
+    schedule: &Schedule<'_>,
+    sending: Sending<'_, '_>,
+    pipeline: &Pipeline,
+    acked: &mut LaneProgress<'_>,
+    tally: &mut Tally<'_>,
+) -> Result<(), LoadError> {
+    let receiving = sending
+        .stream
+        .try_clone()
+        .map_err(LoadError::socket("sharing a socket"))?;
+    thread::scope(|scope| {
+        let sender = scope.spawn(|| send_by_schedule(job, schedule, sending, pipeline));
+        let received = receive(job, schedule, receiving, pipeline, acked, tally);
+        if received.is_err() {
+            pipeline.receiver_failed.store(true, Ordering::Release);
+        }
+        let sent = sender.join().map_err(|_| LoadError::Panicked)?;
+        received?;
+        let sent = sent?;
+        tally.slips(&sent.slips);
+        if job.quota.is_none() {
+            let unsent = (sent.next, acked.request_records());
+            let due_ns = |record| schedule.producer_due_ns(acked, record);
+            count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
+        }
+        Ok(())
+    })
+}
+
+/// The state of the sending thread. The borrowed fields outlive a reconnect.
+struct Sending<'s, 'a> {
+    stream: TcpStream,
+    frames: &'s mut Encoder<'a>,
+    progress: LaneProgress<'a>,
+    measured: &'s mut u64,
+}
+
+/// The result of the sending thread.
+struct Sent {
+    /// The delay of each request behind its schedule.
+    slips: Latencies,
+    /// The first record that was not sent.
+    next: u64,
+}
+
+/// Records the wait of records that were due but never sent because the broker stopped reading.
+/// `unsent` is the first such record and the number of records per request.
+fn count_unsent(
+    due_ns: impl Fn(u64) -> u64,
+    unsent: (u64, u64),
+    stopped_ns: u64,
+    tally: &mut Tally<'_>,
+) {
+    let (mut first, together) = unsent;
+    while due_ns(first + together - 1) < stopped_ns {
+        for record in first..first + together {
+            tally.unacknowledged(due_ns(record), stopped_ns);
+        }
+        first += together;
+    }
+}
+
+fn send_by_schedule(
+    job: &Job<'_>,
+    schedule: &Schedule<'_>,
+    sending: Sending<'_, '_>,
+    pipeline: &Pipeline,
+) -> Result<Sent, LoadError> {
+    minimize_timer_slack();
+    let Sending {
+        mut stream,
+        frames,
+        mut progress,
+        measured,
+    } = sending;
+    let mut slips = latencies(2);
+    let mut next_id = 0;
+    let records = progress.request_records();
+    let mut first = progress.completed() * u64::from(job.batches.records);
+    let result = loop {
+        // A request is sent when its last record is due, so batching time counts as latency.
+        let due = schedule.producer_due_ns(&progress, first + records - 1);
+        if !sleep_until(job, due) || job.quota.is_some_and(|quota| *measured >= quota) {
+            break Ok(());
+        }
+        if !wait_for_window(job, pipeline) {
+            break Ok(());
+        }
+        slips.saturating_record(job.shared.now_ns().saturating_sub(due));
+        if job.shared.phase() == Phase::Measure {
+            *measured += progress.request_quota();
+        }
+        lock(&pipeline.in_flight).push_back(first);
+        let sent = send(&mut stream, frames, &mut progress, &mut next_id);
+        if sent.is_err() {
+            break sent;
+        }
+        first += records;
+    };
+    pipeline.sender_done.store(true, Ordering::Release);
+    result.map(|()| Sent { slips, next: first })
+}
+
+/// Waits until fewer than `IN_FLIGHT_MAX` requests are in flight, if batches may need resending.
+/// Returns false if the receiver has failed or the run stopped during the wait.
+fn wait_for_window(job: &Job<'_>, pipeline: &Pipeline) -> bool {
+    while job.plan.follows() && lock(&pipeline.in_flight).len() >= IN_FLIGHT_MAX {
+        if pipeline.receiver_failed.load(Ordering::Acquire) || job.shared.phase() == Phase::Stop {
+            return false;
+        }
+        thread::sleep(WINDOW_POLL_INTERVAL);
+    }
+    !pipeline.receiver_failed.load(Ordering::Acquire)
+}
+
+fn receive(
+    job: &Job<'_>,
+    schedule: &Schedule<'_>,
+    stream: TcpStream,
+    pipeline: &Pipeline,
+    progress: &mut LaneProgress<'_>,
+    tally: &mut Tally<'_>,
+) -> Result<(), LoadError> {
+    stream
+        .set_read_timeout(Some(POLL_INTERVAL))
+        .map_err(LoadError::socket("setting a timeout"))?;
+    let mut reader = Reader::new(stream, REPLY_BUFFER_BYTES);
+    let mut reply_id = 0;
+    let mut waiting_since = job.shared.now_ns();
+    loop {
+        let over = pipeline.sender_done.load(Ordering::Acquire);
+        if over && lock(&pipeline.in_flight).is_empty() {
+            return Ok(());
+        }
+        match wait_for_frame(&mut reader) {
+            Ok(true) => {}
+            Ok(false) => {
+                let silence = job.shared.now_ns() - waiting_since;
+                let idle = lock(&pipeline.in_flight).is_empty();
+                if !idle && silence > response_timeout(job.plan).as_nanos() as u64 {
+                    let error = ErrorKind::TimedOut.into();
+                    return Err(LoadError::Socket {
+                        doing: "awaiting a reply",
+                        error,
+                    });
+                }
+                continue;
+            }
+            Err(error) => {
+                return Err(LoadError::Socket {
+                    doing: "awaiting a reply",
+                    error,
+                });
+            }
+        }
+        let frame = Frame::begin(&mut reader, job.encoding);
+        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
+        let good = progress.read_response(frame, reply_id, tally)?;
+        reply_id = reply_id.wrapping_add(1);
+        let Some(first) = lock(&pipeline.in_flight).pop_front() else {
+            return Err(LoadError::Reply("a response without a request"));
+        };
+        let now = job.shared.now_ns();
+        waiting_since = now;
+        let records = good * u64::from(job.batches.records);
+        let bytes = good * job.batches.batch_bytes;
+        if tally.reply(now, records, bytes) {
+            count_latencies(job, schedule, progress, first..first + records, now, tally);
+        }
+    }
+}
+
+/// Counts the latencies of a producer's `records`, whole batches acknowledged at `now_ns`.
+fn count_latencies(
+    job: &Job<'_>,
+    schedule: &Schedule<'_>,
+    progress: &LaneProgress<'_>,
+    records: Range<u64>,
+    now_ns: u64,
+    tally: &mut Tally<'_>,
+) {
+    let each = job.batches.records;
+    for first in records.step_by(each as usize) {
+        let first = progress.record_in_lane(first);
+        for record in first..first + u64::from(each) {
+            let due = schedule.due_ns(progress.lane, record);
+            tally.latency(now_ns.saturating_sub(due), 1);
+        }
+    }
+}
+
+/// Buffers a whole frame, so that parsing it cannot time out. Returns false on a timeout.
+fn wait_for_frame(reader: &mut Reader) -> std::io::Result<bool> {
+    match reader.await_frame() {
+        Ok(()) => Ok(true),
+        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Sleeps until `due_ns`. Returns false if the run stopped first.
+fn sleep_until(job: &Job<'_>, due_ns: u64) -> bool {
+    loop {
+        if job.shared.phase() == Phase::Stop {
+            return false;
+        }
+        let now = job.shared.now_ns();
+        if now >= due_ns {
+            return true;
+        }
+        thread::sleep(Duration::from_nanos(due_ns - now).min(SLEEP_MAX));
+    }
+}
+
+/// Minimizes this thread's timer slack, by default 50 us. If that is not permitted, the delay shows
+/// up in the schedule slips.
+fn minimize_timer_slack() {
+    let Ok(thread) = fs::read_link("/proc/thread-self") else {
+        return;
+    };
+    if let Some(id) = thread.file_name() {
+        let file = std::path::Path::new("/proc").join(id).join("timerslack_ns");
+        let _ = fs::write(file, "1");
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::measure::Shared;
+    use crate::load::route::Numbering;
+
+    #[test]
+    fn records_are_due_at_the_rate_of_all_lanes_together() {
+        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        plan.producers = 4;
+        // The second leader has twice as many partitions as the first.
+        let leaders = [0, 1, 1, 0, 1, 1];
+        let addresses = [plan.address; 2];
+        let route = Route::new(4, &addresses, &leaders, None, Numbering::of(&plan));
+        let schedule = Schedule::new(&plan, &route, 1_200, 10, 0);
+
+        let second_of = |leader, records| {
+            let lane = Lane {
+                producer: 1,
+                leader,
+            };
+            schedule.due_ns(lane, records) - schedule.due_ns(lane, 0)
+        };
+
+        // 100 and 200 records/s from each of four producers.
+        assert_eq!(second_of(0, 100), 1_000_000_000);
+        assert_eq!(second_of(1, 200), 1_000_000_000);
+    }
+
+    #[test]
+    fn due_records_that_were_never_sent_count_as_waiting_until_the_end() {
+        let plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        let route = Route::new(1, &[plan.address], &[0; 6], None, Numbering::of(&plan));
+        let schedule = Schedule::new(&plan, &route, 1_000, 10, 0);
+        let shared = Shared::new();
+        let mut tally = Tally::new(&shared, &shared.produced);
+        let lane = route.lanes()[0];
+        let stopped = schedule.due_ns(lane, 0) + 1_005_500_000;
+
+        // With ten records per request, the last fully due request ends with record 999.
+        count_unsent(
+            |it| schedule.due_ns(lane, it),
+            (500, 10),
+            stopped,
+            &mut tally,
+        );
+
+        let side = tally.finish();
+        assert_eq!(side.overdue, 406, "those that have waited for over 100 ms");
+        assert!(side.silence_ns_max > 1_000_000_000, "no reply has come");
+        let latencies = side.latencies;
+        assert_eq!(latencies.len(), 500);
+        let ms = |quantile| latencies.value_at_quantile(quantile) / 1_000_000;
+        assert_eq!((ms(0.0), ms(1.0)), (6, 505));
+    }
+
+    #[test]
+    fn a_batch_fills_for_the_whole_linger_however_many_leaders_share_the_partitions() {
+        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        (plan.producers, plan.partitions, plan.request_batches) = (2, 6, 6);
+        (plan.rate, plan.linger) = (Some(120_000), Duration::from_millis(5));
+
+        let records = [1, 2, 6].map(|leaders| plan.batch_records_max(leaders));
+
+        // Each producer has 10,000 records a second for each partition.
+        assert_eq!(records, [50; 3]);
+    }
+
+    #[test]
+    fn many_low_rate_producers_keep_the_rate_from_the_first_second() {
+        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
+        (plan.producers, plan.request_batches) = (500, 1);
+        let leaders = [0, 1, 0, 1, 0, 1];
+        let addresses = [plan.address; 2];
+        let route = Route::new(500, &addresses, &leaders, None, Numbering::of(&plan));
+        let schedule = Schedule::new(&plan, &route, 500, 1, 0);
+
+        let mut seconds = [0; 4];
+        for lane in route.lanes() {
+            for record in 0..4 {
+                let due = schedule.due_ns(lane, record) - START_AFTER_NS;
+                if let Some(second) = seconds.get_mut((due / 1_000_000_000) as usize) {
+                    *second += 1;
+                }
+            }
+        }
+
+        assert_eq!(seconds, [500; 4]);
+    }
+}

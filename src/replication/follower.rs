@@ -1,0 +1,251 @@
+//! The follower's side: appends entries in the leader's order, and acknowledges them once flushed.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::frame::{Entries, Frame};
+use super::relaxed::StagedFrame;
+use super::replicator::{Replicator, Role, ShardStorage};
+use crate::base::{NodeId, Now};
+use crate::cluster::SetId;
+use crate::journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
+use crate::log::{Followed, LeaderEpoch, LogError, SetNumber};
+
+/// The receive state of a link: unhandled frames and pending acknowledgements.
+#[derive(Debug, Default)]
+pub struct Receiving {
+    /// Unhandled frames in order. The first waits for journal capacity or for newer metadata.
+    pub inbox: VecDeque<Frame>,
+    /// For each unacknowledged `Entries` frame, the local write group that must be flushed first.
+    staged: VecDeque<Sequence>,
+    /// The number of `Entries` frames that are flushed.
+    stored: u64,
+    /// Frames with entries of relaxed sets that would not yet survive a process crash.
+    relaxed: VecDeque<StagedFrame>,
+}
+
+impl Receiving {
+    /// Queues a frame's acknowledgement until `group` is flushed. Duplicates wait too, because the
+    /// original may not be flushed yet.
+    pub fn on_staged(&mut self, group: Sequence) {
+        self.staged.push_back(group);
+    }
+
+    /// Records that the last frame has entries of relaxed sets. See `StagedFrame` for `copy`.
+    fn on_staged_relaxed(&mut self, group: Sequence, copy: Option<CopyNumber>) {
+        let number = self.stored + self.staged.len() as u64;
+        self.relaxed.push_back(StagedFrame {
+            number,
+            group,
+            copy,
+        });
+    }
+
+    /// Returns a `Frame::Buffered` if it would acknowledge more frames than before.
+    pub fn buffered(&mut self, journal: &Journal) -> Option<Frame> {
+        let safe = std::iter::from_fn(|| self.relaxed.pop_front_if(|it| it.survives_kill(journal)));
+        let frames = safe.last()?.number;
+        (frames > self.stored).then_some(Frame::Buffered { frames })
+    }
+
+    /// Returns true if a frame waits to be handled or acknowledged.
+    pub fn has_work(&self, flushed: Sequence) -> bool {
+        !self.inbox.is_empty()
+            || !self.relaxed.is_empty()
+            || self.staged.front().is_some_and(|group| *group <= flushed)
+    }
+
+    /// Returns the total number of flushed frames, if it has grown since the last call.
+    pub fn take_ack(&mut self, flushed: Sequence) -> Option<u64> {
+        let before = self.stored;
+        while self
+            .staged
+            .pop_front_if(|group| *group <= flushed)
+            .is_some()
+        {
+            self.stored += 1;
+        }
+        (self.stored > before).then_some(self.stored)
+    }
+}
+
+/// Why a frame was not handled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FrameError {
+    /// The journal is busy, or the local metadata is older than the sender's. Both are transient,
+    /// so the frame stays first in the inbox.
+    RetryLater,
+    /// No correct leader sends these bytes.
+    Malformed,
+}
+
+/// A replica set and its leader epoch.
+type SetEpoch = (SetId, LeaderEpoch);
+
+impl Replicator {
+    /// Appends the entries of a frame, which is acknowledged after the next flush. Any set with a
+    /// skipped entry is refused first, so that the acknowledgement covers only stored entries.
+    pub(super) fn on_entries(
+        &mut self,
+        from: NodeId,
+        entries: &Entries,
+        may_linger: bool,
+        storage: &mut ShardStorage<'_>,
+        now: Now,
+    ) -> Result<(), FrameError> {
+        if entries.version > self.version && !planted!(self, UnknownPassedOver) {
+            return Err(FrameError::RetryLater);
+        }
+        let copy = self.store_all(from, entries, storage, now)?;
+        if !may_linger || copy.is_none() {
+            storage.journal.end_linger();
+        }
+        if let Some(link) = self.links.get_mut(&from) {
+            let is_known = planted!(self, RepetitionConfirmed) && entries.rows.is_empty();
+            let newest = storage.journal.newest_staged();
+            link.receiving
+                .on_staged(if is_known { Sequence(0) } else { newest });
+            if entries.has_relaxed_set(storage) {
+                link.receiving.on_staged_relaxed(newest, copy);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the entries and log start offsets of a frame. Returns its `StagedFrame::copy`.
+    fn store_all(
+        &mut self,
+        from: NodeId,
+        entries: &Entries,
+        storage: &mut ShardStorage<'_>,
+        now: Now,
+    ) -> Result<Option<CopyNumber>, FrameError> {
+        let payloads = match entries.payloads.as_slice() {
+            [one] => one.clone(),
+            several => Bytes::from(several.concat()),
+        };
+        let mut rest = &payloads[..];
+        let runs = entries.sets.iter();
+        let mut named =
+            runs.flat_map(|it| std::iter::repeat_n((it.set, it.epoch), it.count as usize));
+        let mut refused = BTreeSet::new();
+        let mut copy = Some(CopyNumber(0));
+        for row in entries.rows.chunks(Entry::ROW_BYTES) {
+            let length = Entry::payload_bytes(row).ok_or(FrameError::Malformed)?;
+            let (payload, behind) = rest.split_at_checked(length).ok_or(FrameError::Malformed)?;
+            rest = behind;
+            let entry = Entry::received(row, payload).ok_or(FrameError::Malformed)?;
+            let subject = (entry.stream, named.next());
+            self.store(from, subject, storage, &mut refused, |storage| {
+                let followed =
+                    storage
+                        .partitions
+                        .follow(storage.journal, &entry, entries.group, now)?;
+                if subject
+                    .1
+                    .is_some_and(|(set, _)| storage.partitions.is_relaxed(SetNumber(set.0)))
+                {
+                    let is_taken = followed == Followed::Taken;
+                    copy = copy.and(storage.journal.last_copy()).filter(|_| is_taken);
+                }
+                Ok(followed != Followed::Gap)
+            })?;
+        }
+        for (stream, start) in &entries.starts {
+            self.store(
+                from,
+                (*stream, named.next()),
+                storage,
+                &mut refused,
+                |storage| {
+                    storage
+                        .partitions
+                        .follow_start(storage.journal, *stream, *start)?;
+                    Ok(true)
+                },
+            )?;
+        }
+        if !rest.is_empty() {
+            return Err(FrameError::Malformed);
+        }
+        Ok(copy)
+    }
+
+    /// Stores one entry or log start offset of a partition, which the leader has in the set
+    /// `named`. `write` returns false if the local log does not continue there.
+    fn store(
+        &mut self,
+        from: NodeId,
+        (stream, named): (StreamId, Option<SetEpoch>),
+        storage: &mut ShardStorage<'_>,
+        refused: &mut BTreeSet<SetEpoch>,
+        write: impl FnOnce(&mut ShardStorage<'_>) -> Result<bool, LogError>,
+    ) -> Result<(), FrameError> {
+        let set = storage.partitions.set_of(stream).map(|set| SetId(set.0));
+        let followed = set.and_then(|set| Some((set, self.follows(from, set)?)));
+        if let Some(local) = followed.filter(|local| named.is_none_or(|named| named == *local)) {
+            let is_stored = match write(storage) {
+                Ok(is_stored) => is_stored,
+                Err(error) => self.on_log_error(local.0, error).map(|()| false)?,
+            };
+            if !is_stored && refused.insert(local) {
+                self.refuse(from, local);
+            }
+            return Ok(());
+        }
+        if planted!(self, SkippedConfirmed | UnknownPassedOver) {
+            return Ok(());
+        }
+        // The partition is deleted here or in another set already, or its set is not followed.
+        let skipped = match (named, set) {
+            (Some(named), _) => vec![named],
+            (None, Some(set)) => self.unnamed_sets(from, set),
+            (None, None) => Vec::new(),
+        };
+        for skipped in skipped {
+            if refused.insert(skipped) {
+                self.refuse(from, skipped);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the sets that a skipped entry may belong to, since a leader below metadata version 8
+    /// does not name them. If the partition's local set is not yet reconciled, these are all sets
+    /// followed from that leader.
+    fn unnamed_sets(&self, from: NodeId, local: SetId) -> Vec<SetEpoch> {
+        let is_new = matches!(
+            self.roles.get(&local),
+            Some(Role::Follows { leader, is_compared: false, .. }) if *leader == Some(from)
+        );
+        let sets = self.roles.keys().filter(|_| is_new);
+        let followed = sets.filter_map(|set| Some((*set, self.follows(from, *set)?)));
+        followed.collect()
+    }
+
+    /// Notifies the leader that later acknowledgements do not count for this set, and ignores the
+    /// set's entries until the next log reconciliation.
+    pub(super) fn refuse(&mut self, leader: NodeId, (set, epoch): SetEpoch) {
+        if self.follows(leader, set) == Some(epoch)
+            && let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set)
+        {
+            *is_aligned = false;
+        }
+        self.out.push((leader, Frame::Refused { set, epoch }));
+    }
+
+    /// Handles an error of the local log. Only a busy journal blocks the link. After any other
+    /// error the caller refuses the affected set, so that the others continue.
+    pub(super) fn on_log_error(&mut self, set: SetId, error: LogError) -> Result<(), FrameError> {
+        match error {
+            LogError::Journal(JournalError::Busy) => return Err(FrameError::RetryLater),
+            // The shard reports a full or failed journal once, for all of its sets.
+            LogError::Journal(
+                JournalError::Full | JournalError::Stopped | JournalError::Device(_),
+            ) => {}
+            _ => self.errors.push((set, error)),
+        }
+        Ok(())
+    }
+}

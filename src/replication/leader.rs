@@ -1,0 +1,280 @@
+//! The leader's side: follower progress and the high watermark.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::rejoining::Rejoining;
+use super::relaxed::SentCopies;
+use super::replicator::IsrChange;
+use super::throttle::Window;
+use crate::base::limits::FOLLOWER_TIMEOUT;
+use crate::base::{NodeId, Span, Ticks};
+use crate::cluster::{ReplicaSet, SetId};
+use crate::journal::{CopyNumber, Sequence, StreamId};
+use crate::log::{History, Offset};
+
+/// The state of a replica set that this shard leads.
+#[derive(Debug)]
+pub struct LeaderState {
+    pub set: Arc<ReplicaSet>,
+    pub has_partitions: bool,
+    /// The write group up to which each follower has flushed the set's entries, in this epoch.
+    pub reached: BTreeMap<NodeId, Sequence>,
+    /// The high watermark of the set, as the last write group that the whole ISR has flushed.
+    pub high_watermark: Sequence,
+    /// In a relaxed set, the write buffer position up to which the whole ISR has the entries.
+    pub committed_copy: CopyNumber,
+    /// The high watermark that was last sent to each follower.
+    pub sent_watermarks: BTreeMap<NodeId, Sequence>,
+    /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
+    pub pending_isr: BTreeSet<NodeId>,
+    /// Followers outside the ISR that have finished their catch-up.
+    pub rejoining: BTreeMap<NodeId, Rejoining>,
+    /// Replicas that lack committed records. Their removal from the ISR and the ELR is proposed as
+    /// soon as no other proposal is pending.
+    pub incomplete: BTreeSet<NodeId>,
+    /// The time at which this leader lost its last link to followers that could commit without it.
+    pub isolated_since: Option<Ticks>,
+    /// The start time of each follower's current log reconciliation or catch-up.
+    pub unready: BTreeMap<NodeId, Ticks>,
+    /// The set version for which an ISR change is pending.
+    pub proposed_version: Option<u32>,
+    /// Whether the controller has rejected the pending ISR change.
+    pub is_refused: bool,
+}
+
+impl LeaderState {
+    pub fn new(set: Arc<ReplicaSet>) -> Self {
+        assert_leader_is_in_sync(&set);
+        Self {
+            set,
+            has_partitions: true,
+            incomplete: BTreeSet::new(),
+            isolated_since: None,
+            reached: BTreeMap::new(),
+            high_watermark: Sequence(0),
+            committed_copy: CopyNumber(0),
+            sent_watermarks: BTreeMap::new(),
+            pending_isr: BTreeSet::new(),
+            rejoining: BTreeMap::new(),
+            unready: BTreeMap::new(),
+            proposed_version: None,
+            is_refused: false,
+        }
+    }
+
+    /// Applies a change of the set within the same leader epoch, and clears any pending proposal.
+    pub fn on_set_changed(&mut self, set: &Arc<ReplicaSet>) {
+        if set.version != self.set.version {
+            assert_leader_is_in_sync(set);
+            assert_eq!(set.epoch, self.set.epoch, "a new epoch needs a new state");
+            self.pending_isr.clear();
+            self.proposed_version = None;
+            self.is_refused = false;
+            self.set = set.clone();
+        }
+    }
+
+    /// Returns the version of the set for a new proposal, or None while another is pending.
+    pub fn begin_proposal(&mut self) -> Option<u32> {
+        let version = self.set.version;
+        (self.proposed_version.replace(version) != Some(version)).then_some(version)
+    }
+
+    /// Returns the proposal to remove a replica from the ISR, or None while another is pending.
+    pub fn propose_isr_shrink(&mut self, node: NodeId) -> Option<IsrChange> {
+        Some(IsrChange::Leave {
+            set: self.set.id,
+            version: self.begin_proposal()?,
+            node,
+            has_lost: self.incomplete.contains(&node),
+        })
+    }
+
+    /// Tracks whether a follower outside the ISR keeps pace, at each tick. `may_join` is true if it
+    /// is live and is sent every new entry.
+    pub fn track_rejoining(&mut self, node: NodeId, may_join: bool, now: Ticks) {
+        let is_outside = !self.set.is_in_sync(node) && !self.pending_isr.contains(&node);
+        match self.reached.get(&node).filter(|_| may_join && is_outside) {
+            Some(reached) => {
+                let new = Rejoining::new(self.high_watermark, now);
+                let state = self.rejoining.entry(node).or_insert(new);
+                state.tick(*reached, self.high_watermark, now);
+            }
+            None => _ = self.rejoining.remove(&node),
+        }
+    }
+
+    /// Returns the priority of a follower's catch-up on this set.
+    pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
+        if self.set.is_in_sync(node) || self.pending_isr.contains(&node) {
+            CatchUpPriority::Awaited
+        } else if self.set.kind.is_internal {
+            CatchUpPriority::Internal
+        } else {
+            CatchUpPriority::Other
+        }
+    }
+
+    /// Returns the followers that the high watermark waits for: the maximal ISR and rejoining
+    /// replicas.
+    pub fn awaited_followers(&self) -> impl Iterator<Item = &NodeId> {
+        let awaited = self.rejoining.iter().filter(|(_, it)| it.is_awaited());
+        let others = self.set.in_sync.iter().chain(&self.pending_isr);
+        let others = others.chain(awaited.map(|(node, _)| node));
+        others.filter(|node| Some(**node) != self.set.leader)
+    }
+
+    /// Advances the high watermark to the last write group that the leader and all awaited
+    /// followers have flushed, unless the set is under min ISR. Returns true if it has advanced.
+    pub fn maybe_advance_high_watermark(&mut self, flushed: Sequence) -> bool {
+        if !self.set.has_min_isr() {
+            return false;
+        }
+        assert!(
+            self.high_watermark <= flushed,
+            "committed beyond the leader's flush: {:?} > {flushed:?}",
+            self.high_watermark
+        );
+        let others = self.awaited_followers();
+        let reached = others.map(|node| self.reached.get(node).copied().unwrap_or_default());
+        let all = reached.min().unwrap_or(flushed).min(flushed);
+        let advances = all > self.high_watermark;
+        self.high_watermark = self.high_watermark.max(all);
+        advances
+    }
+}
+
+fn assert_leader_is_in_sync(set: &ReplicaSet) {
+    let is_in_sync = set.leader.is_some_and(|leader| set.is_in_sync(leader));
+    assert!(is_in_sync, "the leader is not in the ISR: {set:?}");
+}
+
+/// The order in which a follower catches up on the replica sets of one link, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CatchUpPriority {
+    /// The high watermark waits for the follower, so producers are blocked.
+    Awaited,
+    /// The set holds internal topics, which are small and which coordinators depend on.
+    Internal,
+    Other,
+}
+
+/// A follower's replication phase in one replica set, as seen by the leader.
+#[derive(Debug)]
+pub enum Phase {
+    /// Log reconciliation: the round of the request, and the histories received so far.
+    Asked(u64, Vec<History>),
+    /// Catch-up: the next offset to send for each lagging partition.
+    Filling(BTreeMap<StreamId, Offset>),
+    /// The follower is sent every new entry. It has caught up once it acknowledges this write
+    /// group.
+    Live(Sequence),
+}
+
+/// The send state of a link to the shard of the same number on another node.
+#[derive(Debug)]
+pub struct Sending {
+    /// The last sealed write group that was scanned for entries to send.
+    pub sent: Sequence,
+    /// The last write group that was scanned while still open, and the number of rows scanned.
+    pub sent_open: (Sequence, usize),
+    pub copies: SentCopies,
+    /// The number of frames that the follower has acknowledged.
+    pub confirmed: u64,
+    /// The write group, size and send time of each unacknowledged frame.
+    pub unacknowledged: VecDeque<(Sequence, usize, Ticks)>,
+    pub unacknowledged_bytes: usize,
+    /// The time that frames and their acknowledgement currently spend on the link.
+    pub link_delay: Span,
+    /// The time of the follower's last acknowledgement.
+    progressed: Ticks,
+    pub catch_up: Window,
+    /// False only if no set is catching up. It saves a scan of `sets` in every turn.
+    pub needs_catch_up: bool,
+    pub sets: BTreeMap<SetId, Phase>,
+}
+
+impl Sending {
+    pub fn new(sealed: Sequence) -> Self {
+        Self {
+            sent: sealed,
+            sent_open: (sealed, 0),
+            copies: SentCopies::default(),
+            confirmed: 0,
+            unacknowledged: VecDeque::new(),
+            unacknowledged_bytes: 0,
+            link_delay: Span(0),
+            progressed: Ticks(0),
+            catch_up: Window::default(),
+            needs_catch_up: false,
+            sets: BTreeMap::new(),
+        }
+    }
+
+    /// Returns each set in catch-up with the next partition and offset, or `None` if all is sent.
+    pub fn catch_up_positions(&self) -> impl Iterator<Item = (SetId, Option<(StreamId, Offset)>)> {
+        self.sets.iter().filter_map(|(set, phase)| match phase {
+            Phase::Filling(behind) => {
+                let next = behind.first_key_value();
+                Some((*set, next.map(|(stream, from)| (*stream, *from))))
+            }
+            Phase::Asked(..) | Phase::Live(_) => None,
+        })
+    }
+
+    /// Returns how many rows of this write group were scanned while it was open.
+    pub fn rows_sent_of(&self, group: Sequence) -> usize {
+        let (open, rows) = self.sent_open;
+        if open == group { rows } else { 0 }
+    }
+
+    pub fn on_sent(&mut self, group: Sequence, bytes: usize, now: Ticks) {
+        let last = self.unacknowledged.back().map_or(group, |last| last.0);
+        assert!(last <= group, "write groups go back: {last:?} -> {group:?}");
+        self.unacknowledged.push_back((group, bytes, now));
+        self.unacknowledged_bytes += bytes;
+    }
+
+    pub fn frames_sent(&self) -> u64 {
+        self.confirmed + self.unacknowledged.len() as u64
+    }
+
+    /// Records that the follower has flushed `frames` frames in total. Returns the write group of
+    /// the last newly acknowledged frame.
+    pub fn on_ack(&mut self, frames: u64, now: Ticks) -> Option<Sequence> {
+        self.catch_up.on_acknowledged(frames, now);
+        self.copies.on_acknowledged(frames);
+        let mut last = None;
+        while self.confirmed < frames
+            && let Some((group, bytes, _)) = self.unacknowledged.pop_front()
+        {
+            self.confirmed += 1;
+            self.unacknowledged_bytes -= bytes;
+            self.progressed = now;
+            last = Some(group);
+        }
+        last
+    }
+
+    /// Returns the write group up to which the follower has flushed everything that it was sent.
+    pub fn reached(&self) -> Sequence {
+        let first = self.unacknowledged.front();
+        first.map_or(self.sent, |(group, _, _)| {
+            Sequence(group.0.saturating_sub(1))
+        })
+    }
+
+    /// Returns the send time of the oldest unacknowledged frame.
+    pub fn waits_since(&self) -> Option<Ticks> {
+        self.unacknowledged.front().map(|(_, _, since)| *since)
+    }
+
+    /// Returns true if the follower has made no progress for too long. A long queue alone only
+    /// slows producers down. `unready` is the start time of its current log reconciliation or
+    /// catch-up.
+    pub fn is_lagging(&self, unready: Option<Ticks>, now: Ticks) -> bool {
+        let waits_since = unready.or(self.waits_since().map(|since| since.max(self.progressed)));
+        waits_since.is_some_and(|since| now.since(since + self.link_delay) >= FOLLOWER_TIMEOUT)
+    }
+}

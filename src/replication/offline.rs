@@ -1,0 +1,63 @@
+//! Replicas whose storage is offline according to the metadata. They are sent no records.
+//!
+//! Their logs are still reconciled periodically. That advances their log start offsets, which frees
+//! space on a full disk.
+
+use std::collections::BTreeSet;
+
+use super::replicator::{Replicator, Role};
+use crate::base::{NodeId, Span, Ticks};
+use crate::cluster::Metadata;
+use crate::journal::Sequence;
+
+/// The interval between log reconciliations with a replica whose storage is offline.
+const RECONCILE_INTERVAL: Span = Span::seconds(1);
+
+/// The nodes on which this shard's storage is offline.
+#[derive(Debug, Default)]
+pub struct OfflineReplicas {
+    nodes: BTreeSet<NodeId>,
+    reconciled_at: Ticks,
+}
+
+impl OfflineReplicas {
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.nodes.contains(&node)
+    }
+
+    /// Returns true, once per interval, if the offline replicas are due for log reconciliation.
+    pub fn is_due(&mut self, now: Ticks) -> bool {
+        let is_due = !self.nodes.is_empty() && now.since(self.reconciled_at) >= RECONCILE_INTERVAL;
+        if is_due {
+            self.reconciled_at = now;
+        }
+        is_due
+    }
+}
+
+impl Replicator {
+    /// Updates from the metadata which nodes have offline storage or are shutting down.
+    pub(super) fn update_offline_replicas(&mut self, metadata: &Metadata) {
+        let nodes = || metadata.nodes().map(|(node, _)| node);
+        self.leaving = nodes().filter(|node| metadata.is_leaving(*node)).collect();
+        let offline = nodes().filter(|node| metadata.is_storage_offline(*node, self.shard));
+        let nodes: BTreeSet<NodeId> = offline.collect();
+        for node in nodes.difference(&self.offline.nodes) {
+            if let Some(link) = self.links.get_mut(node) {
+                link.sending.sets.clear();
+            }
+        }
+        self.offline.nodes = nodes;
+    }
+
+    /// Returns true if a follower is ahead of the local journal, or this replica is out of sync.
+    pub fn is_behind(&self, written: Sequence) -> bool {
+        let mut roles = self.roles.values();
+        roles.any(|role| match role {
+            Role::Leads(state) => state.reached.values().max() > Some(&written),
+            Role::Follows {
+                leader, has_all, ..
+            } => leader.is_some() && !has_all,
+        })
+    }
+}

@@ -1,0 +1,377 @@
+//! Log reconciliation and follower truncation. On each new link or leader epoch, the leader finds
+//! where a follower's logs diverge by comparing leader epochs (as in KIP-101).
+
+use std::collections::BTreeMap;
+
+use super::follower::FrameError;
+use super::frame::{Frame, HISTORIES_MAX};
+use super::leader::Phase;
+use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
+use crate::base::NodeId;
+use crate::base::scale::scaled;
+use crate::cluster::{Metadata, SetId};
+use crate::journal::{Sequence, StreamId};
+use crate::log::{History, LeaderEpoch, Offset, SetNumber};
+
+impl Replicator {
+    /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
+    /// logs.
+    pub fn awaits_leader(&self, set: SetId) -> bool {
+        let Some(Role::Follows {
+            leader: Some(leader),
+            is_aligned: false,
+            ..
+        }) = self.roles.get(&set)
+        else {
+            return false;
+        };
+        self.links.get(leader).is_some_and(|link| link.is_up)
+    }
+
+    /// Forgets the sets that the metadata has deleted. They had no partitions.
+    pub(super) fn drop_deleted_sets(
+        &mut self,
+        metadata: &Metadata,
+        storage: &mut ShardStorage<'_>,
+    ) {
+        self.next_set = metadata.next_set();
+        for (set, _) in self
+            .roles
+            .extract_if(.., |set, _| metadata.set(*set).is_none())
+        {
+            let number = SetNumber(set.0);
+            storage.partitions.lead_set(number, false);
+            storage.partitions.note_replicas(number, false, false);
+            for link in self.links.values_mut() {
+                link.sending.sets.remove(&set);
+            }
+        }
+    }
+
+    /// Answers `Frame::Begin` with this follower's offsets and leader epochs for the set.
+    pub(super) fn on_epochs_request(
+        &mut self,
+        from: NodeId,
+        (set, epoch, round): (SetId, LeaderEpoch, u64),
+        storage: &mut ShardStorage<'_>,
+    ) -> Result<(), FrameError> {
+        let known = self.epoch_of(set);
+        if known.is_none() && set < self.next_set {
+            // The set is deleted, and the leader does not know that yet.
+            return Ok(());
+        }
+        if known.is_none_or(|known| known < epoch) {
+            // Wait until the local metadata has this epoch.
+            return Err(FrameError::RetryLater);
+        }
+        let Some(Role::Follows {
+            leader,
+            is_aligned,
+            is_compared,
+            ..
+        }) = self.roles.get_mut(&set)
+        else {
+            return Ok(());
+        };
+        if known != Some(epoch) || *leader != Some(from) {
+            return Ok(());
+        }
+        (*is_aligned, *is_compared) = (false, true);
+        let all = storage.partitions.stored_histories(SetNumber(set.0));
+        let mut parts: Vec<Vec<History>> = all
+            .chunks(scaled(HISTORIES_MAX, 2))
+            .map(<[_]>::to_vec)
+            .collect();
+        let last = parts.pop().unwrap_or_default();
+        let parts = parts.into_iter().map(|part| (part, false));
+        for (histories, is_last) in parts.chain([(last, true)]) {
+            let frame = Frame::Holds {
+                set,
+                epoch,
+                round,
+                version: self.frame_version(),
+                histories,
+                is_last,
+            };
+            self.out.push((from, frame));
+        }
+        Ok(())
+    }
+
+    /// Collects a follower's offsets and leader epochs, and compares the logs after the last chunk.
+    /// A response to an earlier `round` is ignored, because the follower's log may have grown
+    /// since.
+    pub(super) fn on_epochs_response(
+        &mut self,
+        from: NodeId,
+        (set, epoch, round): (SetId, LeaderEpoch, u64),
+        (histories, is_last): (&[History], bool),
+        version: Option<u64>,
+        storage: &mut ShardStorage<'_>,
+    ) {
+        let leads =
+            matches!(self.roles.get(&set), Some(Role::Leads(state)) if state.set.epoch == epoch);
+        let Some(link) = self.links.get_mut(&from).filter(|_| leads) else {
+            return;
+        };
+        let Some(Phase::Asked(expected, on_epochs_response)) = link.sending.sets.get_mut(&set)
+        else {
+            return;
+        };
+        if *expected != round {
+            return;
+        }
+        on_epochs_response.extend_from_slice(histories);
+        if !is_last {
+            return;
+        }
+        if storage.partitions.has_incomplete(SetNumber(set.0)) {
+            // The follower may have records that this log has lost. Reconcile again after the
+            // repair.
+            link.sending.sets.remove(&set);
+            return;
+        }
+        let remote: BTreeMap<_, _> = on_epochs_response
+            .drain(..)
+            .map(|one| (one.stream, one))
+            .collect();
+        let local = storage.partitions.histories(SetNumber(set.0));
+        if version > Some(self.version) && local.iter().any(|it| !remote.contains_key(&it.stream)) {
+            // The follower knows that a partition was deleted or has left the set. It has lost
+            // nothing, so reconcile again later.
+            link.sending.sets.remove(&set);
+            return;
+        }
+        let forgotten = |stream| storage.partitions.forgotten(storage.journal, stream);
+        let differences = find_divergence(&local, &remote, self.may_lead(set, from), forgotten);
+        self.start_catch_up(from, (set, epoch), differences, storage);
+    }
+
+    /// Returns true if this shard leads the set, and the follower is in its ISR or ELR.
+    fn may_lead(&self, set: SetId, follower: NodeId) -> bool {
+        matches!(self.roles.get(&set), Some(Role::Leads(state)) if state.set.may_lead(follower))
+    }
+
+    /// Sends the follower its truncation offsets, and starts its catch-up.
+    fn start_catch_up(
+        &mut self,
+        from: NodeId,
+        (set, epoch): (SetId, LeaderEpoch),
+        Divergence {
+            ends,
+            behind,
+            discarded,
+        }: Divergence,
+        storage: &mut ShardStorage<'_>,
+    ) {
+        let may_lead = self.may_lead(set, from);
+        let Some(link) = self.links.get_mut(&from) else {
+            return;
+        };
+        if !discarded.is_empty() && (may_lead || !may_discard(&discarded, from, storage)) {
+            // Reconcile again later. Until the controller has removed the follower from the ISR, it
+            // would conclude that the leader has lost records.
+            link.sending.sets.remove(&set);
+            return self.disqualify(set, from);
+        }
+        let mut lacks = behind.iter();
+        let lacks = lacks.any(|(stream, next)| storage.partitions.has_shown(*stream, *next));
+        link.sending.needs_catch_up = true;
+        match self.offline.contains(from) {
+            true => link.sending.sets.remove(&set),
+            false => link.sending.sets.insert(set, Phase::Filling(behind)),
+        };
+        let truncate = Frame::Align {
+            set,
+            epoch,
+            version: self.version,
+            group: storage.journal.newest_staged(),
+            ends,
+        };
+        self.out.push((from, truncate));
+        if lacks && !planted!(self, LossOverlooked | UnfilledInSync) {
+            self.disqualify(set, from);
+        }
+    }
+
+    /// Returns true if records recovered at startup are treated as committed, which they may be.
+    /// This is off with a planted bug, because it would mask most of them.
+    fn protects_recovered(&self) -> bool {
+        #[cfg(test)]
+        let is_enabled = self.plant.is_none();
+        #[cfg(not(test))]
+        let is_enabled = true;
+        is_enabled
+    }
+
+    /// Proposes to remove a replica from the ISR and the ELR, because it has lost committed
+    /// records.
+    fn disqualify(&mut self, set: SetId, node: NodeId) {
+        if let Some(Role::Leads(state)) = self.roles.get_mut(&set)
+            && state.set.may_lead(node)
+        {
+            state.incomplete.insert(node);
+            self.proposals.extend(state.propose_isr_shrink(node));
+        }
+    }
+
+    /// Checks a requested truncation. Returns `Some(true)` if it would remove committed records,
+    /// `Some(false)` if possibly committed ones, and `None` if it is safe.
+    fn leader_lacks(
+        &self,
+        ends: &[(StreamId, Offset, Offset)],
+        storage: &ShardStorage<'_>,
+    ) -> Option<bool> {
+        // If a test plants `LeaverForgotten`, this check would hide it.
+        if planted!(self, ShownCut | LeaverForgotten) {
+            return None;
+        }
+        let kept_until = || {
+            ends.iter()
+                .map(|(stream, start, end)| (*stream, *start.max(end)))
+        };
+        let is_committed =
+            kept_until().any(|(stream, end)| storage.partitions.has_shown(stream, end));
+        let is_found = kept_until().any(|(stream, end)| storage.partitions.has_found(stream, end));
+        (is_committed || is_found && self.protects_recovered()).then_some(is_committed)
+    }
+
+    /// Truncates this follower's logs to the offsets where they diverge from the leader's, and
+    /// starts to follow it. An ISR or ELR member rejects a truncation below its high watermark.
+    pub(super) fn truncate_to_leader(
+        &mut self,
+        from: NodeId,
+        (set, epoch, version): (SetId, LeaderEpoch, u64),
+        group: Sequence,
+        ends: &[(StreamId, Offset, Offset)],
+        storage: &mut ShardStorage<'_>,
+    ) -> Result<(), FrameError> {
+        if version > self.version {
+            return Err(FrameError::RetryLater);
+        }
+        let is_electable = match self.roles.get(&set) {
+            Some(Role::Follows {
+                leader,
+                epoch: local,
+                has_all: is_electable,
+                ..
+            }) if *leader == Some(from) && *local == epoch => *is_electable,
+            _ => return Ok(()),
+        };
+        let number = SetNumber(set.0);
+        if let Err(error) = storage
+            .partitions
+            .truncate_lost_tails(storage.journal, number)
+        {
+            self.on_log_error(set, error)?;
+            self.refuse(from, (set, epoch));
+            return Ok(());
+        }
+        if is_electable && let Some(is_committed) = self.leader_lacks(ends, storage) {
+            // The leader retries until it is replaced, or until this node learns that it has left
+            // the ISR.
+            self.proposals.push(IsrChange::Distrust {
+                set,
+                epoch,
+                is_committed,
+            });
+            self.refuse(from, (set, epoch));
+            return Ok(());
+        }
+        let truncates = !planted!(self, NothingCut);
+        for (stream, start, end) in ends.iter().filter(|_| truncates) {
+            if storage.partitions.set_of(*stream) != Some(SetNumber(set.0)) {
+                // The partition was deleted or has left the set, and the leader does not know that
+                // yet.
+                continue;
+            }
+            // Truncation is idempotent, so the frame can be retried.
+            if let Err(error) =
+                storage
+                    .partitions
+                    .truncate_to_leader(storage.journal, *stream, (*start, *end))
+            {
+                self.on_log_error(set, error)?;
+                self.refuse(from, (set, epoch));
+                return Ok(());
+            }
+        }
+        if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
+            *is_aligned = true;
+        }
+        let waited = storage
+            .partitions
+            .begin_set_epoch(SetNumber(set.0), epoch, group);
+        assert!(waited.is_empty(), "producers wait for a follower");
+        Ok(())
+    }
+}
+
+/// The differences between a leader's logs and a follower's.
+#[derive(Default)]
+struct Divergence {
+    /// The partitions that the follower must truncate, with their new log start and end offsets.
+    ends: Vec<(StreamId, Offset, Offset)>,
+    /// The partitions in which the follower lags, with the first missing offset.
+    behind: BTreeMap<StreamId, Offset>,
+    /// Partitions in which the follower may have keys whose tombstones the leader has dropped. The
+    /// follower truncates these logs completely.
+    discarded: Vec<StreamId>,
+}
+
+/// Returns true if the follower may discard these logs. It may have the only good copy of a record,
+/// so the leader first scrubs its own logs and repairs any damage from the follower.
+fn may_discard(streams: &[StreamId], follower: NodeId, storage: &mut ShardStorage<'_>) -> bool {
+    let is_needed = |stream: &StreamId| storage.partitions.may_repair_from(*stream, follower);
+    !streams.iter().any(is_needed) && storage.journal.scrub_now(streams)
+}
+
+/// Computes where a follower must truncate and catch up. `may_lead` is true if it is in the ISR or
+/// the ELR. `forgotten` returns the offset below which the leader may have dropped tombstones.
+fn find_divergence(
+    local: &[History],
+    remote: &BTreeMap<StreamId, History>,
+    may_lead: bool,
+    forgotten: impl Fn(StreamId) -> Offset,
+) -> Divergence {
+    let mut found = Divergence::default();
+    let Divergence {
+        ends,
+        behind,
+        discarded,
+    } = &mut found;
+    for local in local {
+        let (stream, start) = (local.stream, local.start);
+        let Some(follower) = remote.get(&stream) else {
+            if local.end > Offset(0) {
+                ends.push((stream, start, start));
+            }
+            if local.end > start {
+                behind.insert(stream, start);
+            }
+            continue;
+        };
+        // Without a common offset the follower truncates the whole log, and fetches it again.
+        let agreed = if may_lead {
+            local.agreed_end(follower)
+        } else {
+            local.proven_end(follower)
+        };
+        let is_old = |agreed: &Offset| follower.start < *agreed && *agreed < forgotten(stream);
+        discarded.extend(agreed.filter(is_old).map(|_| stream));
+        let agreed = agreed.filter(|agreed| !is_old(agreed));
+        let end = agreed.unwrap_or(follower.start.min(start));
+        assert!(
+            end <= local.end,
+            "a follower keeps more than {local:?}: {end:?}"
+        );
+        if follower.end > end || follower.start < start {
+            ends.push((stream, start, end));
+        }
+        let next = end.max(start);
+        if next < local.end {
+            behind.insert(stream, next);
+        }
+    }
+    found
+}

@@ -1,0 +1,118 @@
+//! The work between turns: publishing metrics, arming the timer, and sleeping when idle.
+
+use super::core::Core;
+use super::error::RunError;
+use super::idle_poll::Wait;
+use super::ring::SpinOutcome;
+use crate::base::{Span, Ticks};
+use crate::runtime::machine::Machine;
+use crate::runtime::system;
+
+impl<M: Machine> Core<M> {
+    /// Publishes the shard metrics that are due, and returns when the next ones are.
+    pub(super) fn publish_metrics(&mut self) -> Option<Ticks> {
+        if !self.shards.iter().any(|shard| shard.metrics_stale) {
+            return None;
+        }
+        let now = system::ticks();
+        let mut next = None;
+        for shard in self.shards.iter_mut().filter(|shard| shard.metrics_stale) {
+            let Some(stats) = self.stats.of(shard.id) else {
+                continue;
+            };
+            let due = stats.due_at();
+            if due > now {
+                next = Some(next.map_or(due, |other: Ticks| other.min(due)));
+                continue;
+            }
+            let mut readings = Vec::new();
+            shard.machine.readings(&mut readings);
+            stats.publish(now, readings);
+            shard.metrics_stale = false;
+        }
+        next
+    }
+
+    pub(super) fn set_timer(&mut self, metrics_at: Option<Ticks>) {
+        let wakes = self.shards.iter().map(|shard| shard.wake_at);
+        let others = [self.acceptor.wake_at(), metrics_at];
+        let next = wakes.chain(others).flatten().min();
+        self.timer.set(&mut self.ring, next);
+        // Small replies go out before the core may sleep or gather more.
+        self.net.send_small(&mut self.ring, &mut self.inboxes);
+    }
+
+    /// Returns true if there is work to do without waiting.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.inboxes.is_empty()
+            || self.is_small_turn
+            || self.net.is_ready()
+            || self.acceptor.is_ready()
+            || self.disks.has_immediate()
+            || self.shards.iter().all(|shard| shard.stopped.is_some())
+    }
+
+    /// Sleeps in the ring until a disk, socket, timer or doorbell completion. `ring` explains why
+    /// it does not use glommio's sleep.
+    pub(super) fn sleep(&mut self) -> Result<(), RunError> {
+        self.bell.mark_asleep();
+        match self.take_envelopes() {
+            // Submit the queued operations now, so that they do not wait for other work.
+            true => self.ring.submit()?,
+            false => self.wait()?,
+        }
+        self.bell.mark_awake();
+        Ok(())
+    }
+
+    /// Records the current turn's duration for all shards of the core, since all its work delayed
+    /// each of them.
+    pub(super) fn note_turn(&mut self, now: Ticks) {
+        let Some(began) = self.turn_began.take() else {
+            return;
+        };
+        for shard in &self.shards {
+            if let Some(stats) = self.stats.of(shard.id) {
+                stats.note_turn(now.since(began));
+            }
+        }
+    }
+
+    /// Waits for a completion, spinning first if `IdlePoll` says so.
+    fn wait(&mut self) -> Result<(), RunError> {
+        let began = system::ticks();
+        self.note_turn(began);
+        let wait = match self.disks.waits_for() {
+            Wait::Device if self.ring.needs_processors() => Wait::Workers,
+            other => other,
+        };
+        let spin = self.idle_poll.span(wait, began);
+        if spin > Span(0) {
+            match self.ring.poll_for(spin)? {
+                SpinOutcome::Completed => {}
+                SpinOutcome::TimedOut => self.ring.wait()?,
+                SpinOutcome::Contended(lost) => {
+                    self.idle_poll.on_contention(system::ticks(), lost);
+                    return self.ring.wait();
+                }
+            }
+        } else {
+            self.ring.wait()?;
+        }
+        self.idle_poll.learn(wait, system::ticks().since(began));
+        Ok(())
+    }
+
+    /// Waits for the disk operations in flight, and returns the largest exit code.
+    pub(super) fn shut_down(mut self) -> Result<u8, RunError> {
+        while self.disks.has_in_flight() {
+            self.ring.wait()?;
+            self.ring.reap(&mut self.completions);
+            while let Some(completion) = self.completions.pop_front() {
+                self.complete(completion);
+            }
+        }
+        let codes = self.shards.iter().filter_map(|shard| shard.stopped);
+        Ok(codes.max().unwrap_or(0))
+    }
+}

@@ -1,0 +1,396 @@
+//! Fetches within a session (KIP-227): selects the partitions to read and to report.
+//!
+//! A request reads only the partitions that are due: those that it names, that had more to send,
+//! that failed, or whose owner reported a change. A partition is watched from the step that reads
+//! it, so no change is missed.
+
+use std::sync::Arc;
+
+use crate::base::limits::{
+    FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK, TOPIC_NAME_BYTES_MAX,
+};
+use crate::base::{ByteCount, ShardId};
+use crate::cluster::Uuid;
+use crate::journal::StreamId;
+use crate::log::{FetchParams, Offset};
+use crate::shard::api::calls::Call;
+use crate::shard::api::fields::leader_epoch;
+use crate::shard::machine::Shard;
+use crate::shard::message::{FetchPart, Message, PartIndex, RequestContext};
+use crate::shard::timers::Token;
+use crate::wire::messages::fetch_request::FetchPartition;
+use crate::wire::messages::{FetchRequest, TopicName};
+use crate::wire::{ErrorCode, StrBytes};
+
+use super::call::{FetchCall, Part, SessionCursor};
+use super::sessions::{Position, Session, SessionId, SessionTopic};
+use super::slab::PartId;
+use super::unread::RequestItem;
+
+/// The `session_epoch` that creates a session. `FINAL_EPOCH` requests a sessionless fetch.
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
+/// The first version that identifies topics by id.
+const IDS_SINCE: i16 = 13;
+
+impl Shard {
+    /// Creates or resumes the request's session. Returns `None` for a sessionless fetch.
+    pub(super) fn session_cursor(
+        &mut self,
+        context: RequestContext,
+        request: &FetchRequest,
+    ) -> Result<Option<SessionCursor>, ErrorCode> {
+        let id = SessionId(request.session_id);
+        let by_id = context.to.version >= IDS_SINCE;
+        match request.session_epoch {
+            FINAL_EPOCH | INITIAL_EPOCH => {
+                if id.0 != 0 {
+                    self.end_session(id);
+                }
+                if request.session_epoch == FINAL_EPOCH {
+                    return Ok(None);
+                }
+                let owners = self.owners_of(request).take(FETCH_PARTITIONS_PER_TURN_MAX);
+                let owners: Vec<ShardId> = owners.collect();
+                let shards = owners.iter().copied();
+                if self
+                    .clients
+                    .will_migrate(context.connection, shards, &self.turn)
+                {
+                    return Ok(None);
+                }
+                let cursor = self.create_fetch_session(by_id, request);
+                let pieces = request.topics.len() + partition_count(request);
+                if cursor.is_some() && pieces > FETCH_PARTITIONS_PER_TURN_MAX {
+                    // Count the routing here: no owner is contacted until the whole request is
+                    // parsed.
+                    self.note_routed(context.connection, owners.into_iter());
+                }
+                Ok(cursor)
+            }
+            epoch => self.resume_session(id, epoch, by_id, request).map(Some),
+        }
+    }
+
+    /// Returns the owning shard of each requested partition that this node leads.
+    fn owners_of(&self, request: &FetchRequest) -> impl Iterator<Item = ShardId> {
+        request.topics.iter().flat_map(move |topic| {
+            let found = self.find_topic(&topic.topic, topic.topic_id).ok();
+            let places = topic.partitions.iter();
+            places.filter_map(move |one| {
+                let place = self.led_partition(found?, one.partition).ok();
+                place.map(|place| place.shard)
+            })
+        })
+    }
+
+    /// Creates a fetch session. Returns `None` if it cannot be cached; the fetch is then
+    /// sessionless.
+    fn create_fetch_session(
+        &mut self,
+        by_id: bool,
+        request: &FetchRequest,
+    ) -> Option<SessionCursor> {
+        if has_long_names(request) {
+            return None;
+        }
+        let size = partition_count(request);
+        while size > self.requests.sessions.free_capacity() {
+            let (id, idle) = self.requests.sessions.evict_idle(self.turn.now.ticks)?;
+            self.unwatch_session(id, &idle);
+        }
+        let id = self.new_session_id();
+        let (session, ended) = self
+            .requests
+            .sessions
+            .open(id, by_id, size, self.turn.now.ticks);
+        let is_created = session.is_some();
+        if let Some((id, session)) = ended {
+            self.unwatch_session(id, &session);
+        }
+        is_created.then(|| SessionCursor::new(id, true, size))
+    }
+
+    fn resume_session(
+        &mut self,
+        id: SessionId,
+        epoch: i32,
+        by_id: bool,
+        request: &FetchRequest,
+    ) -> Result<SessionCursor, ErrorCode> {
+        self.requests
+            .sessions
+            .resume(id, epoch, by_id, self.turn.now.ticks)?;
+        if has_long_names(request) {
+            self.end_session(id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        Ok(SessionCursor::new(id, false, partition_count(request)))
+    }
+
+    /// Applies the next slice of a request to its session.
+    ///
+    /// # Errors
+    /// The session was closed or would have too many partitions. The client then sends a full
+    /// fetch, which is served without a session.
+    pub(super) fn read_into_session(&mut self, call: &mut FetchCall) -> Result<(), ErrorCode> {
+        let Some(cursor) = &mut call.session else {
+            return Ok(());
+        };
+        let id = cursor.id;
+        let session = self.requests.sessions.get_mut(id);
+        let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let before = session.size();
+        let (mut fits, mut locations) = (true, Vec::new());
+        for piece in call.unread.by_ref().take(FETCH_PARTITIONS_PER_TURN_MAX) {
+            match piece {
+                RequestItem::Topic(name, id) => {
+                    cursor.topic = Some(Arc::new(session_topic(&name, id)))
+                }
+                RequestItem::Partition(partition) => {
+                    let position = position_of(&partition);
+                    fits &= cursor
+                        .topic
+                        .as_ref()
+                        .is_some_and(|topic| session.put(topic, partition.partition, position));
+                }
+                RequestItem::Forgotten(partition) => {
+                    let topic = cursor.topic.as_ref();
+                    locations.extend(topic.and_then(|topic| session.forget(topic, partition)));
+                }
+            }
+        }
+        let is_read = call.unread.is_empty();
+        if is_read {
+            session.end_reservation();
+        }
+        let is_over = is_read && session.len() == 0 && !cursor.full;
+        if !fits || session.size() > before && self.requests.sessions.is_over_limit() {
+            self.end_session(id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        for (owner, stream) in locations {
+            let session = id.0;
+            self.turn.send(
+                owner,
+                Message::EndWatch {
+                    session,
+                    stream: Some(stream),
+                },
+            );
+        }
+        if is_over {
+            // As in Kafka: the reply has no session any more.
+            self.end_session(id);
+            call.session = None;
+            call.deadline = self.turn.now.ticks;
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_session(&mut self, id: SessionId) {
+        if let Some(session) = self.requests.sessions.close(id) {
+            self.unwatch_session(id, &session);
+        }
+    }
+
+    fn unwatch_session(&mut self, id: SessionId, session: &Session) {
+        for owner in session.watching_shards() {
+            let session = id.0;
+            self.turn.send(
+                owner,
+                Message::EndWatch {
+                    session,
+                    stream: None,
+                },
+            );
+        }
+        // Without watches, nothing would wake the session's delayed fetches.
+        self.end_waits(session.calls.clone());
+    }
+
+    /// Generates an unused session id: random so that it cannot be guessed, and positive as in
+    /// Kafka.
+    fn new_session_id(&mut self) -> SessionId {
+        loop {
+            let mut bytes = [0; 4];
+            self.turn.random.fill(&mut bytes);
+            let id = SessionId(i32::from_be_bytes(bytes) & i32::MAX);
+            if id.0 != 0 && !self.requests.sessions.is_open(id) {
+                return id;
+            }
+        }
+    }
+
+    /// Adds the next slice of the session's due partitions to the fetch. One scan covers all of
+    /// them for a full fetch, and a limited number otherwise.
+    pub(super) fn add_due(&self, call: &mut FetchCall) {
+        let Some(cursor) = &mut call.session else {
+            return;
+        };
+        let Some(session) = self.requests.sessions.get(cursor.id) else {
+            // The session was closed: respond without it.
+            cursor.left = 0;
+            return;
+        };
+        let mut parts = Vec::new();
+        if cursor.left == 0 {
+            cursor.left = match cursor.full {
+                true => usize::MAX,
+                false => FETCH_SESSION_PARTS_PER_LOOK,
+            };
+            let split_at = cursor
+                .changed
+                .len()
+                .saturating_sub(FETCH_PARTITIONS_PER_TURN_MAX);
+            parts = cursor.changed.split_off(split_at);
+        }
+        let limit = cursor.left.min(FETCH_PARTITIONS_PER_TURN_MAX - parts.len());
+        let (due, next_key) = session.due(cursor.next_key, limit);
+        cursor.next_key = next_key;
+        cursor.left = match session.is_due(next_key) {
+            true => cursor.left - due.len(),
+            false => 0,
+        };
+        parts.extend(due);
+        for part in parts {
+            self.add_session_part(call, session, part);
+        }
+    }
+
+    /// Adds a session partition to the fetch, or schedules another read if it is already included.
+    fn add_session_part(&self, call: &mut FetchCall, session: &Session, id: PartId) {
+        let (Some(part), Some(cursor)) = (session.get(id), &mut call.session) else {
+            return;
+        };
+        let topics = &mut call.topics;
+        // Most partitions follow one of the same topic, and need no lookup.
+        let previous = call.parts.last().map(|previous| previous.topic);
+        let is_same = |(name, id): &(TopicName, Uuid)| {
+            *id == part.topic.id && name.as_str() == &*part.topic.name
+        };
+        let topic = match previous {
+            Some(previous) if is_same(&topics[previous]) => previous,
+            Some(_) | None => *cursor.topics.entry(part.topic.clone()).or_insert_with(|| {
+                let name = StrBytes::from_string(part.topic.name.to_string());
+                topics.push((TopicName(name), part.topic.id));
+                topics.len() - 1
+            }),
+        };
+        let new = PartIndex(call.parts.len() as u32);
+        let place = *cursor.places.entry(id).or_insert(new);
+        if place == new {
+            cursor.parts.push(id);
+            call.parts.push(Part {
+                topic,
+                index: part.index,
+                outcome: None,
+            });
+        }
+        let version = call.context.to.version;
+        let found = self
+            .find_topic(&part.topic.name, part.topic.id)
+            .and_then(|topic| self.readable_partition(topic, part.index, version, false));
+        match found {
+            Ok(location) => {
+                let request = read_request(part.position, call.isolation);
+                let stream = location.stream;
+                call.owner_mut(location.shard).parts.push(FetchPart {
+                    place,
+                    stream,
+                    ask: request,
+                });
+            }
+            Err(error) => call.set_outcome(place, Err(error)),
+        }
+    }
+
+    /// Records in the session which shard and stream each of `parts` is about to be read from.
+    pub(super) fn set_session_locations(
+        &mut self,
+        id: SessionId,
+        owner: ShardId,
+        parts: &[(PartId, StreamId)],
+    ) {
+        if let Some(session) = self.requests.sessions.get_mut(id) {
+            for (part, stream) in parts {
+                session.set_location(*part, (owner, *stream));
+            }
+        }
+    }
+
+    /// Handles an owner's notification that streams watched by a fetch session have changed.
+    pub(in crate::shard) fn session_changed(
+        &mut self,
+        from: ShardId,
+        session: i32,
+        streams: Vec<StreamId>,
+    ) {
+        let id = SessionId(session);
+        let Some(session) = self.requests.sessions.get_mut(id) else {
+            return;
+        };
+        let changed = session.changed(from, &streams);
+        for token in session.calls.clone() {
+            self.reread_changed(token, &changed);
+        }
+    }
+
+    /// Makes a delayed fetch read the changed partitions. Those that it has already read are listed
+    /// separately, because the scan in `add_due` has passed them.
+    fn reread_changed(&mut self, token: Token, changed: &[PartId]) {
+        let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
+            return;
+        };
+        if let Some(cursor) = &mut call.session {
+            let known = changed
+                .iter()
+                .filter(|part| cursor.places.contains_key(*part));
+            cursor.changed.extend(known);
+        }
+        if !call.is_scanning() {
+            self.read_next_slice(token);
+        }
+    }
+}
+
+pub(super) fn position_of(partition: &FetchPartition) -> Position {
+    Position {
+        offset: partition.fetch_offset,
+        leader_epoch: partition.current_leader_epoch,
+        bytes_max: partition.partition_max_bytes,
+    }
+}
+
+pub(super) fn read_request(position: Position, isolation: crate::log::Isolation) -> FetchParams {
+    FetchParams {
+        from: Offset(position.offset),
+        // Unlike ListOffsets, Kafka's Fetch treats any negative epoch as absent.
+        leader_epoch: leader_epoch(position.leader_epoch.max(-1)),
+        isolation,
+        bytes_max: ByteCount(u64::try_from(position.bytes_max).unwrap_or(0)),
+        first_whole: true,
+    }
+}
+
+fn session_topic(name: &TopicName, id: Uuid) -> SessionTopic {
+    SessionTopic {
+        name: name.as_str().into(),
+        id,
+    }
+}
+
+/// Returns the number of partitions in a request.
+pub fn partition_count(request: &FetchRequest) -> usize {
+    request
+        .topics
+        .iter()
+        .map(|topic| topic.partitions.len())
+        .sum()
+}
+
+/// Returns true if a topic name exceeds the legal length. Sessions do not cache such names.
+fn has_long_names(request: &FetchRequest) -> bool {
+    let mut topics = request.topics.iter();
+    topics.any(|topic| topic.topic.len() > TOPIC_NAME_BYTES_MAX)
+}

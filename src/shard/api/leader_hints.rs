@@ -1,0 +1,156 @@
+//! Leader hints (KIP-951): NOT_LEADER_OR_FOLLOWER names the current leader, so that the client can
+//! retry there without a metadata refresh.
+//!
+//! Nodes learn of a new leader at different times. A new leader that does not know of its election
+//! yet redirects the client back here, and producers then back off for 100 ms. The error response
+//! is therefore delayed until the new leader has taken over.
+
+use std::collections::BTreeSet;
+
+use crate::base::{NodeId, Span};
+use crate::cluster::Uuid;
+use crate::runtime::ConnectionId;
+use crate::shard::api::produce::call::ProduceCall;
+use crate::shard::config::address::Endpoint;
+use crate::shard::machine::Shard;
+use crate::wire::ErrorCode;
+use crate::wire::fetch_reply::{FetchReply, LeaderAndEpoch};
+use crate::wire::messages::produce_response::{LeaderIdAndEpoch, NodeEndpoint};
+use crate::wire::messages::{ProduceResponse, fetch_response};
+
+/// The maximum delay of a NOT_LEADER_OR_FOLLOWER response. Waiting longer would be no faster than
+/// the client's own metadata refresh.
+const REFUSAL_WAIT_MAX: Span = Span::millis(100);
+
+impl Shard {
+    /// Responds to a completed Produce, or delays the response until `send_refusals`.
+    pub(super) fn conclude_produce(&mut self, call: Box<ProduceCall>) {
+        if self.awaits_new_leader(&call) {
+            let until = self.turn.now.ticks + REFUSAL_WAIT_MAX;
+            return self.requests.refusals.push((until, call));
+        }
+        self.reply_to_produce(&call);
+    }
+
+    /// Returns true if a rejected partition's new leader may not know of its election yet.
+    fn awaits_new_leader(&self, call: &ProduceCall) -> bool {
+        let Some(nodes) = &self.nodes else {
+            return false;
+        };
+        let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
+        refused.any(|part| {
+            let (name, id) = &call.topics[part.topic];
+            let topic = self.find_topic(name, *id).ok();
+            let place = topic.and_then(|topic| self.find_partition(topic, part.index).ok());
+            let set = place.and_then(|place| place.set);
+            set.is_some_and(|set| nodes.replicator.awaits_leader(set))
+        })
+    }
+
+    /// Sends the delayed Produce responses whose new leaders have taken over. Runs once per turn.
+    pub(in crate::shard) fn send_refusals(&mut self) {
+        for (until, call) in std::mem::take(&mut self.requests.refusals) {
+            if self.awaits_new_leader(&call) && self.turn.now.ticks < until {
+                self.requests.refusals.push((until, call));
+            } else {
+                self.reply_to_produce(&call);
+            }
+        }
+    }
+
+    /// Returns a partition's leader as this client sees it, or `None` if no leader is known.
+    fn leader_of(
+        &self,
+        client: ConnectionId,
+        name: &str,
+        id: Uuid,
+        index: i32,
+    ) -> Option<LeaderAndEpoch> {
+        let topic = self.find_topic(name, id).ok()?;
+        let place = self.find_partition(topic, index).ok()?;
+        let seen = self.replica_view(place, self.sees_shards(client));
+        (seen.leader >= 0).then_some(LeaderAndEpoch {
+            broker_id: seen.leader,
+            epoch: seen.epoch,
+        })
+    }
+
+    pub(super) fn add_produce_leader_hints(
+        &self,
+        connection: ConnectionId,
+        response: &mut ProduceResponse,
+    ) {
+        if self.nodes.is_none() {
+            return;
+        }
+        let mut leaders = BTreeSet::new();
+        for topic in &mut response.responses {
+            for partition in &mut topic.partition_responses {
+                if partition.error_code != ErrorCode::NotLeaderOrFollower.code() {
+                    continue;
+                }
+                if let Some(leader) =
+                    self.leader_of(connection, &topic.name, topic.topic_id, partition.index)
+                {
+                    leaders.insert(leader.broker_id);
+                    partition.current_leader = LeaderIdAndEpoch::default()
+                        .with_leader_id(leader.broker_id.into())
+                        .with_leader_epoch(leader.epoch);
+                }
+            }
+        }
+        let endpoints = self
+            .endpoints_of(connection, leaders)
+            .map(|(id, endpoint)| {
+                NodeEndpoint::default()
+                    .with_node_id(id.into())
+                    .with_host(endpoint.host)
+                    .with_port(endpoint.port.into())
+                    .with_rack(self.rack_of(id))
+            });
+        response.node_endpoints = endpoints.collect();
+    }
+
+    /// Adds leader hints to a Fetch response and returns the leaders' endpoints. librdkafka and
+    /// franz-go ignore a hint without an endpoint.
+    pub(super) fn add_fetch_leader_hints(
+        &self,
+        connection: ConnectionId,
+        reply: &mut FetchReply,
+    ) -> Vec<fetch_response::NodeEndpoint> {
+        if self.nodes.is_none() {
+            return Vec::new();
+        }
+        let mut leaders = BTreeSet::new();
+        for topic in &mut reply.topics {
+            let id = Uuid::from_bytes(topic.id);
+            for partition in &mut topic.partitions {
+                if partition.error == ErrorCode::NotLeaderOrFollower {
+                    partition.current_leader =
+                        self.leader_of(connection, &topic.name, id, partition.index);
+                    leaders.extend(partition.current_leader.map(|leader| leader.broker_id));
+                }
+            }
+        }
+        let endpoints = self
+            .endpoints_of(connection, leaders)
+            .map(|(id, endpoint)| {
+                fetch_response::NodeEndpoint::default()
+                    .with_node_id(id.into())
+                    .with_host(endpoint.host)
+                    .with_port(endpoint.port.into())
+                    .with_rack(self.rack_of(id))
+            });
+        endpoints.collect()
+    }
+
+    /// Returns the endpoints of those `brokers` that this client can reach.
+    fn endpoints_of(
+        &self,
+        connection: ConnectionId,
+        brokers: BTreeSet<i32>,
+    ) -> impl Iterator<Item = (i32, Endpoint)> {
+        let reach = move |id| Some((id, self.endpoint_of(connection, NodeId::of_broker(id)?)?));
+        brokers.into_iter().filter_map(reach)
+    }
+}

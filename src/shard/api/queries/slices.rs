@@ -1,0 +1,110 @@
+//! Resolves the partitions of a query, one slice per turn.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use crate::base::limits::ELEMENTS_PER_TURN_MAX;
+use crate::shard::api::error::ApiError;
+use crate::shard::machine::Shard;
+use crate::shard::message::PartitionQuery;
+use crate::wire::messages::TopicName;
+
+use super::QueryCall;
+
+/// One element of a query request.
+pub enum QueryItem {
+    /// The topic of the partitions that follow.
+    Topic(TopicName),
+    /// A partition with its query, or with the error to return if the partition exists.
+    Partition(i32, Result<PartitionQuery, ApiError>),
+    /// A partition with the error to return whether or not it exists.
+    Refused(i32, ApiError),
+    /// A duplicate partition that has already been rejected.
+    Repeated,
+}
+
+/// A lazy iterator over the elements of a query request.
+type QueryItems = Box<dyn Iterator<Item = QueryItem> + Send>;
+
+/// A query whose partitions are not all resolved yet.
+struct LongQuery {
+    call: QueryCall,
+    items: QueryItems,
+    /// The request memory reserved for this query; 0 until it outlasts its first slice.
+    held: usize,
+}
+
+/// Queries that continue in later turns, round-robin. Their connections are paused meanwhile.
+#[derive(Default)]
+pub struct LongQueries(VecDeque<LongQuery>);
+
+impl LongQueries {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl fmt::Debug for LongQueries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.0.iter().map(|long| &long.call))
+            .finish()
+    }
+}
+
+impl Shard {
+    /// Looks up the partitions, then queries their owners.
+    pub(in crate::shard::api) fn start_query(
+        &mut self,
+        call: QueryCall,
+        items: impl Iterator<Item = QueryItem> + Send + 'static,
+    ) {
+        self.resolve_query_slice(LongQuery {
+            call,
+            items: Box::new(items),
+            held: 0,
+        });
+    }
+
+    /// Reads the next slice of the next query.
+    pub(in crate::shard) fn continue_long_queries(&mut self) {
+        let Some(long) = self.requests.long.queries.0.pop_front() else {
+            return;
+        };
+        match self.clients.connections.get(long.call.context.connection) {
+            Some(_) => self.resolve_query_slice(long),
+            None => self.clients.connections.request_memory.release(long.held),
+        }
+    }
+
+    fn resolve_query_slice(&mut self, mut long: LongQuery) {
+        let call = &mut long.call;
+        for _ in 0..ELEMENTS_PER_TURN_MAX {
+            match long.items.next() {
+                Some(QueryItem::Topic(name)) => call.topic(name),
+                Some(QueryItem::Repeated) => {}
+                Some(QueryItem::Refused(index, error)) => call.part(index, Err(error)),
+                Some(QueryItem::Partition(index, query)) => {
+                    let found =
+                        self.replica_query(call.last_topic(), index, query, call.any_replica);
+                    call.part(index, found);
+                }
+                None => return self.on_query_resolved(long),
+            }
+        }
+        if long.held == 0 {
+            long.held = long.call.context.bytes + long.call.expected_bytes();
+            self.clients.connections.request_memory.reserve(long.held);
+            self.clients.hold_decoding(long.call.context.connection);
+        }
+        self.requests.long.queries.0.push_back(long);
+    }
+
+    fn on_query_resolved(&mut self, long: LongQuery) {
+        let LongQuery { mut call, held, .. } = long;
+        self.clients.connections.request_memory.release(held);
+        call.pauses_connection = held > 0;
+        self.note_routed(call.context.connection, call.owners());
+        self.query(call);
+    }
+}

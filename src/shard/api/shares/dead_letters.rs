@@ -1,0 +1,254 @@
+//! Builds dead-letter records and writes them to the dead-letter topic (KIP-1191).
+//!
+//! A missing topic is created if the broker config allows it; an existing one must opt in. Dead
+//! letters are dropped with a warning in the same cases as in Kafka. Failed writes are retried
+//! until they succeed.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+
+use crate::base::{Quoted, Span};
+use crate::cluster::{Command, PartitionLocation, Topic, Uuid, check_topic_name};
+use crate::journal::JournalError;
+use crate::log::LogError;
+use crate::shard::api::calls::Call;
+use crate::shard::machine::Shard;
+use crate::shard::message::{DeadLetterBatch, Message, PartIndex, ProducePart};
+use crate::shard::timers::Token;
+use crate::shares::{Cause, ShareError, ShareResponse};
+use crate::wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
+
+use super::links::DEAD_LETTERS;
+
+/// The topic config that allows a topic to receive dead letters.
+const DLQ_ENABLE: &str = "errors.deadletterqueue.group.enable";
+const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+/// The minimum interval between warnings about one group's dropped dead letters.
+const WARNING_INTERVAL: Span = Span::seconds(60);
+
+/// The dead-letter partition and its maximum batch size.
+struct DlqTarget {
+    topic: Uuid,
+    place: PartitionLocation,
+    bytes_max: usize,
+}
+
+/// The reason that dead letters cannot be written.
+enum DlqError {
+    /// A transient condition, so the write is retried.
+    Retriable,
+    /// A configuration error, so the dead letters are dropped.
+    Permanent(String),
+}
+
+impl Shard {
+    /// Writes dead letters and reports the result to the share partition manager.
+    pub(in crate::shard) fn write_dead_letters(&mut self, token: Token, letters: &DeadLetterBatch) {
+        let result = match self.dlq_target(letters) {
+            Ok(target) => {
+                let batch = self.dlq_batch(letters, target.bytes_max);
+                return self.send_dlq_batch(token, &target, batch);
+            }
+            Err(DlqError::Retriable) => Err(ShareError::NotAvailable),
+            Err(DlqError::Permanent(reason)) => {
+                self.warn_dlq_dropped(&letters.group, &reason);
+                Ok(())
+            }
+        };
+        self.on_share_response(token, PartIndex(0), ShareResponse::Done(result));
+    }
+
+    fn dlq_target(&mut self, letters: &DeadLetterBatch) -> Result<DlqTarget, DlqError> {
+        let name = &letters.topic;
+        let broker = self.metadata.broker_config(&self.config);
+        let prefix = broker.value_of(PREFIX).unwrap_or("");
+        if !name.starts_with(prefix) {
+            let reason = format!("the name of {name} does not begin with {prefix} ({PREFIX})");
+            return Err(DlqError::Permanent(reason));
+        }
+        if let Err(bad) = check_topic_name(name) {
+            return Err(DlqError::Permanent(bad.to_string()));
+        }
+        let creates = broker.number(CREATES) == Some(1);
+        let known = self.metadata.known().ok_or(DlqError::Retriable)?;
+        let Some(topic) = known.topic(name) else {
+            if creates {
+                self.create_dlq_topic(name);
+                return Err(DlqError::Retriable);
+            }
+            let reason = format!("there is no topic {name}, and {CREATES} is not set");
+            return Err(DlqError::Permanent(reason));
+        };
+        let is_enabled = |topic: &Topic| {
+            let set = topic.overrides.get(DLQ_ENABLE);
+            set.is_some_and(|set| set.trim().eq_ignore_ascii_case("true"))
+        };
+        if !is_enabled(topic) {
+            let reason = format!("{DLQ_ENABLE} is not set for topic {name}");
+            return Err(DlqError::Permanent(reason));
+        }
+        let index = letters.from.1.unsigned_abs() % topic.partition_count().max(1);
+        let place = topic.partition(index).ok_or(DlqError::Retriable)?;
+        let config = self.metadata.topic_configs.of(topic);
+        Ok(DlqTarget {
+            topic: topic.id,
+            place,
+            bytes_max: config.batch_bytes_max() as usize,
+        })
+    }
+
+    fn create_dlq_topic(&mut self, name: &str) {
+        let configs = [
+            (DLQ_ENABLE, "true"),
+            ("message.timestamp.type", "CreateTime"),
+        ];
+        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+        let command = Command::CreateTopic {
+            name: name.to_owned(),
+            id: self.new_topic_id(),
+            partitions: self.config.defaults.partitions,
+            placement: self.default_placement(false),
+            configs: configs.into_iter().map(owned).collect(),
+        };
+        self.propose_placed(vec![command], Call::Detached);
+    }
+
+    /// Builds the dead-letter batch, omitting the original keys and values if it would be too
+    /// large.
+    fn dlq_batch(&self, letters: &DeadLetterBatch, bytes_max: usize) -> Bytes {
+        let known = self.metadata.known();
+        let source = known.and_then(|known| known.topic_by_id(letters.from.0));
+        let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
+        let now = self.turn.now.wall.0;
+        let whole = batch_of(letters, source, now, true);
+        match whole.len() > bytes_max {
+            true => batch_of(letters, source, now, false),
+            false => whole,
+        }
+    }
+
+    /// Sends the batch to the leader of the dead-letter partition, on this node or another.
+    fn send_dlq_batch(&mut self, token: Token, target: &DlqTarget, batch: Bytes) {
+        if self.metadata.is_led_here(target.place) {
+            return self.append_dlq_batch(token, target.place, batch);
+        }
+        let known = self.metadata.known();
+        let leader = known.and_then(|known| known.leader_of(target.place));
+        let mut frame = vec![DEAD_LETTERS];
+        frame.put_u64(token.0);
+        frame.put_u32(0);
+        frame.put_u128(target.topic.as_u128());
+        frame.put_u32(target.place.partition);
+        frame.put_slice(&batch);
+        let refusal = ShareResponse::Done(Err(ShareError::NotAvailable));
+        let leader = leader.map(|(leader, _)| leader);
+        self.send_share_frame(leader, (token, PartIndex(0)), Some(frame.into()), refusal);
+    }
+
+    fn append_dlq_batch(&mut self, token: Token, place: PartitionLocation, batch: Bytes) {
+        let Ok(batch) = CheckedBatch::of_broker(batch) else {
+            let refused = ShareResponse::Done(Err(ShareError::NotAvailable));
+            return self.on_share_response(token, PartIndex(0), refused);
+        };
+        let part = ProducePart {
+            place: PartIndex(0),
+            stream: place.stream,
+            batch,
+            unverified: None,
+        };
+        self.requests.share_links.letters.insert(token);
+        let message = Message::internal_produce(token, vec![part]);
+        self.turn.send(place.shard, message);
+    }
+
+    /// Appends a dead-letter batch from a peer. Returns `None` if the frame body is malformed.
+    pub(super) fn on_peer_dlq_batch(&mut self, token: Token, mut frame: &[u8]) -> Option<()> {
+        let topic = Uuid::from_u128(frame.try_get_u128().ok()?);
+        let partition = frame.try_get_u32().ok()?;
+        let known = self.metadata.known();
+        let topic = known.and_then(|known| known.topic_by_id(topic));
+        let place = topic.and_then(|topic| topic.partition(partition));
+        match place.filter(|place| self.metadata.is_led_here(*place)) {
+            Some(place) => self.append_dlq_batch(token, place, Bytes::copy_from_slice(frame)),
+            // The two nodes' metadata disagree about the leader.
+            None => {
+                let refused = ShareResponse::Done(Err(ShareError::NotAvailable));
+                self.on_share_response(token, PartIndex(0), refused);
+            }
+        }
+        Some(())
+    }
+
+    /// Completes a dead-letter append. Returns false if `token` belongs to another operation.
+    pub(in crate::shard) fn on_dlq_appended(
+        &mut self,
+        token: Token,
+        result: Result<(), LogError>,
+    ) -> bool {
+        if !self.requests.share_links.letters.remove(&token) {
+            return false;
+        }
+        let result = match result {
+            Ok(()) => Ok(()),
+            Err(error) if is_permanent(error) => {
+                tracing::warn!(?error, "dead letters are dropped: their topic rejects them");
+                Ok(())
+            }
+            Err(_) => Err(ShareError::NotAvailable),
+        };
+        self.on_share_response(token, PartIndex(0), ShareResponse::Done(result));
+        true
+    }
+
+    fn warn_dlq_dropped(&mut self, group: &Arc<str>, reason: &str) {
+        let now = self.turn.now.ticks;
+        let warnings = &mut self.requests.share_links.warnings;
+        let throttle = warnings.entry(group.clone()).or_default();
+        if throttle.allow(now, WARNING_INTERVAL) {
+            let group = Quoted(group);
+            tracing::warn!("dead letters of share group {group} are dropped: {reason}");
+        }
+    }
+}
+
+/// Returns true if a retry would fail too: the topic is compacted or the batch is too large.
+fn is_permanent(error: LogError) -> bool {
+    matches!(
+        error,
+        LogError::NoKey { .. }
+            | LogError::TooLarge { .. }
+            | LogError::TooLargeInside { .. }
+            | LogError::Journal(JournalError::TooLarge { .. })
+    )
+}
+
+fn batch_of(letters: &DeadLetterBatch, source: &str, now: i64, copies: bool) -> Bytes {
+    let cause = match letters.cause {
+        Cause::Rejected => "Offset rejected by client.",
+        Cause::Exhausted => "Offset delivery count exceeded the threshold.",
+    };
+    let partition = letters.from.1.to_string();
+    let deliveries = letters.deliveries.to_string();
+    let mut builder = BatchBuilder::new();
+    for letter in &letters.all {
+        let offset = letter.offset.to_string();
+        let headers = [
+            ("__dlq.errors.topic", source),
+            ("__dlq.errors.partition", &partition),
+            ("__dlq.errors.offset", &offset),
+            ("__dlq.errors.group", &letters.group),
+            ("__dlq.errors.delivery.count", &deliveries),
+            ("__dlq.errors.message", cause),
+        ];
+        builder.push(NewRecord {
+            timestamp: now,
+            key: letter.key.as_deref().filter(|_| copies),
+            value: letter.value.as_deref().filter(|_| copies),
+            headers: &headers.map(|(name, value)| (name, Some(value.as_bytes()))),
+        });
+    }
+    builder.build()
+}

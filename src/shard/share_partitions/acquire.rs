@@ -1,0 +1,222 @@
+//! Reads records from the log and acquires them for a share group member.
+
+use crate::base::limits::SHARE_READ_BYTES;
+use crate::journal::Slice;
+use crate::log::{Aborted, FetchParams, LogError, Offset};
+use crate::shard::message::{
+    AcquireError, FetchPart, FetchedPart, Message, PartIndex, ShardFetch, Wait,
+};
+use crate::shard::partitions::Owner;
+use crate::shard::timers::Token;
+use crate::shard::turn::Turn;
+use crate::shares::{Acquired, Acquirer, LogBatch};
+use crate::wire::batch::BatchHeader;
+
+use super::pending_fetch::{PendingFetch, Stage};
+use super::{Caller, SharePartitionManager, part_index};
+use crate::base::ByteCount;
+
+/// The wait condition of a share fetch: any new record ends it.
+const WAIT: Wait = Wait {
+    bytes_min: ByteCount(1),
+    alone: false,
+};
+
+impl SharePartitionManager {
+    /// Starts reading at each partition's next available offset. Returns false if there is none.
+    pub(super) fn read(
+        &mut self,
+        caller: Caller,
+        fetch: &mut PendingFetch,
+        owner: &Owner,
+        turn: &mut Turn,
+    ) -> bool {
+        if fetch.read.is_some() {
+            return true;
+        }
+        fetch.releases = self.releases(&fetch.keys());
+        if fetch.request.records_max == 0 {
+            return false;
+        }
+        let bytes_max = fetch.request.bytes_max.min(SHARE_READ_BYTES);
+        let isolation = self.config.of(&fetch.request.group).isolation;
+        let mut parts = Vec::new();
+        for (index, part) in fetch.request.parts.iter().enumerate() {
+            let key = fetch.key(index);
+            let partition = self
+                .partitions
+                .get_mut(&key)
+                .and_then(|state| state.partition());
+            let facts = owner.partitions.facts(&owner.journal, part.stream);
+            let (Some(partition), Some(facts)) = (partition, facts) else {
+                continue;
+            };
+            if fetch.replies[index].failed.is_some() {
+                continue;
+            }
+            partition.trim(facts.log_start.0);
+            // The offset can exceed the log end if unflushed records were lost.
+            let from = partition.next().filter(|from| *from <= facts.end.0);
+            parts.extend(from.map(|from| FetchPart {
+                place: part_index(index),
+                stream: part.stream,
+                ask: FetchParams {
+                    from: Offset(from),
+                    leader_epoch: None,
+                    isolation,
+                    bytes_max,
+                    first_whole: true,
+                },
+            }));
+        }
+        if parts.is_empty() {
+            return false;
+        }
+        let request = ShardFetch {
+            parts,
+            bytes_max,
+            wait: fetch.request.waits.then_some(WAIT),
+            watch: None,
+        };
+        let token = turn.next_token();
+        fetch.read = Some(token);
+        self.reads.insert(token, caller);
+        turn.send(
+            turn.shard_id,
+            Message::Fetch {
+                token,
+                ask: request,
+            },
+        );
+        true
+    }
+
+    /// Returns true if `token` belongs to a share fetch read or a dead-letter write.
+    pub fn awaits(&self, token: Token) -> bool {
+        self.reads.contains_key(&token) || self.dlq_writes.contains_key(&token)
+    }
+
+    /// Acquires records from a completed log read and advances the fetch.
+    pub fn on_records_read(
+        &mut self,
+        token: Token,
+        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
+        waits: bool,
+        owner: &Owner,
+        turn: &mut Turn,
+    ) {
+        if self.on_dlq_source_read(token, &parts, turn) {
+            return;
+        }
+        let Some(caller) = self.reads.get(&token).copied() else {
+            return;
+        };
+        let Some(mut fetch) = self.fetches.remove(&caller) else {
+            return self.end_read(Some(token), turn);
+        };
+        let mut has_moved = false;
+        for (place, result) in parts {
+            has_moved |= self.acquire_records(&mut fetch, place.0 as usize, result, turn);
+        }
+        if !waits {
+            self.reads.remove(&token);
+            fetch.read = None;
+        }
+        let has_any = fetch.replies.iter().any(|reply| !reply.acquired.is_empty());
+        // Read again if the batches had no deliverable records or other members acquired them
+        // first.
+        if has_any || !has_moved {
+            fetch.stage = Stage::Persisting;
+        } else {
+            let read = fetch.read.take();
+            self.end_read(read, turn);
+        }
+        self.fetches.insert(caller, fetch);
+        self.advance(caller, owner, turn);
+    }
+
+    /// Wakes a waiting fetch after new records arrived in the log.
+    pub fn on_log_advanced(&mut self, token: Token, turn: &mut Turn) {
+        let Some(caller) = self.reads.remove(&token) else {
+            return;
+        };
+        match self.fetches.get_mut(&caller) {
+            Some(fetch) => fetch.is_woken = true,
+            None => self.wake_member(caller, turn),
+        }
+    }
+
+    /// Acquires the share records read from one partition, through `SharePartition::acquire`.
+    /// Returns true if the next fetch offset has moved, so that another read may find more.
+    fn acquire_records(
+        &mut self,
+        fetch: &mut PendingFetch,
+        index: usize,
+        result: Result<FetchedPart, LogError>,
+        turn: &mut Turn,
+    ) -> bool {
+        let key = fetch.key(index);
+        let state = self.partitions.get_mut(&key);
+        let Some(partition) = state.and_then(|state| state.partition()) else {
+            return false;
+        };
+        let fetched = match result {
+            Ok(fetched) => fetched,
+            // The log start offset advanced during the read.
+            Err(LogError::OffsetOutOfRange { start, .. }) if partition.trim(start.0) => {
+                return true;
+            }
+            Err(error) => {
+                fetch.replies[index].failed = Some(AcquireError::Log(error));
+                return false;
+            }
+        };
+        let taken = fetch.replies.iter().flat_map(|reply| &reply.acquired);
+        let taken: i64 = taken.map(|one| one.last - one.first + 1).sum();
+        let acquirer = Acquirer {
+            member: fetch.request.member.clone(),
+            until: turn.now.ticks + self.config.of(&fetch.request.group).rules.lock,
+            records_max: fetch.request.records_max.saturating_sub(taken as usize),
+            is_exact: fetch.request.is_exact,
+            batch_size: fetch.request.batch_size,
+        };
+        let from = fetched.plan.from.0;
+        let acquired = partition.acquire(from, &batches_of(&fetched), &acquirer);
+        let has_moved = !fetched.batches.is_empty() && partition.next() != Some(from);
+        match acquired.is_empty() {
+            true => self.persist_start(&key, turn),
+            false => self.alarm.set(Some(acquirer.until), turn),
+        }
+        let reply = &mut fetch.replies[index];
+        let delivered = fetched.batches.into_iter();
+        let delivered = delivered.filter(|batch| has_any(batch, &acquired));
+        reply.batches = delivered.map(|batch| batch.payload).collect();
+        reply.acquired = acquired;
+        has_moved
+    }
+}
+
+fn has_any(batch: &Slice, acquired: &[Acquired]) -> bool {
+    let (first, end) = (batch.head.first.0, batch.head.end().0);
+    let mut acquired = acquired.iter();
+    acquired.any(|range| range.first < end && first <= range.last)
+}
+
+/// Returns the batches' offset ranges, flagging control and aborted batches as not deliverable.
+fn batches_of(fetched: &FetchedPart) -> Vec<LogBatch> {
+    let batches = fetched.batches.iter().map(|batch| LogBatch {
+        first: batch.head.first.0,
+        last: batch.head.end().0 - 1,
+        is_shown: BatchHeader::parse(&batch.payload)
+            .map_or(true, |header| is_deliverable(&header, &fetched.aborted)),
+    });
+    batches.collect()
+}
+
+fn is_deliverable(header: &BatchHeader, aborted: &[Aborted]) -> bool {
+    let first = Offset(header.base_offset);
+    let is_of = |one: &Aborted| {
+        one.producer == header.producer_id && one.first <= first && first < one.last
+    };
+    !(header.is_control() || header.is_transactional() && aborted.iter().any(is_of))
+}

@@ -1,0 +1,210 @@
+//! Dead letters (KIP-1191): undeliverable records are reported to a topic before being archived.
+//!
+//! Each share partition has at most one batch in flight. A failed write is retried, and its records
+//! stay in the archiving state meanwhile, even across a crash.
+
+use std::collections::BTreeMap;
+
+use crate::base::limits::SHARE_READ_BYTES;
+use crate::base::{Span, Ticks};
+use crate::log::{FetchParams, Isolation, LogError, Offset};
+use crate::shard::message::{
+    DeadLetterBatch, DeadLetterRecord, FetchPart, FetchedPart, Message, PartIndex, ShardFetch,
+    ShareMessage,
+};
+use crate::shard::timers::Token;
+use crate::shard::turn::Turn;
+use crate::shares::{ArchivingRange, ShareResponse};
+use crate::wire::batch::records;
+
+use super::{Key, SharePartitionManager, part_index};
+
+/// The maximum number of dead letters per batch.
+const LETTERS_MAX: i64 = 500;
+/// The size of copied keys and values at which a batch is closed.
+const COPIED_BYTES: usize = 256 << 10;
+/// The decompression limit per source batch. Records beyond it are reported without a copy.
+const UNPACKED_BYTES: usize = 16 << 20;
+/// The delay before a failed dead-letter write is retried.
+const RETRY_BACKOFF: Span = Span::seconds(1);
+
+/// A record's key and value.
+type Copied = (Option<bytes::Bytes>, Option<bytes::Bytes>);
+
+/// The in-flight dead-letter write and retry time of one share partition.
+#[derive(Debug, Default)]
+pub struct DlqState {
+    in_flight: Option<(Token, ArchivingRange)>,
+    pub retry_at: Option<Ticks>,
+}
+
+impl SharePartitionManager {
+    /// Starts the next dead-letter write of a share partition, unless one is in flight or backing
+    /// off.
+    pub(super) fn write_dead_letters(&mut self, key: &Key, turn: &mut Turn) {
+        let config = self.config.of(&key.0).dead_letters.as_ref();
+        let Some(state) = self.partitions.get_mut(key) else {
+            return;
+        };
+        let is_busy = state.dlq.in_flight.is_some() || state.dlq.retry_at.is_some();
+        let range = state.archiving().filter(|_| !is_busy);
+        let Some(mut range) = range else {
+            return;
+        };
+        let Some(config) = config else {
+            // The group has no dead-letter topic, so archive the records directly.
+            while let Some(range) = state.archiving() {
+                state.finish_archiving(&range);
+            }
+            return;
+        };
+        range.last = range.last.min(range.first + LETTERS_MAX - 1);
+        let copies = config.copies;
+        let token = turn.next_token();
+        state.dlq.in_flight = Some((token, range));
+        self.dlq_writes.insert(token, key.clone());
+        if !copies {
+            return self.send_dead_letters(key, token, &BTreeMap::new(), turn);
+        }
+        let request = FetchParams {
+            from: Offset(range.first),
+            leader_epoch: None,
+            isolation: Isolation::ReadUncommitted,
+            bytes_max: SHARE_READ_BYTES,
+            first_whole: true,
+        };
+        let part = FetchPart {
+            place: part_index(0),
+            stream: key.1,
+            ask: request,
+        };
+        let request = ShardFetch {
+            parts: vec![part],
+            bytes_max: SHARE_READ_BYTES,
+            wait: None,
+            watch: None,
+        };
+        turn.send(
+            turn.shard_id,
+            Message::Fetch {
+                token,
+                ask: request,
+            },
+        );
+    }
+
+    /// Sends dead letters once the original records are read. Returns false for an unknown token.
+    pub(super) fn on_dlq_source_read(
+        &mut self,
+        token: Token,
+        parts: &[(PartIndex, Result<FetchedPart, LogError>)],
+        turn: &mut Turn,
+    ) -> bool {
+        let Some(key) = self.dlq_writes.get(&token).cloned() else {
+            return false;
+        };
+        let in_flight = self.partitions.get_mut(&key).map(|state| &mut state.dlq);
+        let in_flight = in_flight.and_then(|dlq| dlq.in_flight.as_mut());
+        let Some((_, range)) = in_flight.filter(|(sent, _)| *sent == token) else {
+            self.dlq_writes.remove(&token);
+            return true;
+        };
+        let fetched = parts.iter().find_map(|(_, result)| result.as_ref().ok());
+        let copies = fetched.map_or_else(BTreeMap::new, |it| copies_of(it, range));
+        self.send_dead_letters(&key, token, &copies, turn);
+        true
+    }
+
+    fn send_dead_letters(
+        &mut self,
+        key: &Key,
+        token: Token,
+        copies: &BTreeMap<i64, Copied>,
+        turn: &mut Turn,
+    ) {
+        let config = self.config.of(&key.0).dead_letters.as_ref();
+        let Some(state) = self.partitions.get(key) else {
+            return;
+        };
+        let Some((_, range)) = &state.dlq.in_flight else {
+            return;
+        };
+        let letter = |offset: i64| {
+            let (key, value) = copies.get(&offset).cloned().unwrap_or_default();
+            DeadLetterRecord { offset, key, value }
+        };
+        let letters = DeadLetterBatch {
+            group: key.0.clone(),
+            topic: config.map_or_else(|| "".into(), |config| config.topic.clone()),
+            from: state.id,
+            deliveries: range.deliveries,
+            cause: range.cause,
+            all: (range.first..=range.last).map(letter).collect(),
+        };
+        let letters = Box::new(letters);
+        turn.send(
+            turn.shard_id,
+            Message::Share(ShareMessage::Bury { token, letters }),
+        );
+    }
+
+    /// Archives the records after a dead-letter write, or schedules a retry. Returns false for an
+    /// unknown token.
+    pub(super) fn on_dlq_written(
+        &mut self,
+        token: Token,
+        response: &ShareResponse,
+        turn: &mut Turn,
+    ) -> bool {
+        let Some(key) = self.dlq_writes.remove(&token) else {
+            return false;
+        };
+        let Some(state) = self.partitions.get_mut(&key) else {
+            return true;
+        };
+        let in_flight = (state.dlq.in_flight).take_if(|(sent, _)| *sent == token);
+        let Some((_, range)) = in_flight else {
+            return true;
+        };
+        if matches!(response, ShareResponse::Done(Ok(()))) {
+            state.finish_archiving(&range);
+            self.persist(&key, turn);
+            self.wake_members(&key, turn);
+        } else {
+            let at = turn.now.ticks + RETRY_BACKOFF;
+            state.dlq.retry_at = Some(at);
+            self.alarm.set(Some(at), turn);
+        }
+        self.close_if_idle(&key);
+        true
+    }
+}
+
+/// Returns the keys and values in `range` by offset, shortening `range` to fit one batch.
+fn copies_of(fetched: &FetchedPart, range: &mut ArchivingRange) -> BTreeMap<i64, Copied> {
+    let mut copies = BTreeMap::new();
+    let mut bytes = 0;
+    for batch in &fetched.batches {
+        let Ok(found) = records(&batch.payload, UNPACKED_BYTES) else {
+            continue;
+        };
+        for record in found.map_while(Result::ok) {
+            if !(range.first..=range.last).contains(&record.offset) {
+                continue;
+            }
+            if bytes >= COPIED_BYTES {
+                range.last = record.offset - 1;
+                return copies;
+            }
+            let size = |part: &Option<bytes::Bytes>| part.as_ref().map_or(0, bytes::Bytes::len);
+            bytes += size(&record.key) + size(&record.value);
+            copies.insert(record.offset, (record.key, record.value));
+        }
+    }
+    if fetched.has_more()
+        && let Some(batch) = fetched.batches.last()
+    {
+        range.last = range.last.min(batch.head.end().0 - 1).max(range.first);
+    }
+    copies
+}

@@ -1,0 +1,346 @@
+//! Acquires records of this shard's partitions for share group members (KIP-932), like Kafka's
+//! `SharePartitionManager`.
+//!
+//! Knows: the share partitions that this shard leads, members waiting for records, their log reads,
+//! and requests in flight to share coordinators.
+//! Must not know: clients, requests.
+//! May use: `config`, `coordinator`, `partitions`, `message`, `turn`, `timers`.
+//!
+//! The state machine is `shares::SharePartition`. A fetch initializes its share partitions, applies
+//! its acknowledgements, reads and acquires records (`acquire`), and waits for the coordinator to
+//! persist the acknowledgements. Start reading at `SharePartitionManager::on_request`.
+
+mod acquire;
+mod dead_letters;
+mod pending_fetch;
+mod start_offset;
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::admin::group_config::ShareOffsetReset;
+use crate::base::{ByName, IdMap, ShardId, Span, Ticks};
+use crate::journal::StreamId;
+use crate::log::{LogError, OffsetSpec};
+use crate::shard::config::groups::SharePartitionConfig;
+use crate::shard::coordinator::alarm::Alarm;
+use crate::shard::message::{AcquireError, AcquireRequest, Message, PartIndex, ShareMessage};
+use crate::shard::partitions::Owner;
+use crate::shard::timers::{Timer, Token};
+use crate::shard::turn::Turn;
+use crate::shares::{ShareConfig, ShareError, ShareResponse};
+
+use pending_fetch::{PendingFetch, Stage};
+use state::SharePartitionState;
+
+/// The key of a share partition: the group id and the partition's stream.
+type Key = (Arc<str>, StreamId);
+/// The origin of a request: a shard and its token.
+type Caller = (ShardId, Token);
+
+/// The delay before a failed coordinator request is retried.
+const RETRY_WAIT: Span = Span::millis(100);
+/// The time after which a fetch fails if the coordinator has not responded.
+const COORDINATOR_WAIT: Span = Span::seconds(10);
+
+/// The share partitions of this shard.
+pub struct SharePartitionManager {
+    config: ByName<SharePartitionConfig>,
+    partitions: BTreeMap<Key, SharePartitionState>,
+    fetches: BTreeMap<Caller, PendingFetch>,
+    /// Fetches that acquired nothing and are waiting for records.
+    waiting: BTreeMap<Caller, Waiting>,
+    /// Log reads and their fetches. A read stays registered while it waits for new records.
+    reads: IdMap<Token, Caller>,
+    /// In-flight coordinator requests and start offset lookups.
+    requests: IdMap<Token, Key>,
+    /// In-flight dead-letter writes.
+    dlq_writes: IdMap<Token, Key>,
+    alarm: Alarm,
+}
+
+struct Waiting {
+    keys: Vec<Key>,
+    read: Option<Token>,
+}
+
+impl SharePartitionManager {
+    pub fn new(config: ShareConfig) -> Self {
+        Self {
+            config: ByName::new(SharePartitionConfig::new(config)),
+            partitions: BTreeMap::new(),
+            fetches: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            reads: IdMap::default(),
+            requests: IdMap::default(),
+            dlq_writes: IdMap::default(),
+            alarm: Alarm::new(Timer::ShareLocks),
+        }
+    }
+
+    /// Sets or clears a group's config overrides.
+    pub fn configure(
+        &mut self,
+        group: &Arc<str>,
+        overrides: Option<SharePartitionConfig>,
+        turn: &mut Turn,
+    ) {
+        self.config.set(group, overrides);
+        let rules = self.config.of(group).rules;
+        let keys = self.partitions.keys().filter(|key| key.0 == *group);
+        let keys: Vec<Key> = keys.cloned().collect();
+        for key in keys {
+            if let Some(state) = self.partitions.get_mut(&key) {
+                state.configure(&rules);
+            }
+            // The in-flight limit may have been raised.
+            self.wake_members(&key, turn);
+        }
+    }
+
+    /// Returns the group's acquisition lock duration.
+    pub fn lock_duration(&self, group: &str) -> Span {
+        self.config.of(group).rules.lock
+    }
+
+    /// Handles a fetch, acknowledge or release request from the shard of a member's connection.
+    pub fn on_request(
+        &mut self,
+        caller: Caller,
+        mut request: AcquireRequest,
+        owner: &Owner,
+        turn: &mut Turn,
+    ) {
+        self.unwatch(caller, turn);
+        if request.ends {
+            // A departing member holds no locks in share partitions that are not loaded.
+            let group = &request.group;
+            let is_here = |stream| self.partitions.contains_key(&(group.clone(), stream));
+            request.parts.retain(|part| is_here(part.stream));
+        }
+        let until = turn.now.ticks + COORDINATOR_WAIT;
+        self.alarm.set(Some(until), turn);
+        self.fetches
+            .insert(caller, PendingFetch::new(request, until));
+        self.advance(caller, owner, turn);
+    }
+
+    /// Cancels a fetch's wait for records.
+    pub fn unwatch(&mut self, caller: Caller, turn: &mut Turn) {
+        if let Some(waiting) = self.waiting.remove(&caller) {
+            self.end_read(waiting.read, turn);
+        }
+    }
+
+    fn end_read(&mut self, read: Option<Token>, turn: &mut Turn) {
+        if let Some(token) = read
+            && self.reads.remove(&token).is_some()
+        {
+            turn.send(turn.shard_id, Message::Unwatch { token });
+        }
+    }
+
+    /// Advances a fetch through its stages until it blocks or completes.
+    fn advance(&mut self, caller: Caller, owner: &Owner, turn: &mut Turn) {
+        let Some(mut fetch) = self.fetches.remove(&caller) else {
+            return;
+        };
+        if fetch.stage == Stage::Initializing && self.are_ready(&fetch, turn) {
+            self.apply_acks(&mut fetch, turn);
+            fetch.stage = Stage::Acquiring;
+        }
+        if fetch.stage == Stage::Acquiring && !self.read(caller, &mut fetch, owner, turn) {
+            fetch.stage = Stage::Persisting;
+        }
+        if fetch.stage == Stage::Persisting && self.are_persisted(&fetch) {
+            return self.respond(caller, fetch, turn);
+        }
+        self.fetches.insert(caller, fetch);
+    }
+
+    fn respond(&mut self, caller: Caller, fetch: PendingFetch, turn: &mut Turn) {
+        let has_result = fetch.replies.iter().any(|reply| reply.failed.is_some())
+            || fetch.replies.iter().any(|reply| !reply.acquired.is_empty());
+        let waits = fetch.request.waits && !has_result;
+        let keys = fetch.keys();
+        let should_wake = fetch.is_woken || self.releases(&keys) != fetch.releases;
+        let places = fetch.request.parts.iter().map(|part| part.place);
+        let message = ShareMessage::Lent {
+            token: caller.1,
+            parts: places.zip(fetch.replies).collect(),
+            waits,
+        };
+        turn.send(caller.0, Message::Share(message));
+        let waiting = Waiting {
+            keys: keys.clone(),
+            read: fetch.read,
+        };
+        match waits {
+            true => {
+                self.waiting.insert(caller, waiting);
+                if should_wake {
+                    self.wake_member(caller, turn);
+                }
+            }
+            false => self.end_read(waiting.read, turn),
+        }
+        keys.iter().for_each(|key| self.close_if_idle(key));
+    }
+
+    fn wake_member(&mut self, caller: Caller, turn: &mut Turn) {
+        self.unwatch(caller, turn);
+        let message = ShareMessage::Woken { token: caller.1 };
+        turn.send(caller.0, Message::Share(message));
+    }
+
+    /// Handles a coordinator response or a dead-letter result. Returns false for an unknown token.
+    pub fn on_response(
+        &mut self,
+        token: Token,
+        response: ShareResponse,
+        owner: &Owner,
+        turn: &mut Turn,
+    ) -> bool {
+        if self.on_dlq_written(token, &response, turn) {
+            return true;
+        }
+        let Some(key) = self.requests.remove(&token) else {
+            return false;
+        };
+        let Some(state) = self
+            .partitions
+            .get_mut(&key)
+            .filter(|state| state.awaits(token))
+        else {
+            return true;
+        };
+        let result = match response {
+            ShareResponse::Read(Ok((state_epoch, saved))) => {
+                let facts = owner.partitions.facts(&owner.journal, key.1);
+                let config = self.config.of(&key.0);
+                match (facts, config.offset_reset) {
+                    (Some(_), ShareOffsetReset::Ago(ms)) if saved.start < 0 => {
+                        state.state_epoch = state_epoch;
+                        let at = turn.now.wall.0.saturating_sub(ms);
+                        self.query_start_offset(&key, OffsetSpec::Time(at), turn);
+                        return true;
+                    }
+                    (Some(facts), begin) => {
+                        let begin = match begin {
+                            ShareOffsetReset::Earliest => facts.log_start,
+                            ShareOffsetReset::Latest | ShareOffsetReset::Ago(_) => {
+                                facts.high_watermark
+                            }
+                        };
+                        state.open(state_epoch, saved, begin, &config.rules);
+                        Ok(())
+                    }
+                    (None, _) => Err(AcquireError::Log(LogError::UnknownPartition)),
+                }
+            }
+            ShareResponse::Done(Ok(())) => {
+                state.on_persisted();
+                Ok(())
+            }
+            // The partition has a newer leader, or the group's offsets were reset.
+            ShareResponse::Read(Err(ShareError::Fenced))
+            | ShareResponse::Done(Err(ShareError::Fenced)) => {
+                Err(AcquireError::Log(LogError::NotLeader))
+            }
+            _ => {
+                let at = turn.now.ticks + RETRY_WAIT;
+                state.retry(at);
+                self.alarm.set(Some(at), turn);
+                return true;
+            }
+        };
+        self.resume(&key, result, owner, turn);
+        true
+    }
+
+    /// Resumes the fetches of a share partition after a response, or fails them on error.
+    fn resume(
+        &mut self,
+        key: &Key,
+        result: Result<(), AcquireError>,
+        owner: &Owner,
+        turn: &mut Turn,
+    ) {
+        match result {
+            Ok(()) => self.persist(key, turn),
+            Err(error) => self.close(key, error),
+        }
+        self.advance_fetches_of(key, owner, turn);
+        self.close_if_idle(key);
+    }
+
+    /// Advances every pending fetch that includes this share partition.
+    fn advance_fetches_of(&mut self, key: &Key, owner: &Owner, turn: &mut Turn) {
+        let concerned = self.fetches.iter().filter(|(_, fetch)| fetch.includes(key));
+        let concerned: Vec<Caller> = concerned.map(|(caller, _)| *caller).collect();
+        for caller in concerned {
+            self.advance(caller, owner, turn);
+        }
+    }
+
+    /// Unloads a share partition and fails it in all pending fetches.
+    fn close(&mut self, key: &Key, error: AcquireError) {
+        self.partitions.remove(key);
+        for fetch in self.fetches.values_mut() {
+            fetch.fail(key, error);
+        }
+    }
+
+    /// Expires acquisition locks, retries coordinator requests and times out fetches.
+    pub fn wake(&mut self, owner: &Owner, turn: &mut Turn) {
+        let now = turn.now.ticks;
+        if !self.alarm.take_due(now) {
+            return;
+        }
+        let keys: Vec<Key> = self.partitions.keys().cloned().collect();
+        for key in keys {
+            let Some(state) = self.partitions.get_mut(&key) else {
+                continue;
+            };
+            if state.expire(now) {
+                self.wake_members(&key, turn);
+            }
+            self.persist(&key, turn);
+        }
+        let late = self
+            .fetches
+            .iter_mut()
+            .filter(|(_, fetch)| fetch.deadline <= now);
+        let mut ended = Vec::new();
+        for (caller, fetch) in late {
+            fetch.fail_on_timeout();
+            ended.push(*caller);
+        }
+        for caller in ended {
+            self.advance(caller, owner, turn);
+        }
+        let locks = self
+            .partitions
+            .values()
+            .filter_map(SharePartitionState::wake_at);
+        let fetches = self.fetches.values().map(|fetch| fetch.deadline);
+        let next: Option<Ticks> = locks.chain(fetches).filter(|at| *at > now).min();
+        self.alarm.set(next, turn);
+    }
+
+    /// Wakes the fetches waiting on a share partition whose records may have become available.
+    fn wake_members(&mut self, key: &Key, turn: &mut Turn) {
+        let waiting = self.waiting.iter();
+        let concerned = waiting.filter(|(_, waiting)| waiting.keys.contains(key));
+        let concerned: Vec<Caller> = concerned.map(|(caller, _)| *caller).collect();
+        for caller in concerned {
+            self.wake_member(caller, turn);
+        }
+    }
+}
+
+/// Converts a partition's position in a fetch to its index in the log read.
+fn part_index(index: usize) -> PartIndex {
+    PartIndex(index as u32)
+}

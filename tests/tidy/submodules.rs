@@ -1,0 +1,248 @@
+//! Dependency rules between the submodules of large modules.
+//!
+//! A submodule is a directory in a top-level module. Imports from another submodule must use the
+//! full path, `crate::MODULE::SUBMODULE::NAME`, so that these tests can see the dependency.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::source::{Source, files, has_word, rust_files, subdirs};
+use super::{check, check_header};
+
+/// The dependency rules of a module with submodules.
+struct Layered {
+    module: &'static str,
+    /// The module's main type, and the submodules that may use it because they add methods to it.
+    facade: (&'static str, &'static str),
+    /// The module's top-level files with shared types, which every submodule may use.
+    shared: &'static str,
+    /// The submodules, lowest layer first, and what each may use. Adding a dependency is a design
+    /// decision.
+    submodules: &'static [(&'static str, &'static str)],
+}
+
+const LAYERED: &[Layered] = &[
+    Layered {
+        module: "journal",
+        facade: ("Journal", ""),
+        shared: "damage entry error requests tickets",
+        submodules: &[
+            ("format", ""),
+            ("index", "format"),
+            ("files", "format index"),
+            ("write", "format index files"),
+            ("read", "format index"),
+            ("recovery", "format index read"),
+            ("cleaning", "format index files write read"),
+        ],
+    },
+    Layered {
+        module: "shard",
+        facade: ("Shard", "api changes workarounds"),
+        shared: "timers",
+        submodules: &[
+            ("config", ""),
+            ("connection", "config"),
+            ("peers", "config connection message turn"),
+            ("workarounds", "config connection message machine"),
+            ("clients", "config connection workarounds message turn"),
+            ("partitions", "message turn"),
+            ("metadata", "config message turn"),
+            ("coordinator", "partitions message turn"),
+            (
+                "share_partitions",
+                "config coordinator partitions message turn",
+            ),
+            ("changes", "config message clients metadata machine"),
+            (
+                "api",
+                "config connection workarounds message turn clients partitions metadata \
+                 coordinator machine",
+            ),
+        ],
+    },
+];
+
+/// The maximum number of files in one directory of a layered module.
+const FILES_MAX: usize = 16;
+
+/// Tolerated violations of the dependency rules. The list may only shrink.
+const KNOWN_VIOLATIONS: &[&str] = &[];
+
+/// Files that are tolerated in an import cycle. The list may only shrink.
+const KNOWN_CYCLES: &[&str] = &[];
+
+impl Layered {
+    /// Returns a file's submodule and its allowed dependencies, or `None` for top-level files and
+    /// tests.
+    fn row(&self, source: &Source) -> Option<(&str, &str)> {
+        let path = source.path.strip_prefix("src/")?;
+        let (submodule, _) = path
+            .strip_prefix(self.module)?
+            .strip_prefix('/')?
+            .split_once('/')?;
+        let mut rows = self.submodules.iter();
+        rows.find(|(name, _)| *name == submodule).copied()
+    }
+
+    /// Returns whether this file may add methods to the module's main type.
+    fn may_extend(&self, source: &Source) -> bool {
+        let (_, extended_by) = self.facade;
+        let extends = |(current, _)| extended_by.split(' ').any(|name| name == current);
+        self.row(source).is_none_or(extends)
+    }
+
+    /// Returns a file's forbidden dependencies, with their line numbers.
+    fn violations(&self, source: &Source) -> Vec<(usize, String)> {
+        let Some((current, allowed)) = self.row(source) else {
+            return Vec::new();
+        };
+        let (facade, _) = self.facade;
+        let mut violations = Vec::new();
+        let may_use = |name: &str| {
+            let mut known = allowed.split(' ').chain(self.shared.split(' '));
+            name == current || known.any(|it| it == name)
+        };
+        let lines: Vec<&str> = source.code.lines().collect();
+        for (line, used) in source.names_after(&format!("crate::{}::", self.module)) {
+            // Uses of the main type are checked below.
+            if !may_use(&used) && !has_word(lines[line - 1], facade) {
+                violations.push((line, format!("{current} may not use {used}")));
+            }
+        }
+        for (number, line) in lines.into_iter().enumerate() {
+            if has_word(line, facade) && !self.may_extend(source) {
+                violations.push((number + 1, format!("{current} must not know {facade}")));
+            }
+            if has_word(line, "super::super") && !source.is_test_line(number) {
+                violations.push((number + 1, "super::super hides a dependency".to_owned()));
+            }
+        }
+        violations
+    }
+}
+
+/// Fails for each violation that is not in `known`, and for each entry of `known` that no longer
+/// occurs. `found` holds (location, name) pairs.
+fn check_all_but(what: &str, known: &[&str], found: Vec<(String, String)>) {
+    let is_fixed = |name: &&&str| found.iter().all(|(_, other)| other != **name);
+    let fixed = known.iter().filter(is_fixed);
+    let fixed = fixed.map(|name| format!("{name}: fixed, take it off its list"));
+    let is_new = |(_, name): &&(String, String)| !known.contains(&name.as_str());
+    let new = found.iter().filter(is_new);
+    let new = new.map(|(location, name)| format!("{location}: {name}"));
+    check(what, new.chain(fixed).collect());
+}
+
+#[test]
+fn submodules_use_only_their_allowed_dependencies() {
+    let mut violations = Vec::new();
+    for layered in LAYERED {
+        for source in rust_files(&format!("src/{}", layered.module)) {
+            let path = &source.path;
+            let found = layered.violations(&source).into_iter();
+            violations.extend(
+                found.map(|(line, what)| (format!("line {line}"), format!("{path}: {what}"))),
+            );
+        }
+    }
+    check_all_but(
+        "a submodule dependency that is not allowed",
+        KNOWN_VIOLATIONS,
+        violations,
+    );
+}
+
+#[test]
+fn every_submodule_has_a_rule_and_a_header() {
+    let mut violations = Vec::new();
+    for layered in LAYERED {
+        let module = format!("src/{}", layered.module);
+        for name in subdirs(&module).iter().filter(|name| *name != "tests") {
+            let mut rows = layered.submodules.iter();
+            if !rows.any(|(submodule, _)| submodule == name) {
+                violations.push(format!("{module}/{name}: no row of `LAYERED`"));
+            }
+            check_header(&format!("{module}/{name}"), &mut violations);
+        }
+    }
+    check("a submodule without a rule or header", violations);
+}
+
+/// Returns the files of the same module that a file imports in unindented `use` lines outside its
+/// tests. Importing the main type to add methods to it does not count.
+fn imports(layered: &Layered, source: &Source) -> Vec<String> {
+    let module = format!("src/{}", layered.module);
+    let facade = format!("::{};", layered.facade.0);
+    let extends = !layered.facade.1.is_empty() && layered.may_extend(source);
+    let dir = source.path.rsplit_once('/').map_or("", |(dir, _)| dir);
+    let lines = source.code.lines().enumerate();
+    let code = lines.filter(|(number, _)| !source.is_test_line(*number));
+    let paths = code.filter_map(|(_, line)| line.strip_prefix("use "));
+    let paths = paths.filter(|path| !(extends && path.ends_with(&facade)));
+    let files = paths.filter_map(|path| {
+        let (from, rest) = match path.strip_prefix("super::") {
+            Some(rest) => (dir, rest),
+            None => (
+                module.as_str(),
+                path.strip_prefix("crate::")?.split_once("::")?.1,
+            ),
+        };
+        let in_module = path.starts_with("super::")
+            || path.starts_with(&format!("crate::{}::", module.trim_start_matches("src/")));
+        let names: Vec<&str> = rest.split("::").take(2).collect();
+        let near = format!("{from}/{}.rs", names[0]);
+        let below = format!("{from}/{}.rs", names.join("/"));
+        in_module.then_some([near, below])
+    });
+    files.flatten().collect()
+}
+
+#[test]
+fn layered_modules_have_no_import_cycles() {
+    let mut violations = Vec::new();
+    for layered in LAYERED {
+        let module = format!("src/{}", layered.module);
+        let sources = rust_files(&module);
+        let edges: BTreeMap<&str, Vec<String>> = sources
+            .iter()
+            .map(|source| (source.path.as_str(), imports(layered, source)))
+            .collect();
+        for file in edges.keys() {
+            let mut reached = BTreeSet::new();
+            let mut left: Vec<&str> = vec![file];
+            while let Some(next) = left.pop() {
+                let from = edges.get(next).into_iter().flatten();
+                left.extend(from.map(String::as_str).filter(|it| reached.insert(*it)));
+            }
+            if reached.contains(file) {
+                violations.push(("in a cycle".to_owned(), (*file).to_owned()));
+            }
+        }
+    }
+    let what = "an import cycle";
+    check_all_but(what, KNOWN_CYCLES, violations);
+}
+
+#[test]
+fn directories_of_layered_modules_have_few_files() {
+    let mut violations = Vec::new();
+    for layered in LAYERED {
+        let module = format!("src/{}", layered.module);
+        let submodules = layered.submodules.iter();
+        let folders = submodules.map(|(name, _)| format!("{module}/{name}"));
+        for dir in folders.chain([module.clone()]) {
+            let is_here = |path: &&String| path[dir.len() + 1..].find('/').is_none();
+            let is_test = |path: &&String| path.ends_with("_tests.rs") || path.ends_with("/mod.rs");
+            let files = files(&dir);
+            let count = files
+                .iter()
+                .filter(is_here)
+                .filter(|it| !is_test(it))
+                .count();
+            if count > FILES_MAX {
+                violations.push(format!("{dir}: {count} files, at most {FILES_MAX}"));
+            }
+        }
+    }
+    check("a directory with too many files", violations);
+}
