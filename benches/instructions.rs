@@ -67,9 +67,10 @@ fn main() -> ExitCode {
     support::print_head(0);
     let counts = (0..WORKLOADS.len()).map(|work| (WORKLOADS[work].0, count(work)));
     let counts: Vec<(&str, u64)> = counts.collect();
-    match arguments.iter().any(|it| it == "--record") {
-        true => record(&counts),
-        false => compare(&counts),
+    if arguments.iter().any(|it| it == "--record") {
+        record(&counts)
+    } else {
+        compare(&counts)
     }
 }
 

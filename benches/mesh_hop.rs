@@ -88,9 +88,10 @@ fn main() {
         }
         shares.sort_by(f64::total_cmp);
         let median = shares[shares.len() / 2];
-        let reached = match median >= SHARE_MIN {
-            true => "reached",
-            false => "NOT reached",
+        let reached = if median >= SHARE_MIN {
+            "reached"
+        } else {
+            "NOT reached"
         };
         println!(
             "{}: by one connection {median:.2} of the steered rate (median); {SHARE_MIN:.2} is \

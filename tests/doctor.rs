@@ -225,9 +225,10 @@ fn kernel_settings_that_add_latency_are_found_and_fixed() {
         ("clock source", has_fast, fake_file(&clock, "hpet")),
         ("cpu governor", Path::new(processor).exists(), governor),
     ] {
-        match is_there {
-            true => check_setting(what, &lines),
-            false => skip::skipped(what, "this machine has no such setting"),
+        if is_there {
+            check_setting(what, &lines)
+        } else {
+            skip::skipped(what, "this machine has no such setting")
         }
     }
 }

@@ -169,9 +169,10 @@ impl History {
                 model: &harness.model,
                 flushed,
                 // After a failed flush, the device may have dropped the unflushed writes.
-                written: match failure.is_some_and(|error| is_flush(&error)) {
-                    true => flushed,
-                    false => harness.journal.written().0,
+                written: if failure.is_some_and(|error| is_flush(&error)) {
+                    flushed
+                } else {
+                    harness.journal.written().0
                 },
                 staged: harness.journal.staged().0,
                 now: harness.now,

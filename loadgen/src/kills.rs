@@ -30,9 +30,10 @@ impl KillPlan {
         if nodes < 3 {
             return Err("--kill-every needs --nodes 3 or more: a majority must stay up".into());
         }
-        match every > self.restart_after && self.restart_after >= 0.0 {
-            true => Ok(()),
-            false => Err("--kill-every must be longer than --restart-after".into()),
+        if every > self.restart_after && self.restart_after >= 0.0 {
+            Ok(())
+        } else {
+            Err("--kill-every must be longer than --restart-after".into())
         }
     }
 }
@@ -81,9 +82,10 @@ impl<'a> BrokerKiller<'a> {
                 self.spent.cpu_seconds += last.cpu_seconds;
                 self.spent.context_switches += last.context_switches;
             }
-            match self.is_planned {
-                true => broker.terminate(),
-                false => broker.kill(),
+            if self.is_planned {
+                broker.terminate()
+            } else {
+                broker.kill()
             }
             self.since = Some(Instant::now());
             self.is_down = true;

@@ -94,9 +94,10 @@ impl MetricsUrl {
             return Err(fail(format!("HTTP status {status:?}")));
         }
         let sample = MetricsSample::parse(body);
-        match sample.0.is_empty() {
-            true => Err(fail("these are not the metrics of a Thalweg".to_owned())),
-            false => Ok(sample),
+        if sample.0.is_empty() {
+            Err(fail("these are not the metrics of a Thalweg".to_owned()))
+        } else {
+            Ok(sample)
         }
     }
 

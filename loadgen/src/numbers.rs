@@ -57,9 +57,10 @@ pub fn parse_percent(text: &str) -> Result<f64, String> {
 
 /// Parses Kafka's `acks`, where `all` is -1. The plan rejects unsupported values later.
 pub fn parse_acks(text: &str) -> Result<i16, String> {
-    match text.eq_ignore_ascii_case("all") {
-        true => Ok(-1),
-        false => text.parse().map_err(|_| "expected all, -1 or 1".into()),
+    if text.eq_ignore_ascii_case("all") {
+        Ok(-1)
+    } else {
+        text.parse().map_err(|_| "expected all, -1 or 1".into())
     }
 }
 

@@ -45,9 +45,10 @@ impl Output {
 
     /// Prints human-readable text, to standard error if standard output carries JSON.
     pub fn show(&self, text: &str) {
-        match self.prints_json() {
-            true => eprint!("{text}"),
-            false => print!("{text}"),
+        if self.prints_json() {
+            eprint!("{text}")
+        } else {
+            print!("{text}")
         }
     }
 

@@ -88,12 +88,13 @@ impl PerfTools {
             .stdin(Stdio::null())
             .output()
             .map_err(|error| format!("java: {error}"))?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(format!(
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(format!(
                 "{class}: {}",
                 String::from_utf8_lossy(&output.stderr)
-            )),
+            ))
         }
     }
 }

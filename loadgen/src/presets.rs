@@ -34,10 +34,7 @@ impl Preset {
 
     pub fn settings(&self, smoke: bool) -> Settings {
         let (Full::Run(full) | Full::Cores(full)) = self.full;
-        match smoke {
-            true => shrink(full()),
-            false => full(),
-        }
+        if smoke { shrink(full()) } else { full() }
     }
 
     /// Returns the core counts to compare, which is empty for most presets.

@@ -150,9 +150,10 @@ impl Report {
             produced: side(&outcome.produced),
             consumed: side(&outcome.consumed),
             own_cpu_seconds_per_gb: client_cpu.map(|it| it / gigabytes).filter(|_| holds),
-            broker: match holds {
-                true => BrokerReport::new(outcome, samples, seconds, gigabytes),
-                false => BrokerReport::default(),
+            broker: if holds {
+                BrokerReport::new(outcome, samples, seconds, gigabytes)
+            } else {
+                BrokerReport::default()
             },
             shares: None,
             ledger: LedgerReport::new(outcome),
@@ -208,9 +209,10 @@ impl Report {
 
     /// Returns the latency that characterizes the workload.
     pub fn latency(&self) -> Option<&Percentiles> {
-        let side = match self.is_chase {
-            true => self.produced.as_ref(),
-            false => self.main_side(),
+        let side = if self.is_chase {
+            self.produced.as_ref()
+        } else {
+            self.main_side()
         };
         side?.latency_us.as_ref()
     }

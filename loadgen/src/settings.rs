@@ -257,9 +257,10 @@ impl Settings {
     /// Returns the scope of the in-flight limit: per producer, so that all brokers get the same
     /// load, unless `--in-flight` sets it per connection.
     pub fn scope_in_comparison(&self) -> WindowScope {
-        match self.is_preset_in_flight {
-            true => WindowScope::Producer,
-            false => WindowScope::Leader,
+        if self.is_preset_in_flight {
+            WindowScope::Producer
+        } else {
+            WindowScope::Leader
         }
     }
 

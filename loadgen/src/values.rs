@@ -52,9 +52,10 @@ impl FromStr for Lengths {
         let bytes = |it: &str| parse_bytes(it).map(ByteCount);
         if let Some((least, most)) = text.split_once("..") {
             let (least, most) = (bytes(least)?, bytes(most)?);
-            return match least <= most {
-                true => Ok(Self(RecordSizes::Uniform { least, most })),
-                false => Err(format!("{text}: the lesser length comes first")),
+            return if least <= most {
+                Ok(Self(RecordSizes::Uniform { least, most }))
+            } else {
+                Err(format!("{text}: the lesser length comes first"))
             };
         }
         if !text.contains(':') {

@@ -25,9 +25,10 @@ pub struct ListenerKey<'a> {
 
 impl<'a> ListenerKey<'a> {
     pub fn new(listener: &'a str, key: &'static BrokerKey) -> Self {
-        let listener = match listener.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            true => listener.to_ascii_lowercase().into(),
-            false => listener.into(),
+        let listener = if listener.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            listener.to_ascii_lowercase().into()
+        } else {
+            listener.into()
         };
         Self { listener, key }
     }

@@ -81,9 +81,10 @@ impl HostPort {
 impl std::fmt::Display for ListenAt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let HostPort { host, port } = &self.at;
-        match host.contains(':') {
-            true => write!(f, "{}://[{host}]:{port}", self.name),
-            false => write!(f, "{}://{host}:{port}", self.name),
+        if host.contains(':') {
+            write!(f, "{}://[{host}]:{port}", self.name)
+        } else {
+            write!(f, "{}://{host}:{port}", self.name)
         }
     }
 }
@@ -232,9 +233,10 @@ fn items<'a>(
 /// # Errors
 /// A description of the syntax error.
 pub fn read_address(address: &str) -> Result<HostPort, &'static str> {
-    match address.starts_with(':') {
-        true => HostPort::read(&format!("0.0.0.0{address}")),
-        false => HostPort::read(address),
+    if address.starts_with(':') {
+        HostPort::read(&format!("0.0.0.0{address}"))
+    } else {
+        HostPort::read(address)
     }
 }
 

@@ -70,9 +70,10 @@ impl Site<'_> {
     /// Places partitions on `shards`, in order. If only shard 0 is named, whose id also stands for
     /// the whole node, spreads them over all shards.
     pub fn placement(&self, shards: Vec<ShardId>) -> Placement {
-        match shards.iter().all(|shard| *shard == ShardId::ZERO) {
-            true => Placement::Spread,
-            false => Placement::Listed(shards),
+        if shards.iter().all(|shard| *shard == ShardId::ZERO) {
+            Placement::Spread
+        } else {
+            Placement::Listed(shards)
         }
     }
 }

@@ -26,9 +26,10 @@ impl PlacementContext<'_> {
     /// Returns the default replication factor. For internal topics it is capped at the number of
     /// nodes, so that groups are always available.
     pub fn default_replicas(self, is_internal: bool) -> Replicas {
-        let (name, max) = match is_internal {
-            true => ("offsets.topic.replication.factor", self.known.nodes().len()),
-            false => ("default.replication.factor", usize::from(u16::MAX)),
+        let (name, max) = if is_internal {
+            ("offsets.topic.replication.factor", self.known.nodes().len())
+        } else {
+            ("default.replication.factor", usize::from(u16::MAX))
         };
         let factor = self.broker.number(name).unwrap_or(1);
         Replicas::Factor(factor.clamp(1, max.max(1) as i64) as u16)
@@ -82,11 +83,12 @@ impl PlacementContext<'_> {
             }
             nodes.push(node);
         }
-        match nodes.is_empty() {
-            true => Err(AdminError::Assignment(
+        if nodes.is_empty() {
+            Err(AdminError::Assignment(
                 "the list of replicas is empty".to_owned(),
-            )),
-            false => Ok(nodes),
+            ))
+        } else {
+            Ok(nodes)
         }
     }
 
@@ -150,11 +152,12 @@ pub fn count(replicas: &Replicas) -> u16 {
 /// Builds a manual assignment, checking that all partitions have the same number of replicas.
 pub(super) fn listed(lists: Vec<Vec<NodeId>>) -> Result<Replicas, AdminError> {
     let differs = |nodes: &Vec<NodeId>| nodes.len() != lists[0].len();
-    match lists.iter().any(differs) {
-        true => Err(AdminError::Assignment(
+    if lists.iter().any(differs) {
+        Err(AdminError::Assignment(
             "all partitions of a topic have the same number of replicas".to_owned(),
-        )),
-        false => Ok(Replicas::Listed(lists)),
+        ))
+    } else {
+        Ok(Replicas::Listed(lists))
     }
 }
 

@@ -393,9 +393,10 @@ const _: () = assert!(GREETING_BYTES_MAX.0 < FRAME_BUFFER_CLASSES[0].0);
 
 /// The largest frame on a link. Larger ones travel in fragments, which the receiver copies
 /// together. Tests have a small limit, so that their batches and snapshots exceed it.
-pub const LINK_FRAME_BYTES_MAX: ByteCount = match cfg!(test) {
-    true => ByteCount::kib(2),
-    false => FRAME_BYTES_MAX,
+pub const LINK_FRAME_BYTES_MAX: ByteCount = if cfg!(test) {
+    ByteCount::kib(2)
+} else {
+    FRAME_BYTES_MAX
 };
 const _: () = assert!(GREETING_BYTES_MAX.0 <= LINK_FRAME_BYTES_MAX.0);
 const _: () = assert!(LINK_FRAME_BYTES_MAX.0 <= FRAME_BYTES_MAX.0);

@@ -16,9 +16,10 @@ impl fmt::Display for Quoted<'_> {
         f.write_str("'")?;
         for letter in shown.chars() {
             // Bidirectional and invisible characters are escaped too.
-            match is_plain(letter) {
-                true => fmt::Write::write_char(f, letter)?,
-                false => write!(f, "{}", letter.escape_debug())?,
+            if is_plain(letter) {
+                fmt::Write::write_char(f, letter)?
+            } else {
+                write!(f, "{}", letter.escape_debug())?
             }
         }
         f.write_str(if rest.is_empty() { "'" } else { "…'" })

@@ -100,13 +100,14 @@ impl Client {
 
     /// Returns the cluster's mapping from broker ids to node ids.
     pub(super) fn node_numbers(&self) -> NodeNumbers {
-        match self
+        if self
             .versions
             .unknown_tagged_fields
             .contains_key(&BROKER_IDS_OF_NODES)
         {
-            true => NodeNumbers::OfThalweg,
-            false => NodeNumbers::BrokerIds,
+            NodeNumbers::OfThalweg
+        } else {
+            NodeNumbers::BrokerIds
         }
     }
 
@@ -313,18 +314,20 @@ pub fn waits(address: &str, awaited: &[Awaited]) -> String {
 
 /// Formats `HOST:PORT`, with brackets around an IPv6 address.
 pub fn address_of(host: &str, port: impl Display) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 
 /// Formats a name for a message, quoted if it has characters that are illegal in topic names.
 pub fn shown(name: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    match !name.is_empty() && name.chars().all(is_plain) {
-        true => name.into(),
-        false => format!("'{}'", name.escape_debug()).into(),
+    if !name.is_empty() && name.chars().all(is_plain) {
+        name.into()
+    } else {
+        format!("'{}'", name.escape_debug()).into()
     }
 }
 
@@ -367,14 +370,16 @@ pub fn check(code: i16, message: Option<&str>, what: &str) -> Result<(), Failure
     let name = known.map_or("an unknown error", ErrorCode::name);
     let details = [message, known.and_then(next_step)];
     let details: Vec<&str> = details.into_iter().flatten().collect();
-    let suffix = match details.is_empty() {
-        true => String::new(),
-        false => format!(": {}", details.join("; ")),
+    let suffix = if details.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", details.join("; "))
     };
     let message = format!("{what}: {name} ({code}){suffix}");
-    Err(match known.is_some_and(is_transient) {
-        true => Failure::try_again(message),
-        false => Failure::failed(message),
+    Err(if known.is_some_and(is_transient) {
+        Failure::try_again(message)
+    } else {
+        Failure::failed(message)
     })
 }
 

@@ -122,9 +122,10 @@ impl Cluster {
         let mut request = MetadataRequest::default()
             .with_topics(Some(vec![wanted]))
             .with_allow_auto_topic_creation(false);
-        let mut retry = RetryPolicy::new(match self.create {
-            true => CREATION_TIMEOUT,
-            false => PROPAGATION_TIMEOUT,
+        let mut retry = RetryPolicy::new(if self.create {
+            CREATION_TIMEOUT
+        } else {
+            PROPAGATION_TIMEOUT
         });
         self.refreshed_at = Instant::now();
         let mut metadata_client = match self.metadata_client.take().filter(Client::is_open) {
@@ -277,9 +278,10 @@ impl Cluster {
     pub fn freshen(&mut self) -> Result<(), Failure> {
         let held = self.clients.len();
         self.clients.retain(|_, client| client.is_open());
-        self.refresh_older_than(match self.clients.len() < held {
-            true => Duration::ZERO,
-            false => METADATA_AGE_MAX,
+        self.refresh_older_than(if self.clients.len() < held {
+            Duration::ZERO
+        } else {
+            METADATA_AGE_MAX
         })
     }
 
@@ -302,9 +304,10 @@ impl Cluster {
     pub fn led(&self) -> Vec<i32> {
         let led = self.leaders.iter().filter(|(_, leader)| **leader >= 0);
         let led: Vec<i32> = led.map(|(partition, _)| *partition).collect();
-        match led.is_empty() {
-            true => self.partitions(),
-            false => led,
+        if led.is_empty() {
+            self.partitions()
+        } else {
+            led
         }
     }
 

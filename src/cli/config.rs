@@ -218,9 +218,10 @@ fn limits_of_change(
         let count = cluster.brokers.len();
         let is_per_broker =
             |key: &&str| BrokerKey::find(key).is_some_and(|it| it.update == Update::PerBroker);
-        let remedy = match keys.iter().any(is_per_broker) {
-            true => "each node has its own value",
-            false => "--all-brokers changes all",
+        let remedy = if keys.iter().any(is_per_broker) {
+            "each node has its own value"
+        } else {
+            "--all-brokers changes all"
         };
         let note = format!("only this one of {count} nodes was changed; {remedy}");
         return Ok(Vec::from_iter((count > 1).then_some(note)));

@@ -96,9 +96,10 @@ impl Coordinator {
                 Client::connect_advertised(&address)?
             }
         };
-        let (_, reply) = match R::KEY == ApiKey::JoinGroup as i16 {
-            true => client.call_within(request, max_version, JOIN_TIMEOUT)?,
-            false => client.call_at_most(request, max_version)?,
+        let (_, reply) = if R::KEY == ApiKey::JoinGroup as i16 {
+            client.call_within(request, max_version, JOIN_TIMEOUT)?
+        } else {
+            client.call_at_most(request, max_version)?
         };
         let code = code_of(&reply);
         if is_coordinator_error(code) {

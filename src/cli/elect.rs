@@ -197,19 +197,19 @@ fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> Strin
             format!("{}-{}", one.topic, one.partition),
             one.candidate
                 .map_or("none".to_owned(), |id| numbers.of(id).to_string()),
-            match one.eligible.is_empty() {
-                true => "no known node".to_owned(),
-                false => numbers.join(one.eligible.iter().copied(), ", "),
+            if one.eligible.is_empty() {
+                "no known node".to_owned()
+            } else {
+                numbers.join(one.eligible.iter().copied(), ", ")
             },
             one.effect(),
         ]);
     }
-    let next = match is_executed {
-        true => "Other replicas truncate their logs to those of the new leaders when they return.",
-        false => {
-            "Nothing was changed. A node under 'complete on' brings its partitions back without a \
+    let next = if is_executed {
+        "Other replicas truncate their logs to those of the new leaders when they return."
+    } else {
+        "Nothing was changed. A node under 'complete on' brings its partitions back without a \
              loss. If none will return, run this again with --execute."
-        }
     };
     format!("{table}\n{next}")
 }

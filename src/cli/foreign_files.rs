@@ -171,9 +171,10 @@ mod tests {
             for entry in entries {
                 let entry = path.join(entry);
                 fs::create_dir_all(entry.parent().expect("below")).expect("a folder");
-                match entry.to_string_lossy().ends_with('/') {
-                    true => fs::create_dir_all(&entry).expect("a folder"),
-                    false => fs::write(&entry, "words").expect("a file"),
+                if entry.to_string_lossy().ends_with('/') {
+                    fs::create_dir_all(&entry).expect("a folder")
+                } else {
+                    fs::write(&entry, "words").expect("a file")
                 }
             }
             Self(path)

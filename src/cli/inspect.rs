@@ -250,9 +250,10 @@ impl ShardJournal {
             let (file, at) = (format!("{:08}.journal", damage.file.0), damage.at.0);
             println!(
                 "  DAMAGE: {}",
-                match damage.gone {
-                    true => format!("{file} is gone, with groups {first} to {last}"),
-                    false => format!("groups {first} to {last} cannot be read, in {file} at {at}"),
+                if damage.gone {
+                    format!("{file} is gone, with groups {first} to {last}")
+                } else {
+                    format!("groups {first} to {last} cannot be read, in {file} at {at}")
                 }
             );
             for (stream, from, to) in &damage.streams {

@@ -15,9 +15,10 @@ pub fn resolve(broker: &BrokerConfig, positions: &KeyPositions) -> Result<Vec<Li
             message,
             is_syntax,
         } = error;
-        let failure = match is_syntax {
-            true => Failure::usage(message),
-            false => Failure::config(message),
+        let failure = if is_syntax {
+            Failure::usage(message)
+        } else {
+            Failure::config(message)
         };
         positions.annotate(&[key], Err(failure))
     })

@@ -57,9 +57,10 @@ fn expand_with(
     } else {
         return Ok(as_written.to_owned());
     };
-    match exists(as_written) {
-        true => Ok(as_written.to_owned()),
-        false => Err(format!("{written}: {what}")),
+    if exists(as_written) {
+        Ok(as_written.to_owned())
+    } else {
+        Err(format!("{written}: {what}"))
     }
 }
 

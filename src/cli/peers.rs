@@ -180,9 +180,10 @@ impl PeerList {
         let peers = read(list)?;
         duplicates::check(&peers)?;
         let local = local_peer(&peers, node)?.clone();
-        let secrets = match may_lack_secret && needs_no_secret(broker) {
-            true => Secrets::default(),
-            false => secrets(broker.given(SECRET_FILE), &peers)?,
+        let secrets = if may_lack_secret && needs_no_secret(broker) {
+            Secrets::default()
+        } else {
+            secrets(broker.given(SECRET_FILE), &peers)?
         };
         let (host, port) = (local.host.clone(), local.port);
         Ok(Self {
@@ -319,18 +320,20 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
         let read = std::fs::read(file);
         let secret = read.map_err(|error| format!("peer.secret.file {file}: {error}"))?;
         let secrets = Secrets::of(&secret);
-        return match secrets.own.is_empty() || secrets.own == ClusterConfig::BYTE_ORDER_MARK {
-            true => Err(format!("peer.secret.file {file} is empty")),
-            false => Ok(secrets),
+        return if secrets.own.is_empty() || secrets.own == ClusterConfig::BYTE_ORDER_MARK {
+            Err(format!("peer.secret.file {file} is empty"))
+        } else {
+            Ok(secrets)
         };
     }
-    match are_on_loopback(peers) {
-        true => Ok(Secrets::default()),
-        false => Err(
+    if are_on_loopback(peers) {
+        Ok(Secrets::default())
+    } else {
+        Err(
             "nodes on several machines need a secret, the same on all, or anyone could write to \
              them: --peer-secret-file FILE, or peer.secret.file in a configuration file"
                 .to_owned(),
-        ),
+        )
     }
 }
 

@@ -176,9 +176,10 @@ impl RecoveryReport {
 
     fn to_join_text(&self, options: &Recover, new_id: &str) -> String {
         let (directory, node) = (options.data_dir.display(), self.node.0);
-        let next = match options.execute {
-            true => "Start it with --peers as before.",
-            false => "Nothing was changed: add --execute to proceed.",
+        let next = if options.execute {
+            "Start it with --peers as before."
+        } else {
+            "Nothing was changed: add --execute to proceed."
         };
         format!(
             "{directory} has node {node} of cluster {}. It joins cluster {new_id} with its \
@@ -205,9 +206,10 @@ impl RecoveryReport {
             .iter()
             .map(|id| format!(" --survivor {id}"));
         let flags: String = flags.collect();
-        let here = match flags.is_empty() {
-            true => "here",
-            false => "on the survivors",
+        let here = if flags.is_empty() {
+            "here"
+        } else {
+            "on the survivors"
         };
         text += &format!("  {} partitions were in sync {here}.\n", self.in_sync);
         text += &listed(
@@ -220,18 +222,19 @@ impl RecoveryReport {
         );
         text += "Records, topics and settings that the other nodes accepted without this node are \
              lost, too.\n";
-        text += &match options.execute {
-            false => format!(
-                "Nothing was changed. If most of the other nodes' disks are permanently lost, \
-                 recover from this node:\n  thalweg cluster recover --data-dir {directory}{flags} \
-                 --execute"
-            ),
-            true => format!(
+        text += &if options.execute {
+            format!(
                 "The next start of this node with --peers rebuilds the cluster with a new id. \
                  Start the others with empty data directories: they replicate everything from it. \
                  A node that still has its data keeps its records after:\n  thalweg cluster \
                  recover --data-dir DIR --join {new_id} --execute"
-            ),
+            )
+        } else {
+            format!(
+                "Nothing was changed. If most of the other nodes' disks are permanently lost, \
+                 recover from this node:\n  thalweg cluster recover --data-dir {directory}{flags} \
+                 --execute"
+            )
         };
         text
     }

@@ -275,12 +275,13 @@ impl Startup<'_> {
 
     /// Describes what an acknowledgement guarantees for topics with the default flush configs.
     fn durability(&self) -> String {
-        let (path, before) = match self.storage.buffered {
-            true => ("page cache", " and fdatasync before each acknowledgement"),
-            false => (
+        let (path, before) = if self.storage.buffered {
+            ("page cache", " and fdatasync before each acknowledgement")
+        } else {
+            (
                 "direct I/O",
                 ", on stable storage before each acknowledgement",
-            ),
+            )
         };
         let broker = &self.settings.broker;
         let relaxed = [
@@ -307,9 +308,10 @@ impl Startup<'_> {
 
     /// Returns a suggested command to run in another terminal.
     fn next_command(&self) -> String {
-        let what = match self.data_dir.is_new {
-            true => "topic create orders --partitions 6",
-            false => "topic list",
+        let what = if self.data_dir.is_new {
+            "topic create orders --partitions 6"
+        } else {
+            "topic list"
         };
         let server = match self.local_address().as_str() {
             BOOTSTRAP_SERVER => String::new(),
@@ -376,9 +378,10 @@ fn report_startup(
     std::thread::spawn(move || {
         if let Some(address) = local_address.filter(|_| !stats.await_serving(PEER_WAIT_NOTICE)) {
             let missing = Client::awaited(&address).unwrap_or_default();
-            let named = match missing.is_empty() {
-                true => "the other nodes".to_owned(),
-                false => Awaited::list(&missing),
+            let named = if missing.is_empty() {
+                "the other nodes".to_owned()
+            } else {
+                Awaited::list(&missing)
             };
             match output {
                 Output::Json => {

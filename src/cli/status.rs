@@ -328,9 +328,10 @@ impl Status {
         let others = self.nodes.values().filter(|it| it.id != self.reported_by);
         let up = others.filter(|node| node.is_up);
         let up = self.numbers.join(up.map(|node| node.id), " and ");
-        match up.is_empty() {
-            true => "reaches no other node".to_owned(),
-            false => format!("reaches only {up}"),
+        if up.is_empty() {
+            "reaches no other node".to_owned()
+        } else {
+            format!("reaches only {up}")
         }
     }
 
@@ -339,9 +340,10 @@ impl Status {
         if self.has_no_controller {
             return Vec::new();
         }
-        let voters = match self.voters.is_empty() {
-            true => self.nodes.keys().copied().collect(),
-            false => self.voters.clone(),
+        let voters = if self.voters.is_empty() {
+            self.nodes.keys().copied().collect()
+        } else {
+            self.voters.clone()
         };
         let is_up = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_up);
         let is_majority = |without: i32| {
@@ -435,9 +437,10 @@ impl std::fmt::Display for Status {
         }
         self.write_remedies(f)?;
         let may_stop = self.numbers.join(self.may_stop(), ", ");
-        match may_stop.is_empty() {
-            true => write!(f, "No node can stop without a loss of service."),
-            false => write!(f, "Any one of these may stop now: {may_stop}."),
+        if may_stop.is_empty() {
+            write!(f, "No node can stop without a loss of service.")
+        } else {
+            write!(f, "Any one of these may stop now: {may_stop}.")
         }
     }
 }

@@ -31,9 +31,10 @@ fn parse_time_at(text: &str, now_ms: i64) -> Result<i64, String> {
     }
     let is_number = text.starts_with(|first: char| first.is_ascii_digit() || first == '-')
         && text[1..].bytes().all(|digit| digit.is_ascii_digit());
-    let milliseconds = match is_number {
-        true => read_number(text)?,
-        false => read_date(text)?.as_millisecond(),
+    let milliseconds = if is_number {
+        read_number(text)?
+    } else {
+        read_date(text)?.as_millisecond()
     };
     match milliseconds {
         // Negative timestamps are sentinels in ListOffsets, such as -1 for the latest offset.

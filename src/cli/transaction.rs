@@ -208,9 +208,10 @@ fn describe(id: &str, broker: &Broker) -> Result<(), Failure> {
     for (topic, partition) in &found.partitions {
         table.row(vec![topic.clone(), partition.to_string()]);
     }
-    match found.partitions.is_empty() {
-        true => Ok(()),
-        false => print_line(table),
+    if found.partitions.is_empty() {
+        Ok(())
+    } else {
+        print_line(table)
     }
 }
 

@@ -348,15 +348,16 @@ impl Metadata {
             None => Vec::new(),
         };
         let topic = Arc::new(topic);
-        Ok(match sets.is_empty() {
-            true => ChangeKind::Topic {
+        Ok(if sets.is_empty() {
+            ChangeKind::Topic {
                 topic,
                 what: TopicChange::Configured,
-            },
-            false => ChangeKind::Moved {
+            }
+        } else {
+            ChangeKind::Moved {
                 topic,
                 sets: sets.into(),
-            },
+            }
         })
     }
 

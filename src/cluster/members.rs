@@ -272,9 +272,10 @@ impl Metadata {
 
     /// Removes a replica that has lost records from the ISR and the ELR.
     fn disqualify(&self, set: &mut ReplicaSet, node: NodeId) {
-        match self.metadata_version() >= REPAIR_VERSION {
-            true => set.mark_suspect(node),
-            false => set.remove_from_isr_and_elr(node),
+        if self.metadata_version() >= REPAIR_VERSION {
+            set.mark_suspect(node)
+        } else {
+            set.remove_from_isr_and_elr(node)
         }
     }
 
@@ -297,9 +298,10 @@ impl Metadata {
         change: impl Fn(&mut ReplicaSet),
     ) -> Result<ChangeKind, Refusal> {
         let sets = self.changed_sets(|node| self.is_live(node), change);
-        match sets.is_empty() {
-            true => Err(Refusal::Unchanged),
-            false => Ok(membership(None, sets)),
+        if sets.is_empty() {
+            Err(Refusal::Unchanged)
+        } else {
+            Ok(membership(None, sets))
         }
     }
 
@@ -354,9 +356,10 @@ impl Metadata {
 
     fn set_at(&self, id: SetId, version: u32) -> Result<ReplicaSet, Refusal> {
         let set = self.set(id).ok_or(Refusal::Outdated)?;
-        match set.version == version {
-            true => Ok(ReplicaSet::clone(set)),
-            false => Err(Refusal::Outdated),
+        if set.version == version {
+            Ok(ReplicaSet::clone(set))
+        } else {
+            Err(Refusal::Outdated)
         }
     }
 

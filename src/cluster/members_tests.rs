@@ -356,19 +356,20 @@ fn the_leader_is_always_in_the_isr_and_no_epoch_has_two_leaders() {
                     let sets: Vec<_> = world.metadata.sets().cloned().collect();
                     let set = &sets[random.below(sets.len() as u64) as usize];
                     let (set, version, is_led) = (set.id, set.version, set.leader.is_some());
-                    match is_led && random.one_in(2) {
-                        true => Command::EnterInSync {
+                    if is_led && random.one_in(2) {
+                        Command::EnterInSync {
                             set,
                             version,
                             node,
                             process,
-                        },
-                        false => Command::LeaveInSync {
+                        }
+                    } else {
+                        Command::LeaveInSync {
                             set,
                             version,
                             node,
                             has_lost: random.one_in(4),
-                        },
+                        }
                     }
                 }
             };

@@ -102,14 +102,20 @@ impl Metadata {
                 self.apply_sets(sets);
                 self.apply_topic(topic, TopicChange::Configured);
             }
-            ChangeKind::BrokerConfig { scope, configs } => match configs.is_empty() {
-                true => drop(self.broker_configs.remove(scope)),
-                false => drop(self.broker_configs.insert(*scope, configs.clone())),
-            },
-            ChangeKind::GroupConfig { group, configs } => match configs.is_empty() {
-                true => drop(self.group_configs.remove(group)),
-                false => drop(self.group_configs.insert(group.clone(), configs.clone())),
-            },
+            ChangeKind::BrokerConfig { scope, configs } => {
+                if configs.is_empty() {
+                    drop(self.broker_configs.remove(scope))
+                } else {
+                    drop(self.broker_configs.insert(*scope, configs.clone()))
+                }
+            }
+            ChangeKind::GroupConfig { group, configs } => {
+                if configs.is_empty() {
+                    drop(self.group_configs.remove(group))
+                } else {
+                    drop(self.group_configs.insert(group.clone(), configs.clone()))
+                }
+            }
             ChangeKind::ProducerIds { first, count } => {
                 self.next_producer_id = first.saturating_add(i64::from(*count));
             }
@@ -138,9 +144,10 @@ impl Metadata {
         for set in sets {
             self.highest_epoch = self.highest_epoch.max(set.epoch);
             self.next_set = self.next_set.max(set.id.0 + 1);
-            match set.is_tombstone() {
-                true => self.members.sets.remove(&set.id),
-                false => self.members.sets.insert(set.id, Arc::new(set.clone())),
+            if set.is_tombstone() {
+                self.members.sets.remove(&set.id)
+            } else {
+                self.members.sets.insert(set.id, Arc::new(set.clone()))
             };
         }
     }
@@ -190,9 +197,12 @@ impl Metadata {
     }
 
     fn count(&mut self, topic: &Topic, added: bool) {
-        let change = |number: &mut u32, count: u32| match added {
-            true => *number = number.saturating_add(count),
-            false => *number = number.saturating_sub(count),
+        let change = |number: &mut u32, count: u32| {
+            if added {
+                *number = number.saturating_add(count)
+            } else {
+                *number = number.saturating_sub(count)
+            }
         };
         change(&mut self.partitions, topic.partition_count());
         for (shard, count) in topic.runs.iter().flat_map(|run| run.counts()) {

@@ -128,9 +128,12 @@ mod tests {
     fn check(offline: &[NodeId], leader: NodeId, in_sync: &[NodeId], eligible: &[NodeId]) {
         let mut set = set();
         for count in 1..=offline.len() {
-            let state = |node: NodeId| match offline[..count].contains(&node) {
-                true => ReplicaState::StorageOffline,
-                false => ReplicaState::Online(1),
+            let state = |node: NodeId| {
+                if offline[..count].contains(&node) {
+                    ReplicaState::StorageOffline
+                } else {
+                    ReplicaState::Online(1)
+                }
             };
             fail_over(&mut set, LeaderEpoch(1 + count as i32), state);
         }

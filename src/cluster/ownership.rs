@@ -54,9 +54,10 @@ impl MetadataOwner {
             return Self::Standalone;
         }
         // Raft entries are always persisted before the metadata changes that they carry.
-        match metadata.version() > summary.last {
-            true => Self::Diverged,
-            false => Self::Shared,
+        if metadata.version() > summary.last {
+            Self::Diverged
+        } else {
+            Self::Shared
         }
     }
 }

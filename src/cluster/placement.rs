@@ -52,9 +52,10 @@ impl Metadata {
             }
             sets.push(set);
         }
-        match sets.is_empty() {
-            true => Err(Refusal::Unchanged),
-            false => Ok(membership(None, sets)),
+        if sets.is_empty() {
+            Err(Refusal::Unchanged)
+        } else {
+            Ok(membership(None, sets))
         }
     }
 
@@ -84,9 +85,10 @@ impl Metadata {
         let unused = BTreeSet::from_iter(ids.iter().filter(|id| self.set_load(**id) == 0));
         let sets = unused.into_iter().filter_map(|id| self.set(*id));
         let tombstones: Vec<ReplicaSet> = sets.map(|set| set.tombstone()).collect();
-        match tombstones.is_empty() {
-            true => Err(Refusal::Unchanged),
-            false => Ok(membership(None, tombstones)),
+        if tombstones.is_empty() {
+            Err(Refusal::Unchanged)
+        } else {
+            Ok(membership(None, tombstones))
         }
     }
 
@@ -154,9 +156,10 @@ impl Metadata {
         let of_layout = layout.iter().map(|it| by_assignment.get(it).copied());
         let of_layout: Option<Vec<_>> = of_layout.collect();
         let of_layout: Vec<_> = of_layout.into_iter().flatten().flatten().collect();
-        match of_layout.is_empty() {
-            true => by_assignment.into_values().flatten().collect(),
-            false => of_layout,
+        if of_layout.is_empty() {
+            by_assignment.into_values().flatten().collect()
+        } else {
+            of_layout
         }
     }
 

@@ -72,9 +72,10 @@ fn replaying_a_corrupt_log_never_panics_and_uses_bounded_memory() {
     for run in 0..fuzz_runs(4_000) {
         let mut log = logs[run as usize % 2].clone();
         let number = random.below(log.len() as u64) as usize;
-        match random.one_in(2) {
-            true => random.corrupt(&mut log[number]),
-            false => inflate_number(&mut log[number], &mut random),
+        if random.one_in(2) {
+            random.corrupt(&mut log[number])
+        } else {
+            inflate_number(&mut log[number], &mut random)
         }
         let slices: Vec<Slice> = log.iter().map(|payload| slice(payload)).collect();
         let bytes: usize = log.iter().map(Vec::len).sum();

@@ -101,9 +101,10 @@ impl Writer {
             founder: metadata.founder.filter(|_| metadata.nodes.len() > 1),
             members: metadata.members.as_memberships(),
             next_set: metadata.next_set,
-            epochs_drawn: match metadata.highest_epoch == metadata.leader_epoch {
-                true => 0,
-                false => metadata.highest_epoch.0,
+            epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
+                0
+            } else {
+                metadata.highest_epoch.0
             },
         };
         Self {

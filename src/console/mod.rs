@@ -143,12 +143,11 @@ fn ready(stats: &Stats) -> Page {
         .all()
         .map(|(id, stats)| (id, stats.phase(), stats.readings()));
     let missing = health::not_ready_reasons(shards);
-    match missing.is_empty() {
-        true => (StatusCode::OK, TEXT, "ready\n".to_owned()),
-        false => {
-            let text = missing.join("\n") + "\n";
-            (StatusCode::SERVICE_UNAVAILABLE, TEXT, text)
-        }
+    if missing.is_empty() {
+        (StatusCode::OK, TEXT, "ready\n".to_owned())
+    } else {
+        let text = missing.join("\n") + "\n";
+        (StatusCode::SERVICE_UNAVAILABLE, TEXT, text)
     }
 }
 

@@ -260,9 +260,10 @@ impl Group {
                 Some(_) => {}
             }
         }
-        match self.members.contains_key(member) {
-            true => Ok(()),
-            false => Err(GroupError::UnknownMember),
+        if self.members.contains_key(member) {
+            Ok(())
+        } else {
+            Err(GroupError::UnknownMember)
         }
     }
 
@@ -333,9 +334,10 @@ impl Group {
 
     /// Builds a member's JoinGroup response for the current generation.
     pub fn join_response(&self, member: &MemberId) -> Joined {
-        let members = match self.is_leader(member) {
-            true => self.all_members(),
-            false => Vec::new(),
+        let members = if self.is_leader(member) {
+            self.all_members()
+        } else {
+            Vec::new()
         };
         Joined {
             error: None,

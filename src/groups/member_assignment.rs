@@ -46,9 +46,10 @@ impl<T> CurrentAssignment<T> {
         owns_subset: impl FnOnce() -> bool,
     ) -> Result<(), GroupError> {
         let is_previous = || epoch < self.epoch && epoch == self.previous_epoch;
-        match epoch == self.epoch || is_previous() && owns_subset() {
-            true => Ok(()),
-            false => Err(GroupError::FencedMemberEpoch),
+        if epoch == self.epoch || is_previous() && owns_subset() {
+            Ok(())
+        } else {
+            Err(GroupError::FencedMemberEpoch)
         }
     }
 
@@ -68,9 +69,10 @@ impl<T> CurrentAssignment<T> {
     pub fn advanced(&self, epoch: i32, progress: MemberState, assigned: T, revoking: T) -> Self {
         Self {
             epoch,
-            previous_epoch: match epoch == self.epoch {
-                true => self.previous_epoch,
-                false => self.epoch,
+            previous_epoch: if epoch == self.epoch {
+                self.previous_epoch
+            } else {
+                self.epoch
             },
             progress,
             assigned,

@@ -55,9 +55,10 @@ impl Group {
             || config.migration.allows_upgrade()
                 && self.uses_consumer_protocol()
                 && self.members.len() <= config.members_max as usize;
-        let converted = match request.epoch == 0 && may_change {
-            true => ConsumerGroup::from_classic(self, cx.topics),
-            false => None,
+        let converted = if request.epoch == 0 && may_change {
+            ConsumerGroup::from_classic(self, cx.topics)
+        } else {
+            None
         };
         converted.ok_or(GroupError::OtherKind)
     }

@@ -109,9 +109,10 @@ impl Group {
         if offset.metadata.as_ref().map_or(0, length) > cx.config.metadata_bytes_max {
             return Err(GroupError::MetadataTooLarge);
         }
-        match cx.is_full() && (is_transactional || !self.offsets.contains(&offset.place)) {
-            true => Err(GroupError::CommitTooLarge),
-            false => Ok(()),
+        if cx.is_full() && (is_transactional || !self.offsets.contains(&offset.place)) {
+            Err(GroupError::CommitTooLarge)
+        } else {
+            Ok(())
         }
     }
 

@@ -432,9 +432,10 @@ impl<'a> Reader<'a> {
 
     /// Reads a nullable string. Returns `None` on error and `Some(None)` for null.
     pub fn text(&mut self) -> Option<Option<&'a str>> {
-        let length = match self.flexible {
-            true => i64::from(self.uvarint()?).checked_sub(1)?,
-            false => i64::from(self.i16()?),
+        let length = if self.flexible {
+            i64::from(self.uvarint()?).checked_sub(1)?
+        } else {
+            i64::from(self.i16()?)
         };
         if length == -1 {
             return Some(None);
@@ -444,9 +445,10 @@ impl<'a> Reader<'a> {
     }
 
     pub fn count(&mut self) -> Option<i64> {
-        match self.flexible {
-            true => i64::from(self.uvarint()?).checked_sub(1),
-            false => Some(i64::from(self.i32()?)),
+        if self.flexible {
+            i64::from(self.uvarint()?).checked_sub(1)
+        } else {
+            Some(i64::from(self.i32()?))
         }
     }
 
@@ -457,9 +459,10 @@ impl<'a> Reader<'a> {
     }
 
     pub fn skip_tags(&mut self) -> Option<()> {
-        match self.flexible {
-            true => self.tag(u32::MAX).map(|_| ()),
-            false => Some(()),
+        if self.flexible {
+            self.tag(u32::MAX).map(|_| ())
+        } else {
+            Some(())
         }
     }
 

@@ -57,9 +57,10 @@ impl Group {
         };
         let inconsistent = differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol, &self.protocol);
-        match inconsistent {
-            true => Err(GroupError::InconsistentProtocol),
-            false => Ok(()),
+        if inconsistent {
+            Err(GroupError::InconsistentProtocol)
+        } else {
+            Ok(())
         }
     }
 

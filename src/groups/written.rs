@@ -80,15 +80,17 @@ impl Groups {
             return;
         };
         if let Some(modern) = &mut group.consumer {
-            match is_durable {
-                true => modern.is_visible = true,
-                false => modern.on_write_failed(change.clone()),
+            if is_durable {
+                modern.is_visible = true
+            } else {
+                modern.on_write_failed(change.clone())
             }
         }
         if let (Some(modern), Change::Streams { .. }) = (&mut group.streams, &change) {
-            match is_durable {
-                true => modern.is_visible = true,
-                false => modern.on_write_failed(change.clone()),
+            if is_durable {
+                modern.is_visible = true
+            } else {
+                modern.on_write_failed(change.clone())
             }
         }
         match change {

@@ -76,9 +76,10 @@ impl Budget {
     /// Returns the largest grant that this cache may take. While `other` waits to reach its floor,
     /// that is one step, or what this cache needs to reach its own floor.
     fn grant_max(&self, other: &Self) -> u64 {
-        match other.is_below_floor() && other.pending >= STEP {
-            true => self.floor.saturating_sub(self.limit).max(STEP),
-            false => u64::MAX,
+        if other.is_below_floor() && other.pending >= STEP {
+            self.floor.saturating_sub(self.limit).max(STEP)
+        } else {
+            u64::MAX
         }
     }
 
@@ -154,9 +155,10 @@ impl Growth {
 
     /// Shrinks the cache that is further above its floor by one step.
     fn shrink(&mut self, now: Ticks) {
-        let part = match self.tail.excess() >= self.cold.excess() {
-            true => &mut self.tail,
-            false => &mut self.cold,
+        let part = if self.tail.excess() >= self.cold.excess() {
+            &mut self.tail
+        } else {
+            &mut self.cold
         };
         part.limit -= part.excess().min(STEP);
         (self.tail.pending, self.cold.pending) = (0, 0);
@@ -216,9 +218,10 @@ impl Growth {
     fn grant(&mut self, is_tail_missed: bool) {
         let tail = (self.tail.is_below_floor(), is_tail_missed);
         let cold = (self.cold.is_below_floor(), true);
-        let is_cold_first = match tail == cold {
-            true => !self.was_cold,
-            false => cold > tail,
+        let is_cold_first = if tail == cold {
+            !self.was_cold
+        } else {
+            cold > tail
         };
         if is_cold_first {
             self.grant_cold();

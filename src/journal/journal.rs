@@ -409,12 +409,11 @@ impl Journal {
             return None;
         }
         // A closing journal no longer manages files or memory.
-        let [files, memory] = match self.writer.is_closing() {
-            true => [None; 2],
-            false => {
-                let files = self.writer.files.wake_at(self.writer.horizon());
-                [files, self.memory.wake_at()]
-            }
+        let [files, memory] = if self.writer.is_closing() {
+            [None; 2]
+        } else {
+            let files = self.writer.files.wake_at(self.writer.horizon());
+            [files, self.memory.wake_at()]
         };
         Ticks::earliest([files, memory, self.writer.wake_at()])
     }

@@ -250,9 +250,10 @@ impl Admin {
             spread,
             numbering,
         );
-        Ok(match is_alone {
-            true => route,
-            false => route.with_brokers(leaders.brokers()?),
+        Ok(if is_alone {
+            route
+        } else {
+            route.with_brokers(leaders.brokers()?)
         })
     }
 

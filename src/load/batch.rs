@@ -82,9 +82,10 @@ impl BatchTemplate {
                 break;
             }
             let value = &mut bytes[at..at + value_bytes];
-            match spec.text {
-                true => fill_with_words(value, &mut random),
-                false => random.fill(value),
+            if spec.text {
+                fill_with_words(value, &mut random)
+            } else {
+                random.fill(value)
             }
             let stamp = Stamp {
                 stream: 0,

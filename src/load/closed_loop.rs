@@ -219,9 +219,10 @@ impl<'a> Producer<'a> {
             part
         };
         let parts: Vec<Self> = leaders.map(split_off).collect();
-        let frames = match parts.is_empty() {
-            true => search.frames,
-            false => self.encoder(id),
+        let frames = if parts.is_empty() {
+            search.frames
+        } else {
+            self.encoder(id)
         };
         self.connect(first.stream, frames, &unacked);
         Some(parts)

@@ -163,9 +163,10 @@ impl<'a> Consumer<'a> {
     fn plan_requests(&mut self) {
         let count = self.sink.cursors.len();
         let has_session = !self.to_the_end && count > REQUEST_PARTITIONS_MAX;
-        let share = match has_session {
-            true => count,
-            false => count.div_ceil(self.window).clamp(1, REQUEST_PARTITIONS_MAX),
+        let share = if has_session {
+            count
+        } else {
+            count.div_ceil(self.window).clamp(1, REQUEST_PARTITIONS_MAX)
         };
         let indices: Vec<usize> = (0..count).collect();
         self.session = has_session.then(Session::default);

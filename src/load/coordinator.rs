@@ -279,9 +279,10 @@ impl<'a> Coordinator<'a> {
     ) -> Result<R::Response, LoadError> {
         let mut stream = self.stream.take().map_or_else(|| self.connect(), Ok)?;
         // These two responses wait for the other members.
-        let timeout = match [ApiKey::JoinGroup as i16, ApiKey::SyncGroup as i16].contains(&R::KEY) {
-            true => JOIN_TIMEOUT,
-            false => response_timeout(self.plan),
+        let timeout = if [ApiKey::JoinGroup as i16, ApiKey::SyncGroup as i16].contains(&R::KEY) {
+            JOIN_TIMEOUT
+        } else {
+            response_timeout(self.plan)
         };
         set_timeout(&stream, timeout)?;
         self.next_id += 1;

@@ -245,9 +245,10 @@ fn grouped_shares(job: &Job<'_>, cursors: &[PartitionCursor]) -> Vec<(u32, Share
     let consumers = job.plan.consumers as usize;
     let plan = job.plan;
     let of_group = |group| {
-        let count = match group + 1 == plan.groups {
-            true => (cursors.len() as f64 * plan.last_group_share).ceil() as usize,
-            false => cursors.len(),
+        let count = if group + 1 == plan.groups {
+            (cursors.len() as f64 * plan.last_group_share).ceil() as usize
+        } else {
+            cursors.len()
         };
         let cursors = &cursors[..count.min(cursors.len())];
         let shares = shares(job.route, cursors, consumers).into_iter();

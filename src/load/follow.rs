@@ -191,12 +191,13 @@ pub fn log_starts(plan: &Plan, route: &Route) -> Result<Vec<i64>, LoadError> {
 }
 
 fn offsets(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, LoadError> {
-    match plan.is_replicated() {
-        false => offsets_of(plan, route, timestamp),
+    if plan.is_replicated() {
         // Leaders may have changed since the run started.
-        true => with_any_broker(&route.brokers, |admin| {
+        with_any_broker(&route.brokers, |admin| {
             offsets_of(plan, &admin.route(plan, None)?, timestamp)
-        }),
+        })
+    } else {
+        offsets_of(plan, route, timestamp)
     }
 }
 
@@ -208,9 +209,10 @@ fn offsets_of(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, Lo
         let led: Vec<GlobalPartition> = all
             .filter(|it| route.leader_of(*it) == index as u32)
             .collect();
-        let mut admin = match plan.is_replicated() {
-            true => Admin::connect_if_responsive(leader.address(), HANDSHAKE_TIMEOUT)?,
-            false => Admin::connect(leader.address())?,
+        let mut admin = if plan.is_replicated() {
+            Admin::connect_if_responsive(leader.address(), HANDSHAKE_TIMEOUT)?
+        } else {
+            Admin::connect(leader.address())?
         };
         for (partition, end) in admin.list_offsets(plan, &led, timestamp)? {
             if let Some(slot) = ends.get_mut(partition as usize) {
@@ -227,9 +229,10 @@ pub fn with_admin<T>(
     route: &Route,
     mut call: impl FnMut(&mut Admin) -> Result<T, LoadError>,
 ) -> Result<T, LoadError> {
-    match plan.is_replicated() {
-        true => with_any_broker(&route.brokers, call),
-        false => call(&mut Admin::connect(plan.address)?),
+    if plan.is_replicated() {
+        with_any_broker(&route.brokers, call)
+    } else {
+        call(&mut Admin::connect(plan.address)?)
     }
 }
 

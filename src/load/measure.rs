@@ -270,9 +270,10 @@ impl<'a> Tally<'a> {
             Phase::Before => self.side.before.saturating_record_n(ns, count),
             _ => self.side.latencies.saturating_record_n(ns, count),
         }
-        match self.samples.len() < SAMPLES_MAX {
-            true => self.samples.push((ns, count)),
-            false => self.recent.saturating_record_n(ns, count),
+        if self.samples.len() < SAMPLES_MAX {
+            self.samples.push((ns, count))
+        } else {
+            self.recent.saturating_record_n(ns, count)
         }
         if self.reply_ns - self.shown_ns > SHOW_EVERY_NS {
             self.shown_ns = self.reply_ns;

@@ -208,9 +208,10 @@ impl Member<'_> {
 fn read(job: &Job<'_>, share: Share, handle: MemberHandle<'_>) -> ConsumerResult {
     // Pipeline fetches for existing records. When tailing, a second fetch would only queue behind
     // the first.
-    let window = match handle.group.has_ends() || job.plan.backlog.0 > 0 {
-        true => job.plan.in_flight,
-        false => 1,
+    let window = if handle.group.has_ends() || job.plan.backlog.0 > 0 {
+        job.plan.in_flight
+    } else {
+        1
     };
     let assignment = Assignment {
         partitions: share.partitions,

@@ -327,8 +327,9 @@ impl Plan {
 }
 
 fn refuse(bad: bool, why: &'static str) -> Result<(), LoadError> {
-    match bad {
-        true => Err(LoadError::Plan(why)),
-        false => Ok(()),
+    if bad {
+        Err(LoadError::Plan(why))
+    } else {
+        Ok(())
     }
 }

@@ -51,9 +51,10 @@ impl Measured<'_> {
 
 /// Returns `part / whole`, capped at 1.
 fn share(part: u64, whole: u64) -> f64 {
-    match part >= whole {
-        true => 1.0,
-        false => part as f64 / whole as f64,
+    if part >= whole {
+        1.0
+    } else {
+        part as f64 / whole as f64
     }
 }
 

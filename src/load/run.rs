@@ -97,9 +97,10 @@ impl Outcome {
 
     /// Returns the run's primary latencies: the consumers' if meaningful, otherwise the producers'.
     pub fn latencies(&self) -> &Latencies {
-        match self.is_chase || self.consumed.latencies.is_empty() {
-            true => &self.produced.latencies,
-            false => &self.consumed.latencies,
+        if self.is_chase || self.consumed.latencies.is_empty() {
+            &self.produced.latencies
+        } else {
+            &self.consumed.latencies
         }
     }
 
@@ -154,9 +155,10 @@ pub fn run_with_scope(
     let created = admin.create_topics(plan).map(|()| started.elapsed());
     let mut brokers = vec![plan.address];
     let ran = created.and_then(|made_in| {
-        let route = match plan.has_lane_per_partition() {
-            true => admin.route_by_partition(plan, spread.as_ref())?,
-            false => admin.route(plan, spread.as_ref())?,
+        let route = if plan.has_lane_per_partition() {
+            admin.route_by_partition(plan, spread.as_ref())?
+        } else {
+            admin.route(plan, spread.as_ref())?
         };
         brokers.clone_from(&route.brokers);
         let described_in = admin.describe_all()?;
@@ -179,10 +181,11 @@ pub fn run_with_scope(
             admin.delete_topics(plan)?;
             admin.delete_groups(&groups)
         };
-        let deleted = match plan.is_replicated() {
+        let deleted = if plan.is_replicated() {
             // The bootstrap broker may be down.
-            true => with_any_broker(&brokers, delete),
-            false => delete(&mut admin),
+            with_any_broker(&brokers, delete)
+        } else {
+            delete(&mut admin)
         };
         // The report of an aborted run matters more than a failed cleanup.
         if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
@@ -201,14 +204,16 @@ fn run_workload(
     encoding: Encoding,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
-    let scope = match plan.has_lane_per_partition() {
+    let scope = if plan.has_lane_per_partition() {
         // These lanes are the same for every cluster.
-        true => WindowScope::Leader,
-        false => scope,
+        WindowScope::Leader
+    } else {
+        scope
     };
-    let requests_filling = match scope.is_sticky(plan) {
-        true => 1,
-        false => route.leaders.len(),
+    let requests_filling = if scope.is_sticky(plan) {
+        1
+    } else {
+        route.leaders.len()
     };
     let batches = &BatchPool::new(plan, spread, requests_filling);
     let cursors = cursors(&ends(plan, route)?, None);

@@ -151,9 +151,10 @@ impl<'a> Sink<'a> {
     }
 
     fn check_compressed(&mut self, partition: u32, base: i64, count: u64, bytes: &[u8]) {
-        let stamps = match crc32c(&bytes[CRC_DATA_AT..]) == u32_at(bytes, CRC_AT) {
-            true => self.decompress_stamps(bytes),
-            false => Vec::new(),
+        let stamps = if crc32c(&bytes[CRC_DATA_AT..]) == u32_at(bytes, CRC_AT) {
+            self.decompress_stamps(bytes)
+        } else {
+            Vec::new()
         };
         if let Some(Some(first)) = stamps.first() {
             let offset = base - i64::from(first.index);
@@ -306,9 +307,10 @@ fn varint(bytes: &[u8]) -> Option<(i64, &[u8])> {
 /// Returns the number closest to `expected` that is congruent to `found` modulo `modulus`.
 fn nearest(expected: u64, found: u64, modulus: u64) -> u64 {
     let ahead = (found % modulus + modulus - expected % modulus) % modulus;
-    match ahead > modulus / 2 && expected + ahead >= modulus {
-        true => expected + ahead - modulus,
-        false => expected + ahead,
+    if ahead > modulus / 2 && expected + ahead >= modulus {
+        expected + ahead - modulus
+    } else {
+        expected + ahead
     }
 }
 

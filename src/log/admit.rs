@@ -69,9 +69,10 @@ pub(super) fn admit(
 
 pub(super) fn check_size(batch: &CheckedBatch, max: u64) -> Result<(), LogError> {
     let bytes = batch.bytes.len() as u64;
-    match bytes > max {
-        true => Err(LogError::TooLarge { bytes, max }),
-        false => Ok(()),
+    if bytes > max {
+        Err(LogError::TooLarge { bytes, max })
+    } else {
+        Ok(())
     }
 }
 

@@ -75,13 +75,10 @@ impl Partitions {
     /// Starts or stops tracking compaction for a new or reconfigured partition.
     pub(super) fn note_compacted(&mut self, stream: StreamId) {
         let partition = self.find(stream);
-        match partition.is_some_and(|partition| partition.config.cleanup.compact) {
-            true => {
-                self.compacted.entry(stream).or_default();
-            }
-            false => {
-                self.compacted.remove(&stream);
-            }
+        if partition.is_some_and(|partition| partition.config.cleanup.compact) {
+            self.compacted.entry(stream).or_default();
+        } else {
+            self.compacted.remove(&stream);
         }
     }
 

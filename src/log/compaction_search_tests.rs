@@ -69,9 +69,10 @@ fn searches_agree_with_a_scan_of_the_remaining_records() {
             };
             let records: Vec<(u64, u64)> = (0..4).map(record).chain([(0, 0)]).collect();
             // The last batch of a producer stays even without records.
-            let builder = match random.one_in(4) {
-                true => BatchBuilder::new().producer(number, 0, 0),
-                false => BatchBuilder::new(),
+            let builder = if random.one_in(4) {
+                BatchBuilder::new().producer(number, 0, 0)
+            } else {
+                BatchBuilder::new()
             };
             let codec = codecs[number as usize % codecs.len()];
             append(&mut log, builder.codec(codec), &records, bytes);

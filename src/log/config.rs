@@ -215,9 +215,10 @@ fn check_lags(overrides: &Overrides) -> Result<(), ConfigError> {
         let value = overrides.get(name).map(String::as_str).or(default);
         value.and_then(|value| value.trim().parse::<i64>().ok())
     };
-    match value(low) > value(high) {
-        true => Err(ConfigError::Crossed { low, high }),
-        false => Ok(()),
+    if value(low) > value(high) {
+        Err(ConfigError::Crossed { low, high })
+    } else {
+        Ok(())
     }
 }
 

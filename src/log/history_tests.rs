@@ -120,9 +120,10 @@ impl Simulation {
         assert!(again.duplicate, "appended twice: {again:?}");
         assert_eq!(again.base_offset, Offset(offset));
         let end = offset + i64::from(batch.header.count);
-        match again.settled {
-            true => assert!(end <= self.world.high_watermark(stream)),
-            false => drop(self.tokens.insert(token, (stream, end, 0))),
+        if again.settled {
+            assert!(end <= self.world.high_watermark(stream))
+        } else {
+            drop(self.tokens.insert(token, (stream, end, 0)))
         }
     }
 

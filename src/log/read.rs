@@ -369,14 +369,17 @@ impl Partitions {
         }
         let until = visible_end(partition, isolation);
         let start = partition.log_start;
-        let search = |time| match start < until {
-            true => OffsetPlan::Search(SearchPlan {
-                stream,
-                log_start: start,
-                until,
-                time,
-            }),
-            false => OffsetPlan::Known(OffsetFound::NONE),
+        let search = |time| {
+            if start < until {
+                OffsetPlan::Search(SearchPlan {
+                    stream,
+                    log_start: start,
+                    until,
+                    time,
+                })
+            } else {
+                OffsetPlan::Known(OffsetFound::NONE)
+            }
         };
         Ok(match spec {
             OffsetSpec::Latest => known(until, partition.epoch),

@@ -21,9 +21,10 @@ impl Replay for Partitions {
             return;
         }
         let started = self.started;
-        let state = match snapshot.is_empty() {
-            true => Some(Default::default()),
-            false => snapshot::decode(snapshot, started),
+        let state = if snapshot.is_empty() {
+            Some(Default::default())
+        } else {
+            snapshot::decode(snapshot, started)
         };
         let is_unreadable = state.is_none();
         let state = state.unwrap_or_default();

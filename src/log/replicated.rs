@@ -150,9 +150,10 @@ impl Partitions {
     /// Sets whether this node leads the replica set. Only leaders accept appends: a request still
     /// in flight at a leader change would otherwise take the new leader's offsets.
     pub fn lead_set(&mut self, set: SetNumber, leads: bool) {
-        match leads {
-            true => self.led.insert(set),
-            false => self.led.remove(&set),
+        if leads {
+            self.led.insert(set)
+        } else {
+            self.led.remove(&set)
         };
     }
 
@@ -163,9 +164,10 @@ impl Partitions {
             (&mut self.under_min_isr, is_under_min_isr),
             (&mut self.shared, is_shared),
         ] {
-            match is_in {
-                true => all.insert(set),
-                false => all.remove(&set),
+            if is_in {
+                all.insert(set)
+            } else {
+                all.remove(&set)
             };
         }
     }
@@ -273,9 +275,10 @@ impl Partitions {
             let diverges = !head.is_hole() && partition.diverges_from(&head);
             // This would hide the second bug, if a test plants it.
             let bugs = ["an offset names its record", "NothingCut"];
-            return Ok(match diverges && !bugs.into_iter().any(is_planted) {
-                true => Followed::Gap,
-                false => Followed::Known,
+            return Ok(if diverges && !bugs.into_iter().any(is_planted) {
+                Followed::Gap
+            } else {
+                Followed::Known
             });
         }
         if first < partition.log_start && partition.log_start == partition.end {

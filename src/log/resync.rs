@@ -174,9 +174,10 @@ fn resync_ranges(
     // The copies may lack a tombstone that compaction has not reached here. Its key's value can be
     // at any earlier offset, in the compacted part of the log too.
     let may_miss_tombstone = first.max(ours.until) < replaced_end.min(theirs.forgotten);
-    let from = match is_planted("compacted records are not resynced") {
-        true => ours.until,
-        false => Offset(0),
+    let from = if is_planted("compacted records are not resynced") {
+        ours.until
+    } else {
+        Offset(0)
     };
     let before = may_miss_tombstone.then_some((from, first));
     before.into_iter().chain(after)

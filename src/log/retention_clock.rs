@@ -245,14 +245,11 @@ impl SuspectJump {
             return Some("the clocks of other nodes agree with it");
         }
         let first = self.agreed?;
-        let agreed = match self.from_start {
-            true => now.since(first) >= CONFIRMATION_AT_START,
+        let agreed = if self.from_start {
+            now.since(first) >= CONFIRMATION_AT_START
+        } else {
             // The last of several confirmations must come a minute after the first.
-            false => {
-                evidence.producers.agrees
-                    && self.confirmations >= CONFIRMATIONS_MIN
-                    && is_long(first)
-            }
+            evidence.producers.agrees && self.confirmations >= CONFIRMATIONS_MIN && is_long(first)
         };
         agreed.then_some("producers write records with times near it")
     }

@@ -189,9 +189,10 @@ fn the_kernel_or_peers_confirm_a_jump_after_one_minute() {
 fn an_unconfirmed_jump_delays_retention_and_is_reported_once() {
     for is_start in [true, false] {
         let mut world = World::new();
-        match is_start {
-            true => world.restart_after(WEEKEND_MS),
-            false => world.jump(WEEKEND_MS),
+        if is_start {
+            world.restart_after(WEEKEND_MS)
+        } else {
+            world.jump(WEEKEND_MS)
         }
 
         // Old timestamps match neither clock.
@@ -221,9 +222,10 @@ fn while_the_process_runs_one_batch_proves_nothing_and_several_over_a_minute_do(
 fn producers_on_the_old_time_override_producers_that_share_the_jumped_clock() {
     for is_start in [true, false] {
         let mut world = World::new();
-        match is_start {
-            true => world.restart_after(YEAR_MS),
-            false => world.jump(YEAR_MS),
+        if is_start {
+            world.restart_after(YEAR_MS)
+        } else {
+            world.jump(YEAR_MS)
         }
 
         for _ in 0..60 {

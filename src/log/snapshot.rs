@@ -105,9 +105,10 @@ pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
     for _ in 0..u32::from_le_bytes(take(at)?) {
         let id = i64::from_le_bytes(take(at)?);
         let epoch = i16::from_le_bytes(take(at)?);
-        let coordinator_epoch = match is_plain {
-            true => -1,
-            false => i32::from_le_bytes(take(at)?),
+        let coordinator_epoch = if is_plain {
+            -1
+        } else {
+            i32::from_le_bytes(take(at)?)
         };
         let [count] = take(at)?;
         let batches = (0..count).map(|_| decode_batch(at));

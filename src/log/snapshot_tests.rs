@@ -76,9 +76,10 @@ impl World {
             _ => (epoch, next),
         };
         let builder = builder.producer(id, epoch.max(0), sequence);
-        let builder = match is_transactional {
-            true => builder.transactional(),
-            false => builder,
+        let builder = if is_transactional {
+            builder.transactional()
+        } else {
+            builder
         };
         check_produced(&builder.build()).expect("a valid batch")
     }

@@ -177,9 +177,10 @@ impl Replicator {
         let mut lacks = behind.iter();
         let lacks = lacks.any(|(stream, next)| storage.partitions.has_shown(*stream, *next));
         link.sending.needs_catch_up = true;
-        match self.offline.contains(from) {
-            true => link.sending.sets.remove(&set),
-            false => link.sending.sets.insert(set, Phase::Filling(behind)),
+        if self.offline.contains(from) {
+            link.sending.sets.remove(&set)
+        } else {
+            link.sending.sets.insert(set, Phase::Filling(behind))
         };
         let truncate = Frame::Align {
             set,

@@ -307,15 +307,16 @@ impl Replicator {
         for link in self.links.values_mut() {
             link.sending.sets.remove(&set.id);
         }
-        let role = match leads {
-            true => Role::Leads(self.leader_state(set)),
-            false => Role::Follows {
+        let role = if leads {
+            Role::Leads(self.leader_state(set))
+        } else {
+            Role::Follows {
                 leader: set.leader,
                 epoch: set.epoch,
                 is_aligned: false,
                 is_compared: false,
                 has_all: set.may_lead(self.local_node),
-            },
+            }
         };
         self.roles.insert(set.id, role);
         if leads {

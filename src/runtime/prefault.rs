@@ -302,11 +302,10 @@ impl PressureMonitor {
         }
         self.short.store(is_short, Ordering::Relaxed);
         let (left, total) = (ByteCount(left.left), ByteCount(left.total));
-        match is_short {
-            true => {
-                tracing::warn!(%left, %total, "memory is short, and the caches give theirs back")
-            }
-            false => tracing::info!(%left, %total, "there is enough memory again for the caches"),
+        if is_short {
+            tracing::warn!(%left, %total, "memory is short, and the caches give theirs back")
+        } else {
+            tracing::info!(%left, %total, "there is enough memory again for the caches")
         }
     }
 }
@@ -425,9 +424,10 @@ impl PendingSlabs {
     fn urgency(&self) -> Urgency {
         let pool = self.pool.upgrade();
         let reserve = pool.as_ref().and_then(|pool| pool.reserve());
-        match reserve.is_some_and(|reserve| reserve.is_urgent.load(Ordering::Relaxed)) {
-            true => Urgency::Quick,
-            false => Urgency::Slow,
+        if reserve.is_some_and(|reserve| reserve.is_urgent.load(Ordering::Relaxed)) {
+            Urgency::Quick
+        } else {
+            Urgency::Slow
         }
     }
 }

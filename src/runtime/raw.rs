@@ -167,9 +167,10 @@ fn reserve(bytes: usize, protection: i32) -> Option<NonNull<u8>> {
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         libc::mmap(std::ptr::null_mut(), bytes, protection, flags, -1, 0)
     };
-    match mapped == libc::MAP_FAILED {
-        true => None,
-        false => NonNull::new(mapped.cast()),
+    if mapped == libc::MAP_FAILED {
+        None
+    } else {
+        NonNull::new(mapped.cast())
     }
 }
 

@@ -120,9 +120,10 @@ impl Shard {
     /// Records on shard 0 that a shard's storage went offline or recovered.
     pub(super) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
         if let Some(nodes) = &mut self.nodes {
-            match is_offline {
-                true => nodes.storage.offline.insert(shard),
-                false => nodes.storage.offline.remove(&shard),
+            if is_offline {
+                nodes.storage.offline.insert(shard)
+            } else {
+                nodes.storage.offline.remove(&shard)
             };
         }
         self.update_registration();

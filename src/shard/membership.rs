@@ -34,13 +34,14 @@ impl Shard {
             (false, true) => "a first start needs all nodes",
             (false, false) => "most nodes are needed",
         };
-        match missing.is_empty() {
-            true => tracing::warn!("clients are not served yet: {what}"),
-            false => tracing::warn!(
+        if missing.is_empty() {
+            tracing::warn!("clients are not served yet: {what}")
+        } else {
+            tracing::warn!(
                 "clients are not served yet: this node waits for {}; {what}; if they run, \
                  'thalweg doctor --peers LIST' shows why they cannot connect",
                 Awaited::list(&missing)
-            ),
+            )
         }
     }
 

@@ -354,9 +354,12 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
             has_all: reached.is_some_and(|it| it > 0 && it + 10 >= quorum.last()),
         });
     }
-    let wait = || match quorum.metadata().has_unreplicated_data() {
-        true => STEADY,
-        false => Span(0),
+    let wait = || {
+        if quorum.metadata().has_unreplicated_data() {
+            STEADY
+        } else {
+            Span(0)
+        }
     };
     let next = nodes.growth.next(quorum.voters(), &seen, now, wait);
     if let Some(change) = next {

@@ -164,9 +164,10 @@ impl Shard {
         if let Some(controller) = &mut self.controller {
             controller.joined(shard, epoch);
         }
-        match self.owner.partitions.is_metadata_cut_short() {
-            true => self.register_after_loss(),
-            false => self.elect_if_all_joined(),
+        if self.owner.partitions.is_metadata_cut_short() {
+            self.register_after_loss()
+        } else {
+            self.elect_if_all_joined()
         }
     }
 

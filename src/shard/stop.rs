@@ -40,9 +40,10 @@ pub struct ControlledShutdown {
 impl ControlledShutdown {
     /// Returns whether the node may stop. `leads` is true while it has transferable leaderships.
     fn may_stop(&mut self, leads: bool, now: Ticks) -> bool {
-        match leads {
-            true => self.done_at = None,
-            false => drop(self.done_at.get_or_insert(now)),
+        if leads {
+            self.done_at = None
+        } else {
+            drop(self.done_at.get_or_insert(now))
         }
         let is_known = |at: Ticks| now.since(at) >= REDIRECT_WAIT;
         self.done_at.is_some_and(is_known) || now.since(self.since) >= LEAVE_MAX

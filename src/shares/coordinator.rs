@@ -382,9 +382,10 @@ impl Group {
     }
 
     fn state(&self) -> GroupState {
-        match self.members.is_empty() {
-            true => GroupState::Empty,
-            false => GroupState::Stable,
+        if self.members.is_empty() {
+            GroupState::Empty
+        } else {
+            GroupState::Stable
         }
     }
 

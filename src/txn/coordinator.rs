@@ -305,13 +305,14 @@ impl Transactions {
     /// outdated state, so it is sent only after a write has been replicated, which proves that this
     /// node still leads. The write is a tombstone of the empty id, which no producer can have.
     fn refuse(&mut self, caller: Caller, partition: u32, refusal: TxnResponse, out: &mut Effects) {
-        match self
+        if self
             .partitions
             .get(&partition)
             .is_some_and(|it| it.is_replicated)
         {
-            true => self.append(partition, ("".into(), None, Some((caller, refusal))), out),
-            false => out.answers.push((caller, refusal)),
+            self.append(partition, ("".into(), None, Some((caller, refusal))), out)
+        } else {
+            out.answers.push((caller, refusal))
         }
     }
 

@@ -48,15 +48,12 @@ impl LongTransaction {
     }
 
     pub(super) fn message(&self) -> &'static str {
-        match self.is_over {
-            true => {
-                "a transaction exceeded its timeout and is being aborted: it blocked \
+        if self.is_over {
+            "a transaction exceeded its timeout and is being aborted: it blocked \
                  read_committed consumers"
-            }
-            false => {
-                "a long-running transaction is blocking read_committed consumers: 'thalweg \
+        } else {
+            "a long-running transaction is blocking read_committed consumers: 'thalweg \
                  transaction abort' would end it"
-            }
         }
     }
 }

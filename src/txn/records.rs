@@ -128,9 +128,10 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
     let state = states.find(|state| *state as u8 == number)?;
     let mut places = BTreeSet::new();
     for _ in 0..count(at, is_flexible)? {
-        let length = match is_flexible {
-            true => count(at, true)?,
-            false => at.try_get_i16().ok()?.into(),
+        let length = if is_flexible {
+            count(at, true)?
+        } else {
+            at.try_get_i16().ok()?.into()
         };
         let topic: Arc<str> = text(at, length)?;
         for _ in 0..count(at, is_flexible)? {
@@ -189,9 +190,10 @@ fn text(at: &mut &[u8], length: i64) -> Option<Arc<str>> {
 
 /// Reads an array length, which is -1 for null.
 fn count(at: &mut &[u8], is_flexible: bool) -> Option<i64> {
-    match is_flexible {
-        true => Some(i64::from(varint::take(at)?) - 1),
-        false => at.try_get_i32().ok().map(i64::from),
+    if is_flexible {
+        Some(i64::from(varint::take(at)?) - 1)
+    } else {
+        at.try_get_i32().ok().map(i64::from)
     }
 }
 

@@ -214,9 +214,10 @@ impl Transaction {
         partition: &TopicPartition,
     ) -> Result<Transition, TxnError> {
         self.check(producer)?;
-        match self.state == State::Ongoing && self.partitions.contains(partition) {
-            true => Ok(Transition::Unchanged),
-            false => Err(TxnError::InvalidState),
+        if self.state == State::Ongoing && self.partitions.contains(partition) {
+            Ok(Transition::Unchanged)
+        } else {
+            Err(TxnError::InvalidState)
         }
     }
 
@@ -253,9 +254,10 @@ impl Transaction {
             return Err(TxnError::InvalidMapping);
         }
         let is_current = producer == current;
-        let is_retry = match producer.id == current.id {
-            true => i32::from(producer.epoch) + 1 == i32::from(current.epoch),
-            false => has_new_id,
+        let is_retry = if producer.id == current.id {
+            i32::from(producer.epoch) + 1 == i32::from(current.epoch)
+        } else {
+            has_new_id
         };
         let is_known = match self.state {
             State::Empty | State::Ongoing => is_current,
@@ -308,9 +310,10 @@ impl Transaction {
                 epoch: epoch.saturating_add(1),
             },
             last_epoch: epoch,
-            next_id: match self.producer.is_epoch_exhausted() {
-                true => new_id,
-                false => -1,
+            next_id: if self.producer.is_epoch_exhausted() {
+                new_id
+            } else {
+                -1
             },
             is_bumped: true,
             ..self.prepared(commits, now)
@@ -362,17 +365,19 @@ impl Transaction {
         if producer.id != self.producer.id {
             return Err(TxnError::InvalidMapping);
         }
-        match producer.epoch == self.producer.epoch {
-            true => Ok(()),
-            false => Err(TxnError::Fenced),
+        if producer.epoch == self.producer.epoch {
+            Ok(())
+        } else {
+            Err(TxnError::Fenced)
         }
     }
 
     fn prepared(&self, commits: bool, now: WallMs) -> Self {
         Self {
-            state: match commits {
-                true => State::PrepareCommit,
-                false => State::PrepareAbort,
+            state: if commits {
+                State::PrepareCommit
+            } else {
+                State::PrepareAbort
             },
             updated: now,
             is_bumped: false,
@@ -399,9 +404,10 @@ impl Transaction {
         let has_new_id = self.next_id >= 0;
         Self {
             producer: self.next_producer(),
-            last_id: match has_new_id {
-                true => self.producer.id,
-                false => self.last_id,
+            last_id: if has_new_id {
+                self.producer.id
+            } else {
+                self.last_id
             },
             next_id: -1,
             state: match self.state {

@@ -125,9 +125,10 @@ pub fn encode_with_endpoints(
 ) -> Result<Vec<Bytes>, WireError> {
     let mut out = Writer::new(to, reply.copied_bytes());
     out.reply(reply)?;
-    match endpoints.is_empty() || to.version < ENDPOINTS_SINCE {
-        true => out.no_tags(),
-        false => out.endpoints_tag(endpoints)?,
+    if endpoints.is_empty() || to.version < ENDPOINTS_SINCE {
+        out.no_tags()
+    } else {
+        out.endpoints_tag(endpoints)?
     }
     out.finish()
 }

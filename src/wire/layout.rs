@@ -140,9 +140,10 @@ impl<T: Nullable> Value for Option<T> {
         if is_null || T::IS_MARKED {
             at.try_get_u8()?;
         }
-        match is_null {
-            true => Ok(None),
-            false => T::take(at, version).map(Some),
+        if is_null {
+            Ok(None)
+        } else {
+            T::take(at, version).map(Some)
         }
     }
 }
@@ -225,10 +226,11 @@ macro_rules! layouts {
             fn take<B: ByteBuf>(at: &mut B, version: i16) -> anyhow::Result<Self> {
                 let _ = version;
                 Ok(Self {
-                    $($field: match true $(&& $versions.contains(&version))? {
-                        true => Value::take(at, version)?,
-                        false => Default::default(),
-                    },)*
+                    $($field: if true $(&& $versions.contains(&version))? {
+Value::take(at, version)?
+} else {
+Default::default()
+},)*
                     unknown_tagged_fields: take_tags(at)?,
                 })
             }

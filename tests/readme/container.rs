@@ -107,10 +107,9 @@ impl<'a> Container<'a> {
     fn build(&self) {
         let more = std::env::var("CONTAINER_BUILD_OPTIONS").unwrap_or_default();
         let tag = values(&self.build, "-t")[0];
-        let options = self.build[2..].iter().map(|word| match *word == tag {
-            true => &self.name,
-            false => *word,
-        });
+        let options = self.build[2..]
+            .iter()
+            .map(|word| if *word == tag { &self.name } else { *word });
         let args = ["build"].into_iter().chain(more.split_whitespace());
 
         let output = self.engine.command(args.chain(options)).output();

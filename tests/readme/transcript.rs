@@ -20,9 +20,10 @@ const MACHINE_SPECIFIC: [&str; 3] = ["  device", "  driver", "  durability"];
 
 /// Describes the first line that differs after normalization, or returns `None` if all match.
 pub fn difference(transcript: &str, output: &str) -> Option<String> {
-    let by_machine = match output.contains("page cache and fdatasync") {
-        true => &MACHINE_SPECIFIC[..],
-        false => &MACHINE_SPECIFIC[..2],
+    let by_machine = if output.contains("page cache and fdatasync") {
+        &MACHINE_SPECIFIC[..]
+    } else {
+        &MACHINE_SPECIFIC[..2]
     };
     let shape = |text: &str| -> Vec<String> {
         let lines = text.trim_end().lines();

@@ -135,9 +135,10 @@ impl Nodes {
         drop(stdin);
         let output = child.wait_with_output().expect("it ends");
         let text = |message| String::from_utf8(message).expect("text");
-        match output.status.success() {
-            true => Ok(text(output.stdout)),
-            false => Err(text(output.stderr)),
+        if output.status.success() {
+            Ok(text(output.stdout))
+        } else {
+            Err(text(output.stderr))
         }
     }
 

@@ -78,12 +78,11 @@ mod tests {
                 continue;
             }
             read.push(position);
-            position = gaps
-                .read(TP, position)
-                .unwrap_or(match position < lost.start {
-                    true => lost.start,
-                    false => end,
-                });
+            position = gaps.read(TP, position).unwrap_or(if position < lost.start {
+                lost.start
+            } else {
+                end
+            });
         }
         (read, gaps, probes)
     }

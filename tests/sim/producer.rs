@@ -187,9 +187,10 @@ impl Producer {
             let (id, epoch) = self.identity.expect("asked for before");
             builder = builder.producer(id, epoch, sequence);
         }
-        let connection = match self.config.idempotent {
-            true => 0,
-            false => self.conn.connections,
+        let connection = if self.config.idempotent {
+            0
+        } else {
+            self.conn.connections
         };
         let mut values = Vec::new();
         for _ in 0..count {

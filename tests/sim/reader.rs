@@ -349,9 +349,10 @@ impl Reader {
             if crc32c(&batch[21..]) != header.crc {
                 return Err(format!("corrupt data served at {}", header.base_offset));
             }
-            let fits = match is_first {
-                true => header.base_offset <= next && next <= header.last_offset(),
-                false => header.base_offset == next,
+            let fits = if is_first {
+                header.base_offset <= next && next <= header.last_offset()
+            } else {
+                header.base_offset == next
             };
             if !fits {
                 let (first, last) = (header.base_offset, header.last_offset());

@@ -66,9 +66,10 @@ impl BareServer {
 
 impl fmt::Display for BareServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let work = match self.flushes {
-            true => "writes 4 KiB directly and flushes",
-            false => "appends to the page cache",
+        let work = if self.flushes {
+            "writes 4 KiB directly and flushes"
+        } else {
+            "appends to the page cache"
         };
         write!(
             f,

@@ -203,9 +203,12 @@ impl<B: DrawingBackend> Canvas<B> {
         // Draw one parallel line per pixel of a chart unit.
         let is_flat = (to.0 - from.0).abs() >= (to.1 - from.1).abs();
         for more in 0..self.1 {
-            let beside = |(x, y): (i32, i32)| match is_flat {
-                true => (x, y + more),
-                false => (x + more, y),
+            let beside = |(x, y): (i32, i32)| {
+                if is_flat {
+                    (x, y + more)
+                } else {
+                    (x + more, y)
+                }
             };
             self.0.draw_line(beside(from), beside(to), colour)?;
         }

@@ -273,9 +273,10 @@ impl PresetResults {
     }
 
     fn write_rows(&self, out: &mut String) {
-        let figures: &[Figure] = match self.is_about_latency() {
-            true => &[P50, P99, P99_9, BROKER_CPU],
-            false => &[RECORDS, MEGABYTES, BROKER_CPU, OF_FLUSHED],
+        let figures: &[Figure] = if self.is_about_latency() {
+            &[P50, P99, P99_9, BROKER_CPU]
+        } else {
+            &[RECORDS, MEGABYTES, BROKER_CPU, OF_FLUSHED]
         };
         for (at, figure) in figures.iter().enumerate() {
             let name = if at == 0 { self.preset.name } else { "" };

@@ -51,9 +51,10 @@ impl Translator<'_> {
             return self.escaped_class();
         }
         let low = self.class_char()?;
-        let high = match !self.rest.starts_with("-]") && self.skip("-") {
-            true => self.class_char()?,
-            false => low,
+        let high = if !self.rest.starts_with("-]") && self.skip("-") {
+            self.class_char()?
+        } else {
+            low
         };
         (low <= high).then(|| range(low, high))
     }
@@ -108,9 +109,10 @@ fn bracketed(items: &str, is_negated: bool) -> String {
 fn range(low: u32, high: u32) -> String {
     let low = char::from_u32(low).map_or(0xe000, u32::from);
     let high = char::from_u32(high).map_or(0xd7ff, u32::from);
-    match low <= high {
-        true => format!(r"\x{{{low:x}}}-\x{{{high:x}}}"),
-        false => NOTHING.into(),
+    if low <= high {
+        format!(r"\x{{{low:x}}}-\x{{{high:x}}}")
+    } else {
+        NOTHING.into()
     }
 }
 

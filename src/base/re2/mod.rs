@@ -130,9 +130,10 @@ impl<'a> Translator<'a> {
 
     /// Pushes an operand to which the flag `i` applies.
     fn push_cased(&mut self, operand: &str) {
-        match self.flags.ignores_case {
-            true => self.push(&format!("(?i:{operand})")),
-            false => self.push(operand),
+        if self.flags.ignores_case {
+            self.push(&format!("(?i:{operand})"))
+        } else {
+            self.push(operand)
         }
     }
 

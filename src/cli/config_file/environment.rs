@@ -123,12 +123,13 @@ fn key_of(variable: &str) -> Option<String> {
 
 fn cluster_id(value: &str) -> Result<String, String> {
     let is_plain = value.bytes().all(|letter| letter.is_ascii_graphic());
-    match is_plain && value.len() <= CLUSTER_ID_LENGTH_MAX {
-        true => Ok(value.to_owned()),
-        false => Err(format!(
+    if is_plain && value.len() <= CLUSTER_ID_LENGTH_MAX {
+        Ok(value.to_owned())
+    } else {
+        Err(format!(
             "a cluster's id has up to {CLUSTER_ID_LENGTH_MAX} printable ASCII characters, such \
              as 4L6g3nShT-eMCtK--X86sw"
-        )),
+        ))
     }
 }
 

@@ -56,9 +56,10 @@ fn strip_bom(bytes: &[u8]) -> Result<&[u8], ConfigFileError> {
         Some(_) => "this is not text: it has a zero byte",
     };
     let before = &bytes[..zero.unwrap_or_default()];
-    let before = match has_mark_of_utf_16 {
-        true => Cow::default(),
-        false => String::from_utf8_lossy(before),
+    let before = if has_mark_of_utf_16 {
+        Cow::default()
+    } else {
+        String::from_utf8_lossy(before)
     };
     Err(ConfigFileError {
         at: position_in(&before, before.len()),

@@ -51,9 +51,10 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Creates a reader with no assigned partitions. `known` lists the existing partitions.
     pub fn new(options: &'a Consume, known: &[i32]) -> Self {
-        let wanted = match options.until_end {
-            true => known.to_vec(),
-            false => Vec::new(),
+        let wanted = if options.until_end {
+            known.to_vec()
+        } else {
+            Vec::new()
         };
         let isolation = options.isolation_level;
         let lookup = |wanted| OffsetLookup {
@@ -134,9 +135,10 @@ impl<'a> Reader<'a> {
     /// Returns the exclusive end offset for printing: 0 for a partition created after startup, and
     /// `i64::MAX` without `--until-end` or while the end is unknown.
     fn end_of(&self, partition: i32) -> i64 {
-        match self.options.until_end && !self.ends.wanted.contains_key(&partition) {
-            true => self.ends.found.get(&partition).copied().unwrap_or(0),
-            false => i64::MAX,
+        if self.options.until_end && !self.ends.wanted.contains_key(&partition) {
+            self.ends.found.get(&partition).copied().unwrap_or(0)
+        } else {
+            i64::MAX
         }
     }
 
@@ -204,9 +206,10 @@ impl<'a> Reader<'a> {
         self.resolve_offsets(cluster, round)?;
         let leaders = cluster.by_leader(&self.unfinished());
         // Leaders are fetched sequentially, so an idle one must not delay one that has records.
-        let wait = match self.is_idle {
-            true => FETCH_WAIT / leaders.len().max(1) as u32,
-            false => Duration::ZERO,
+        let wait = if self.is_idle {
+            FETCH_WAIT / leaders.len().max(1) as u32
+        } else {
+            Duration::ZERO
         };
         for (leader, partitions) in leaders {
             if self.has_enough() {

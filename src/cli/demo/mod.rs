@@ -86,9 +86,10 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     stopper.await_request();
     let stopping = printer.print("\nStopping: ");
     let status = broker.stop()?;
-    let done = match status.success() {
-        true => format!("the broker flushed, sealed and ended ({status}).\n"),
-        false => format!("the broker ended by itself ({status}); see its output above.\n"),
+    let done = if status.success() {
+        format!("the broker flushed, sealed and ended ({status}).\n")
+    } else {
+        format!("the broker ended by itself ({status}); see its output above.\n")
     };
     let stopped = stopping.and_then(|()| printer.print(&done));
     // After a signal, exit here: any error of the scenario was caused by stopping the broker.

@@ -293,10 +293,13 @@ fn try_one(address: SocketAddr, owner: &PortOwner) -> Result<(), String> {
         _ => format!("{address}: {error}"),
     })?;
     match owner {
-        PortOwner::Doctor(ours) => match arrived(ours, &stream) {
-            true => Ok(()),
-            false => Err(format!("something else listens at {address}")),
-        },
+        PortOwner::Doctor(ours) => {
+            if arrived(ours, &stream) {
+                Ok(())
+            } else {
+                Err(format!("something else listens at {address}"))
+            }
+        }
         PortOwner::Broker(_) => {
             drop(stream);
             let result = Client::connect(&address.to_string());

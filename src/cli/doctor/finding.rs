@@ -68,9 +68,10 @@ impl Finding {
 
     pub fn to_text(&self, width: usize, colours: bool) -> String {
         let name = format!("{:<7}", self.state.name());
-        let name = match colours {
-            true => format!("{}{name}\x1b[0m", self.state.colour()),
-            false => name,
+        let name = if colours {
+            format!("{}{name}\x1b[0m", self.state.colour())
+        } else {
+            name
         };
         let mut text = format!("  {name}  {:<width$}  {}", self.what, self.found);
         for fix in &self.fixes {

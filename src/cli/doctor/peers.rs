@@ -216,10 +216,13 @@ fn probe_peer(
     let secret = secrets.map(|secrets| &secrets.own[..]);
     let frame = probe.frame_for_peers(secret.unwrap_or_default());
     let response = exchange(&mut stream, &frame).map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => match serves_clients(&addresses) {
-            true => PeerProblem::ClientPort,
-            false => PeerProblem::Refused(from),
-        },
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
+            if serves_clients(&addresses) {
+                PeerProblem::ClientPort
+            } else {
+                PeerProblem::Refused(from)
+            }
+        }
         _ => PeerProblem::Foreign,
     })?;
     let other = secrets.and_then(|secrets| secrets.other.as_deref());

@@ -84,9 +84,10 @@ fn access(data_dir: &Path) -> Finding {
     if !data_dir.is_dir() {
         return finding(format!("{shown} does not exist yet and can be created"));
     }
-    match data_dir::is_held(data_dir) {
-        true => finding(format!("{shown} is in use by a broker")),
-        false => finding(format!("{shown} can be written, and no broker uses it")),
+    if data_dir::is_held(data_dir) {
+        finding(format!("{shown} is in use by a broker"))
+    } else {
+        finding(format!("{shown} can be written, and no broker uses it"))
     }
 }
 

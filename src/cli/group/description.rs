@@ -42,10 +42,7 @@ pub(super) type Positions = BTreeMap<PartitionOf, Position>;
 
 /// Returns the heading for a group's offsets. Share groups have start offsets, not committed ones.
 pub(super) fn offset_name(is_shared: bool) -> &'static str {
-    match is_shared {
-        true => "start",
-        false => "committed",
-    }
+    if is_shared { "start" } else { "committed" }
 }
 
 impl GroupDescription {
@@ -70,9 +67,10 @@ impl GroupDescription {
             self.state,
             self.members.len()
         ))?;
-        match positions.is_empty() && self.members.is_empty() {
-            true => Ok(()),
-            false => print_line(self.table(positions)),
+        if positions.is_empty() && self.members.is_empty() {
+            Ok(())
+        } else {
+            print_line(self.table(positions))
         }
     }
 

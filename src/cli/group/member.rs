@@ -131,9 +131,10 @@ impl Member {
     /// Sends SyncGroup and stores the assignment. Returns false if another rebalance has started.
     fn sync(&mut self, joined: &JoinGroupResponse) -> Result<bool, Failure> {
         self.assigned.clear();
-        let assignments = match joined.leader == joined.member_id {
-            true => self.assign(joined)?,
-            false => Vec::new(),
+        let assignments = if joined.leader == joined.member_id {
+            self.assign(joined)?
+        } else {
+            Vec::new()
         };
         let request = SyncGroupRequest::default()
             .with_group_id(self.coordinator.group_id())
@@ -196,10 +197,11 @@ impl Member {
             }
             check(code, None, "the group's heartbeat")?;
         }
-        Ok(match self.have_partitions_changed() {
+        Ok(if self.have_partitions_changed() {
             // The coordinator starts a rebalance when the leader rejoins.
-            true => Standing::Rebalance,
-            false => Standing::Member,
+            Standing::Rebalance
+        } else {
+            Standing::Member
         })
     }
 

@@ -116,18 +116,17 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 fn describe(group: &str, broker: &Broker) -> Result<(), Failure> {
     let mut coordinator = Coordinator::connect(&broker.bootstrap_server, group)?;
     let found = describe_any(&mut coordinator, group)?;
-    let mut positions = match found.is_shared {
-        true => shares::positions(&mut coordinator)?,
-        false => {
-            let committed = offsets::committed(&mut coordinator)?.into_iter();
-            let position = |offset| Position {
-                offset: Some(offset),
-                ..Position::default()
-            };
-            committed
-                .map(|(at, offset)| (at, position(offset)))
-                .collect()
-        }
+    let mut positions = if found.is_shared {
+        shares::positions(&mut coordinator)?
+    } else {
+        let committed = offsets::committed(&mut coordinator)?.into_iter();
+        let position = |offset| Position {
+            offset: Some(offset),
+            ..Position::default()
+        };
+        committed
+            .map(|(at, offset)| (at, position(offset)))
+            .collect()
     };
     for at in found.assigned() {
         positions.entry(at.clone()).or_default();

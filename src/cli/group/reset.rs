@@ -68,13 +68,12 @@ impl Reset {
         let named = named.transpose()?;
         let mut coordinator = Coordinator::connect(&self.broker.bootstrap_server, &self.group)?;
         let is_shared = shares::described(&mut coordinator, &self.group)?.is_some();
-        let current = match is_shared {
-            true => {
-                let positions = shares::positions(&mut coordinator)?.into_iter();
-                let starts = positions.filter_map(|(at, position)| Some((at, position.offset?)));
-                starts.collect()
-            }
-            false => offsets::committed(&mut coordinator)?,
+        let current = if is_shared {
+            let positions = shares::positions(&mut coordinator)?.into_iter();
+            let starts = positions.filter_map(|(at, position)| Some((at, position.offset?)));
+            starts.collect()
+        } else {
+            offsets::committed(&mut coordinator)?
         };
         let mut targets = Offsets::new();
         for (topic, only) in self.scope(named, &current)? {
@@ -205,9 +204,10 @@ impl Reset {
             ]);
         }
         print_line(table)?;
-        match self.execute {
-            true => Ok(()),
-            false => print_line("Nothing was changed; add --execute to apply the reset."),
+        if self.execute {
+            Ok(())
+        } else {
+            print_line("Nothing was changed; add --execute to apply the reset.")
         }
     }
 }

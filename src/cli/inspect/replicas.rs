@@ -100,9 +100,10 @@ impl Replicas {
         };
         let saved = self.saved.get(&stream.stream).copied().unwrap_or_default();
         let is_alone = set.in_sync == [self.local] && set.has_min_isr();
-        match is_alone || saved >= stream.end {
-            true => HighWatermark::Known(stream.end),
-            false => HighWatermark::AtLeast(saved.max(stream.first)),
+        if is_alone || saved >= stream.end {
+            HighWatermark::Known(stream.end)
+        } else {
+            HighWatermark::AtLeast(saved.max(stream.first))
         }
     }
 

@@ -55,11 +55,11 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
     let Some(index) = position(&local, node) else {
         return Err(format!(
             "none of {list} is known to be this node{}",
-            match ports.is_empty() {
-                true => "",
-                false =>
-                    ": the host must be this machine, and the port that of the controller \
-                          listener",
+            if ports.is_empty() {
+                ""
+            } else {
+                ": the host must be this machine, and the port that of the controller \
+                          listener"
             }
         ));
     };

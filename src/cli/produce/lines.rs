@@ -104,9 +104,10 @@ impl<R: Read> Lines<R> {
             let message = format!("{message} {number} is not valid UTF-16; --raw sends every byte");
             Error::new(ErrorKind::InvalidData, message)
         };
-        let unit_of = match big_endian {
-            true => u16::from_be_bytes,
-            false => u16::from_le_bytes,
+        let unit_of = if big_endian {
+            u16::from_be_bytes
+        } else {
+            u16::from_le_bytes
         };
         let number = self.count + 1;
         let mut units = Vec::new();

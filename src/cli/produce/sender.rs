@@ -172,9 +172,10 @@ impl<'a> Sender<'a> {
             round.served = true;
             return Ok(());
         }
-        let reply = match self.is_idempotent() {
-            true => round.note(client.call(&request))?,
-            false => Some(client.call(&request)?),
+        let reply = if self.is_idempotent() {
+            round.note(client.call(&request))?
+        } else {
+            Some(client.call(&request)?)
         };
         let topics = reply.iter().flat_map(|(_, reply)| &reply.responses);
         let mut ended = Ok(());
@@ -245,9 +246,10 @@ impl<'a> Sender<'a> {
             response.error_message.as_deref(),
             &what,
         );
-        match code.is_retriable() && (self.is_idempotent() || !is_ambiguous) {
-            true => Ok(refusal.err()),
-            false => refusal.map(|()| None),
+        if code.is_retriable() && (self.is_idempotent() || !is_ambiguous) {
+            Ok(refusal.err())
+        } else {
+            refusal.map(|()| None)
         }
     }
 

@@ -62,9 +62,10 @@ impl fmt::Display for Partitions {
                 None => write!(f, "{topic} ")?,
             }
             before = Some(topic);
-            match first == last {
-                true => write!(f, "{first}")?,
-                false => write!(f, "{first}-{last}")?,
+            if first == last {
+                write!(f, "{first}")?
+            } else {
+                write!(f, "{first}-{last}")?
             }
         }
         let rest = self.ranges().skip(RANGES_MAX);

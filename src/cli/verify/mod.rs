@@ -84,9 +84,12 @@ fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, 
     for topic in &mut metadata.topics {
         // Exit code 1 is reserved for replicas that differ.
         let checked = check(topic.error_code, None, &shown(name_of(topic)));
-        checked.map_err(|failure| match failure.is_retriable() {
-            true => failure,
-            false => Failure::usage(failure.message),
+        checked.map_err(|failure| {
+            if failure.is_retriable() {
+                failure
+            } else {
+                Failure::usage(failure.message)
+            }
         })?;
         topic.partitions.sort_by_key(|it| it.partition_index);
     }

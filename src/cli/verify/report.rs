@@ -46,9 +46,10 @@ impl Report {
         self.unreplicated += usize::from(partition.replica_nodes.len() < 2);
         self.batches_compared += outcome.batches_compared;
         for finding in outcome.findings {
-            let list = match finding.kind.is_difference() || finding.kind == Kind::Damaged {
-                true => &mut self.faults,
-                false => &mut self.not_compared,
+            let list = if finding.kind.is_difference() || finding.kind == Kind::Damaged {
+                &mut self.faults
+            } else {
+                &mut self.not_compared
             };
             list.push(Entry {
                 topic: topic.to_owned(),

@@ -485,9 +485,10 @@ impl Quorum {
     /// would wait for. A node with a hung disk must still learn the new leaders of its partitions.
     fn take_committed(&mut self) -> Vec<CommittedEntry> {
         let log = &self.node.raft.raft_log;
-        let committed = match self.leads() && is_planted("speculative state shown") {
-            true => log.last_index(),
-            false => log.committed,
+        let committed = if self.leads() && is_planted("speculative state shown") {
+            log.last_index()
+        } else {
+            log.committed
         };
         let entries = self.node.store().between(self.applied, committed);
         entries.iter().map(|entry| self.apply(entry)).collect()

@@ -441,9 +441,10 @@ fn rotate_leaders(seed: u64, counts_old_terms: bool) {
     let mut others = NODES.into_iter().filter(|id| *id != first);
     let others = [(); 2].map(|()| others.next().expect("there are three"));
     world.until(|world| others.iter().any(|id| leads(world, id)));
-    let [second, third] = match leads(&world, &others[0]) {
-        true => others,
-        false => [others[1], others[0]],
+    let [second, third] = if leads(&world, &others[0]) {
+        others
+    } else {
+        [others[1], others[0]]
     };
     world.cut.clear();
     world.isolate(second);

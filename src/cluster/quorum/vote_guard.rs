@@ -52,9 +52,10 @@ impl VoteGuard {
         if self.is_trusted {
             return 0;
         }
-        match voters.all().any(|node| self.unreported.contains(&node)) {
-            true => self.term + TERMS_FORGOTTEN_MAX,
-            false => self.term,
+        if voters.all().any(|node| self.unreported.contains(&node)) {
+            self.term + TERMS_FORGOTTEN_MAX
+        } else {
+            self.term
         }
     }
 }

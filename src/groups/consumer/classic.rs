@@ -35,9 +35,10 @@ impl ConsumerGroup {
             .as_ref()
             .and_then(|it| self.members.instance(it))
             .cloned();
-        let id = match request.member.is_empty() {
-            true => cx.new_member_id(request),
-            false => request.member.clone(),
+        let id = if request.member.is_empty() {
+            cx.new_member_id(request)
+        } else {
+            request.member.clone()
         };
         if request.member.is_empty() && request.instance.is_none() && request.takes_member_id {
             return Ok(Joined::refused(&id, GroupError::MemberIdRequired));
@@ -165,9 +166,10 @@ impl ConsumerGroup {
             .sender(&request.member, request.instance.as_ref())?;
         let classic = member.profile.classic.as_ref();
         let classic = classic.ok_or(GroupError::UnknownMember)?;
-        match member.current.epoch == request.generation {
-            true => Ok((member, classic)),
-            false => Err(GroupError::IllegalGeneration),
+        if member.current.epoch == request.generation {
+            Ok((member, classic))
+        } else {
+            Err(GroupError::IllegalGeneration)
         }
     }
 

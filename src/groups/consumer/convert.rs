@@ -32,9 +32,10 @@ impl ConsumerGroup {
         for member in group.members.values() {
             let protocol = group.protocol.as_deref().unwrap_or("");
             let metadata = member.metadata(protocol);
-            let metadata = match metadata.is_empty() {
-                true => member.protocols.first()?.1.clone(),
-                false => metadata,
+            let metadata = if metadata.is_empty() {
+                member.protocols.first()?.1.clone()
+            } else {
+                metadata
             };
             let subscription = Subscription::read(&metadata)?;
             let mut assigned = topics.identified(&read_assignment(&member.assignment)?);

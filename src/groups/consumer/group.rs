@@ -268,12 +268,11 @@ impl ConsumerGroup {
                 }
                 partitions.retain(|_, numbers| !numbers.is_empty());
             }
-            match current == member.current {
-                true => {
-                    let epochs = member.assignment_epochs.clone();
-                    self.put_current(&id, Some((current, epochs)));
-                }
-                false => self.record_current(group, &id, current),
+            if current == member.current {
+                let epochs = member.assignment_epochs.clone();
+                self.put_current(&id, Some((current, epochs)));
+            } else {
+                self.record_current(group, &id, current)
             }
         }
     }

@@ -34,9 +34,10 @@ impl ConsumerGroup {
             return self.leave_by_heartbeat(request, cx);
         }
         self.check_capacity(&request.member, cx.config.consumer.members_max, cx)?;
-        let id = match request.member.is_empty() {
-            true => cx.random_uuid().to_string().into(),
-            false => request.member.clone(),
+        let id = if request.member.is_empty() {
+            cx.random_uuid().to_string().into()
+        } else {
+            request.member.clone()
         };
         let membership = self.membership(request, &id)?;
         let known = match &membership {
@@ -81,9 +82,10 @@ impl ConsumerGroup {
         cx: &Context<'_>,
     ) -> Result<(), GroupError> {
         let is_full = self.members.len() >= members_max as usize || cx.is_full();
-        match is_full && !self.members.contains_key(member) {
-            true => Err(GroupError::GroupFull),
-            false => Ok(()),
+        if is_full && !self.members.contains_key(member) {
+            Err(GroupError::GroupFull)
+        } else {
+            Ok(())
         }
     }
 
@@ -119,9 +121,10 @@ impl ConsumerGroup {
             return Err(GroupError::FencedInstance);
         }
         // A static member that has not left may still be consuming.
-        match member.is_classic() || member.current.epoch == STATIC_LEAVE_EPOCH {
-            true => Ok(Membership::Replaces(known.clone())),
-            false => Err(GroupError::UnreleasedInstance),
+        if member.is_classic() || member.current.epoch == STATIC_LEAVE_EPOCH {
+            Ok(Membership::Replaces(known.clone()))
+        } else {
+            Err(GroupError::UnreleasedInstance)
         }
     }
 

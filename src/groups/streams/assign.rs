@@ -170,9 +170,10 @@ impl Assigner {
 
     fn assign_task(&mut self, member: usize, task: &Task, is_active: bool) {
         let assignment = &mut self.assignments[member];
-        match is_active {
-            true => assignment.active.insert(task.clone()),
-            false => assignment.standby.insert(task.clone()),
+        if is_active {
+            assignment.active.insert(task.clone())
+        } else {
+            assignment.standby.insert(task.clone())
         };
         let index = self.process_of[member];
         let process = &mut self.processes[index];

@@ -131,9 +131,10 @@ impl StreamsGroup {
         let is_known = self.members.contains_key(&request.member)
             || instance.is_some_and(|instance| self.members.instance(instance).is_some());
         let is_full = self.members.len() >= cx.config.streams.members_max as usize || cx.is_full();
-        match request.epoch == 0 && is_full && !is_known {
-            true => Err(GroupError::GroupFull),
-            false => Ok(()),
+        if request.epoch == 0 && is_full && !is_known {
+            Err(GroupError::GroupFull)
+        } else {
+            Ok(())
         }
     }
 
@@ -164,9 +165,10 @@ impl StreamsGroup {
     ) -> Result<Option<Configured>, GroupError> {
         let version = self.configured.as_ref().map(|(version, _)| *version);
         let is_known = version == Some(cx.topics.version());
-        match is_known && self.topology.as_ref() == Some(topology) {
-            true => Ok(None),
-            false => configure(topology, cx.topics).map(Some),
+        if is_known && self.topology.as_ref() == Some(topology) {
+            Ok(None)
+        } else {
+            configure(topology, cx.topics).map(Some)
         }
     }
 
@@ -347,10 +349,11 @@ fn check_tasks(
     };
     let owned = request.owned.iter();
     let mut tasks = owned.flat_map(|owned| owned.active.iter().chain(&owned.standby));
-    match tasks.all(|task| ready.has_task(task)) {
-        true => Ok(()),
-        false => Err(GroupError::InvalidRequest(
+    if tasks.all(|task| ready.has_task(task)) {
+        Ok(())
+    } else {
+        Err(GroupError::InvalidRequest(
             "The topology has no such subtopology, or the subtopology no such task.",
-        )),
+        ))
     }
 }

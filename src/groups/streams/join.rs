@@ -33,9 +33,10 @@ impl StreamsGroup {
                 .ok_or(GroupError::UnknownMember);
         };
         if request.epoch != 0 {
-            return match *known == request.member {
-                true => check_epoch(member, request).map(|()| Membership::Known),
-                false => Err(GroupError::FencedInstance),
+            return if *known == request.member {
+                check_epoch(member, request).map(|()| Membership::Known)
+            } else {
+                Err(GroupError::FencedInstance)
             };
         }
         // A static member that has not left may still be running its tasks.

@@ -53,9 +53,10 @@ impl StreamsGroup {
             return Ok(());
         };
         let member = self.members.get(id).ok_or(GroupError::UnknownMember)?;
-        match *epoch == member.current.epoch {
-            true => Ok(()),
-            false => Err(GroupError::StaleMemberEpoch),
+        if *epoch == member.current.epoch {
+            Ok(())
+        } else {
+            Err(GroupError::StaleMemberEpoch)
         }
     }
 }

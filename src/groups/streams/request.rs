@@ -80,11 +80,12 @@ impl StreamsHeartbeat {
             .iter()
             .flat_map(|it| it.subtopologies.values());
         let mut changelogs = subtopologies.flat_map(|it| &it.changelogs);
-        match changelogs.any(|topic| topic.partitions != 0) {
-            true => Err(GroupError::InvalidTopology(
+        if changelogs.any(|topic| topic.partitions != 0) {
+            Err(GroupError::InvalidTopology(
                 "Changelog topics must have an undefined partition count.",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -153,9 +153,10 @@ impl Walk {
 
     fn add_client(&mut self, is_classic: bool) {
         self.names += 1;
-        let id = match is_classic {
-            true => String::new(),
-            false => format!("new-{}", self.names),
+        let id = if is_classic {
+            String::new()
+        } else {
+            format!("new-{}", self.names)
         };
         let client = Client {
             is_classic,
@@ -173,9 +174,10 @@ impl Walk {
         };
         let mut leave_for_good = heartbeat(&removed.id, 0, &[]);
         leave_for_good.epoch = -1;
-        self.world.send(match removed.is_classic {
-            true => leave(&removed.id, None),
-            false => GroupRequest::Beat(Box::new(leave_for_good)),
+        self.world.send(if removed.is_classic {
+            leave(&removed.id, None)
+        } else {
+            GroupRequest::Beat(Box::new(leave_for_good))
         });
     }
 

@@ -243,9 +243,10 @@ fn a_group_outlives_its_last_offset_until_it_is_deleted_or_expires() {
         world.flush();
 
         assert_eq!((world.state(), world.fetched().len()), ("Empty", 0));
-        match expires {
-            true => world.check_expiry(),
-            false => assert_eq!(world.call(delete()), GroupResponse::Deleted(Ok(()))),
+        if expires {
+            world.check_expiry()
+        } else {
+            assert_eq!(world.call(delete()), GroupResponse::Deleted(Ok(())))
         }
         assert_eq!(world.state(), "gone");
     }

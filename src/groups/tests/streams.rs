@@ -298,9 +298,10 @@ fn an_older_epoch_commits_only_tasks_that_the_member_has_owned_since() {
     let (_, kept) = world.reconcile_tasks("a", 2, &all);
     world.reconcile_tasks("a", 2, &kept);
     let (_, given) = world.reconcile_tasks("b", 3, &none);
-    let (of_a, of_b) = match kept.active.contains(&("0".into(), 0)) {
-        true => ("a", "b"),
-        false => ("b", "a"),
+    let (of_a, of_b) = if kept.active.contains(&("0".into(), 0)) {
+        ("a", "b")
+    } else {
+        ("b", "a")
     };
     assert_eq!(given.len(), 1);
 

@@ -212,9 +212,10 @@ impl Cleaner {
                 }
             }
             Phase::Ending(job) => {
-                let is_done = match job.is_rewritten() {
-                    true => self.is_rewrite_staged(),
-                    false => self.relocate(job, context.writer),
+                let is_done = if job.is_rewritten() {
+                    self.is_rewrite_staged()
+                } else {
+                    self.relocate(job, context.writer)
                 };
                 if is_done {
                     self.end(job, &mut context.writer.catalog);
@@ -366,9 +367,10 @@ impl Cleaner {
     fn next_request(&self, cursor: &Cursor, catalog: &Catalog) -> Option<ReadRequest> {
         let (stream, part) = next_part(cursor, catalog)?;
         // Rewrites run on another thread, so they can take more at a time.
-        let (bytes_max, entries_max) = match cursor.job.is_rewritten() {
-            true => (REWRITTEN_READ, REWRITTEN_ENTRIES),
-            false => (self.read_bytes, usize::MAX),
+        let (bytes_max, entries_max) = if cursor.job.is_rewritten() {
+            (REWRITTEN_READ, REWRITTEN_ENTRIES)
+        } else {
+            (self.read_bytes, usize::MAX)
         };
         Some(ReadRequest {
             token: CLEANING,

@@ -108,10 +108,13 @@ impl Cleaner {
         };
         match (self.phase, flow) {
             (Phase::Paging(_) | Phase::MergePaging(_) | Phase::Reading(_), _) => false,
-            (Phase::Staging(_) | Phase::Ending(_), Some(flow)) => match self.gathered.is_empty() {
-                true => flow.is_done(),
-                false => flow.may_take(SLICE_BYTES.0),
-            },
+            (Phase::Staging(_) | Phase::Ending(_), Some(flow)) => {
+                if self.gathered.is_empty() {
+                    flow.is_done()
+                } else {
+                    flow.may_take(SLICE_BYTES.0)
+                }
+            }
             (Phase::Staging(_) | Phase::Ending(_), None) => may_stage(),
             (Phase::Idle, _) => {
                 let files = &writer.files;

@@ -48,9 +48,10 @@ fn walk(bytes: &[u8], mut refused: impl FnMut(u64) -> bool) -> (Vec<(u64, i64, u
             at,
             errno: 5,
         };
-        match (at.0..end).step_by(UNIT).any(&mut refused) {
-            true => rescan.on_read(Err(error)),
-            false => rescan.on_read(Ok(&bytes[at.0 as usize..end as usize])),
+        if (at.0..end).step_by(UNIT).any(&mut refused) {
+            rescan.on_read(Err(error))
+        } else {
+            rescan.on_read(Ok(&bytes[at.0 as usize..end as usize]))
         }
     }
     let lost = rescan.lost;

@@ -101,9 +101,10 @@ fn resolve_conflicts(
             let (number, groups) = claimant.held;
             let owner = owners.get(&number).map(|owner| owner.held.1);
             let taken = numbered.segments.contains_key(&number) || Some(groups) <= owner;
-            contender = match taken {
-                true => claimant.next(),
-                false => owners.insert(number, claimant).and_then(Claimant::next),
+            contender = if taken {
+                claimant.next()
+            } else {
+                owners.insert(number, claimant).and_then(Claimant::next)
             };
         }
     }

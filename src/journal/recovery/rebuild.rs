@@ -296,10 +296,10 @@ impl<'a> Rebuild<'a> {
         for (stream, first, part) in due.collect::<Vec<_>>() {
             let pieces = self.boot_index().unfold(stream, &part)?;
             let kept = pieces.iter().filter(|piece| piece.end > first);
-            let end = kept.fold(first, |end, piece| match piece.first <= end {
-                true => piece.end,
-                false => end,
-            });
+            let end = kept.fold(
+                first,
+                |end, piece| if piece.first <= end { piece.end } else { end },
+            );
             if end == part.end {
                 self.catalog.replace(stream, 0, pieces);
             }

@@ -315,9 +315,10 @@ fn probe(reader: &mut Reader<'_>, at: u64, incarnation: u64) -> Result<Probe, Jo
         intact,
         unreadable: !intact && reader.bad_blocks_in(at..at + u64::from(header.length)) > 0,
     };
-    Ok(match intact {
-        true => Probe::Intact(found),
-        false => Probe::Damaged(Some(found)),
+    Ok(if intact {
+        Probe::Intact(found)
+    } else {
+        Probe::Damaged(Some(found))
     })
 }
 
@@ -422,9 +423,12 @@ pub fn scan(
         let group = found.filter(|group| {
             let header = &group.header;
             // An adjacent group must be the direct successor. After a gap, at least one is lost.
-            let linked = previous.is_none_or(|(sequence, sum)| match at == end {
-                true => header.sequence.0 == sequence.0 + 1 && header.previous == sum,
-                false => header.sequence.0 > sequence.0 + 1,
+            let linked = previous.is_none_or(|(sequence, sum)| {
+                if at == end {
+                    header.sequence.0 == sequence.0 + 1 && header.previous == sum
+                } else {
+                    header.sequence.0 > sequence.0 + 1
+                }
             });
             header.segment == filter.segment
                 && header.session >= filter.session

@@ -168,9 +168,10 @@ impl Source {
                 .unwrap_or_default()
                 .into_iter();
             // If the bytes differ from what the scan read, all payloads count as lost.
-            let bytes = match group.intact {
-                true => &[],
-                false => bytes_of(&mut reader, group)?.unwrap_or_default(),
+            let bytes = if group.intact {
+                &[]
+            } else {
+                bytes_of(&mut reader, group)?.unwrap_or_default()
             };
             let fits = |row: &Row, at| payload_of(bytes, row, at).is_some_and(|it| row.matches(it));
             seen.extend(rows.map(|(row, at)| FoundRow {

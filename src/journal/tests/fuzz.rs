@@ -275,12 +275,13 @@ fn state(random: &mut Random) -> Vec<u8> {
     for number in 0..random.below(12) as i64 {
         let segment = 100 * number as u32 + random.below(20) as u32;
         let plain = part(number * 10, segment + 2);
-        parts.push(match random.one_in(2) {
-            true => plain.folded_with(&part(
+        parts.push(if random.one_in(2) {
+            plain.folded_with(&part(
                 number * 10 + 5,
                 segment + 3 + random.below(70) as u32,
-            )),
-            false => plain,
+            ))
+        } else {
+            plain
         });
     }
     let mut bytes = Vec::new();

@@ -99,9 +99,10 @@ fn check(world: &mut World, originals: &[Staged], reached: i64) {
     for staged in originals.iter().filter(|staged| staged.first < end.0) {
         let at = slices.partition_point(|slice| slice.head.end().0 <= staged.first);
         let (found, first) = (&slices[at], Index(staged.first));
-        let is_rewritten = match found.head.is_hole() {
-            true => !stays(first),
-            false => stays(first) && found.payload == staged.payload[..KEPT],
+        let is_rewritten = if found.head.is_hole() {
+            !stays(first)
+        } else {
+            stays(first) && found.payload == staged.payload[..KEPT]
         };
         let is_old = found.payload == staged.payload;
         assert!(

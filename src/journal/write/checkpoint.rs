@@ -104,9 +104,10 @@ impl Checkpoints {
             self.saved_from = staged;
         }
         let next = self.cursor;
-        let until = match self.all_streams {
-            true => slots,
-            false => next.saturating_add(share).min(slots),
+        let until = if self.all_streams {
+            slots
+        } else {
+            next.saturating_add(share).min(slots)
         };
         self.round = Round::Streams { next, until };
         self.slots = slots;

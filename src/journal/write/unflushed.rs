@@ -107,9 +107,10 @@ impl Unflushed {
 
     /// Returns the earliest flush deadline, or `None` if a flush is in flight or none is needed.
     pub fn flush_by(&self) -> Option<Ticks> {
-        match self.is_flushing() {
-            true => None,
-            false => self.written().map(|range| range.flush_by).min(),
+        if self.is_flushing() {
+            None
+        } else {
+            self.written().map(|range| range.flush_by).min()
         }
     }
 

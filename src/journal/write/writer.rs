@@ -272,9 +272,10 @@ impl Writer {
     ) -> Result<usize, JournalError> {
         let removals = self.settings.segment_bytes.as_usize() / REMOVALS_SHARE;
         if need == Need::Data {
-            return match self.files.is_in_reserve() {
-                true => Err(self.files.why_no_segment()),
-                false => Ok(removals),
+            return if self.files.is_in_reserve() {
+                Err(self.files.why_no_segment())
+            } else {
+                Ok(removals)
             };
         }
         if self.appender.fit(length, reserve + removals) == Fit::NextSegment {

@@ -77,9 +77,10 @@ impl Groups {
         }
         let leader = group.members.keys().next().cloned().unwrap_or_default();
         let member = |id: &String| JoinGroupResponseMember::default().with_member_id(text(id));
-        let members = match leader == id {
-            true => group.members.keys().map(member).collect(),
-            false => Vec::new(),
+        let members = if leader == id {
+            group.members.keys().map(member).collect()
+        } else {
+            Vec::new()
         };
         JoinGroupResponse::default()
             .with_generation_id(group.generation)

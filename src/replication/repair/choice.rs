@@ -70,9 +70,10 @@ impl RepairTarget<'_> {
             return false;
         }
         let is_certain = !self.is_incomplete || self.range.row.is_some();
-        let anchor = match is_certain {
-            true => epoch_at(self.local, Offset::from(head.first).max(self.from)),
-            false => epoch_at(self.local, self.range.end),
+        let anchor = if is_certain {
+            epoch_at(self.local, Offset::from(head.first).max(self.from))
+        } else {
+            epoch_at(self.local, self.range.end)
         };
         let fits = anchor.is_none_or(|it| epoch == it || !is_certain && epoch < it);
         let shares_epoch = |(shared, _): &(LeaderEpoch, Offset)| {

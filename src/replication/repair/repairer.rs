@@ -249,10 +249,11 @@ impl Repairer {
         }
         if let Some(from) = context.partitions.damage_due(stream, context.now.ticks) {
             let range = context.partitions.damaged_at(stream, from)?;
-            self.read = match range.is_intact() {
+            self.read = if range.is_intact() {
                 // The rows are read only for their index, which a replacement needs in memory.
-                true => (context.journal).read_rows(stream, from.into(), range.end.into()),
-                false => context.journal.verify(stream, from.into()),
+                (context.journal).read_rows(stream, from.into(), range.end.into())
+            } else {
+                context.journal.verify(stream, from.into())
             };
             return Some(Step::Verify(from));
         }

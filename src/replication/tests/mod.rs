@@ -476,9 +476,10 @@ impl Cluster {
             let partitions = &node.world.partitions;
             for stream in streams.iter().filter(|it| partitions.contains(**it)) {
                 let facts = node.world.facts(*stream);
-                let now = match facts.log_start == facts.end {
-                    true => 0,
-                    false => facts.high_watermark.0,
+                let now = if facts.log_start == facts.end {
+                    0
+                } else {
+                    facts.high_watermark.0
                 };
                 let before = node.visible.insert(*stream, now).unwrap_or(0);
                 assert!(

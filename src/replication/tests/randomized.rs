@@ -148,9 +148,10 @@ impl Cluster {
         for node in &mut self.nodes {
             if node.replicator.is_some() && node.world.partitions.contains(stream) {
                 let end = node.world.facts(stream).high_watermark.0;
-                let before = match self.random.one_in(2) {
-                    true => end,
-                    false => self.random.below(end as u64 + 1) as i64,
+                let before = if self.random.one_in(2) {
+                    end
+                } else {
+                    self.random.below(end as u64 + 1) as i64
                 };
                 // This succeeds only on the leader.
                 let _ = node.world.trim_of(stream, Some(before));

@@ -88,9 +88,10 @@ impl Server {
             return self.done(actions);
         }
         let number = ListenerId((message % 1_000) as u32);
-        match message >= TO_SHUT {
-            true => actions.shut.push(number),
-            false => actions.open.push(number),
+        if message >= TO_SHUT {
+            actions.shut.push(number)
+        } else {
+            actions.open.push(number)
         }
         if from == self.id {
             self.done(actions);

@@ -86,9 +86,10 @@ impl BlockedSender {
     ) {
         assert!(self.is_receiving, "received unasked");
         self.received += count;
-        match self.received < EARLY.len() {
-            true => actions.receive.push(receive_request(connection)),
-            false => actions.close.push((connection, false)),
+        if self.received < EARLY.len() {
+            actions.receive.push(receive_request(connection))
+        } else {
+            actions.close.push((connection, false))
         }
     }
 

@@ -68,9 +68,10 @@ fn bind_all(requests: &[Bind], layout: PortLayout, shared: &Mutex<SharedListener
         let addresses = resolve(&request.host, request.port);
         let addresses = addresses
             .map_err(|error| refused(format!("the host {} is not known: {error}", request.host)))?;
-        let listeners = match layout.is_by_shard {
-            true => Listeners::bind_each(&addresses, layout.shards),
-            false => Listeners::bind(&addresses, layout.cores),
+        let listeners = if layout.is_by_shard {
+            Listeners::bind_each(&addresses, layout.shards)
+        } else {
+            Listeners::bind(&addresses, layout.cores)
         };
         let listeners = listeners.map_err(|error| refused(error_message(&error, layout)))?;
         warn_of_absent(&request.host, &addresses, listeners.addresses());
@@ -95,9 +96,10 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     addresses.dedup();
-    match addresses.is_empty() {
-        true => Err(io::Error::new(io::ErrorKind::NotFound, "no address")),
-        false => Ok(addresses),
+    if addresses.is_empty() {
+        Err(io::Error::new(io::ErrorKind::NotFound, "no address"))
+    } else {
+        Ok(addresses)
     }
 }
 
@@ -122,9 +124,10 @@ fn absent(addresses: &[SocketAddr], bound: &[SocketAddr]) -> Vec<IpAddr> {
 }
 
 fn error_message(BindError { address, error }: &BindError, layout: PortLayout) -> String {
-    let row = match layout.is_by_shard {
-        true => format!(" ({} ports in a row, one per shard)", layout.shards),
-        false => String::new(),
+    let row = if layout.is_by_shard {
+        format!(" ({} ports in a row, one per shard)", layout.shards)
+    } else {
+        String::new()
     };
     let advice = match error.kind() {
         io::ErrorKind::AddrInUse => "something listens there already; choose another port",

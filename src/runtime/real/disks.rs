@@ -321,9 +321,10 @@ impl Disks {
         if in_flight.peek().is_none() {
             return Wait::Others;
         }
-        match in_flight.any(InFlight::is_for_worker) {
-            true => Wait::Workers,
-            false => Wait::Device,
+        if in_flight.any(InFlight::is_for_worker) {
+            Wait::Workers
+        } else {
+            Wait::Device
         }
     }
 

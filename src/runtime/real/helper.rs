@@ -46,9 +46,10 @@ pub(super) fn start_helper<M: std::marker::Send + 'static>(
 fn run<M>(jobs: &Receiver<Job>, mailbox: &Mailbox<M>) {
     let mut removals = VecDeque::new();
     loop {
-        let job = match removals.is_empty() {
-            true => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            false => jobs.recv_timeout(STEP_WAIT),
+        let job = if removals.is_empty() {
+            jobs.recv().map_err(|_| RecvTimeoutError::Disconnected)
+        } else {
+            jobs.recv_timeout(STEP_WAIT)
         };
         match job {
             Ok(job) => removals.extend(start_job(job, mailbox)),

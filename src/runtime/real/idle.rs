@@ -56,10 +56,11 @@ impl<M: Machine> Core<M> {
     /// it does not use glommio's sleep.
     pub(super) fn sleep(&mut self) -> Result<(), RunError> {
         self.bell.mark_asleep();
-        match self.take_envelopes() {
+        if self.take_envelopes() {
             // Submit the queued operations now, so that they do not wait for other work.
-            true => self.ring.submit()?,
-            false => self.wait()?,
+            self.ring.submit()?
+        } else {
+            self.wait()?
         }
         self.bell.mark_awake();
         Ok(())

@@ -68,9 +68,10 @@ impl IdlePoll {
             Wait::Others => self.others,
             Wait::Workers => 0,
         };
-        match score >= SCORE_TO_SPIN {
-            true => self.spin_max,
-            false => Span(0),
+        if score >= SCORE_TO_SPIN {
+            self.spin_max
+        } else {
+            Span(0)
         }
     }
 
@@ -90,9 +91,10 @@ impl IdlePoll {
             Wait::Others => &mut self.others,
             Wait::Workers => return,
         };
-        *score = match waited <= self.spin_max {
-            true => (*score + 1).min(SCORE_MAX),
-            false => score.saturating_sub(1),
+        *score = if waited <= self.spin_max {
+            (*score + 1).min(SCORE_MAX)
+        } else {
+            score.saturating_sub(1)
         };
     }
 }

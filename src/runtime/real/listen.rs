@@ -194,13 +194,12 @@ impl Listeners {
     /// Takes a core's sockets for the given (local index, shard) pairs. A shared port's sockets go
     /// to the core's first caller.
     pub(super) fn take(&mut self, core: usize, shards: &[(usize, ShardId)]) -> Vec<ListenSocket> {
-        let owned: Vec<(usize, Option<usize>)> = match self.is_by_shard {
-            false => vec![(core, None)],
-            true => {
-                let shards = shards.iter();
-                let indexes = shards.map(|(local, id)| (usize::from(id.0), Some(*local)));
-                indexes.collect()
-            }
+        let owned: Vec<(usize, Option<usize>)> = if self.is_by_shard {
+            let shards = shards.iter();
+            let indexes = shards.map(|(local, id)| (usize::from(id.0), Some(*local)));
+            indexes.collect()
+        } else {
+            vec![(core, None)]
         };
         let mut entries = Vec::new();
         for (index, owner) in owned {
@@ -343,9 +342,10 @@ pub fn those_there(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
         !matches!(errno, Some(libc::EADDRNOTAVAIL | libc::EAFNOSUPPORT))
     };
     let there: Vec<SocketAddr> = addresses.iter().filter(is_there).copied().collect();
-    match there.is_empty() {
-        true => addresses.to_vec(),
-        false => there,
+    if there.is_empty() {
+        addresses.to_vec()
+    } else {
+        there
     }
 }
 

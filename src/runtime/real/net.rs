@@ -346,9 +346,10 @@ impl Net {
         };
         let borrowed = pending.into.is_none();
         let mut block = pending.into.unwrap_or_else(|| pool.take(pending.want));
-        let max = match block.is_ready() {
-            true => RECEIVE_BYTES_MAX,
-            false => FRESH_RECEIVE_BYTES_MAX,
+        let max = if block.is_ready() {
+            RECEIVE_BYTES_MAX
+        } else {
+            FRESH_RECEIVE_BYTES_MAX
         };
         let capacity = block.spare().len().min(max.as_usize());
         match receive_into(&connection.socket, &mut block, capacity) {

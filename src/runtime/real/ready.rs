@@ -32,9 +32,10 @@ pub(super) struct Round {
 
 impl Ready {
     pub(super) fn put(&mut self, number: u64, bytes: usize) {
-        let queue = match bytes <= SMALL_BYTES_MAX {
-            true => &mut self.small,
-            false => &mut self.bulk,
+        let queue = if bytes <= SMALL_BYTES_MAX {
+            &mut self.small
+        } else {
+            &mut self.bulk
         };
         queue.push_back(number);
     }

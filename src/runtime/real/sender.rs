@@ -54,9 +54,10 @@ impl Sender {
         match result {
             Ok(count) => {
                 target.outgoing.advance(count);
-                match count < bytes {
-                    true => Progress::Blocked,
-                    false => Progress::Moved(count),
+                if count < bytes {
+                    Progress::Blocked
+                } else {
+                    Progress::Moved(count)
                 }
             }
             Err(libc::EAGAIN) => Progress::Blocked,

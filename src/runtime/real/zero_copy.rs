@@ -78,9 +78,10 @@ impl Route {
     }
 
     pub(super) fn on_report(&mut self, was_copied: bool) {
-        *self = match was_copied || *self == Self::Copying {
-            true => Self::Copying,
-            false => Self::ZeroCopy,
+        *self = if was_copied || *self == Self::Copying {
+            Self::Copying
+        } else {
+            Self::ZeroCopy
         };
     }
 }

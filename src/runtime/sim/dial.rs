@@ -109,9 +109,10 @@ impl<M: Machine> World<M> {
 
     /// Drops the client's end, resetting the state machine's if it is open.
     pub(super) fn hang_up(&mut self, socket: SocketId) {
-        match self.is_machine_open(socket) {
-            true => self.reset(socket),
-            false => drop(self.links.remove(&socket)),
+        if self.is_machine_open(socket) {
+            self.reset(socket)
+        } else {
+            drop(self.links.remove(&socket))
         }
     }
 }

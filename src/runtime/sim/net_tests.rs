@@ -328,9 +328,12 @@ fn a_cut_link_holds_bytes_and_eventually_resets_the_sender() {
         let mut bench = Bench::new(3, 2, NetworkFaults::NONE);
         bench.advance(Span::millis(50));
         let connection = bench.call(0, 1).connection;
-        let cut = |net: &mut Net<Talker>| match one_way {
-            true => net.cut_one_way(1, 0),
-            false => net.cut(0, 1),
+        let cut = |net: &mut Net<Talker>| {
+            if one_way {
+                net.cut_one_way(1, 0)
+            } else {
+                net.cut(0, 1)
+            }
         };
 
         cut(&mut bench.net);

@@ -73,9 +73,10 @@ impl Shard {
             response.api_keys.clear();
         } else if let Some(connection) = self.clients.connections.get_mut(context.connection) {
             let id = client_id.as_deref().unwrap_or_default();
-            let library = match context.to.version >= 3 {
-                true => Library::of_software(&name, &version),
-                false => Library::of_client_id(id),
+            let library = if context.to.version >= 3 {
+                Library::of_software(&name, &version)
+            } else {
+                Library::of_client_id(id)
             };
             connection.view.identify(library, id);
             let (id, client_id) = (context.connection, client_id.as_ref());

@@ -114,9 +114,10 @@ fn transaction_version(metadata: &Metadata, is_multi_node: bool) -> i16 {
     let set = metadata.broker_overrides(FEATURES).get(TRANSACTIONS.name);
     let level = set.and_then(|level| level.parse().ok());
     let level = level.unwrap_or(TRANSACTIONS.max);
-    match is_multi_node && metadata.metadata_version() < EPOCH_BUMP_VERSION {
-        true => level.min(TRANSACTIONS.max - 1),
-        false => level,
+    if is_multi_node && metadata.metadata_version() < EPOCH_BUMP_VERSION {
+        level.min(TRANSACTIONS.max - 1)
+    } else {
+        level
     }
 }
 

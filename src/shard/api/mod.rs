@@ -417,9 +417,10 @@ impl Shard {
         index: i32,
     ) -> Result<PartitionLocation, ApiError> {
         let place = self.find_partition(topic, index)?;
-        match self.metadata.is_led_here(place) {
-            true => Ok(place),
-            false => Err(ApiError::from(LogError::NotLeader)),
+        if self.metadata.is_led_here(place) {
+            Ok(place)
+        } else {
+            Err(ApiError::from(LogError::NotLeader))
         }
     }
 

@@ -69,9 +69,10 @@ impl Shard {
         if !(min..=max).contains(&level) {
             return refused(format!("this version has {min} to {max}"));
         }
-        let may_downgrade = match version >= UPGRADE_TYPE_SINCE {
-            true => update.upgrade_type != UPGRADE,
-            false => update.allow_downgrade,
+        let may_downgrade = if version >= UPGRADE_TYPE_SINCE {
+            update.upgrade_type != UPGRADE
+        } else {
+            update.allow_downgrade
         };
         if level < present && !may_downgrade {
             return refused(format!(

@@ -356,9 +356,10 @@ impl Connections {
             return;
         };
         connection.closing = true;
-        match wants_reset && connection.may_be_reset(now) {
-            true => self.resets.push(id),
-            false => self.closes.push((id, false)),
+        if wants_reset && connection.may_be_reset(now) {
+            self.resets.push(id)
+        } else {
+            self.closes.push((id, false))
         }
     }
 

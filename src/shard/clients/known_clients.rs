@@ -156,13 +156,12 @@ impl Clients {
         let Some(connection) = self.connections.get_mut(context.connection) else {
             return false;
         };
-        let hints = match connection.view.library().splits_connections() {
-            true => {
-                let client_id = client_id.map_or("", |id| id);
-                let client = ClientIdentity::new(connection.peer.ip(), client_id);
-                self.known_clients.hints_for(client, turn.now.ticks)
-            }
-            false => ClientHints::default(),
+        let hints = if connection.view.library().splits_connections() {
+            let client_id = client_id.map_or("", |id| id);
+            let client = ClientIdentity::new(connection.peer.ip(), client_id);
+            self.known_clients.hints_for(client, turn.now.ticks)
+        } else {
+            ClientHints::default()
         };
         let subject = MetadataScope::of(request, context.to.version);
         let sees_shards = connection.view.decide(subject, hints);

@@ -52,9 +52,10 @@ impl Clients {
         if !migrates || connection.migrate_to.is_some() {
             return false;
         }
-        let first = match connection.view.follows_ids() {
-            true => connection.steering.initial_target(owner, local),
-            false => None,
+        let first = if connection.view.follows_ids() {
+            connection.steering.initial_target(owner, local)
+        } else {
+            None
         };
         connection.migrate_to = first.or_else(|| connection.steering.note(owner, local, now));
         connection.migrate_to.is_some()

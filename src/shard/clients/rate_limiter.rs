@@ -42,9 +42,10 @@ impl RateLimiter {
     pub fn check(&self, now: Ticks) -> Result<Ticks, Ticks> {
         let one = Span(Span::seconds(1).0 / self.per_second);
         let full_at = self.full_at.max(now) + one;
-        match full_at.since(now) > BURST {
-            true => Err(Ticks(full_at.0 - BURST.0)),
-            false => Ok(full_at),
+        if full_at.since(now) > BURST {
+            Err(Ticks(full_at.0 - BURST.0))
+        } else {
+            Ok(full_at)
         }
     }
 

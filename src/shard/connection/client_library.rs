@@ -151,10 +151,13 @@ impl Library {
             (Self::Franz { .. }, MetadataScope::Topics { .. }) => Role::Worker,
             // The client is about to query every broker.
             (Self::Franz { .. }, MetadataScope::Brokers) => Role::Observer,
-            (Self::Franz { lists_by_topics }, MetadataScope::AllTopics) => match lists_by_topics {
-                true => Role::Observer,
-                false => Role::Unclear,
-            },
+            (Self::Franz { lists_by_topics }, MetadataScope::AllTopics) => {
+                if lists_by_topics {
+                    Role::Observer
+                } else {
+                    Role::Unclear
+                }
+            }
             (Self::Rdkafka { .. } | Self::Aiokafka, _) if activity == Activity::Data => {
                 Role::Worker
             }

@@ -237,9 +237,10 @@ impl Inbound {
         let rest = waiting.get(PREFIX..);
         let key = rest.and_then(|rest| rest.first_chunk());
         let key = key.map(|bytes| i16::from_be_bytes(*bytes));
-        match key.is_none_or(|key| key == PRODUCE) {
-            true => self.max,
-            false => self.other_max,
+        if key.is_none_or(|key| key == PRODUCE) {
+            self.max
+        } else {
+            self.other_max
         }
     }
 

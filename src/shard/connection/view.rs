@@ -63,9 +63,10 @@ impl View {
 
     /// Decides whether the response to this Metadata request lists shards.
     pub fn decide(&mut self, scope: MetadataScope, hints: ClientHints) -> bool {
-        let role = match self.is_worker_by_id {
-            true => Role::Worker,
-            false => self.library().role(scope, self.activity, self.has_listed),
+        let role = if self.is_worker_by_id {
+            Role::Worker
+        } else {
+            self.library().role(scope, self.activity, self.has_listed)
         };
         self.has_listed |= !matches!(scope, MetadataScope::Topics { .. });
         let queries_all = self.activity == Activity::QueriesAllBrokers || hints.asks_every_broker;

@@ -221,9 +221,10 @@ impl Acks {
         };
         let late = late.map(|(token, waits)| {
             let is_batch = waits.as_ref().is_some_and(|(id, _)| is_batch(id));
-            match is_batch && under_min_isr.contains(&token) {
-                true => (token, LogError::NotEnoughReplicasAfterAppend),
-                false => (token, LogError::TimedOut),
+            if is_batch && under_min_isr.contains(&token) {
+                (token, LogError::NotEnoughReplicasAfterAppend)
+            } else {
+                (token, LogError::TimedOut)
             }
         });
         for (token, error) in late.collect::<Vec<_>>() {

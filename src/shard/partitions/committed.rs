@@ -49,9 +49,10 @@ impl Owner {
                 return;
             }
         }
-        let first = match knows_all {
-            true => end,
-            false => first.max(Index(end.0 - ENTRIES_MAX)),
+        let first = if knows_all {
+            end
+        } else {
+            first.max(Index(end.0 - ENTRIES_MAX))
         };
         if before.is_some_and(|(oldest, _)| oldest < first) {
             // A failed trim only wastes a few bytes until the next shutdown.

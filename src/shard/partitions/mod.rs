@@ -187,9 +187,10 @@ impl Owner {
                 self.compactor.read_ended(done);
                 continue;
             }
-            match done.token.0 >= FIRST_READ {
-                true => self.follower_reads.push(done),
-                false => self.read_finished(done, &mut turn.outbox),
+            if done.token.0 >= FIRST_READ {
+                self.follower_reads.push(done)
+            } else {
+                self.read_finished(done, &mut turn.outbox)
             }
         }
         self.compact(turn);
@@ -219,9 +220,10 @@ impl Owner {
     /// Fails pending appends with NOT_LEADER_OR_FOLLOWER after this replica has lost leadership.
     pub fn depose(&mut self, tokens: Vec<AckToken>, out: &mut Outbox) {
         for token in tokens {
-            match is_planted("old leader acknowledges") {
-                true => self.acks.durable(token, out),
-                false => self.acks.failed(token, LogError::NotLeader, out),
+            if is_planted("old leader acknowledges") {
+                self.acks.durable(token, out)
+            } else {
+                self.acks.failed(token, LogError::NotLeader, out)
             }
         }
         // Retry the batches that wait for journal capacity, so that they get the error too.
@@ -243,9 +245,10 @@ impl Owner {
     /// may have led meanwhile. Such errors are not retriable: a consumer would reset its offset,
     /// and some producers fail.
     fn not_leader_if_stale(&self, error: LogError, stream: StreamId) -> LogError {
-        match self.may_be_stale && self.partitions.is_shared(stream) {
-            true => LogError::NotLeader,
-            false => error,
+        if self.may_be_stale && self.partitions.is_shared(stream) {
+            LogError::NotLeader
+        } else {
+            error
         }
     }
 

@@ -40,9 +40,10 @@ impl Peers {
         let missing = peers.filter_map(|peer| {
             let contact = self.contact(peer.node)?;
             let silence = now.ticks.since(contact.last_received).0 / 1_000_000;
-            let address = match peer.host.contains(':') {
-                true => format!("[{}]:{}", peer.host, peer.port),
-                false => format!("{}:{}", peer.host, peer.port),
+            let address = if peer.host.contains(':') {
+                format!("[{}]:{}", peer.host, peer.port)
+            } else {
+                format!("{}:{}", peer.host, peer.port)
             };
             contact.link.is_none().then(|| Awaited {
                 node: peer.node.0,

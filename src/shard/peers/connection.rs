@@ -97,9 +97,10 @@ impl PeerConnection {
     /// Allows large frames, now that the peer has proven the secret.
     pub fn authenticate(&mut self, purpose: Purpose) {
         self.uses_fragments = purpose != Purpose::Legacy;
-        self.inbound.set_peer_max(match self.uses_fragments {
-            true => LINK_FRAME_BYTES_MAX,
-            false => FRAME_BYTES_MAX,
+        self.inbound.set_peer_max(if self.uses_fragments {
+            LINK_FRAME_BYTES_MAX
+        } else {
+            FRAME_BYTES_MAX
         });
     }
 

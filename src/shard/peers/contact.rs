@@ -83,9 +83,10 @@ impl Contact {
     /// redialling immediately. If the node seems to lack the shard, keeps the normal backoff, since
     /// it may restart with more.
     pub(super) fn missed(&mut self, remote: ShardId, local: ShardId, now: Ticks) {
-        self.misses = match remote < local {
-            true => self.misses.saturating_add(1),
-            false => 0,
+        self.misses = if remote < local {
+            self.misses.saturating_add(1)
+        } else {
+            0
         };
         if self.misses < MISSES_PER_SHARD_MAX * (u32::from(local.0) + 1) {
             self.dial_at = now;

@@ -281,9 +281,10 @@ impl Peers {
         let hello = self.hello(node, turn);
         let mut greeting = hello.encode();
         purpose.append_to(&mut greeting);
-        let stage = match self.local_node > node {
-            true => Stage::Probing(hello),
-            false => Stage::HelloSent(hello),
+        let stage = if self.local_node > node {
+            Stage::Probing(hello)
+        } else {
+            Stage::HelloSent(hello)
         };
         let connection = PeerConnection::new(stage, None, turn.now.ticks);
         self.connections.insert(id, connection);

@@ -183,9 +183,10 @@ impl SharePartitionManager {
         let from = fetched.plan.from.0;
         let acquired = partition.acquire(from, &batches_of(&fetched), &acquirer);
         let has_moved = !fetched.batches.is_empty() && partition.next() != Some(from);
-        match acquired.is_empty() {
-            true => self.persist_start(&key, turn),
-            false => self.alarm.set(Some(acquirer.until), turn),
+        if acquired.is_empty() {
+            self.persist_start(&key, turn)
+        } else {
+            self.alarm.set(Some(acquirer.until), turn)
         }
         let reply = &mut fetch.replies[index];
         let delivered = fetched.batches.into_iter();

@@ -176,14 +176,13 @@ impl SharePartitionManager {
             keys: keys.clone(),
             read: fetch.read,
         };
-        match waits {
-            true => {
-                self.waiting.insert(caller, waiting);
-                if should_wake {
-                    self.wake_member(caller, turn);
-                }
+        if waits {
+            self.waiting.insert(caller, waiting);
+            if should_wake {
+                self.wake_member(caller, turn);
             }
-            false => self.end_read(waiting.read, turn),
+        } else {
+            self.end_read(waiting.read, turn)
         }
         keys.iter().for_each(|key| self.close_if_idle(key));
     }

@@ -66,9 +66,10 @@ impl SharePartitionManager {
         let result = match (found, facts) {
             (Some(Ok(QueryResult::Offset(OffsetFound { offset, .. }))), Some(facts)) => {
                 // No record is that recent, so start at the high watermark.
-                let start = match offset < 0 {
-                    true => facts.high_watermark,
-                    false => Offset(offset),
+                let start = if offset < 0 {
+                    facts.high_watermark
+                } else {
+                    Offset(offset)
                 };
                 let empty = Saved {
                     start: -1,

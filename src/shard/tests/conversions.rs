@@ -138,9 +138,10 @@ fn fetching_a_zstd_topic_before_version_10_fails() {
         broker.create_topic_with(topic, 1, &[("compression.type", topic)]);
         for version in [4, 9, 10] {
             let response = broker.call(socket, &fetch_of(&[(topic, 0, 0)], 0, 0), version);
-            let expected = match refused && version < 10 {
-                true => ErrorCode::UnsupportedCompressionType,
-                false => ErrorCode::None,
+            let expected = if refused && version < 10 {
+                ErrorCode::UnsupportedCompressionType
+            } else {
+                ErrorCode::None
             };
             let part = &response.responses[0].partitions[0];
             assert_eq!(part.error_code, expected.code(), "{topic} {version}");

@@ -140,9 +140,10 @@ fn a_group_that_reads_committed_records_gets_no_others() {
         assert_eq!(producer.end(&mut broker, commits), 0);
         let (_, reply) = broker.reply::<ShareFetchRequest>(a.socket, 1);
         let values = super::shares::values_of(fetched_partition(reply));
-        match commits {
-            true => assert_eq!(values, [one(value, 1)]),
-            false => assert_eq!(values, []),
+        if commits {
+            assert_eq!(values, [one(value, 1)])
+        } else {
+            assert_eq!(values, [])
         }
     }
     assert_eq!(a.acknowledge(&mut broker, &[(2, 2, ACCEPT)]), 0);

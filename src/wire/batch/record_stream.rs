@@ -90,10 +90,13 @@ impl RecordStream {
                     count if count & 1 == 0 => self.header(count >> 1, tally)?,
                     _ => return Err(self.malformed()),
                 },
-                Next::HeaderKey(left) => match self.field()? {
-                    true => Next::HeaderValue(left),
-                    false => return Err(self.malformed()),
-                },
+                Next::HeaderKey(left) => {
+                    if self.field()? {
+                        Next::HeaderValue(left)
+                    } else {
+                        return Err(self.malformed());
+                    }
+                }
                 Next::HeaderValue(left) => {
                     self.field()?;
                     self.header(left.saturating_sub(1), tally)?
@@ -149,9 +152,10 @@ impl RecordStream {
             return Ok(false);
         }
         self.to_skip = decode_length(length);
-        match length & 1 == 0 && self.to_skip <= self.left {
-            true => Ok(true),
-            false => Err(self.malformed()),
+        if length & 1 == 0 && self.to_skip <= self.left {
+            Ok(true)
+        } else {
+            Err(self.malformed())
         }
     }
 
@@ -175,9 +179,10 @@ impl RecordStream {
             }
         }
         let mut bytes = Cursor::new(&bytes);
-        let number = match is_long {
-            true => bytes.uvarlong(),
-            false => bytes.uvarint().map(u64::from),
+        let number = if is_long {
+            bytes.uvarlong()
+        } else {
+            bytes.uvarint().map(u64::from)
         };
         number.map_err(|_| self.malformed())
     }

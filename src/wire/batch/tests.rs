@@ -378,9 +378,10 @@ fn marks_are_walked_in_steps_however_large_a_record_is() {
 
         let (mut steps, mut times) = (1, Vec::new());
         while times.len() < 2 {
-            match walk.walk_until(steps << 20).unwrap() {
-                true => times.push(walk.next().unwrap().unwrap().timestamp),
-                false => steps += 1,
+            if walk.walk_until(steps << 20).unwrap() {
+                times.push(walk.next().unwrap().unwrap().timestamp)
+            } else {
+                steps += 1
             }
         }
 

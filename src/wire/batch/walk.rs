@@ -368,9 +368,10 @@ fn long_varint(bytes: &[u8], at: usize, is_long: bool) -> Option<(u64, usize)> {
         return Some((number, at.wrapping_add(3)));
     }
     let mut rest = Cursor::new(bytes.get(at..)?);
-    let number = match is_long {
-        true => rest.uvarlong(),
-        false => rest.uvarint().map(u64::from),
+    let number = if is_long {
+        rest.uvarlong()
+    } else {
+        rest.uvarint().map(u64::from)
     };
     Some((number.ok()?, bytes.len().wrapping_sub(rest.remaining())))
 }

@@ -150,9 +150,12 @@ fn text(node: Option<&Node>) -> String {
         Some(Node::List(items)) if items.is_empty() => "[]".into(),
         Some(node) => {
             let leaves = node.leaves().into_iter();
-            let leaves = leaves.map(|leaf| match leaf.path.is_empty() {
-                true => leaf.text,
-                false => format!("{}={}", leaf.path, leaf.text),
+            let leaves = leaves.map(|leaf| {
+                if leaf.path.is_empty() {
+                    leaf.text
+                } else {
+                    format!("{}={}", leaf.path, leaf.text)
+                }
             });
             format!("{{{}}}", leaves.collect::<Vec<_>>().join(" "))
         }

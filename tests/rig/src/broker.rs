@@ -137,12 +137,13 @@ impl Broker {
                 None => thread::sleep(Duration::from_millis(5)),
             }
         };
-        match status.code() == Some(self.stop_code) {
-            true => Ok(()),
-            false => Err(format!(
+        if status.code() == Some(self.stop_code) {
+            Ok(())
+        } else {
+            Err(format!(
                 "SIGTERM ended it with {status}\n{}",
                 self.log_tail()
-            )),
+            ))
         }
     }
 

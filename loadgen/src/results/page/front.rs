@@ -210,9 +210,10 @@ fn origin(session: &Session) -> String {
         .reports
         .iter()
         .any(|it| it.broker_name.starts_with("kafka"));
-    let origin = match has_kafka {
-        true => format!("{day}, Kafka {}, {cpu}", session.kafka_version),
-        false => format!("{day}, {cpu}"),
+    let origin = if has_kafka {
+        format!("{day}, Kafka {}, {cpu}", session.kafka_version)
+    } else {
+        format!("{day}, {cpu}")
     };
     with_shared_cores(&origin, &session.reports)
 }

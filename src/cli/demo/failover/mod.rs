@@ -204,9 +204,10 @@ fn kill_busiest(
         ))
     })?;
     let victim = started.remove(index);
-    let metadata = match busiest.is_controller {
-        true => " and the metadata",
-        false => "",
+    let metadata = if busiest.is_controller {
+        " and the metadata"
+    } else {
+        ""
     };
     printer.print(&format!(
         "\n$ kill -9 {}      # node {}, which leads {} of {PARTITIONS} partitions{metadata}\n",

@@ -129,12 +129,13 @@ pub fn await_all(servers: &[String]) -> Result<(), Failure> {
     for server in servers {
         with_retries(|| {
             let metadata = fetch_metadata(&mut Client::connect(server)?)?.brokers.len();
-            match metadata == servers.len() {
-                true => Ok(()),
-                false => Err(Failure::try_again(format!(
+            if metadata == servers.len() {
+                Ok(())
+            } else {
+                Err(Failure::try_again(format!(
                     "{server} knows {metadata} of {} brokers",
                     servers.len()
-                ))),
+                )))
             }
         })?;
     }
@@ -147,9 +148,10 @@ pub fn await_replicas(servers: &[String]) -> Result<(), Failure> {
         let metadata = fetch_metadata(&mut Client::connect(&servers.join(","))?)?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let mut whole = partitions.filter(|one| one.isr_nodes.len() == servers.len());
-        match whole.by_ref().count() == super::PARTITIONS as usize {
-            true => Ok(()),
-            false => Err(Failure::try_again("some partitions lack replicas")),
+        if whole.by_ref().count() == super::PARTITIONS as usize {
+            Ok(())
+        } else {
+            Err(Failure::try_again("some partitions lack replicas"))
         }
     })
 }

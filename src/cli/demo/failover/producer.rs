@@ -111,9 +111,10 @@ fn send(leader: &mut Leader, partition: i32, batch: &Bytes) -> Result<(), Failur
         .flat_map(|it| &it.partition_responses);
     let result = results.next();
     let code = result.map_or(ErrorCode::UnknownServerError.code(), |it| it.error_code);
-    match code == ErrorCode::DuplicateSequenceNumber.code() {
+    if code == ErrorCode::DuplicateSequenceNumber.code() {
         // The leader has the batch, but no longer knows its offset.
-        true => Ok(()),
-        false => check_retriable(code, &format!("{TOPIC} partition {partition}")),
+        Ok(())
+    } else {
+        check_retriable(code, &format!("{TOPIC} partition {partition}"))
     }
 }

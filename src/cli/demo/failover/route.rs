@@ -98,8 +98,11 @@ impl Route {
 /// Checks an error code like `check`, but treats all of Kafka's retriable errors as retriable.
 pub fn check_retriable(code: i16, what: &str) -> Result<(), Failure> {
     let is_retriable = ErrorCode::from_i16(code).is_some_and(ErrorCode::is_retriable);
-    check(code, None, what).map_err(|failure| match is_retriable {
-        true => Failure::try_again(failure.message),
-        false => failure,
+    check(code, None, what).map_err(|failure| {
+        if is_retriable {
+            Failure::try_again(failure.message)
+        } else {
+            failure
+        }
     })
 }

@@ -136,12 +136,13 @@ fn balance_topic(
             takers.push(Reverse((min, to)));
             continue;
         };
-        match assignments[from]
+        if assignments[from]
             .get(&topic)
             .is_some_and(|rest| rest.is_empty())
         {
-            true => drop(assignments[from].remove(&topic)),
-            false => givers.push((max - 1, from)),
+            drop(assignments[from].remove(&topic))
+        } else {
+            givers.push((max - 1, from))
         }
         assignments[to].entry(topic).or_default().insert(number);
         (sizes[from], sizes[to]) = (max - 1, min + 1);

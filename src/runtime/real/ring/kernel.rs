@@ -144,9 +144,10 @@ impl KernelRing {
                 .build(),
             TransferKind::Read => opcode::Read::new(file, memory, length).offset(at).build(),
         };
-        let flags = match is_slow {
-            true => squeue::Flags::ASYNC,
-            false => squeue::Flags::empty(),
+        let flags = if is_slow {
+            squeue::Flags::ASYNC
+        } else {
+            squeue::Flags::empty()
         };
         let entry = entry.flags(flags).user_data(tag.to_bits());
         // SAFETY: the caller upholds this function's contract.
@@ -258,9 +259,10 @@ impl KernelRing {
 
     /// Submits all queued entries and waits for a completion.
     pub(super) fn wait(&mut self) -> Result<(), Errno> {
-        match self.taken.is_empty() {
-            true => self.submit_and_wait(),
-            false => self.submit(),
+        if self.taken.is_empty() {
+            self.submit_and_wait()
+        } else {
+            self.submit()
         }
     }
 

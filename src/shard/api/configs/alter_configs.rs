@@ -113,12 +113,13 @@ impl Shard {
             let twice = times
                 .get(&self.resource_key(kind, &name))
                 .is_some_and(|times| *times > 1);
-            let alteration = match twice {
-                true => Err(ApiError::duplicate(format_args!(
+            let alteration = if twice {
+                Err(ApiError::duplicate(format_args!(
                     "resource {}",
                     Quoted(&name)
-                ))),
-                false => self.check_alteration(alteration),
+                )))
+            } else {
+                self.check_alteration(alteration)
             };
             let error = match alteration {
                 Ok(_) if validate_only => None,

@@ -235,9 +235,10 @@ impl Shard {
         };
         let mut parts = Vec::new();
         if cursor.left == 0 {
-            cursor.left = match cursor.full {
-                true => usize::MAX,
-                false => FETCH_SESSION_PARTS_PER_LOOK,
+            cursor.left = if cursor.full {
+                usize::MAX
+            } else {
+                FETCH_SESSION_PARTS_PER_LOOK
             };
             let split_at = cursor
                 .changed
@@ -248,9 +249,10 @@ impl Shard {
         let limit = cursor.left.min(FETCH_PARTITIONS_PER_TURN_MAX - parts.len());
         let (due, next_key) = session.due(cursor.next_key, limit);
         cursor.next_key = next_key;
-        cursor.left = match session.is_due(next_key) {
-            true => cursor.left - due.len(),
-            false => 0,
+        cursor.left = if session.is_due(next_key) {
+            cursor.left - due.len()
+        } else {
+            0
         };
         parts.extend(due);
         for part in parts {

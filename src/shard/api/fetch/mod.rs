@@ -171,9 +171,10 @@ impl Shard {
         let mut parts = state.next_slice(watch.is_some());
         // The limits apply to the whole fetch, so subtract what the other partitions returned.
         let others = call.found.without(&call.parts, &parts);
-        let offer = match others.batches < FETCH_BATCHES_MAX {
-            true => grant.saturating_sub(others.bytes),
-            false => 0,
+        let offer = if others.batches < FETCH_BATCHES_MAX {
+            grant.saturating_sub(others.bytes)
+        } else {
+            0
         };
         if others.bytes > 0 {
             for part in &mut parts {

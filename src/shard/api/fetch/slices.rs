@@ -164,11 +164,12 @@ impl Shard {
         for _ in 0..FETCH_PARTITIONS_PER_TURN_MAX {
             match call.unread.next() {
                 Some(RequestItem::Topic(name, id)) => {
-                    let name = match may_wait {
+                    let name = if may_wait {
                         // Copy the name: a slice would pin the whole receive buffer during the
                         // wait.
-                        true => TopicName(StrBytes::from_string(name.to_string())),
-                        false => name,
+                        TopicName(StrBytes::from_string(name.to_string()))
+                    } else {
+                        name
                     };
                     call.topics.push((name, id));
                 }

@@ -41,9 +41,10 @@ impl Shard {
         context: RequestContext,
         request: FindCoordinatorRequest,
     ) {
-        let keys = match context.to.version < KEYS_SINCE {
-            true => vec![request.key],
-            false => request.coordinator_keys,
+        let keys = if context.to.version < KEYS_SINCE {
+            vec![request.key]
+        } else {
+            request.coordinator_keys
         };
         let (topic, refused) = match request.key_type {
             GROUP => (OFFSETS_TOPIC, None),
@@ -146,11 +147,12 @@ impl Shard {
         // If that shard has failed, the client's next request reports it.
         let shard = shard.unwrap_or(self.id);
         let layout = self.config.layout;
-        match layout.migrates() || !self.sees_shards(id) {
+        if layout.migrates() || !self.sees_shards(id) {
             // Use the node id, which is in every Metadata response. librdkafka consumers drop a
             // coordinator that is missing from a later response, and look it up again.
-            true => (self.broker_id(), i32::from(first_port)),
-            false => (self.ids().of(shard, true), layout.port(first_port, shard)),
+            (self.broker_id(), i32::from(first_port))
+        } else {
+            (self.ids().of(shard, true), layout.port(first_port, shard))
         }
     }
 

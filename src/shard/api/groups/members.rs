@@ -124,14 +124,13 @@ impl Shard {
         context: RequestContext,
         request: LeaveGroupRequest,
     ) {
-        let leavers: Leavers = match context.to.version >= LEAVERS_SINCE {
-            true => {
-                let members = request.members.into_iter();
-                members
-                    .map(|one| (one.member_id, one.group_instance_id))
-                    .collect()
-            }
-            false => vec![(request.member_id, None)],
+        let leavers: Leavers = if context.to.version >= LEAVERS_SINCE {
+            let members = request.members.into_iter();
+            members
+                .map(|one| (one.member_id, one.group_instance_id))
+                .collect()
+        } else {
+            vec![(request.member_id, None)]
         };
         let members = leavers.iter().map(|(member, instance)| Leaver {
             member: owned(member),

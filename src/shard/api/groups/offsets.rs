@@ -292,9 +292,10 @@ pub(super) fn txn_commit_reply(
         .map(|(name, partitions)| {
             let partition = |(index, code)| {
                 let is_abortable = code == ErrorCode::InvalidTxnState.code();
-                let code = match is_abortable && to.version >= ABORTABLE_SINCE {
-                    true => ErrorCode::TransactionAbortable.code(),
-                    false => code,
+                let code = if is_abortable && to.version >= ABORTABLE_SINCE {
+                    ErrorCode::TransactionAbortable.code()
+                } else {
+                    code
                 };
                 TxnOffsetCommitResponsePartition::default()
                     .with_partition_index(index)

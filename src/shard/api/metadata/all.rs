@@ -114,9 +114,10 @@ impl Shard {
         };
         // A small reply is complete at once. A large one queues behind those that began before.
         let mut left = METADATA_ENTRIES_PER_TURN_MAX;
-        match self.requests.long.full_replies.is_empty() {
-            true => self.continue_reply(begun, &mut left),
-            false => self.requests.long.full_replies.0.push_back(begun),
+        if self.requests.long.full_replies.is_empty() {
+            self.continue_reply(begun, &mut left)
+        } else {
+            self.requests.long.full_replies.0.push_back(begun)
         }
     }
 

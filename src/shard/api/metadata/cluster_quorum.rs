@@ -22,18 +22,20 @@ impl Shard {
         let newest = newest.unwrap_or(UNKNOWN);
         let state = |node: &NodeId| {
             // The leader is at least as far as any follower, even if it has not reported that yet.
-            let reached = match quorum.leader == Some(*node) {
-                true => newest,
-                false => self.log_end_of(*node),
+            let reached = if quorum.leader == Some(*node) {
+                newest
+            } else {
+                self.log_end_of(*node)
             };
             let mut state = ReplicaState::default()
                 .with_replica_id(node.broker_id().into())
                 .with_log_end_offset(reached);
             if has_times {
                 state.last_fetch_timestamp = self.last_contact_ms(*node);
-                state.last_caught_up_timestamp = match reached == newest {
-                    true => state.last_fetch_timestamp,
-                    false => UNKNOWN,
+                state.last_caught_up_timestamp = if reached == newest {
+                    state.last_fetch_timestamp
+                } else {
+                    UNKNOWN
                 };
             }
             state

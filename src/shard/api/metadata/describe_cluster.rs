@@ -34,9 +34,10 @@ impl Shard {
                 if request.include_cluster_authorized_operations {
                     response.cluster_authorized_operations = CLUSTER_OPERATIONS;
                 }
-                let mut brokers = match self.nodes.is_some() {
-                    true => self.brokers(context.connection, false),
-                    false => vec![(id, self.endpoint(context.connection))],
+                let mut brokers = if self.nodes.is_some() {
+                    self.brokers(context.connection, false)
+                } else {
+                    vec![(id, self.endpoint(context.connection))]
                 };
                 let live_count = brokers.len();
                 if request.include_fenced_brokers {

@@ -38,9 +38,12 @@ impl Shard {
             _ => false,
         };
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| match is_known {
-                true => self.metadata_partition(context.to.version),
-                false => unknown_partition(partition.partition_index, context.to.version),
+            let partitions = topic.partitions.iter().map(|partition| {
+                if is_known {
+                    self.metadata_partition(context.to.version)
+                } else {
+                    unknown_partition(partition.partition_index, context.to.version)
+                }
             });
             TopicData::default()
                 .with_partitions(partitions.collect())
@@ -50,9 +53,10 @@ impl Shard {
         if context.to.version >= MESSAGES_SINCE {
             response.error_message = Some(StrBytes::default());
             if is_known {
-                response.nodes = match self.nodes.is_some() {
-                    true => self.quorum_nodes(context.connection),
-                    false => vec![self.quorum_node(context)],
+                response.nodes = if self.nodes.is_some() {
+                    self.quorum_nodes(context.connection)
+                } else {
+                    vec![self.quorum_node(context)]
                 };
             }
         }
@@ -71,12 +75,13 @@ impl Shard {
             voter.last_fetch_timestamp = self.turn.now.wall.0;
             voter.last_caught_up_timestamp = self.turn.now.wall.0;
         }
-        let mut partition = match self.nodes.is_some() {
-            true => self.describe_cluster_quorum(version >= TIMES_SINCE),
-            false => PartitionData::default()
+        let mut partition = if self.nodes.is_some() {
+            self.describe_cluster_quorum(version >= TIMES_SINCE)
+        } else {
+            PartitionData::default()
                 .with_leader_id(id.into())
                 .with_high_watermark(end)
-                .with_current_voters(vec![voter]),
+                .with_current_voters(vec![voter])
         };
         if version >= MESSAGES_SINCE {
             partition.error_message = Some(StrBytes::default());

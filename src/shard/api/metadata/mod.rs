@@ -108,11 +108,10 @@ impl Shard {
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
         }
         if created.is_empty() {
-            return match options.delays_leaders && self.nodes.is_some() {
-                true => self.hold_metadata(context, topics, options),
-                false => {
-                    self.respond_with_topics(context, &topics, &CreationErrors::new(), options)
-                }
+            return if options.delays_leaders && self.nodes.is_some() {
+                self.hold_metadata(context, topics, options)
+            } else {
+                self.respond_with_topics(context, &topics, &CreationErrors::new(), options)
             };
         }
         let commands = created.iter().map(|name| self.auto_create(name)).collect();

@@ -70,21 +70,22 @@ impl Shard {
         }
         let id = self.ids().of(place.shard, sees_shards);
         let replicas = vec![id];
-        match self.metadata.is_leaderless(place.shard) {
-            true => ReplicaView {
+        if self.metadata.is_leaderless(place.shard) {
+            ReplicaView {
                 leader: -1,
                 epoch,
                 offline: replicas.clone(),
                 replicas,
                 ..ReplicaView::default()
-            },
-            false => ReplicaView {
+            }
+        } else {
+            ReplicaView {
                 leader: id,
                 epoch,
                 isr: replicas.clone(),
                 replicas,
                 ..ReplicaView::default()
-            },
+            }
         }
     }
 

@@ -36,12 +36,13 @@ impl Shard {
             for index in topic.partition_indexes {
                 // Invalid topic names are not compared: they may be 32 KB long.
                 let again = checked.is_ok() && !seen.insert((topic.name.clone(), index));
-                let found = match again {
-                    true => Err(ApiError::new(
+                let found = if again {
+                    Err(ApiError::new(
                         ErrorCode::InvalidRequest,
                         DUPLICATE_PARTITION,
-                    )),
-                    false => checked.clone(),
+                    ))
+                } else {
+                    checked.clone()
                 };
                 let found = found.and_then(|()| {
                     self.partition_query(&topic.name, index, Ok(PartitionQuery::Producers))

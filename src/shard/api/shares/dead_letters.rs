@@ -124,9 +124,10 @@ impl Shard {
         let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
         let now = self.turn.now.wall.0;
         let whole = batch_of(letters, source, now, true);
-        match whole.len() > bytes_max {
-            true => batch_of(letters, source, now, false),
-            false => whole,
+        if whole.len() > bytes_max {
+            batch_of(letters, source, now, false)
+        } else {
+            whole
         }
     }
 

@@ -61,9 +61,10 @@ impl ShareCall {
     fn records_left(&self) -> usize {
         let acquired = self.parts.iter().flat_map(|part| &part.fetched.acquired);
         let acquired = acquired.map(|it| (it.last - it.first + 1) as usize).sum();
-        match self.limits.is_exact {
-            true => self.limits.records.saturating_sub(acquired),
-            false => self.limits.records,
+        if self.limits.is_exact {
+            self.limits.records.saturating_sub(acquired)
+        } else {
+            self.limits.records
         }
     }
 }
@@ -85,9 +86,10 @@ impl Limits {
         ];
         if request.is_renew_ack {
             let message = "a fetch that renews locks must not request or wait for records";
-            return match limits.iter().all(|limit| *limit == 0) {
-                true => Ok(Self::NONE),
-                false => Err(ApiError::new(ErrorCode::InvalidRequest, message)),
+            return if limits.iter().all(|limit| *limit == 0) {
+                Ok(Self::NONE)
+            } else {
+                Err(ApiError::new(ErrorCode::InvalidRequest, message))
             };
         }
         if request.share_session_epoch == FINAL_EPOCH {
@@ -542,11 +544,10 @@ fn member_of(
 ) -> Result<(Arc<str>, Arc<str>), ApiError> {
     let group: Arc<str> = group.unwrap_or_default().as_str().into();
     let member: Arc<str> = member.unwrap_or_default().as_str().into();
-    match group.is_empty() || member.is_empty() {
-        true => {
-            let message = "a share group's id and a member's id must not be empty";
-            Err(ApiError::new(ErrorCode::InvalidRequest, message))
-        }
-        false => Ok((group, member)),
+    if group.is_empty() || member.is_empty() {
+        let message = "a share group's id and a member's id must not be empty";
+        Err(ApiError::new(ErrorCode::InvalidRequest, message))
+    } else {
+        Ok((group, member))
     }
 }

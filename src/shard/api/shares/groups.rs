@@ -112,12 +112,11 @@ impl Shard {
             client_id: client_id.unwrap_or_default().as_str().into(),
             client_host: self.client_host(context.connection),
         });
-        match joins {
-            true => self.claim_share_group_id(context, kind, routed),
-            false => {
-                self.ensure_internal_topic(SHARES_TOPIC);
-                self.route_share_requests(context, kind, vec![routed]);
-            }
+        if joins {
+            self.claim_share_group_id(context, kind, routed)
+        } else {
+            self.ensure_internal_topic(SHARES_TOPIC);
+            self.route_share_requests(context, kind, vec![routed]);
         }
     }
 

@@ -57,9 +57,10 @@ impl Shard {
         let Some(home) = self.coordinator_partition(SHARES_TOPIC, group) else {
             // The first share group creates the topic. Until then, Describe can fail immediately.
             let is_known = self.metadata.known().is_some();
-            let error = match is_known && matches!(request, ShareRequest::Describe { .. }) {
-                true => ShareError::GroupNotFound,
-                false => ShareError::NotAvailable,
+            let error = if is_known && matches!(request, ShareRequest::Describe { .. }) {
+                ShareError::GroupNotFound
+            } else {
+                ShareError::NotAvailable
             };
             return self.on_share_response(token, place, request.refused(error));
         };

@@ -198,9 +198,10 @@ impl Shard {
         let known = self.metadata.known();
         let is_supported =
             known.is_some_and(|known| known.metadata_version() >= END_OFFSETS_VERSION);
-        let frame = match is_supported {
-            true => encode(END_OFFSETS, at.0, at.1, &places),
-            false => None,
+        let frame = if is_supported {
+            encode(END_OFFSETS, at.0, at.1, &places)
+        } else {
+            None
         };
         self.send_share_frame(Some(leader), at, frame, ShareResponse::Ends(Vec::new()));
     }

@@ -127,9 +127,10 @@ impl Shard {
                 });
             }
         }
-        match commands.is_empty() {
-            true => self.reply_to_reassignments(call),
-            false => self.propose(commands, Call::Reassign(Box::new(call))),
+        if commands.is_empty() {
+            self.reply_to_reassignments(call)
+        } else {
+            self.propose(commands, Call::Reassign(Box::new(call)))
         }
     }
 
@@ -282,15 +283,16 @@ fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> Ongoing
 }
 
 fn cancellation_error(set: Option<&ReplicaSet>) -> ApiError {
-    match set.is_some_and(|set| set.joining.is_some()) {
-        true => ApiError::new(
+    if set.is_some_and(|set| set.joining.is_some()) {
+        ApiError::new(
             ErrorCode::InvalidRequest,
             "replicas that are being added cannot be removed yet",
-        ),
-        false => ApiError::new(
+        )
+    } else {
+        ApiError::new(
             ErrorCode::NoReassignmentInProgress,
             "no reassignment is in progress",
-        ),
+        )
     }
 }
 

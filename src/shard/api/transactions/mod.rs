@@ -102,14 +102,16 @@ impl Shard {
             id: owned(&request.transactional_id),
             producer,
             commits: request.committed,
-            then: match bumps_epoch {
-                true => EpochPolicy::NextEpoch { fresh: -1 },
-                false => EpochPolicy::SameEpoch,
+            then: if bumps_epoch {
+                EpochPolicy::NextEpoch { fresh: -1 }
+            } else {
+                EpochPolicy::SameEpoch
             },
         };
-        match bumps_epoch && producer.is_epoch_exhausted() {
-            true => self.route_with_new_producer_id(context, ReplyKind::End, routed),
-            false => self.route_txn_requests(context, ReplyKind::End, vec![routed]),
+        if bumps_epoch && producer.is_epoch_exhausted() {
+            self.route_with_new_producer_id(context, ReplyKind::End, routed)
+        } else {
+            self.route_txn_requests(context, ReplyKind::End, vec![routed])
         }
     }
 
@@ -159,9 +161,10 @@ impl Shard {
             longer_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
         });
         let unknown = wanted.into_iter().filter(is_unknown).collect();
-        let homes = match is_none {
-            true => Vec::new(),
-            false => self.coordinator_shards(TRANSACTIONS_TOPIC),
+        let homes = if is_none {
+            Vec::new()
+        } else {
+            self.coordinator_shards(TRANSACTIONS_TOPIC)
         };
         let homes = homes.into_iter();
         let requests = homes.map(|target| (routed.clone(), Ok(target))).collect();

@@ -337,9 +337,10 @@ fn after_an_unclean_election_the_complete_replica_truncates_to_the_new_leader() 
         (0..2).for_each(|partition| write(&mut cluster, partition, "both"));
         kill_and_wait(&mut cluster, 3);
         (0..2).for_each(|partition| write(&mut cluster, partition, "only on 2"));
-        match is_only_cut_off {
-            true => cluster.isolate(2),
-            false => cluster.kill(2),
+        if is_only_cut_off {
+            cluster.isolate(2)
+        } else {
+            cluster.kill(2)
         }
         cluster.until_fenced(2);
         let refused = elect_unclean(&mut cluster, 0);
@@ -354,9 +355,10 @@ fn after_an_unclean_election_the_complete_replica_truncates_to_the_new_leader() 
         assert_eq!(codes, expected.map(Some));
         assert_eq!([0, 1].map(|it| leader(&mut cluster, it)), [Some(3), None]);
         write(&mut cluster, 0, "later");
-        match is_only_cut_off {
-            true => cluster.net.heal(),
-            false => cluster.boot(2),
+        if is_only_cut_off {
+            cluster.net.heal()
+        } else {
+            cluster.boot(2)
         }
         cluster.until_healthy();
         check(&mut cluster, 0, &["both", "later"]);

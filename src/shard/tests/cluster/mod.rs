@@ -161,9 +161,10 @@ impl Cluster {
         let nodes = shards.len();
         if let Some(level) = std::env::var_os("THALWEG_SIM_LOG") {
             // DEBUG is the level of the spans that name the node and the simulated time.
-            let level = match level == "trace" {
-                true => tracing::Level::TRACE,
-                false => tracing::Level::DEBUG,
+            let level = if level == "trace" {
+                tracing::Level::TRACE
+            } else {
+                tracing::Level::DEBUG
             };
             let logs = tracing_subscriber::fmt().with_max_level(level);
             let _ = logs
@@ -513,9 +514,10 @@ impl Cluster {
             assert_eq!(id, sent.id, "replies out of order");
             return Reply::Received(response);
         }
-        match self.closed.contains(&sent.end) {
-            true => Reply::Lost,
-            false => Reply::Pending,
+        if self.closed.contains(&sent.end) {
+            Reply::Lost
+        } else {
+            Reply::Pending
         }
     }
 

@@ -104,9 +104,10 @@ fn a_share_group_survives_the_loss_of_its_partition_leader_or_coordinator() {
 
         let partition = partition_of("g", 50);
         let coordinator = cluster.leader(0, SHARES_TOPIC, partition);
-        let killed = match kills_leader {
-            true => leader,
-            false => coordinator.expect("it is led"),
+        let killed = if kills_leader {
+            leader
+        } else {
+            coordinator.expect("it is led")
         };
         cluster.kill(killed);
 

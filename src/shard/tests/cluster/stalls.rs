@@ -179,9 +179,10 @@ fn check(setting: Setting, limits: GapLimits, inject: impl Fn(&mut Load, usize))
     for seed in one.map_or(0..seeds, |seed| seed..seed + 1) {
         let mut load = Load::new(seed, setting);
         let controller = load.cluster.controller_node();
-        let victim = match setting.is_controller {
-            true => controller,
-            false => (controller + 1 + seed as usize % 2) % NODES,
+        let victim = if setting.is_controller {
+            controller
+        } else {
+            (controller + 1 + seed as usize % 2) % NODES
         };
         let led_by = load.leaders();
         load.start_measuring();

@@ -116,8 +116,8 @@ const NOT_YET: &[Listed] = &[
 
 /// Returns the listed differences for single brokers (`is_alone`) or for clusters.
 pub fn lines(is_alone: bool) -> impl Iterator<Item = Line> {
-    let groups: &[&'static [Listed]] = match is_alone {
-        true => &[
+    let groups: &[&'static [Listed]] = if is_alone {
+        &[
             cluster::LISTED,
             configs::LISTED,
             dynamic_configs::LISTED,
@@ -126,8 +126,9 @@ pub fn lines(is_alone: bool) -> impl Iterator<Item = Line> {
             groups::LISTED,
             shares::LISTED,
             NOT_YET,
-        ],
-        false => &[nodes::LISTED],
+        ]
+    } else {
+        &[nodes::LISTED]
     };
     groups.iter().copied().flatten().flat_map(Listed::lines)
 }

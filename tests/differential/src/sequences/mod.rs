@@ -182,9 +182,10 @@ fn play<P: Player>(mut player: Fallible<P>, steps: &[P::Step]) -> Vec<Outcome> {
             .map_err(|why| why.clone())
             .and_then(|player| {
                 player.play(step, &mut outcome)?;
-                match index + 1 == steps.len() {
-                    true => player.clean_up(),
-                    false => Ok(()),
+                if index + 1 == steps.len() {
+                    player.clean_up()
+                } else {
+                    Ok(())
                 }
             });
         if let Err(why) = played {

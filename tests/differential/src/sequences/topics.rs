@@ -144,9 +144,10 @@ impl Topics {
             partitions.all(|it| it.error_code == expected)
         };
         let request = list_offsets(7, &self.all[topic], &latest);
-        match is_applied(&client.call_until(&request, 7, is_applied)?) {
-            true => Ok(()),
-            false => Err("the topic change does not reach the partitions".into()),
+        if is_applied(&client.call_until(&request, 7, is_applied)?) {
+            Ok(())
+        } else {
+            Err("the topic change does not reach the partitions".into())
         }
     }
 

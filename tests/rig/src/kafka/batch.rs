@@ -102,9 +102,10 @@ fn decode(base: i64, body: &[u8], records: &mut Vec<Record>) -> Result<(), Strin
         let record = decode_record(base, &mut reader).ok_or("a malformed record")?;
         records.push(record);
     }
-    match reader.0.is_empty() {
-        true => Ok(()),
-        false => Err("bytes after the last record".to_string()),
+    if reader.0.is_empty() {
+        Ok(())
+    } else {
+        Err("bytes after the last record".to_string())
     }
 }
 

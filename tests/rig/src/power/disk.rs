@@ -145,9 +145,10 @@ impl VolatileDisk {
 
     fn check_power(&self) -> io::Result<()> {
         const EIO: i32 = 5;
-        match self.powered {
-            true => Ok(()),
-            false => Err(io::Error::from_raw_os_error(EIO)),
+        if self.powered {
+            Ok(())
+        } else {
+            Err(io::Error::from_raw_os_error(EIO))
         }
     }
 }

@@ -104,9 +104,10 @@ impl PowerRig {
         wait_until(unmount, "the FUSE file system is still in use")?;
         drop(on.commands);
         let status = on.daemon.wait().map_err(|e| format!("the daemon: {e}"))?;
-        match status.success() {
-            true => Ok(()),
-            false => Err(format!("the daemon ended with {status}")),
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("the daemon ended with {status}"))
         }
     }
 
@@ -144,9 +145,10 @@ impl Powered {
         let mut line = String::new();
         let read = self.responses.read_line(&mut line);
         read.map_err(|e| format!("the daemon: {e}"))?;
-        match line.trim() == word {
-            true => Ok(()),
-            false => Err(format!("the daemon said {line:?}, not {word:?}")),
+        if line.trim() == word {
+            Ok(())
+        } else {
+            Err(format!("the daemon said {line:?}, not {word:?}"))
         }
     }
 }

@@ -89,9 +89,10 @@ impl ThreadRing {
         self.collect();
         let next = self.timeouts.iter().map(|(at, _)| *at).min();
         let left = next.map(|at| Duration::from_nanos(at.since(system::ticks()).0));
-        match self.completions.is_empty() {
-            true => self.poll_events(left),
-            false => self.poll_events(Some(Duration::ZERO)),
+        if self.completions.is_empty() {
+            self.poll_events(left)
+        } else {
+            self.poll_events(Some(Duration::ZERO))
         }
     }
 

@@ -115,9 +115,10 @@ impl Readiness {
             }
         }
         let watched = &mut self.watched[index];
-        match events & libc::POLLOUT != 0 {
-            true => watched.to_write.arm(),
-            false => watched.to_read.arm(),
+        if events & libc::POLLOUT != 0 {
+            watched.to_write.arm()
+        } else {
+            watched.to_read.arm()
         }
     }
 

@@ -123,9 +123,10 @@ impl Transactor {
         }
         if has_failed {
             sim.event("transaction: failed", format_args!("{api}: {code}"));
-            self.state = match self.is_protocol_2 && may_fail {
-                true => abort,
-                false => State::Init,
+            self.state = if self.is_protocol_2 && may_fail {
+                abort
+            } else {
+                State::Init
             };
         }
         has_failed
