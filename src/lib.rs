@@ -10,39 +10,46 @@
 //! io_uring in production, epoll and threads where io_uring is unavailable, and a simulator that
 //! controls disk, network and time and replays any run from its seed.
 //!
-//! The modules, lowest layer first. A module may use only those listed before it, which
-//! `tests/tidy.rs` checks:
+//! # The library
 //!
-//! - [`base`]: units, ids, limits, checksums, random numbers, histograms.
-//! - [`wire`]: Kafka protocol encoding and decoding; record batch headers; error codes.
-//! - [`runtime`]: cores, sockets, files, memory, clocks; the only module that calls the OS.
-//! - [`journal`]: one append-only log per shard: write groups, segments, recovery, cleaning.
-//! - [`log`]: a partition over the journal: offsets, producers, high watermark, retention.
-//! - [`cluster`]: the metadata state machine: topics, partitions and their shards.
-//! - [`replication`]: replication from the leader of a replica set to its followers.
-//! - [`groups`]: consumer groups and committed offsets.
-//! - [`txn`]: the transaction coordinator's state machine.
-//! - [`shares`]: share groups: record acquisition and acknowledgement.
-//! - [`admin`]: config definitions and validation.
-//! - [`shard`]: connections and request handling; maps errors to Kafka error codes.
-//! - [`load`]: the load engine: stamped records, schedules, the ledger; not part of the broker.
-//! - [`console`]: HTTP for metrics and health; reads snapshots only.
-//! - [`cli`]: the command line: `serve`, `demo`, and commands that work with any Kafka broker.
+//! Three modules are meant for other programs:
 //!
-//! Start reading at `runtime::machine`, then `shard`.
+//! - [`wire`]: encoding and decoding of the Kafka protocol and of record batches.
+//! - [`load`]: the load engine, which drives any Kafka broker and verifies what it acknowledged.
+//! - [`base`]: the units, ids and limits that these two use.
+//!
+//! The other modules are the broker's internals and are hidden here. Each is a crate with its own
+//! documentation, for example `cargo doc -p thalweg-replication`. Released names keep working: a
+//! crate's `compat` module exports its items together with deprecated aliases.
 
-pub mod admin;
-pub mod base;
-pub mod cli;
-pub mod cluster;
-pub mod console;
-pub mod groups;
-pub mod journal;
-pub mod load;
-pub mod log;
-pub mod replication;
-pub mod runtime;
-pub mod shard;
-pub mod shares;
-pub mod txn;
-pub mod wire;
+#[doc(inline)]
+pub use thalweg_base::compat as base;
+#[doc(inline)]
+pub use thalweg_load as load;
+#[doc(inline)]
+pub use thalweg_wire as wire;
+
+#[doc(hidden)]
+pub use thalweg_admin::compat as admin;
+#[doc(hidden)]
+pub use thalweg_cli::compat as cli;
+#[doc(hidden)]
+pub use thalweg_cluster::compat as cluster;
+#[doc(hidden)]
+pub use thalweg_console as console;
+#[doc(hidden)]
+pub use thalweg_groups::compat as groups;
+#[doc(hidden)]
+pub use thalweg_journal::compat as journal;
+#[doc(hidden)]
+pub use thalweg_log::compat as log;
+#[doc(hidden)]
+pub use thalweg_replication::compat as replication;
+#[doc(hidden)]
+pub use thalweg_runtime::compat as runtime;
+#[doc(hidden)]
+pub use thalweg_shard::compat as shard;
+#[doc(hidden)]
+pub use thalweg_shares::compat as shares;
+#[doc(hidden)]
+pub use thalweg_txn::compat as txn;

@@ -7,6 +7,8 @@
 mod source;
 #[path = "tidy/submodules.rs"]
 mod submodules;
+#[path = "tidy/vocabulary.rs"]
+mod vocabulary;
 
 use source::{all_rust_files, files, has_word, names, root, rust_files, subdirs};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +64,8 @@ const STD_WORDS: &[&str] = &[
 ];
 const STD_MODULES: &[&str] = &["runtime", "load", "console", "cli"];
 
+const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
+
 /// The entries allowed in the repository root, besides hidden and git-ignored files.
 const TOP: &[&str] = &[
     "Cargo.toml",
@@ -89,7 +93,7 @@ fn modules_use_only_their_allowed_dependencies() {
             ));
             continue;
         };
-        for (line, used) in source.names_after("crate::") {
+        for (line, used) in source.names_after("thalweg_") {
             let is_module = MODULES.iter().any(|(name, _)| *name == used);
             if is_module && used != module && !allowed.split(' ').any(|name| name == used) {
                 violations.push(format!(
@@ -161,8 +165,8 @@ fn the_event_loop_stays_under_a_hundred_lines() {
 #[test]
 fn every_module_has_a_header() {
     let mut violations = Vec::new();
-    for module in subdirs("src") {
-        check_header(&format!("src/{module}"), &mut violations);
+    for (module, _) in MODULES {
+        check_header(&format!("src/{module}/lib.rs"), &mut violations);
     }
     check("a module without a header", violations);
 }
@@ -171,22 +175,22 @@ fn every_module_has_a_header() {
 fn every_module_header_lists_its_allowed_dependencies() {
     let mut violations = Vec::new();
     for (module, allowed) in MODULES {
-        let header = root().join("src").join(module).join("mod.rs");
-        let header = fs::read_to_string(header).expect("every module has a mod.rs");
+        let header = root().join("src").join(module).join("lib.rs");
+        let header = fs::read_to_string(header).expect("every module has a lib.rs");
         let (_, declared) = header.split_once("May use:").expect("it says so");
         let declared = declared.split('.').next().unwrap_or_default();
         let named: BTreeSet<&str> = declared.split('`').skip(1).step_by(2).collect();
         let allowed: BTreeSet<&str> = allowed.split_whitespace().collect();
         if named != allowed && !declared.contains("every module") {
-            violations.push(format!("src/{module}/mod.rs: {named:?}, not {allowed:?}"));
+            violations.push(format!("src/{module}/lib.rs: {named:?}, not {allowed:?}"));
         }
     }
     check("a module header that disagrees with MODULES", violations);
 }
 
 /// Checks that a module header has its "Knows:", "Must not know:" and "May use:" lines.
-fn check_header(dir: &str, violations: &mut Vec<String>) {
-    let header = root().join(dir).join("mod.rs");
+fn check_header(path: &str, violations: &mut Vec<String>) {
+    let header = root().join(path);
     let text = fs::read_to_string(&header).unwrap_or_default();
     let comment: String = text
         .lines()
@@ -194,7 +198,7 @@ fn check_header(dir: &str, violations: &mut Vec<String>) {
         .collect();
     for wanted in ["Knows:", "Must not know:", "May use:"] {
         if !comment.contains(wanted) {
-            violations.push(format!("{dir}/mod.rs: the header lacks \"{wanted}\""));
+            violations.push(format!("{path}: the header lacks \"{wanted}\""));
         }
     }
 }
@@ -223,14 +227,14 @@ fn only_runtime_touches_the_system() {
 #[test]
 fn every_module_that_logs_and_its_ancestors_are_listed_as_loggers() {
     let has_logging = |source: &&source::Source| {
-        let mut lines = source.code.lines();
-        let is_test = source.path.contains("/tests/");
-        !is_test && lines.any(|line| has_word(line, "tracing") && line.contains('!'))
+        let logs_at = |level| source.code.contains(&format!("thalweg_base::{level}!"));
+        !source.path.contains("/tests/") && LOG_LEVELS.iter().any(logs_at)
     };
     let mut expected = BTreeSet::new();
     for source in rust_files("src").iter().filter(has_logging) {
         let module = source.path.trim_start_matches("src/");
         let module = module.trim_end_matches(".rs").trim_end_matches("/mod");
+        let module = module.trim_end_matches("/lib");
         let mut name = "thalweg".to_owned();
         for part in module.split('/') {
             expected.insert(name.clone());
@@ -243,6 +247,19 @@ fn every_module_that_logs_and_its_ancestors_are_listed_as_loggers() {
 
     let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
     assert_eq!(listed, expected, "LOGGERS of src/admin/loggers.rs");
+}
+
+#[test]
+fn crates_log_only_through_the_macros_of_base() {
+    let mut violations = Vec::new();
+    for source in rust_files("src") {
+        for (line, name) in source.names_after("tracing::") {
+            if LOG_LEVELS.contains(&name.as_str()) {
+                violations.push(format!("{}:{line}: tracing::{name}", source.path));
+            }
+        }
+    }
+    check("a log target that is not a logger name", violations);
 }
 
 #[test]

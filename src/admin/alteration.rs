@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::Quoted;
-use crate::cluster::{
+use thalweg_base::Quoted;
+use thalweg_cluster::{
     BrokerScope, Command, ConfigEdit, Edit, MIN_ISR_KEY, Metadata, Refusal, Topic,
     check_topic_name, edited,
 };
-use crate::log::{Overrides, TopicConfig};
-use crate::wire::StrBytes;
-use crate::wire::messages::alter_configs_request::AlterConfigsResource;
-use crate::wire::messages::incremental_alter_configs_request::{
+use thalweg_log::{Overrides, TopicConfig};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::alter_configs_request::AlterConfigsResource;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource as EditedResource, AlterableConfig,
 };
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::base::Quoted;
-use crate::log::config_table::{Expected, RECORD_BYTES_MAX};
+use thalweg_base::Quoted;
+use thalweg_log::config_table::{Expected, RECORD_BYTES_MAX};
 
 use super::broker_key::BrokerKey;
 use super::listener_key::ListenerKey;
@@ -174,8 +174,8 @@ impl std::error::Error for BrokerConfigError {}
 mod tests {
     use super::super::in_force::UNIT_SYNONYMS;
     use super::*;
-    use crate::admin::BROKER_CONFIGS;
-    use crate::log::TOPIC_CONFIGS;
+    use crate::BROKER_CONFIGS;
+    use thalweg_log::TOPIC_CONFIGS;
 
     #[test]
     fn every_default_is_a_value_of_its_key() {

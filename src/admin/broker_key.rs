@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use strsim::osa_distance;
 
-use crate::log::config_table::{Bounds, ConfigKind};
+use thalweg_log::config_table::{Bounds, ConfigKind};
 
 use super::broker_table::BROKER_CONFIGS;
 use super::group_bounds::GROUP_BOUNDS;

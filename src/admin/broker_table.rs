@@ -3,7 +3,7 @@
 //! Names, types, defaults and ranges match Apache Kafka 4.1, except for Thalweg's keys and for
 //! `listeners`, `log.dir` and `node.id`.
 
-use crate::log::config_table::{Bounds, ConfigKind};
+use thalweg_log::config_table::{Bounds, ConfigKind};
 
 use super::broker_key::{BrokerKey, key};
 

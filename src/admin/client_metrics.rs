@@ -1,6 +1,6 @@
 //! Client metrics subscription configs (KIP-714). They cannot be set and report Kafka's defaults.
 
-use crate::log::ConfigKind;
+use thalweg_log::ConfigKind;
 
 use super::description::{Described, Source};
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::Quoted;
-use crate::cluster::{Command, Placement, Uuid};
-use crate::log::Overrides;
-use crate::wire::messages::BrokerId;
-use crate::wire::messages::create_topics_request::CreatableTopic;
+use thalweg_base::Quoted;
+use thalweg_cluster::{Command, Placement, Uuid};
+use thalweg_log::Overrides;
+use thalweg_wire::messages::BrokerId;
+use thalweg_wire::messages::create_topics_request::CreatableTopic;
 
 use super::error::AdminError;
 use super::placement::Site;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::log::{ConfigKey, ConfigKind, Overrides, TOPIC_CONFIGS};
+use thalweg_log::{ConfigKey, ConfigKind, Overrides, TOPIC_CONFIGS};
 
 use super::broker_key::{BrokerKey, Update};
 use super::in_force::{InForce, UNIT_SYNONYMS};
@@ -209,7 +209,7 @@ pub(super) fn synonyms(key: &'static BrokerKey, broker: InForce<'_>) -> Vec<Syno
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::BrokerConfig;
+    use crate::BrokerConfig;
 
     fn described(name: &str, set: &[(&str, &str)], broker: &[(&str, &str)]) -> Described {
         let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());

@@ -1,6 +1,6 @@
 //! Errors that reject an admin request before it is proposed.
 
-use crate::cluster::Refusal;
+use thalweg_cluster::Refusal;
 
 /// An admin request error with a message for the user. `shard` maps it to a Kafka error code.
 #[derive(Clone, Debug, PartialEq, Eq)]

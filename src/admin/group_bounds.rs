@@ -3,7 +3,7 @@
 //!
 //! Names, types, defaults and ranges match Apache Kafka 4.4.
 
-use crate::log::config_table::{Bounds, ConfigKind};
+use thalweg_log::config_table::{Bounds, ConfigKind};
 
 use super::broker_key::{BrokerKey, key};
 

@@ -1,9 +1,9 @@
 //! Per-group configs: validation, effective values and DescribeConfigs entries.
 
-use crate::base::Quoted;
-use crate::base::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::log::Overrides;
-use crate::log::config_table::{Bounds, ConfigKind, Expected};
+use thalweg_base::Quoted;
+use thalweg_base::limits::CONFIG_VALUE_BYTES_MAX;
+use thalweg_log::Overrides;
+use thalweg_log::config_table::{Bounds, ConfigKind, Expected};
 
 use super::broker_key::BrokerKey;
 use super::description::{Described, Source, Synonym, synonyms};
@@ -261,7 +261,7 @@ fn duration_ms(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::BrokerConfig;
+    use crate::BrokerConfig;
 
     fn refusal(set: &[(&str, &str)]) -> Option<String> {
         let owned = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());

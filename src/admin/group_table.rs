@@ -1,7 +1,7 @@
 //! Per-group config keys (KIP-848, KIP-932, KIP-1071, KIP-1191). Names, types, defaults and ranges
 //! match `GroupConfig` in Apache Kafka 4.4.
 
-use crate::log::ConfigKind;
+use thalweg_log::ConfigKind;
 
 /// The definition of a group config key.
 #[derive(Debug)]

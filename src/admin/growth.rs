@@ -1,7 +1,7 @@
 //! CreatePartitions: validates one topic's request and converts it to a metadata command.
 
-use crate::cluster::{Command, Metadata, Placement};
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_cluster::{Command, Metadata, Placement};
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 
 use super::error::AdminError;
 use super::placement::Site;

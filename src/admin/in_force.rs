@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::NodeId;
-use crate::cluster::{BrokerScope, Metadata};
-use crate::log::{ConfigKey, Overrides, TOPIC_CONFIGS};
+use thalweg_base::NodeId;
+use thalweg_cluster::{BrokerScope, Metadata};
+use thalweg_log::{ConfigKey, Overrides, TOPIC_CONFIGS};
 
 use super::broker_config::BrokerConfig;
 use super::broker_key::BrokerKey;

@@ -14,12 +14,7 @@ pub const LISTENERS: &str = "listeners";
 pub const ADVERTISED: &str = "advertised.listeners";
 pub const MAP: &str = "listener.security.protocol.map";
 
-/// A parsed `HOST:PORT`. An IPv6 host is stored without brackets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostPort {
-    pub host: String,
-    pub port: u16,
-}
+pub use thalweg_base::address::HostPort;
 
 /// One listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,33 +44,6 @@ struct Item<'a> {
     is_named: bool,
     at: HostPort,
     written: &'a str,
-}
-
-impl HostPort {
-    /// Parses `HOST:PORT`. An IPv6 host must be in brackets.
-    ///
-    /// # Errors
-    /// A description of the syntax error.
-    pub fn read(text: &str) -> Result<Self, &'static str> {
-        if text.contains("://") || text.contains(',') {
-            return Err("one address is wanted here, without a name");
-        }
-        let (host, port) = text.rsplit_once(':').ok_or("no port")?;
-        let port = port.parse();
-        let port = port.map_err(|_| "the port is not a number below 65536")?;
-        let host = match host.strip_prefix('[') {
-            Some(rest) => rest.strip_suffix(']').ok_or("unclosed bracket")?,
-            None if host.contains(':') => return Err("IPv6 without brackets"),
-            None => host,
-        };
-        if host.is_empty() {
-            return Err("no host");
-        }
-        Ok(Self {
-            host: host.to_owned(),
-            port,
-        })
-    }
 }
 
 impl std::fmt::Display for ListenAt {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::admin::BrokerKey;
+use crate::BrokerKey;
 
 fn resolved(values: &[(&str, &str)]) -> Result<Vec<String>, String> {
     let mut broker = BrokerConfig::default();
@@ -111,7 +111,7 @@ fn change(file: &[(&str, &str)], before: &[(&str, &str)], after: &[(&str, &str)]
     let set = |values: &[(&str, &str)]| {
         let values = values.iter();
         let named = values.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        named.collect::<crate::log::Overrides>()
+        named.collect::<thalweg_log::Overrides>()
     };
     let (before, after, nothing) = (set(before), set(after), set(&[]));
     let in_force = |per_broker| InForce {
@@ -217,7 +217,7 @@ fn an_advertised_address_follows_its_listener_by_name() {
             let key = BrokerKey::find(name).expect("a key");
             fixed.set(key, value).expect("a value");
         }
-        let per_broker = crate::log::Overrides::from([(LISTENERS.to_owned(), list.to_owned())]);
+        let per_broker = thalweg_log::Overrides::from([(LISTENERS.to_owned(), list.to_owned())]);
         let running = InForce {
             own: &per_broker,
             ..InForce::fixed(&fixed)

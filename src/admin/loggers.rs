@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::Quoted;
-use crate::wire::messages::incremental_alter_configs_request::{
+use thalweg_base::Quoted;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 
@@ -50,7 +50,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.journal.write.device",
     "thalweg.journal.write.footer",
     "thalweg.runtime",
-    "thalweg.runtime.fresh",
+    "thalweg.runtime.prefault",
     "thalweg.runtime.real",
     "thalweg.runtime.real.accept",
     "thalweg.runtime.real.bind",
@@ -119,6 +119,11 @@ const RENAMED: &[(&str, &str)] = &[
     ),
     ("thalweg.journal.turn", "thalweg.journal.files.next"),
     ("thalweg.journal.turn", "thalweg.journal.write.device"),
+    ("thalweg.runtime.fresh", "thalweg.runtime.prefault"),
+    (
+        "thalweg.shard.api.shares.letters",
+        "thalweg.shard.api.shares.dead_letters",
+    ),
     (
         "thalweg.shard.api.loggers",
         "thalweg.shard.api.configs.loggers",
@@ -350,8 +355,8 @@ fn read_level(name: &str, value: &str) -> Result<LogLevel, AdminError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{NodeId, ShardId};
-    use crate::wire::StrBytes;
+    use thalweg_base::{NodeId, ShardId};
+    use thalweg_wire::StrBytes;
 
     const SHARD: &str = "thalweg.shard";
     const STOP: &str = "thalweg.shard.stop";

@@ -3,7 +3,7 @@
 //!
 //! `metric.reporters` is rejected instead, because the plugin would never run.
 
-use crate::log::config_table::{Bounds, ConfigKind};
+use thalweg_log::config_table::{Bounds, ConfigKind};
 
 use super::broker_key::{BrokerKey, key};
 

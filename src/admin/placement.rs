@@ -1,8 +1,8 @@
 //! Maps manual replica assignments from clients to shards.
 
-use crate::base::{NodeId, Quoted, ShardId};
-use crate::cluster::Placement;
-use crate::wire::messages::BrokerId;
+use thalweg_base::{NodeId, Quoted, ShardId};
+use thalweg_cluster::Placement;
+use thalweg_wire::messages::BrokerId;
 
 use super::error::AdminError;
 

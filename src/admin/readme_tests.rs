@@ -48,7 +48,7 @@ fn table() -> String {
 
 #[test]
 fn the_readmes_configuration_table_equals_the_keys() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tuning/configuration.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tuning/configuration.md");
     let readme = std::fs::read_to_string(path).expect("a README");
     let (_, rest) = readme.split_once(BEGIN).expect("the table's begin");
     let (found, _) = rest.split_once(END).expect("the table's end");

@@ -1,10 +1,10 @@
 //! Replica placement and min ISR of new partitions in a multi-node cluster.
 
-use crate::base::NodeId;
-use crate::cluster::{MIN_ISR_KEY, Metadata, Placement, Replicas, SetKind, Topic};
-use crate::log::Overrides;
-use crate::wire::messages::BrokerId;
-use crate::wire::messages::create_topics_request::CreatableTopic;
+use thalweg_base::NodeId;
+use thalweg_cluster::{MIN_ISR_KEY, Metadata, Placement, Replicas, SetKind, Topic};
+use thalweg_log::Overrides;
+use thalweg_wire::messages::BrokerId;
+use thalweg_wire::messages::create_topics_request::CreatableTopic;
 
 use super::broker_config::BrokerConfig;
 use super::broker_key::BrokerKey;
@@ -164,8 +164,8 @@ pub(super) fn listed(lists: Vec<Vec<NodeId>>) -> Result<Replicas, AdminError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ShardId;
-    use crate::cluster::Command;
+    use thalweg_base::ShardId;
+    use thalweg_cluster::Command;
 
     fn three_nodes() -> Metadata {
         let mut metadata = Metadata::default();

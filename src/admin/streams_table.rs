@@ -1,6 +1,6 @@
 //! Broker configs for streams groups (KIP-1071), matching Apache Kafka 4.4.
 
-use crate::log::config_table::{Bounds, ConfigKind};
+use thalweg_log::config_table::{Bounds, ConfigKind};
 
 use super::broker_key::{BrokerKey, key};
 

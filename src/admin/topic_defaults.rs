@@ -3,7 +3,7 @@
 //! Names, types, defaults and ranges match Apache Kafka 4.4, except for
 //! `log.flush.interval.messages` and Thalweg's `compression.validation.enable`.
 
-use crate::log::config_table::{Bounds, ConfigKind, RECORD_BYTES_MAX};
+use thalweg_log::config_table::{Bounds, ConfigKind, RECORD_BYTES_MAX};
 
 use super::broker_key::{BrokerKey, key};
 

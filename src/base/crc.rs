@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn short_and_long_inputs_match_the_reference_implementation() {
-        let mut random = crate::base::random::Random::with_seed(5);
+        let mut random = crate::random::Random::with_seed(5);
         let mut bytes = vec![0; 70_000];
         random.fill(&mut bytes);
         for length in [0, 1, 255, 256, 257, 1023, 4096, 65_537, 70_000] {

@@ -61,7 +61,7 @@ impl NodeId {
     }
 
     /// Returns the node of a broker id. Unlike `named_by`, it takes 1 for a shard of node 0.
-    pub(crate) fn of_broker(id: i32) -> Option<Self> {
+    pub fn of_broker(id: i32) -> Option<Self> {
         u16::try_from(id.div_euclid(1000)).ok().map(Self)
     }
 

@@ -392,12 +392,8 @@ pub const GREETING_BYTES_MAX: ByteCount = ByteCount(512);
 const _: () = assert!(GREETING_BYTES_MAX.0 < FRAME_BUFFER_CLASSES[0].0);
 
 /// The largest frame on a link. Larger ones travel in fragments, which the receiver copies
-/// together. Tests have a small limit, so that their batches and snapshots exceed it.
-pub const LINK_FRAME_BYTES_MAX: ByteCount = if cfg!(test) {
-    ByteCount::kib(2)
-} else {
-    FRAME_BYTES_MAX
-};
+/// together.
+pub const LINK_FRAME_BYTES_MAX: ByteCount = FRAME_BYTES_MAX;
 const _: () = assert!(GREETING_BYTES_MAX.0 <= LINK_FRAME_BYTES_MAX.0);
 const _: () = assert!(LINK_FRAME_BYTES_MAX.0 <= FRAME_BYTES_MAX.0);
 // Records are not copied: the largest batch fits one frame, with a write group's other entries.
@@ -498,10 +494,10 @@ pub const OPEN_FILES_MIN: u64 = 64;
 pub const OPEN_FILES_URING_MIN: u64 = 256;
 
 /// Smaller sends are copied: pinning their pages and the notification would cost more.
-pub(crate) const ZERO_COPY_BYTES_MIN: ByteCount = ByteCount::kib(16);
+pub const ZERO_COPY_BYTES_MIN: ByteCount = ByteCount::kib(16);
 
 /// The bytes of zero-copy sends that the kernel may hold for one core. Further sends are copied.
-pub(crate) const ZERO_COPY_HELD_BYTES_MAX: ByteCount = ByteCount::mib(16);
+pub const ZERO_COPY_HELD_BYTES_MAX: ByteCount = ByteCount::mib(16);
 
 /// The minimum locked memory limit that the io_uring executor needs to start.
 pub const LOCKED_MEMORY_BYTES_MIN: ByteCount = ByteCount::kib(512);

@@ -3,7 +3,7 @@
 //!
 //! A simulated broker runs on the thread of its test, so a bug is planted for one thread.
 
-#[cfg(any(test, feature = "faults"))]
+#[cfg(any(test, feature = "testing"))]
 mod planted {
     use std::cell::Cell;
 
@@ -33,10 +33,10 @@ mod planted {
     }
 }
 
-#[cfg(any(test, feature = "faults"))]
+#[cfg(any(test, feature = "testing"))]
 pub use planted::{Planted, is_planted, plant};
 
-#[cfg(not(any(test, feature = "faults")))]
+#[cfg(not(any(test, feature = "testing")))]
 pub const fn is_planted(_bug: &str) -> bool {
     false
 }

@@ -45,7 +45,7 @@ impl Random {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Random {
     /// Creates a generator for a fuzz test, seeded by THALWEG_FUZZ_SEED, and prints the seed.
     pub fn for_fuzz(purpose: &str) -> Self {
@@ -83,7 +83,7 @@ impl Random {
 }
 
 /// Returns the number of iterations of a fuzz test: THALWEG_FUZZ_RUNS, or `default`.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub fn fuzz_runs(default: u64) -> u64 {
     std::env::var("THALWEG_FUZZ_RUNS").map_or(default, |runs| runs.parse().expect("a number"))
 }

@@ -1,41 +1,44 @@
 //! Limits that the simulator scales down, so that short runs reach them.
 //!
-//! A simulated broker runs on the thread of its test, so the choice holds for one thread. Outside
-//! unit tests every limit has its production value at compile time.
+//! A simulated broker runs on the thread of its test, so the choice holds for one thread. Without
+//! the feature `testing`, every limit has its production value at compile time.
 
-#[cfg(test)]
+use std::cell::Cell;
+
+const IS_ENABLED: bool = cfg!(feature = "testing");
+
 thread_local! {
-    static IS_SCALED_DOWN: std::cell::Cell<Option<bool>> = const { std::cell::Cell::new(None) };
+    static IS_SCALED_DOWN: Cell<Option<bool>> = const { Cell::new(None) };
+    static IS_TEST_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Makes all limits small, or gives them their production values, for this thread. `None` restores
-/// the defaults of unit tests.
-#[cfg(test)]
-pub(crate) fn scale_down(choice: Option<bool>) {
+/// the defaults.
+#[cfg(feature = "testing")]
+pub fn scale_down(choice: Option<bool>) {
     IS_SCALED_DOWN.set(choice);
 }
 
-fn choice() -> Option<bool> {
-    #[cfg(test)]
-    return IS_SCALED_DOWN.get();
-    #[cfg(not(test))]
-    None
+/// Makes `scaled_in_tests` default to small limits on this thread. Simulated clusters call this.
+#[cfg(feature = "testing")]
+pub fn mark_test_thread() {
+    IS_TEST_THREAD.set(true);
 }
 
 /// Returns `production`, unless the simulator has scaled the limits down.
 #[inline]
-pub(crate) fn scaled<T>(production: T, small: T) -> T {
-    if choice() == Some(true) {
+pub fn scaled<T>(production: T, small: T) -> T {
+    if IS_ENABLED && IS_SCALED_DOWN.get() == Some(true) {
         small
     } else {
         production
     }
 }
 
-/// Returns a limit like `scaled`, except that unit tests get `small` by default.
+/// Returns a limit like `scaled`, except that the default after `mark_test_thread` is `small`.
 #[inline]
-pub(crate) fn scaled_in_tests<T>(production: T, small: T) -> T {
-    if choice().unwrap_or(cfg!(test)) {
+pub fn scaled_in_tests<T>(production: T, small: T) -> T {
+    if IS_ENABLED && IS_SCALED_DOWN.get().unwrap_or(IS_TEST_THREAD.get()) {
         small
     } else {
         production

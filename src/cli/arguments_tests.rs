@@ -1,5 +1,5 @@
 use super::*;
-use crate::cli::durability::command_with_flag;
+use crate::durability::command_with_flag;
 use clap::Arg;
 use std::collections::BTreeSet;
 

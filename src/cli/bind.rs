@@ -6,13 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::Failure;
-use super::listen::HostPort;
 use super::peers::PeerList;
 use super::settings::Settings;
-use crate::admin::{ListenAt, share_a_port};
-use crate::runtime::real::{BindError, Listeners, warn_of_absent};
-use crate::runtime::{ListenerId, probe};
-use crate::shard::{Addresses, Layout, Listener};
+use thalweg_admin::{ListenAt, share_a_port};
+use thalweg_base::address::HostPort;
+use thalweg_runtime::real::{BindError, Listeners, warn_of_absent};
+use thalweg_runtime::{ListenerId, probe};
+use thalweg_shard::{Addresses, Layout, Listener};
 
 /// How long to retry a port that is in use. The kernel frees a killed broker's ports up to 30 ms
 /// after it exits, which an immediate restart must tolerate.
@@ -218,7 +218,7 @@ pub fn shown(bound: &Listeners) -> Vec<String> {
 pub fn warn_if_open(listeners: &Listeners) {
     for address in listeners.addresses() {
         if !address.ip().is_loopback() {
-            tracing::warn!(
+            thalweg_base::warn!(
                 "{address} is reachable from other machines, and there is no authentication yet"
             );
         }
@@ -227,7 +227,7 @@ pub fn warn_if_open(listeners: &Listeners) {
 
 pub(super) fn warn_if_no_secret(peers: Option<&PeerList>) {
     if let Some(peers) = peers.filter(|peers| peers.is_unprotected()) {
-        tracing::warn!(
+        thalweg_base::warn!(
             "all listeners are PLAINTEXT and peer.secret.file is not set: any process that reaches \
              port {} can act as a node, and read or change all data",
             peers.listen_address().port

@@ -9,19 +9,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::{Request, VersionRange};
 
-use crate::base::NodeId;
-use crate::load::in_turn::first_answer;
-use crate::shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
-use crate::wire::client;
-use crate::wire::codes::BROKER_IDS_OF_NODES;
-use crate::wire::messages::{
+use thalweg_base::NodeId;
+use thalweg_load::in_turn::first_answer;
+use thalweg_shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
+use thalweg_wire::client;
+use thalweg_wire::codes::BROKER_IDS_OF_NODES;
+use thalweg_wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
 };
-use crate::wire::{ErrorCode, StrBytes};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::Failure;
-use super::listen::HostPort;
 use super::node_numbers::NodeNumbers;
+use thalweg_base::address::HostPort;
 
 /// Version limit for `Client::call_at_most` that allows the latest version.
 pub const NEWEST: i16 = i16::MAX;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::load::in_turn::first_answer;
-use crate::wire::ErrorCode;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use thalweg_load::in_turn::first_answer;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 use super::client::{Client, address_of, check, shown, text};
 use super::retry::RetryPolicy;

@@ -11,13 +11,13 @@ use super::client::{self, Client, check, text};
 use super::retry::RetryPolicy;
 use super::table::Table;
 use super::{Failure, print_line};
-use crate::admin::{BrokerKey, Update};
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::describe_configs_response::DescribeConfigsResourceResult;
-use crate::wire::messages::incremental_alter_configs_request::{
+use thalweg_admin::{BrokerKey, Update};
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::wire::messages::{
+use thalweg_wire::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
 };
 

@@ -7,8 +7,8 @@ use kafka_protocol::protocol::Request;
 use super::Failure;
 use super::client::{Client, address_of, check, shown, text};
 use super::retry::with_retries;
-use crate::wire::messages::{FindCoordinatorRequest, GroupId, MetadataRequest};
-use crate::wire::{ApiKey, ErrorCode};
+use thalweg_wire::messages::{FindCoordinatorRequest, GroupId, MetadataRequest};
+use thalweg_wire::{ApiKey, ErrorCode};
 
 /// JoinGroup timeout. A member can delay a rebalance by `max.poll.interval.ms` (default 5 minutes).
 const JOIN_TIMEOUT: Duration = Duration::from_secs(310);

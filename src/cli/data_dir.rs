@@ -4,9 +4,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use crate::base::{ByteCount, NodeId};
-use crate::runtime::probe;
-use crate::shard::Manifest;
+use thalweg_base::{ByteCount, NodeId};
+use thalweg_runtime::probe;
+use thalweg_shard::Manifest;
 
 use super::Failure;
 
@@ -112,7 +112,7 @@ impl DataDir {
         if self.is_new
             && let Err(error) = self.remove_created()
         {
-            tracing::warn!(
+            thalweg_base::warn!(
                 "cannot remove {}: {error}; remove it by hand",
                 self.path.display()
             );
@@ -406,7 +406,7 @@ fn io_failure(action: &str, path: &Path, error: &std::io::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use crate::base::limits::SEGMENT_BYTES;
+    use thalweg_base::limits::SEGMENT_BYTES;
 
     use super::*;
 

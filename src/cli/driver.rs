@@ -1,10 +1,10 @@
 //! Selects the I/O driver from `--driver` and the machine's capabilities.
 
-use crate::admin::BrokerConfig;
-use crate::base::ByteCount;
-use crate::base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_URING_MIN};
-use crate::runtime::probe::{self, Limits, Refused};
-use crate::runtime::real::{Driver, ZeroCopyMode};
+use thalweg_admin::BrokerConfig;
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_URING_MIN};
+use thalweg_runtime::probe::{self, Limits, Refused};
+use thalweg_runtime::real::{Driver, ZeroCopyMode};
 
 use super::Failure;
 
@@ -47,7 +47,7 @@ impl DriverChoice {
         match (self, missing) {
             (_, None) => Ok(Driver::Uring),
             (Self::Auto, Some(reason)) => {
-                tracing::warn!("{FALLBACK_WARNING}; {reason}");
+                thalweg_base::warn!("{FALLBACK_WARNING}; {reason}");
                 Ok(Driver::Threads)
             }
             (Self::Only(_), Some(reason)) => Err(Failure::unavailable(reason)),
@@ -80,7 +80,7 @@ fn missing(limits: Limits, ring: impl FnOnce() -> Result<(), Refused>) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::probe::Limit;
+    use thalweg_runtime::probe::Limit;
 
     #[test]
     fn an_unmet_io_uring_requirement_is_reported_with_its_remedy() {

@@ -12,10 +12,10 @@ use clap::{Arg, CommandFactory, Error, FromArgMatches, ValueEnum};
 use super::arguments::{Arguments, Command, Topic};
 use super::client::{Client, text};
 use super::config::TOPIC;
-use crate::log::TopicConfig;
-use crate::wire::messages::DescribeConfigsRequest;
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::describe_configs_response::DescribeConfigsResult;
+use thalweg_log::TopicConfig;
+use thalweg_wire::messages::DescribeConfigsRequest;
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResult;
 
 const FLAG: &str = "durability";
 const FLUSH_MESSAGES: &str = "flush.messages";

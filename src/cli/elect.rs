@@ -14,13 +14,13 @@ use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::topic::{ADMIN_TIMEOUT, call_controller};
 use super::{Failure, print_line};
-use crate::wire::ErrorCode;
-use crate::wire::codes::{LOG_END_OFFSET, UNCLEAN_CANDIDATE};
-use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use crate::wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use crate::wire::messages::describe_topic_partitions_response as described;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
-use crate::wire::messages::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::{LOG_END_OFFSET, UNCLEAN_CANDIDATE};
+use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use thalweg_wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use thalweg_wire::messages::describe_topic_partitions_response as described;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::{
     BrokerId, DescribeLogDirsRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest,
     TopicName,
 };

@@ -18,16 +18,16 @@ use super::arguments::Output;
 use super::data_dir::{self, DataDir};
 use super::paths;
 use super::table::Table;
-use crate::base::{Position, ShardId};
-use crate::cluster::{Metadata, MetadataLog};
-use crate::journal::{
+use thalweg_base::{Position, ShardId};
+use thalweg_cluster::{Metadata, MetadataLog};
+use thalweg_journal::{
     EntryHead, Index, Journal, JournalError, Replay, SegmentCheck, SegmentFacts, StreamFacts,
     StreamId,
 };
-use crate::runtime::real::FileDirectory;
-use crate::runtime::shadow::Shadow;
-use crate::runtime::{BlockPool, FileId};
-use crate::shard::{Committed, ShardPlace, read_committed};
+use thalweg_runtime::real::FileDirectory;
+use thalweg_runtime::shadow::Shadow;
+use thalweg_runtime::{BlockPool, FileId};
+use thalweg_shard::{Committed, ShardPlace, read_committed};
 
 /// Flags of `inspect`.
 #[derive(Args, Clone, Debug)]
@@ -145,7 +145,7 @@ fn open(
     };
     let mut shadow = Shadow::over(files()?, pool.clone());
     let settings = dir.manifest.journal_of(shard);
-    let now = crate::base::Now::default();
+    let now = thalweg_base::Now::default();
     let mut cuts = Truncations::default();
     let mut journal =
         Journal::open(settings, &mut shadow, pool.clone(), now, &mut cuts).map_err(broken)?;

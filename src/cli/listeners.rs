@@ -1,8 +1,8 @@
 //! Validates `listeners` and related configs at startup, reporting errors with file positions.
 
-use crate::admin::listener_key::is_for_controllers;
-use crate::admin::listeners::{ListenersError, static_listeners};
-use crate::admin::{BrokerConfig, InForce, ListenAt, ListenerKey};
+use thalweg_admin::listener_key::is_for_controllers;
+use thalweg_admin::listeners::{ListenersError, static_listeners};
+use thalweg_admin::{BrokerConfig, InForce, ListenAt, ListenerKey};
 
 use super::Failure;
 use super::config_file::KeyPositions;

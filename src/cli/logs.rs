@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
-use crate::admin::loggers::{LogLevel, LoggerEdit, Loggers, ROOT};
-use crate::runtime::Watched;
+use thalweg_admin::loggers::{LogLevel, LoggerEdit, Loggers, ROOT};
+use thalweg_runtime::Watched;
 
 use super::arguments::LogFormat;
 use super::has_colours;
@@ -50,7 +50,7 @@ pub fn start(format: LogFormat) -> Arc<Watched<Loggers>> {
 /// Logs a failed filter reload, which happens only if the subscriber was dropped.
 fn log_reload_error(reloaded: Result<(), tracing_subscriber::reload::Error>) {
     if let Err(error) = reloaded {
-        tracing::error!(%error, "cannot change the log levels; they stay as they are");
+        thalweg_base::error!(%error, "cannot change the log levels; they stay as they are");
     }
 }
 

@@ -3,7 +3,7 @@
 //! Node 1 in flags and logs is broker 1000 on the wire. Text output follows the flags and logs.
 //! JSON keeps the broker ids, which programs use to address brokers.
 
-use crate::base::NodeId;
+use thalweg_base::NodeId;
 
 /// The mapping from a cluster's broker ids to the node ids shown to users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

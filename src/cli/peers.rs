@@ -10,14 +10,14 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use uuid::Uuid;
 
-use crate::admin::BrokerConfig;
-use crate::base::NodeId;
-use crate::runtime::real::Listeners;
-use crate::shard::{Addresses, ClusterConfig, Manifest, Peer};
+use thalweg_admin::BrokerConfig;
+use thalweg_base::NodeId;
+use thalweg_runtime::real::Listeners;
+use thalweg_shard::{Addresses, ClusterConfig, Manifest, Peer};
 
 use super::arguments::Serve;
-use super::listen::HostPort;
 use super::{Failure, bind};
+use thalweg_base::address::HostPort;
 
 pub const VOTERS: &str = "controller.quorum.voters";
 const SECRET_FILE: &str = "peer.secret.file";

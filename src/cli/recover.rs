@@ -15,12 +15,12 @@ use super::arguments::Output;
 use super::data_dir::{self, DataDir, random_id};
 use super::inspect::Nothing;
 use super::{Failure, paths, print_line};
-use crate::base::{NodeId, Now};
-use crate::cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
-use crate::journal::{Journal, StreamId};
-use crate::runtime::BlockPool;
-use crate::runtime::real::FileDirectory;
-use crate::runtime::shadow::Shadow;
+use thalweg_base::{NodeId, Now};
+use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
+use thalweg_journal::{Journal, StreamId};
+use thalweg_runtime::BlockPool;
+use thalweg_runtime::real::FileDirectory;
+use thalweg_runtime::shadow::Shadow;
 
 /// Maximum number of partitions listed in text output. JSON lists all.
 const NAMED_MAX: usize = 20;

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::wire::messages::alter_partition_reassignments_request::{
+use thalweg_wire::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::wire::messages::metadata_response::MetadataResponsePartition;
-use crate::wire::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
+use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
+use thalweg_wire::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
 
 use super::arguments::{Broker, Output};
 use super::client::{NEWEST, check, shown, text};

@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::base::ByteCount;
-use crate::base::limits::{
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{
     LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN, OPEN_FILES_URING_MIN, REQUEST_MEMORY_BYTES,
     REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_PART,
 };
-use crate::runtime::probe::{self, DirectIo, DirectoryFinding, Limit, Processors};
-use crate::runtime::real::Driver;
+use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, Limit, Processors};
+use thalweg_runtime::real::Driver;
 
 use super::Failure;
 use super::driver::DriverChoice;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::admin::Loggers;
-use crate::base::{ByteCount, ShardId};
-use crate::console;
-use crate::runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper, run_with};
-use crate::runtime::{Boot, Watched};
-use crate::shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, Shard, ShardConfig};
+use thalweg_admin::Loggers;
+use thalweg_base::{ByteCount, ShardId};
+use thalweg_console as console;
+use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper, run_with};
+use thalweg_runtime::{Boot, Watched};
+use thalweg_shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, Shard, ShardConfig};
 
 use super::arguments::{BOOTSTRAP_SERVER, Output, Serve};
 use super::bind;
@@ -21,11 +21,11 @@ use super::client::{Client, address_of};
 use super::config_file;
 use super::data_dir::{self, DataDir};
 use super::foreign_files;
-use super::listen::HostPort;
 use super::metrics;
 use super::requirements::{self, Machine, Storage};
 use super::settings::Settings;
 use super::{Failure, VERSION, hint, logs, program};
+use thalweg_base::address::HostPort;
 
 /// Kafka's startup log lines. Testcontainers waits for one of them: Java and Go for the first,
 /// Python for the second, or for the third without `with_kraft()`.
@@ -109,7 +109,7 @@ fn stopper(options: &Serve) -> Result<Stopper, Failure> {
 fn run_failure(error: &RunError) -> Failure {
     match error {
         RunError::Directory { .. } | RunError::Boot { .. } => Failure::data_dir(error.to_string()),
-        #[cfg(any(test, feature = "faults"))]
+        #[cfg(feature = "faults")]
         RunError::Faults(_) => Failure::failed(error.to_string()),
         RunError::Config(_)
         | RunError::Pin { .. }

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::admin::replicas::replicate;
-use crate::admin::{BrokerConfig, ListenAt};
-use crate::base::limits::{SEGMENT_BYTES, SMALL_CACHE_BYTES, SMALL_SEGMENT_BYTES};
-use crate::base::{ByteCount, NodeId, Span};
-use crate::shard::Layout;
+use thalweg_admin::replicas::replicate;
+use thalweg_admin::{BrokerConfig, ListenAt};
+use thalweg_base::limits::{SEGMENT_BYTES, SMALL_CACHE_BYTES, SMALL_SEGMENT_BYTES};
+use thalweg_base::{ByteCount, NodeId, Span};
+use thalweg_shard::Layout;
 
 use super::Failure;
 use super::arguments::Serve;
@@ -14,11 +14,11 @@ use super::config_file::environment::{self, Environment};
 use super::config_file::{self, KeyPositions};
 use super::data_dir;
 use super::driver::DriverChoice;
-use super::listen::HostPort;
 use super::listeners;
 use super::paths;
 use super::peers::topology::{self, Topology};
 use super::peers::{self, DataDirState, PeerList};
+use thalweg_base::address::HostPort;
 
 /// Environment variable with the container image's volume path. `log.dirs` and `log.dir` override
 /// it.

@@ -5,10 +5,10 @@
 use std::fs;
 
 use super::*;
-use crate::cli::bind::warn_if_no_secret;
-use crate::cli::data_dir::{DataDir, Wanted};
-use crate::runtime::sim::logged;
-use crate::shard::{Addresses, Manifest};
+use crate::bind::warn_if_no_secret;
+use crate::data_dir::{DataDir, Wanted};
+use thalweg_runtime::sim::logged;
+use thalweg_shard::{Addresses, Manifest};
 
 /// Apache Kafka's example for combined mode.
 const COMBINED: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller \

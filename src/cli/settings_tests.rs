@@ -4,7 +4,7 @@
 mod published;
 
 use super::*;
-use crate::cluster::MIN_ISR_KEY;
+use thalweg_cluster::MIN_ISR_KEY;
 
 fn resolved(overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
     resolved_with(&[], overrides)

@@ -10,18 +10,18 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::admin::ResourceKind;
-use crate::base::NodeId;
-use crate::cluster::MIN_ISR_KEY;
-use crate::cluster::growth::STEADY;
-use crate::shard::{AWAITED_TAG, Awaited};
-use crate::wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
-use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::wire::messages::describe_quorum_response::PartitionData as Quorum;
-use crate::wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use crate::wire::messages::{
+use thalweg_admin::ResourceKind;
+use thalweg_base::NodeId;
+use thalweg_cluster::MIN_ISR_KEY;
+use thalweg_cluster::growth::STEADY;
+use thalweg_shard::{AWAITED_TAG, Awaited};
+use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
+use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use thalweg_wire::messages::describe_quorum_response::PartitionData as Quorum;
+use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use thalweg_wire::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest,
     ListPartitionReassignmentsRequest, MetadataRequest, TopicName,
 };

@@ -6,12 +6,12 @@ use std::time::Duration;
 use kafka_protocol::protocol::Request;
 use serde_json::json;
 
-use crate::wire::ErrorCode;
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::metadata_response::MetadataResponseTopic;
-use crate::wire::messages::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
+use thalweg_wire::messages::{
     BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
     MetadataResponse, TopicName,
 };

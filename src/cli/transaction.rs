@@ -16,13 +16,13 @@ use super::coordinator::{Coordinator, call_each};
 use super::retry::with_retries;
 use super::table::Table;
 use super::{Failure, print_line};
-use crate::shard::TRANSACTION_CLIENT_TAG;
-use crate::wire::ErrorCode;
-use crate::wire::messages::describe_transactions_response::TransactionState;
-use crate::wire::messages::{
+use hanging::HANGING;
+use thalweg_shard::TRANSACTION_CLIENT_TAG;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::describe_transactions_response::TransactionState;
+use thalweg_wire::messages::{
     DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest, TransactionalId,
 };
-use hanging::HANGING;
 
 /// The transaction timeout that InitProducerId requires. The next producer with this id overrides
 /// it.

@@ -6,8 +6,8 @@ use super::command::BrokerScope;
 use super::members::Membership;
 use super::replicas::ReplicaSet;
 use super::topic::Topic;
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::log::{LeaderEpoch, Overrides};
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_log::{LeaderEpoch, Overrides};
 
 /// The delta that takes the metadata from `version - 1` to `version`. Cheap to clone and send.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
 use super::members::{Findings, Registration, Replicas};
 use super::replicas::{SetId, SetKind};
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::log::{LeaderEpoch, Overrides};
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_log::{LeaderEpoch, Overrides};
 
 /// A request to change the metadata. It is deterministic: the proposer supplies all random values
 /// and timestamps, so that another node can execute it.

@@ -12,12 +12,12 @@ use super::name::{BadTopicName, check_topic_name};
 use super::replicas::MIN_ISR_KEY;
 use super::replicate::GROUP_CONFIG_VERSION;
 use super::topic::{Run, Topic};
-use crate::base::limits::{
+use thalweg_base::limits::{
     GROUPS_CONFIGURED_MAX, PARTITIONS_PER_NODE_MAX, PARTITIONS_PER_TOPIC_MAX,
 };
-use crate::base::{NodeId, ShardId};
-use crate::journal::{JournalError, StreamId};
-use crate::log::{ConfigError, LeaderEpoch, Overrides, TopicConfig};
+use thalweg_base::{NodeId, ShardId};
+use thalweg_journal::{JournalError, StreamId};
+use thalweg_log::{ConfigError, LeaderEpoch, Overrides, TopicConfig};
 
 /// The size of a producer id block (Kafka's `ProducerIdsBlock`).
 pub const PRODUCER_IDS_PER_BLOCK: u32 = 1_000;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::WallMs;
+use thalweg_base::WallMs;
 
 /// A cluster of one node with three shards.
 struct World {
@@ -332,7 +332,7 @@ fn copies_that_apply_the_changes_equal_the_original() {
     let mut world = World::new();
     let mut copy = world.metadata.clone();
     let mut ids = Vec::new();
-    let mut random = crate::base::random::Random::with_seed(5);
+    let mut random = thalweg_base::random::Random::with_seed(5);
 
     for n in 0..500_u32 {
         let placement = Placement::Spread;

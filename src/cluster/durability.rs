@@ -19,8 +19,8 @@ use super::min_isr::TOPICS_MOVED_MAX;
 use super::replicas::ReplicaSet;
 use super::replicate::RELAXED_VERSION;
 use super::topic::{PartitionLocation, Topic};
-use crate::base::is_planted;
-use crate::log::{Overrides, TopicConfig};
+use thalweg_base::is_planted;
+use thalweg_log::{Overrides, TopicConfig};
 
 impl Metadata {
     /// Returns whether a topic belongs in relaxed sets, by its own configs or by the defaults of
@@ -43,7 +43,7 @@ impl Metadata {
     }
 
     /// Returns whether the partitions that `command` creates belong in relaxed sets.
-    pub(crate) fn creates_relaxed(&self, command: &Command) -> bool {
+    pub fn creates_relaxed(&self, command: &Command) -> bool {
         match command {
             Command::CreateTopic { name, configs, .. } => TopicConfig::from_overrides(configs)
                 .is_ok_and(|it| self.is_relaxed(name, configs, &it)),
@@ -55,7 +55,7 @@ impl Metadata {
     }
 
     /// Returns commands for the topics that are in sets of the wrong durability.
-    pub(crate) fn durability_changes(&self) -> Vec<Command> {
+    pub fn durability_changes(&self) -> Vec<Command> {
         let has_relaxed_sets = self.sets().any(|set| set.is_relaxed);
         let must_move = |topic: &&Arc<Topic>| {
             let is_relaxed = self.is_topic_relaxed(topic);

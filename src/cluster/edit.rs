@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::log::{ConfigError, ConfigKey, ConfigKind, Overrides};
+use thalweg_log::{ConfigError, ConfigKey, ConfigKind, Overrides};
 
 /// An incremental change to one config key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

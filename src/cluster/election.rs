@@ -30,8 +30,8 @@ use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::REPAIR_VERSION;
 use super::topic::{PartitionLocation, Topic};
-use crate::base::{NodeId, ShardId};
-use crate::log::{History, LeaderEpoch};
+use thalweg_base::{NodeId, ShardId};
+use thalweg_log::{History, LeaderEpoch};
 
 /// The election state of replicas outside the ISR. Empty below `REPAIR_VERSION`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -225,7 +225,7 @@ impl Metadata {
     }
 
     /// Returns true if the process of `mark` has reported about its shard before.
-    pub(crate) fn has_report_of(&self, mark: &FlushMark) -> bool {
+    pub fn has_report_of(&self, mark: &FlushMark) -> bool {
         let earlier = self.members.flushed.get(&(mark.node, mark.shard));
         earlier.is_some_and(|earlier| earlier.process == mark.process)
     }

@@ -1,10 +1,10 @@
 use super::*;
-use crate::base::random::Random;
-use crate::base::{Span, Ticks};
-use crate::cluster::members::membership;
-use crate::cluster::test_world::World;
-use crate::cluster::timeouts::Timeouts;
-use crate::cluster::{Command, Registration, Replicas, snapshot};
+use crate::members::membership;
+use crate::test_world::World;
+use crate::timeouts::Timeouts;
+use crate::{Command, Registration, Replicas, snapshot};
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -16,10 +16,10 @@ use super::members::Membership;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{Run, Topic};
-use crate::base::limits::PARTITIONS_PER_TOPIC_MAX;
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::journal::StreamId;
-use crate::log::{LeaderEpoch, Overrides, TopicConfig};
+use thalweg_base::limits::PARTITIONS_PER_TOPIC_MAX;
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_journal::StreamId;
+use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
 
 const KIND_CHANGE: u8 = 1;
 pub(super) const KIND_SNAPSHOT: u8 = 2;

@@ -1,12 +1,12 @@
 use super::*;
-use crate::base::random::Random;
-use crate::cluster::{
+use crate::{
     Command, ConfigEdit, Edit, Findings, ListenerAddress, NodeState, Placement,
     REASSIGNMENT_VERSION, Registration, Replicas, SetKind,
 };
+use thalweg_base::random::Random;
 
 /// Returns sample metadata, and all changes that produced it.
-pub(in crate::cluster) fn world(topics: u32, partitions: u32) -> (Metadata, Vec<Change>) {
+pub fn world(topics: u32, partitions: u32) -> (Metadata, Vec<Change>) {
     let mut metadata = Metadata::default();
     let mut changes = Vec::new();
     let mut apply = |command: Command| changes.push(metadata.apply(&command).expect("valid"));
@@ -87,7 +87,7 @@ fn group_commands() -> Vec<Command> {
 }
 
 /// Extends `world` to a cluster of three nodes with a replicated topic.
-pub(in crate::cluster) fn replicated_world() -> (Metadata, Vec<Change>) {
+pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
     let (mut metadata, mut changes) = world(6, 2);
     let mut apply = |command: Command| changes.push(metadata.apply(&command).expect("valid"));
     for node in [1, 2, 3].map(NodeId) {

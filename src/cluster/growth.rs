@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::metadata::Metadata;
 use super::quorum::{Change, Voters};
-use crate::base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Span, Ticks};
 
 /// How long learners must be up before promotion. It outlasts a process that fails at startup.
 pub const STEADY: Span = Span::seconds(15);
@@ -60,7 +60,7 @@ pub struct Growth {
     /// Each learner's incarnation id, and the time at which it first caught up.
     since: BTreeMap<NodeId, (u64, Ticks)>,
     /// Planted bug: learners are promoted one by one, without waiting.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub promotes_early: std::cell::Cell<bool>,
 }
 
@@ -77,7 +77,7 @@ impl Growth {
         if let Some([_, last]) = voters.joining {
             return Some(Change::Voter(last));
         }
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if self.promotes_early.get() {
             let mut all = seen.iter().filter(|it| voters.learners.contains(&it.node));
             return all.find(|it| it.has_all).map(|it| Change::Voter(it.node));

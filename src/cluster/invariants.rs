@@ -6,7 +6,7 @@
 use super::change::ChangeKind;
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
-use crate::base::NodeId;
+use thalweg_base::NodeId;
 
 impl Metadata {
     /// Panics if the change would break an invariant. Nothing is logged or applied yet.

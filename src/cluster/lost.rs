@@ -9,7 +9,7 @@ use super::members::Registration;
 use super::metadata::Metadata;
 use super::replicate::LOST_DISK_VERSION;
 use super::topic::{PartitionLocation, Topic};
-use crate::base::{NodeId, ShardId};
+use thalweg_base::{NodeId, ShardId};
 
 impl Metadata {
     /// Returns true if no replica has the partition's acknowledged records.
@@ -67,8 +67,8 @@ mod tests {
 
     use super::super::snapshot;
     use super::*;
-    use crate::cluster::{Command, Findings, NodeState, Placement, Refusal, SetKind, Uuid};
-    use crate::log::Overrides;
+    use crate::{Command, Findings, NodeState, Placement, Refusal, SetKind, Uuid};
+    use thalweg_log::Overrides;
 
     const FIRST: NodeId = NodeId(1);
     const SECOND: NodeId = NodeId(2);

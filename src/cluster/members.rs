@@ -11,8 +11,8 @@ use super::election::FlushMark;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::REPAIR_VERSION;
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::log::LeaderEpoch;
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_log::LeaderEpoch;
 
 /// The liveness of a registered node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

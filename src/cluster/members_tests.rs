@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::random::Random;
-use crate::cluster::{Command, Placement, SetKind, Topic, Uuid};
-use crate::log::Overrides;
+use crate::{Command, Placement, SetKind, Topic, Uuid};
+use thalweg_base::random::Random;
+use thalweg_log::Overrides;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -161,7 +161,7 @@ fn a_manual_replica_assignment_is_honored() {
 
     let topic = world.create("t", 2, &Replicas::Listed(lists));
 
-    let nodes = |place: crate::cluster::PartitionLocation| {
+    let nodes = |place: crate::PartitionLocation| {
         let set = world
             .metadata
             .set(place.set.expect("replicated"))

@@ -11,9 +11,9 @@ use super::members::{Members, Membership, NodeState, Registration};
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::journal::StreamId;
-use crate::log::{LeaderEpoch, Overrides, TopicConfig};
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_journal::StreamId;
+use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
 
 /// The times of 4 elections are kept, at least 5 minutes apart: together they cover the last
 /// quarter of an hour, however often a process restarts.
@@ -104,16 +104,16 @@ impl Metadata {
             }
             ChangeKind::BrokerConfig { scope, configs } => {
                 if configs.is_empty() {
-                    drop(self.broker_configs.remove(scope))
+                    self.broker_configs.remove(scope);
                 } else {
-                    drop(self.broker_configs.insert(*scope, configs.clone()))
+                    self.broker_configs.insert(*scope, configs.clone());
                 }
             }
             ChangeKind::GroupConfig { group, configs } => {
                 if configs.is_empty() {
-                    drop(self.group_configs.remove(group))
+                    self.group_configs.remove(group);
                 } else {
-                    drop(self.group_configs.insert(group.clone(), configs.clone()))
+                    self.group_configs.insert(group.clone(), configs.clone());
                 }
             }
             ChangeKind::ProducerIds { first, count } => {
@@ -387,7 +387,7 @@ impl Metadata {
     }
 
     /// Plants a bug: stream ids starting at `from` are assigned again.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn reuse_streams(&mut self, from: StreamId) {
         self.next_stream = from.0;
     }

@@ -10,9 +10,9 @@ use super::metadata::Metadata;
 use super::ownership::MetadataOwner;
 use super::replay::{Replayed, replay};
 use super::snapshot::Writer;
-use crate::base::crc::crc32c;
-use crate::journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
-use crate::runtime::Directory;
+use thalweg_base::crc::crc32c;
+use thalweg_journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
+use thalweg_runtime::Directory;
 
 /// Bytes of changes after which a snapshot is due, and at least this multiple of the last
 /// snapshot, so that snapshots cost a fixed part of what is written.

@@ -1,9 +1,9 @@
 use super::*;
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::cluster::{Placement, Uuid};
-use crate::log::Overrides;
-use crate::log::test_world::World;
-use crate::runtime::BlockPool;
+use crate::{Placement, Uuid};
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_log::Overrides;
+use thalweg_log::test_world::World;
+use thalweg_runtime::BlockPool;
 
 /// Shard 0 with its metadata log, on a simulated disk.
 struct Fixture {
@@ -166,7 +166,7 @@ fn snapshots_keep_the_log_short_and_lose_nothing() {
 fn a_failed_journal_completes_no_pending_proposal_and_returns_the_tokens() {
     let mut fixture = Fixture::new();
     fixture.flush();
-    let mut faults = crate::runtime::sim::DiskFaults::NONE;
+    let mut faults = thalweg_runtime::sim::DiskFaults::NONE;
     (faults.write_error, faults.flush_error) = (1, 1);
     fixture.world.disk.set_faults(faults);
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::base::Quoted;
-use crate::base::limits::TOPIC_NAME_BYTES_MAX;
+use thalweg_base::Quoted;
+use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
 
 /// An invalid topic name and the reason. It displays as a message for the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

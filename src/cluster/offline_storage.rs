@@ -13,8 +13,8 @@ use super::change::ChangeKind;
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
-use crate::base::{NodeId, ShardId};
-use crate::log::LeaderEpoch;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_log::LeaderEpoch;
 
 impl Metadata {
     /// Returns true if this shard of the node has reported that it cannot write.
@@ -109,7 +109,7 @@ fn fail_over(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{SetId, SetKind};
+    use crate::{SetId, SetKind};
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);

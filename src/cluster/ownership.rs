@@ -2,9 +2,9 @@
 
 use super::metadata_log::MetadataLog;
 use super::quorum::RaftLogSummary;
-use crate::base::NodeId;
-use crate::journal::{Journal, StreamId};
-use crate::runtime::Directory;
+use thalweg_base::NodeId;
+use thalweg_journal::{Journal, StreamId};
+use thalweg_runtime::Directory;
 
 /// The owner of the metadata on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

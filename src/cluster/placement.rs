@@ -13,7 +13,7 @@ use super::members::{Replicas, membership};
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_VERSION;
-use crate::base::{NodeId, ShardId};
+use thalweg_base::{NodeId, ShardId};
 
 /// The partitions that a node leads fail over to this many nodes at least, if there are as many.
 /// More would cost more sets, and each set costs a metadata change when a node returns.

@@ -1,8 +1,8 @@
 use super::*;
-use crate::base::{Span, Ticks};
-use crate::cluster::test_world::{World, kind};
-use crate::cluster::timeouts::Timeouts;
-use crate::cluster::{Command, snapshot};
+use crate::test_world::{World, kind};
+use crate::timeouts::Timeouts;
+use crate::{Command, snapshot};
+use thalweg_base::{Span, Ticks};
 
 /// Counts a topic's partitions per node, in the role that `nodes_of` selects.
 fn counts(world: &World, topic: &str, nodes_of: impl Fn(&ReplicaSet) -> Vec<NodeId>) -> Vec<u32> {

@@ -4,7 +4,7 @@ use super::{Command, NodeId, Origin, Out, PROPOSE, PendingCommand, QuorumLog};
 
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn proposed(&self) -> Option<&super::Metadata> {
         self.speculative.as_ref()
     }

@@ -22,10 +22,10 @@ use super::quorum::{
     split_record,
 };
 use super::snapshot;
-use crate::base::NodeId;
-use crate::base::crc::crc32c;
-use crate::journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
-use crate::runtime::Directory;
+use thalweg_base::NodeId;
+use thalweg_base::crc::crc32c;
+use thalweg_journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
+use thalweg_runtime::Directory;
 
 const RAFT: u8 = 0;
 const PROPOSE: u8 = 1;
@@ -119,7 +119,7 @@ impl QuorumLog {
             Ok(slices) => slices,
             Err(error) => {
                 // With a lost vote, this node could vote twice in one term.
-                tracing::error!(
+                thalweg_base::error!(
                     ?error,
                     "this node's Raft log is damaged: it rejoins the quorum as a learner"
                 );
@@ -371,7 +371,7 @@ impl QuorumLog {
 
     /// Rejects an unknown command from a node that runs a newer release.
     fn refuse_unknown(&mut self, origin: Origin) {
-        tracing::warn!(
+        thalweg_base::warn!(
             node = origin.node.0,
             "a node of a newer version has proposed an unknown metadata change: it is refused \
              until this node runs the newer version, too"
@@ -385,7 +385,7 @@ impl QuorumLog {
     /// Records that this node cannot apply the log, and must exit to be upgraded.
     fn note_outdated(&mut self, why: &'static str) {
         if !std::mem::replace(&mut self.is_outdated, true) {
-            tracing::error!(
+            thalweg_base::error!(
                 why,
                 "a metadata change cannot be read: this node exits without losing data"
             );

@@ -1,11 +1,11 @@
 use super::*;
-use crate::base::ShardId;
-use crate::base::plant::plant;
-use crate::base::random::Random;
-use crate::cluster::{Placement, Uuid};
-use crate::log::Overrides;
-use crate::log::test_world::World;
-use crate::runtime::BlockPool;
+use crate::{Placement, Uuid};
+use thalweg_base::ShardId;
+use thalweg_base::plant::plant;
+use thalweg_base::random::Random;
+use thalweg_log::Overrides;
+use thalweg_log::test_world::World;
+use thalweg_runtime::BlockPool;
 
 /// Shard 0 of one node, over a simulated disk.
 struct Node {
@@ -348,7 +348,7 @@ fn a_long_raft_log_is_compacted() {
     let long = "x".repeat(200_000);
     for number in 0..12 {
         let configs = Overrides::from([("compression.type".to_owned(), "gzip".to_owned())]);
-        let scope = crate::cluster::BrokerScope::Node(NodeId(number));
+        let scope = crate::BrokerScope::Node(NodeId(number));
         let configs = configs
             .into_iter()
             .chain([("k".to_owned(), long.clone())])
@@ -440,7 +440,7 @@ fn a_leader_deposed_during_a_snapshot_persists_no_uncommitted_change() {
     };
     let (first, no_parts) = kept(&cluster);
     // This change triggers the snapshot.
-    let scope = crate::cluster::BrokerScope::Cluster;
+    let scope = crate::BrokerScope::Cluster;
     let configs = Overrides::from([("k".to_owned(), "x".repeat(200_000))]);
     cluster.propose(leader, &Command::AlterBrokerConfig { scope, configs });
     cluster.turn(leader);

@@ -1,8 +1,8 @@
 //! Discards a node's Raft state, either after data loss or to compact the Raft log.
 
 use super::{Quorum, QuorumLog};
-use crate::base::scale::scaled;
-use crate::journal::{Index, Journal, StreamId};
+use thalweg_base::scale::scaled;
+use thalweg_journal::{Index, Journal, StreamId};
 
 /// The size at which the quorum stream is compacted.
 const RECORDS_BYTES_MAX: u64 = 1 << 20;

@@ -3,9 +3,9 @@
 use super::super::metadata_log::MetadataError;
 use super::super::recover::Recovery;
 use super::{Change, Quorum, QuorumLog, decode_entry};
-use crate::base::{NodeId, WallMs};
-use crate::cluster::MetadataLog;
-use crate::journal::{Index, Journal, StreamId};
+use crate::MetadataLog;
+use thalweg_base::{NodeId, WallMs};
+use thalweg_journal::{Index, Journal, StreamId};
 
 impl QuorumLog {
     /// Applies all local Raft entries, committed or not, and returns the metadata log. No quorum is

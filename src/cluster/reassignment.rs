@@ -15,7 +15,7 @@ use super::metadata::Metadata;
 use super::replicas::{Joining, ReplicaSet, SetId, SetKind};
 use super::replicate::REASSIGNMENT_VERSION;
 use super::topic::{PartitionLocation, Topic};
-use crate::base::NodeId;
+use thalweg_base::NodeId;
 
 impl Metadata {
     /// Assigns the replica lists, preferred leader first, to the partitions from `first` on.

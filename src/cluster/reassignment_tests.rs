@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::ShardId;
-use crate::cluster::{Command, Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
-use crate::log::Overrides;
+use crate::{Command, Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
+use thalweg_base::ShardId;
+use thalweg_log::Overrides;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

@@ -15,9 +15,9 @@ use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
 use super::topic::{PartitionLocation, Run, Topic};
-use crate::base::{NodeId, ShardId, WallMs, is_planted};
-use crate::journal::StreamId;
-use crate::log::{LeaderEpoch, Overrides};
+use thalweg_base::{NodeId, ShardId, WallMs, is_planted};
+use thalweg_journal::StreamId;
+use thalweg_log::{LeaderEpoch, Overrides};
 
 /// Leader epochs skipped to exceed any that lost nodes assigned. Clients ignore a lower epoch.
 const EPOCHS_SKIPPED: i32 = 1 << 20;
@@ -165,7 +165,7 @@ impl ReplicaSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Change, Command, Findings, Placement, Replicas, SetKind};
+    use crate::{Change, Command, Findings, Placement, Replicas, SetKind};
 
     const SURVIVOR: NodeId = NodeId(1);
     const OTHERS: [NodeId; 2] = [NodeId(2), NodeId(3)];

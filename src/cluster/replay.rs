@@ -4,7 +4,7 @@ use super::encode::{Logged, Unreadable, change_of, decode};
 use super::metadata::Metadata;
 use super::metadata_log::MetadataError;
 use super::snapshot::Part;
-use crate::journal::Slice;
+use thalweg_journal::Slice;
 
 /// The replayed metadata, and the byte counts that determine when the next snapshot is due.
 #[derive(Default)]

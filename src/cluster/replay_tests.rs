@@ -5,9 +5,9 @@ use super::super::encode::tests::world;
 use super::super::metadata::Metadata;
 use super::super::snapshot::Writer;
 use super::*;
-use crate::base::random::{Random, fuzz_runs};
-use crate::journal::{EntryHead, Index, StreamId, Term};
-use crate::runtime::counting::rise;
+use thalweg_base::random::{Random, fuzz_runs};
+use thalweg_journal::{EntryHead, Index, StreamId, Term};
+use thalweg_runtime::counting::rise;
 
 fn slice(payload: &[u8]) -> Slice {
     let head = EntryHead {

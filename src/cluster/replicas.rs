@@ -8,8 +8,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::election::Candidates;
-use crate::base::{NodeId, ShardId, is_planted};
-use crate::log::LeaderEpoch;
+use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_log::LeaderEpoch;
 
 /// The config key that determines `SetKind::min_in_sync`.
 pub const MIN_ISR_KEY: &str = "min.insync.replicas";
@@ -244,7 +244,7 @@ impl ReplicaSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::random::Random;
+    use thalweg_base::random::Random;
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);

@@ -14,8 +14,8 @@ use super::election::Candidates;
 use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
 use super::topic::Topic;
-use crate::base::ShardId;
-use crate::log::LeaderEpoch;
+use thalweg_base::ShardId;
+use thalweg_log::LeaderEpoch;
 
 /// The highest metadata version that this release supports, like Kafka's `metadata.version`.
 ///
@@ -40,7 +40,7 @@ pub(super) const LOST_DISK_VERSION: u16 = 7;
 /// elections, and their peer frames and commands.
 pub const REPAIR_VERSION: u16 = 8;
 /// The metadata version that adds relaxed replica sets, which commit records before the flush.
-pub(crate) const RELAXED_VERSION: u16 = 9;
+pub const RELAXED_VERSION: u16 = 9;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,

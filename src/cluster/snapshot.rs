@@ -15,9 +15,9 @@ use super::encode::{
 use super::members::Membership;
 use super::metadata::Metadata;
 use super::topic::Topic;
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::journal::Index;
-use crate::log::{LeaderEpoch, Overrides};
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_journal::Index;
+use thalweg_log::{LeaderEpoch, Overrides};
 
 /// Maximum topics, and groups, per snapshot part: about 50 KB and 0.3 ms. This keeps a snapshot of
 /// 100,000 topics from stalling a core that serves clients.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::log::{LeaderEpoch, Overrides};
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_log::{LeaderEpoch, Overrides};
 
 #[derive(Default)]
 pub struct World {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::command::Command;
 use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
-use crate::base::{Span, Ticks};
+use thalweg_base::{Span, Ticks};
 
 /// Fencing waits at most this long for nodes whose state is undecided.
 const FENCING_DELAY_MAX: Span = Span::seconds(2);
@@ -57,7 +57,7 @@ impl Timeouts {
         let mut overdue = Vec::new();
         for set in metadata.sets().filter(|set| set.leader.is_none()) {
             // In a relaxed set the missing replica may be the only one with all committed records.
-            let must_wait = set.is_relaxed && !crate::base::is_planted("relaxed sets do not wait");
+            let must_wait = set.is_relaxed && !thalweg_base::is_planted("relaxed sets do not wait");
             if must_wait || set.reported_eligible().is_empty() {
                 continue;
             }

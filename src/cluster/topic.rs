@@ -5,9 +5,9 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::replicas::SetId;
-use crate::base::ShardId;
-use crate::journal::StreamId;
-use crate::log::{Overrides, TopicConfig};
+use thalweg_base::ShardId;
+use thalweg_journal::StreamId;
+use thalweg_log::{Overrides, TopicConfig};
 
 /// The names of Kafka's internal topics.
 pub const INTERNAL_TOPICS: [&str; 3] = [
@@ -154,7 +154,7 @@ impl Topic {
     }
 
     /// Creates a topic with these config overrides and no partitions.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn for_test(overrides: Overrides) -> Self {
         let config = TopicConfig::from_overrides(&overrides).expect("valid");
         Self {

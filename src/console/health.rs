@@ -1,7 +1,7 @@
 //! The readiness check: whether the broker can serve, and why not.
 
-use crate::base::{NodeId, Reading, ReadingValue, ShardId};
-use crate::runtime::real::ShardPhase;
+use thalweg_base::{NodeId, Reading, ReadingValue, ShardId};
+use thalweg_runtime::real::ShardPhase;
 
 /// The metric that is 1 after a disk failure.
 const FAILED: &str = "thalweg_journal_failed";
@@ -72,7 +72,7 @@ fn is_set(readings: &[Reading], name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Metric;
+    use thalweg_base::Metric;
 
     static FAILED_METRIC: Metric = Metric::gauge(FAILED, "");
     static PEER_METRIC: Metric = Metric::gauge(PEER_UP, "");

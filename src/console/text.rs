@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::base::reading::BUCKET_BOUNDS;
-use crate::base::{Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram};
+use thalweg_base::reading::BUCKET_BOUNDS;
+use thalweg_base::{Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram};
 
 /// Renders the readings of all shards, grouped by metric as the format requires.
 pub(super) fn render(shards: &[(ShardId, Vec<Reading>)]) -> String {
@@ -80,7 +80,7 @@ fn escaped(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Span;
+    use thalweg_base::Span;
 
     static REQUESTS: Metric = Metric::counter("requests_total", "Requests.");
     static TIMES: Metric = Metric::histogram("request_seconds", "Times.");

@@ -1,7 +1,7 @@
 //! Group coordinator configuration, and the mapping from groups to partitions.
 
-use crate::base::ByteCount;
-use crate::base::limits::{GROUP_MEMORY_BYTES, MEMBER_PROTOCOLS_MAX};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{GROUP_MEMORY_BYTES, MEMBER_PROTOCOLS_MAX};
 
 use super::consumer::assign::Assignor;
 use super::error::GroupError;

@@ -13,9 +13,9 @@ use super::request::{
     Caller, GroupId, GroupResponse, JoinRequest, Joined, MemberId, Synced, TxnProducer,
 };
 use super::topics::Topics;
-use crate::base::limits::MEMBER_ID_BYTES_MAX;
-use crate::base::random::Random;
-use crate::base::{ByName, Now, Span, Ticks};
+use thalweg_base::limits::MEMBER_ID_BYTES_MAX;
+use thalweg_base::random::Random;
+use thalweg_base::{ByName, Now, Span, Ticks};
 
 /// The output of handling a request or a timer.
 #[derive(Debug, Default)]

@@ -16,8 +16,8 @@ use super::request::{
 use super::state::State;
 use super::streams::StreamsHeartbeat;
 use super::topics::Topics;
-use crate::base::random::Random;
-use crate::base::{ByName, Now, Ticks, WallMs, is_planted};
+use thalweg_base::random::Random;
+use thalweg_base::{ByName, Now, Ticks, WallMs, is_planted};
 
 /// The maximum number of groups checked for expired offsets per tick.
 const EXPIRY_GROUPS_PER_TICK: usize = 1_000;
@@ -412,7 +412,7 @@ impl Groups {
             if now.ticks < self.expiry_due {
                 return;
             }
-            let wait = crate::base::Span::millis(u64::from(self.config.retention_check_ms));
+            let wait = thalweg_base::Span::millis(u64::from(self.config.retention_check_ms));
             let is_first = self.expiry_due == Ticks(0);
             self.expiry_due = now.ticks + wait;
             if is_first {

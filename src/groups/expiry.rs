@@ -5,7 +5,7 @@ use super::group::Group;
 use super::records::Committed;
 use super::request::TopicPartition;
 use super::state::State;
-use crate::base::WallMs;
+use thalweg_base::WallMs;
 
 impl Group {
     /// Deletes expired offsets, and the group too if it is empty and has no offsets left.

@@ -6,7 +6,7 @@ use bytes::BufMut;
 
 use super::records::{Reader, put_text};
 use super::request::GroupId;
-use crate::base::varint;
+use thalweg_base::varint;
 
 /// Encodes a record key: the record type, the group id, and an optional member id or regex.
 pub fn key_of(kind: i16, group: &GroupId, suffix: Option<&str>) -> Vec<u8> {

@@ -16,8 +16,8 @@ use super::request::{Caller, GroupId, Joined, JoinedMember, MemberId, Synced, Tx
 use super::state::State;
 use super::streams::StreamsGroup;
 use super::subscription;
-use crate::base::limits::{GROUP_BATCH_BYTES, GROUP_BATCH_RECORDS};
-use crate::base::{Ticks, WallMs};
+use thalweg_base::limits::{GROUP_BATCH_BYTES, GROUP_BATCH_RECORDS};
+use thalweg_base::{Ticks, WallMs};
 
 /// The only protocol type whose metadata the broker parses, to find the subscribed topics.
 const CONSUMER: &str = "consumer";

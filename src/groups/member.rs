@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::rebalance_reason::MemberIdentity;
 use super::request::{Caller, JoinRequest, MemberId};
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// Estimated memory of a member, excluding its strings.
 const MEMBER_BYTES: usize = 512;

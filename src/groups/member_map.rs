@@ -9,7 +9,7 @@ use super::error::GroupError;
 use super::member_timers::{MemberKey, MemberTimers};
 use super::rebalance_reason::{Cause, MemberIdentity};
 use super::request::MemberId;
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// The interface common to consumer and streams group members.
 pub trait GroupMember: Default {

@@ -2,7 +2,7 @@
 
 use super::context::{Context, TimerKind};
 use super::request::{GroupId, MemberId};
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// An action that a member must complete within its rebalance timeout, or be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

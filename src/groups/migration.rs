@@ -17,7 +17,7 @@ use super::request::{
     Synced,
 };
 use super::state::State;
-use crate::base::{Ticks, WallMs};
+use thalweg_base::{Ticks, WallMs};
 
 /// The result of a consumer group operation.
 type GroupResult<T> = Result<T, GroupError>;

@@ -12,7 +12,7 @@ use super::request::{
 };
 use super::state::State;
 use super::topics::Topics;
-use crate::base::{WallMs, is_planted};
+use thalweg_base::{WallMs, is_planted};
 
 impl Group {
     /// Handles OffsetCommit and TxnOffsetCommit. Responds once the offsets are durable.

@@ -8,7 +8,7 @@ use super::group::Group;
 use super::rebalance_reason::{Cause, RebalanceReason};
 use super::request::{MemberId, Synced};
 use super::state::{FirstRebalance, State, Unsynced};
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// The minimum extension of a join phase in which only absent static members remain.
 const JOIN_EXTENSION_MS_MIN: i64 = 100;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::request::{GroupId, MemberId};
-use crate::base::{Quoted, Ticks};
+use thalweg_base::{Quoted, Ticks};
 
 /// The event that triggered a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

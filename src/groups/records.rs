@@ -16,7 +16,7 @@ use super::consumer::ConsumerRecord;
 use super::flexible::{key_of, put_compact, put_tag};
 use super::request::{GroupId, MemberId, TopicPartition};
 use super::streams;
-use crate::base::{WallMs, varint};
+use thalweg_base::{WallMs, varint};
 
 /// The record type of Kafka's `ShareGroupMetadataKey`.
 const CLAIM: i16 = 11;

@@ -10,7 +10,7 @@ use super::error::GroupError;
 use super::member_assignment::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use super::streams::request::{DescribedStreams, StreamsHeartbeat, StreamsHeartbeatResult};
 use super::topics::Partitions;
-use crate::base::ShardId;
+use thalweg_base::ShardId;
 
 /// A group id, reference-counted because many structures hold it.
 pub type GroupId = Arc<str>;

@@ -12,7 +12,7 @@ use super::rebalance_reason::Cause;
 use super::records::{Change, GroupRecord, MemberRecord, topic_id_in};
 use super::request::GroupId;
 use super::state::{State, Unsynced};
-use crate::base::Now;
+use thalweg_base::Now;
 
 impl Groups {
     /// Starts loading a partition. Requests for its groups are rejected until `loaded` is called.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::request::MemberId;
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// A group's state, as Kafka names it.
 #[derive(Clone, Debug, PartialEq, Eq)]

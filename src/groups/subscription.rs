@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn corrupt_metadata_never_yields_more_bytes_than_it_contains() {
         let whole = b"\0\x03\0\0\0\x02\0\x01a\0\x02bb\xff\xff\xff\xff";
-        let mut random = crate::base::random::Random::with_seed(41);
+        let mut random = thalweg_base::random::Random::with_seed(41);
         let mut refused = 0;
         for _ in 0..5_000 {
             let mut corrupt = whole.to_vec();

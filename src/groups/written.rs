@@ -8,7 +8,7 @@ use super::error::GroupError;
 use super::offset_store::StoredOffset;
 use super::records::Change;
 use super::request::{GroupId, GroupResponse};
-use crate::base::Now;
+use thalweg_base::Now;
 
 impl Groups {
     /// Completes a write. Must be called for every write, in order within each partition.

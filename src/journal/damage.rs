@@ -1,7 +1,7 @@
 //! Descriptions of acknowledged data that was lost.
 
-use crate::base::Position;
-use crate::runtime::FileId;
+use thalweg_base::Position;
+use thalweg_runtime::FileId;
 
 use super::entry::{EntryHead, Index, Sequence, StreamId, Term};
 use super::error::JournalError;
@@ -67,7 +67,7 @@ impl From<LostRange> for JournalError {
 impl Damage {
     /// Logs the damage.
     pub(super) fn report(&self) {
-        tracing::error!(
+        thalweg_base::error!(
             file = self.file.0,
             at = self.at.0,
             first = self.first.0,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::base::Span;
+use thalweg_base::Span;
 
 /// The id of an ordered sequence of entries in a journal, such as a partition. Never reused.
 #[derive(

@@ -1,7 +1,7 @@
 //! Journal errors.
 
-use crate::base::Position;
-use crate::runtime::{DiskError, FileId};
+use thalweg_base::Position;
+use thalweg_runtime::{DiskError, FileId};
 
 use super::entry::Index;
 

@@ -15,11 +15,11 @@
 //!
 //! Under memory pressure, both shrink to their floors.
 
-use crate::base::limits::{
+use thalweg_base::limits::{
     CACHE_FLOOR_BYTES, CACHE_START_BYTES, COLD_FLOOR_BYTES, READY_BYTES_MAX,
 };
-use crate::base::{ByteCount, Span, Ticks};
-use crate::runtime::{BlockPool, Urgency};
+use thalweg_base::{ByteCount, Span, Ticks};
+use thalweg_runtime::{BlockPool, Urgency};
 
 /// Caches grow and shrink in steps of this size.
 const STEP: u64 = CACHE_START_BYTES.0;

@@ -1,4 +1,4 @@
-use crate::runtime::Prefaulter;
+use thalweg_runtime::Prefaulter;
 
 use super::*;
 

@@ -1,9 +1,9 @@
 //! Journal introspection for `thalweg inspect`. Not on the data path.
 
-use crate::base::{ByteCount, Position};
-use crate::journal::format::group::rows;
-use crate::journal::recovery::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, scan};
-use crate::runtime::{Directory, FileId};
+use crate::format::group::rows;
+use crate::recovery::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, scan};
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{Directory, FileId};
 
 use super::entry::{Index, Sequence, StreamId};
 use super::error::JournalError;

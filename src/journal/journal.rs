@@ -1,20 +1,20 @@
 //! The journal's public API: stage, write, flush, read, trim and truncate.
 
-use crate::base::crc::crc32c;
-use crate::base::limits::STAGED_BYTES_MAX;
-use crate::base::{ByteCount, Now, Ticks};
-use crate::journal::cleaning::cleaner::{Cleaner, Context};
-use crate::journal::files::next::{FilesFound, Need};
-use crate::journal::format::group::{HEAD_BYTES_MAX, Kind, Row, group_bytes};
-use crate::journal::index::segment::SegmentIndex;
-use crate::journal::index::streams::Stream;
-use crate::journal::read::plan::Query;
-use crate::journal::read::reads::Reads;
-use crate::journal::recovery::boot::BootReader;
-use crate::journal::recovery::recover::recover;
-use crate::journal::write::buffer::CopyNumber;
-use crate::journal::write::writer::{REMOVALS_SHARE, Start, Writer};
-use crate::runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace, FileId};
+use crate::cleaning::cleaner::{Cleaner, Context};
+use crate::files::next::{FilesFound, Need};
+use crate::format::group::{HEAD_BYTES_MAX, Kind, Row, group_bytes};
+use crate::index::segment::SegmentIndex;
+use crate::index::streams::Stream;
+use crate::read::plan::Query;
+use crate::read::reads::Reads;
+use crate::recovery::boot::BootReader;
+use crate::recovery::recover::recover;
+use crate::write::buffer::CopyNumber;
+use crate::write::writer::{REMOVALS_SHARE, Start, Writer};
+use thalweg_base::crc::crc32c;
+use thalweg_base::limits::STAGED_BYTES_MAX;
+use thalweg_base::{ByteCount, Now, Ticks};
+use thalweg_runtime::{BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskSpace, FileId};
 
 use super::damage::{Damage, LostRange};
 use super::entry::{Entry, Index, Placed, Sequence, Slice, StreamId};
@@ -166,33 +166,33 @@ impl Journal {
     }
 
     /// Lets the cache grow to its limit with entries that no reader has requested yet.
-    pub(crate) fn cache_unread_entries(&mut self) {
+    pub fn cache_unread_entries(&mut self) {
         self.memory.growth.keeps_unread = true;
     }
 
     /// Lets relaxed entries be acknowledged from the page cache: see `last_copy`.
-    pub(crate) fn enable_write_buffer(&mut self) {
+    pub fn enable_write_buffer(&mut self) {
         self.writer.enable_write_buffer();
     }
 
     /// Makes the write of every group durable. Groups of relaxed entries still linger before it.
-    pub(crate) fn flush_every_group(&mut self) {
+    pub fn flush_every_group(&mut self) {
         self.writer.appender.flushes_every_group = true;
     }
 
     /// Writes everything staged without lingering, because a caller is waiting for the flush.
-    pub(crate) fn end_linger(&mut self) {
+    pub fn end_linger(&mut self) {
         self.writer.end_linger();
     }
 
     /// Returns the copy of the entry that was just staged, if it has one in the write buffer. The
     /// entry survives a kill once `stored_copy` has reached that, or once its group is written.
-    pub(crate) fn last_copy(&self) -> Option<CopyNumber> {
+    pub fn last_copy(&self) -> Option<CopyNumber> {
         self.writer.relaxed.as_ref()?.last_copy
     }
 
     /// Returns the last copy in the write buffer that the kernel has.
-    pub(crate) fn stored_copy(&self) -> CopyNumber {
+    pub fn stored_copy(&self) -> CopyNumber {
         let relaxed = self.writer.relaxed.as_ref();
         relaxed.map_or(CopyNumber(0), |it| it.buffer.stored())
     }
@@ -470,7 +470,7 @@ impl Journal {
 
     /// Estimates the most bytes and entries that a read of `stream` from `from` on can return. The
     /// part that holds `from` counts whole; the size of one that was split is itself an estimate.
-    pub(crate) fn size_from(&self, stream: StreamId, from: Index) -> (ByteCount, usize) {
+    pub fn size_from(&self, stream: StreamId, from: Index) -> (ByteCount, usize) {
         let stream = self.writer.catalog.streams.get(stream);
         let parts = stream.map_or(&[][..], |stream| &stream.parts[..]);
         let parts = &parts[parts.partition_point(|part| part.end <= from)..];

@@ -1,8 +1,8 @@
 //! Eviction of write groups, indexes and footer pages beyond the limits that `growth` sets.
 
-use crate::base::{Now, Ticks};
-use crate::journal::read::reads::Reads;
-use crate::journal::write::writer::Writer;
+use crate::read::reads::Reads;
+use crate::write::writer::Writer;
+use thalweg_base::{Now, Ticks};
 
 use super::growth::{Demand, Growth};
 

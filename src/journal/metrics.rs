@@ -1,6 +1,6 @@
 //! Journal metrics.
 
-use crate::base::{Metric, Reading};
+use thalweg_base::{Metric, Reading};
 
 use super::journal::Journal;
 

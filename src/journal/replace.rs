@@ -5,11 +5,11 @@
 //! first split at the entry and the stream's state is staged: recovery must know of the split
 //! before it replays the row.
 
-use crate::base::ByteCount;
-use crate::base::crc::crc32c;
-use crate::journal::format::group::{Kind, Row};
-use crate::journal::index::parts::Part;
-use crate::journal::index::unfold::FoldId;
+use crate::format::group::{Kind, Row};
+use crate::index::parts::Part;
+use crate::index::unfold::FoldId;
+use thalweg_base::ByteCount;
+use thalweg_base::crc::crc32c;
 
 use super::damage::LostRange;
 use super::entry::{Index, Placed, Slice, StreamId};

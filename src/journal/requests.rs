@@ -1,6 +1,6 @@
 //! Settings, requests, results and callbacks of the journal's API.
 
-use crate::base::{ByteCount, Span, limits};
+use thalweg_base::{ByteCount, Span, limits};
 
 use super::damage::LostRange;
 use super::entry::{EntryHead, Index, Slice, StreamId};

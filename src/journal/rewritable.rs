@@ -1,6 +1,6 @@
 //! Queries for compaction: how much of a stream can be rewritten, and how long the rest has waited.
 
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 use super::entry::{Index, StreamId};
 use super::format::group::Kind;
@@ -58,7 +58,7 @@ impl Journal {
     }
 
     /// Returns the end of the last part of `stream` whose segment a restart does not replay.
-    pub(crate) fn settled_end(&self, stream: StreamId) -> Index {
+    pub fn settled_end(&self, stream: StreamId) -> Index {
         let replay_from = self.writer.replay_from();
         let stream = self.writer.catalog.streams.get(stream);
         let last = stream.and_then(|it| it.parts.iter().rfind(|part| part.segment < replay_from));

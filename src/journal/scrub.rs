@@ -9,13 +9,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::base::limits::ALIGN_BYTES;
-use crate::base::{ByteCount, Now, Span, Ticks};
-use crate::journal::cleaning::cleaner::weight;
-use crate::journal::index::catalog::Catalog;
-use crate::journal::read::plan::Query;
-use crate::journal::read::reads::Reads;
-use crate::journal::write::writer::Writer;
+use crate::cleaning::cleaner::weight;
+use crate::index::catalog::Catalog;
+use crate::read::plan::Query;
+use crate::read::reads::Reads;
+use crate::write::writer::Writer;
+use thalweg_base::limits::ALIGN_BYTES;
+use thalweg_base::{ByteCount, Now, Span, Ticks};
 
 use super::entry::{Index, Slice, StreamId};
 use super::error::JournalError;

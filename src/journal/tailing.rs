@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::base::crc::crc32c;
+use thalweg_base::crc::crc32c;
 
 use super::entry::{Entry, EntryHead, Index, Sequence, Slice, StreamId};
 use super::format::group::{HEADER_BYTES, Header, Kind, ROW_BYTES, Row, get_u64};
@@ -23,7 +23,7 @@ pub struct TailGroup<'a> {
 
 /// A copy of the newest rows of the open write group, and of their payloads.
 #[derive(Debug)]
-pub(crate) struct OpenRows {
+pub struct OpenRows {
     bytes: Bytes,
     sequence: Sequence,
     pub count: usize,
@@ -68,7 +68,7 @@ impl Journal {
     }
 
     /// Returns the rows of the open group after the first `skipped`.
-    pub(crate) fn open_rows(&mut self, skipped: usize) -> OpenRows {
+    pub fn open_rows(&mut self, skipped: usize) -> OpenRows {
         let (bytes, count) = self.writer.appender.copy_open_rows(skipped);
         OpenRows {
             bytes: bytes.into(),
@@ -95,7 +95,7 @@ impl<'a> TailGroup<'a> {
     }
 
     /// Returns the group without its first `count` rows.
-    pub(crate) fn skip(self, count: usize) -> Self {
+    pub fn skip(self, count: usize) -> Self {
         let last = self.rows().take(count).last();
         Self {
             table_at: self.table_at + count * ROW_BYTES,

@@ -1,6 +1,6 @@
 //! Ids for the disk operations of one journal.
 
-use crate::runtime::Ticket;
+use thalweg_runtime::Ticket;
 
 /// A generator of unique ids for a journal's disk operations.
 #[derive(Debug, Default)]

@@ -16,18 +16,18 @@ use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{CONNECT_TIMEOUT, set_timeout};
 use super::{LoadError, Plan};
-use crate::wire::client;
-use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::messages::create_topics_response::CreatableTopicResult;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::metadata_response::MetadataResponseBroker;
-use crate::wire::messages::{
+use thalweg_wire::client;
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::metadata_response::MetadataResponseBroker;
+use thalweg_wire::messages::{
     ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
     DeleteTopicsResponse, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest,
     MetadataResponse, TopicName,
 };
-use crate::wire::{ErrorCode, StrBytes};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a new topic's leaders.

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::crc_delta::{CrcDeltas, FieldCrcDeltas, IDENTITY_BYTES, Value};
 use super::records::{SIZES_MAX, draw};
 use super::stamp::{CHECKSUM_BYTES, PATCHED_BYTES, STAMP_BYTES, Stamp};
-use crate::base::crc::crc32c;
-use crate::base::random::Random;
+use thalweg_base::crc::crc32c;
+use thalweg_base::random::Random;
 
 /// The header size and field offsets of a Kafka record batch (magic 2).
 pub const HEAD_BYTES: usize = 61;

@@ -9,8 +9,8 @@ use super::batch::{BatchId, BatchSpec, BatchTemplate, ProducerId, set_producer};
 use super::plan::PACKED_PER_STREAM;
 use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering};
-use crate::base::random::Random;
-use crate::wire::batch::{BatchBuilder, Codec, NewRecord};
+use thalweg_base::random::Random;
+use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord};
 
 /// The batch templates of a run, and the properties that all batches share.
 pub struct BatchPool {

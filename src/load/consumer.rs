@@ -20,7 +20,7 @@ use super::responses::{Depth, Frame};
 use super::route::{Leader, Numbering};
 use super::sender::Job;
 use super::sink::Sink;
-use crate::wire::batch::Codec;
+use thalweg_wire::batch::Codec;
 
 const FETCH: i16 = 1;
 const TAIL_WAIT_MS: i32 = 500;

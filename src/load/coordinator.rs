@@ -13,20 +13,20 @@ use super::follow::{response_timeout, with_admin};
 use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{Job, connect_within, set_timeout};
 use super::{LoadError, Plan};
-use crate::wire::StrBytes;
-use crate::wire::client;
-use crate::wire::membership::{self, RANGE};
-use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::wire::messages::offset_commit_request::{
+use thalweg_wire::StrBytes;
+use thalweg_wire::client;
+use thalweg_wire::membership::{self, RANGE};
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::wire::messages::{
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::{
     DeleteGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
     LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
 };
-use crate::wire::{ApiKey, ErrorCode};
+use thalweg_wire::{ApiKey, ErrorCode};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -184,7 +184,7 @@ impl<'a> Coordinator<'a> {
             .with_generation_id_or_member_epoch(self.generation)
             .with_member_id(text(&self.member_id))
             .with_topics(topics.collect());
-        let first_code = |reply: &crate::wire::messages::OffsetCommitResponse| {
+        let first_code = |reply: &thalweg_wire::messages::OffsetCommitResponse| {
             let codes = reply.topics.iter().flat_map(|it| &it.partitions);
             codes
                 .map(|it| it.error_code)

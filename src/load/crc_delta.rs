@@ -5,7 +5,7 @@
 //! their tables, and a batch has few distinct lengths.
 
 use super::stamp::{CHECKSUM_BYTES, PATCHED_BYTES};
-use crate::base::crc::crc32c;
+use thalweg_base::crc::crc32c;
 
 /// The size of the stamp fields that identify a batch: stream and batch number.
 pub const IDENTITY_BYTES: usize = PATCHED_BYTES - CHECKSUM_BYTES;

@@ -1,8 +1,8 @@
 //! The two supported encodings of Produce and Fetch, and the choice between them.
 
 use super::LoadError;
-use crate::wire::messages::api_versions_response::ApiVersion;
-use crate::wire::{ApiKey, WireError};
+use thalweg_wire::messages::api_versions_response::ApiVersion;
+use thalweg_wire::{ApiKey, WireError};
 
 /// The wire encoding of Produce and Fetch requests and responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

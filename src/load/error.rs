@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
-use crate::wire::{ApiKey, ErrorCode, WireError};
+use thalweg_wire::{ApiKey, ErrorCode, WireError};
 
 #[derive(Debug)]
 pub enum LoadError {

@@ -15,7 +15,7 @@ use super::records::KeySpread;
 use super::route::{GlobalPartition, Lane, Numbering, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT, connect_within, set_timeout};
 use super::{LoadError, Plan};
-use crate::wire::ErrorCode;
+use thalweg_wire::ErrorCode;
 
 /// The response timeout of a single-partition connection, after which its leader is looked up
 /// again.

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::{Admin, has_one_endpoint};
 use super::{LoadError, Plan};
-use crate::wire::StrBytes;
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::{DescribeConfigsRequest, MetadataResponse};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::{DescribeConfigsRequest, MetadataResponse};
 
 /// The resource type of a topic in DescribeConfigs.
 const TOPIC_RESOURCE: i8 = 2;
@@ -182,7 +182,7 @@ fn replication_factor(described: &MetadataResponse) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::messages::metadata_response::{
+    use thalweg_wire::messages::metadata_response::{
         MetadataResponsePartition, MetadataResponseTopic,
     };
 

@@ -491,8 +491,8 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::measure::Shared;
-    use crate::load::route::Numbering;
+    use crate::measure::Shared;
+    use crate::route::Numbering;
 
     #[test]
     fn records_are_due_at_the_rate_of_all_lanes_together() {

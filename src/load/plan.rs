@@ -7,8 +7,8 @@ use super::LoadError;
 use super::follow::IN_FLIGHT_MAX;
 use super::records::{Keys, RecordSizes, SIZES_MAX};
 use super::stamp::STAMP_BYTES;
-use crate::base::ByteCount;
-use crate::wire::batch::Codec;
+use thalweg_base::ByteCount;
+use thalweg_wire::batch::Codec;
 
 /// Maximum batch size. Above Kafka's default of 1 MiB + 12 bytes, the broker's limit must be
 /// raised.

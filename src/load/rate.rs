@@ -61,8 +61,8 @@ fn share(part: u64, whole: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::Plan;
-    use crate::load::route::{Numbering, Route};
+    use crate::Plan;
+    use crate::route::{Numbering, Route};
 
     /// Evaluates `share` in percent at 300 single-record requests/s, split 100 and 200 over two
     /// leaders.

@@ -1,8 +1,8 @@
 //! The size and key distributions of generated records.
 
-use crate::base::ByteCount;
-use crate::base::random::Random;
-use crate::wire::partitioner::partition_of;
+use thalweg_base::ByteCount;
+use thalweg_base::random::Random;
+use thalweg_wire::partitioner::partition_of;
 
 /// Maximum number of distinct value sizes in a run; each needs its own CRC tables.
 pub const SIZES_MAX: usize = 16;

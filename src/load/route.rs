@@ -263,7 +263,7 @@ mod tests {
     use std::collections::HashMap;
 
     use super::*;
-    use crate::load::records::Keys;
+    use crate::records::Keys;
 
     const NUMBERING: Numbering = Numbering {
         topics: 1,

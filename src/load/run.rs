@@ -24,8 +24,8 @@ use super::route::Route;
 use super::sender::{Job, ProducerResult, connect};
 use super::verify::verify;
 use super::{Length, LoadError, Plan, WindowScope, Workload};
-use crate::base::ByteCount;
-use crate::wire::ErrorCode;
+use thalweg_base::ByteCount;
+use thalweg_wire::ErrorCode;
 
 /// Maximum verification attempts while retention is deleting records.
 const VERIFY_ATTEMPTS_MAX: u32 = 10;

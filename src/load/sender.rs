@@ -18,7 +18,7 @@ use super::open_loop::Schedule;
 use super::progress::LaneProgress;
 use super::route::{GlobalPartition, Lane, Route};
 use super::{LoadError, Plan, WindowScope};
-use crate::base::limits::LOCAL_CONGESTION_CONTROL;
+use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
 
 /// The default response timeout, after which a broker is considered dead.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -11,8 +11,8 @@ use super::responses::{FetchSink, Fetched};
 use super::route::BatchSlot;
 use super::sender::Job;
 use super::stamp::Stamp;
-use crate::base::crc::crc32c;
-use crate::wire::batch::{Record, records};
+use thalweg_base::crc::crc32c;
+use thalweg_wire::batch::{Record, records};
 
 /// The offset of the low byte of a batch's attributes, and the mask of its codec bits.
 const CODEC_AT: usize = 22;

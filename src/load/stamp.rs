@@ -4,7 +4,7 @@
 //! stream (8), index in the batch (4), all big-endian; filler follows. A stream is one producer's
 //! batches to one partition: `producer * partitions + partition`.
 
-use crate::base::crc::crc32c;
+use thalweg_base::crc::crc32c;
 
 pub const STAMP_BYTES: usize = 20;
 /// The size of the fields that change between batches: checksum, stream and batch number.

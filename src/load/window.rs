@@ -48,8 +48,8 @@ impl WindowScope {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::open_loop::Schedule;
-    use crate::load::route::Numbering;
+    use crate::open_loop::Schedule;
+    use crate::route::Numbering;
 
     fn plan(in_flight: u32, request_batches: u32) -> Plan {
         Plan {

@@ -5,10 +5,10 @@ use super::config::TopicConfig;
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::ProducerBatch;
-use crate::base::limits::{BATCH_BYTES_MAX, TIME_WALK_BYTES_MAX};
-use crate::base::{WallMs, crc};
-use crate::journal::Note;
-use crate::wire::batch::{
+use thalweg_base::limits::{BATCH_BYTES_MAX, TIME_WALK_BYTES_MAX};
+use thalweg_base::{WallMs, crc};
+use thalweg_journal::Note;
+use thalweg_wire::batch::{
     BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, CheckedBatch, Codec, Flaw, Marker,
     TimestampType, Walk, Wanted, patched_head,
 };

@@ -1,8 +1,8 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::log::config::Overrides;
-use crate::wire::batch::{BatchBuilder, Codec, NewRecord, check_produced, records};
+use crate::config::Overrides;
+use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord, check_produced, records};
 
 const NOW: WallMs = WallMs(1_000_000_000_000);
 

@@ -14,8 +14,8 @@ use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::SetNumber;
 use super::retention_clock::RetentionTime;
-use crate::base::WallMs;
-use crate::journal::{Journal, Reach, StreamId};
+use thalweg_base::WallMs;
+use thalweg_journal::{Journal, Reach, StreamId};
 
 /// Limits on the partitions examined and selected in one scan.
 const SCANNED_MAX: usize = 4_096;
@@ -285,7 +285,7 @@ fn cleanable_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::test_world::config;
+    use crate::test_world::config;
 
     #[test]
     fn a_segment_is_rolled_when_kafka_would_have_rolled_the_partitions_segment() {

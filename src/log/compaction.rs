@@ -26,10 +26,10 @@ use super::admit::NO_PRODUCER;
 use super::offset::Offset;
 use super::replaced::Replaced;
 use super::transactions::Aborted;
-use crate::base::limits::{BATCH_BYTES_MAX, COMPACTION_KEYS_MIN};
-use crate::base::{ByteCount, Ticks, is_planted};
-use crate::journal::{EntryHead, Slice, StreamId};
-use crate::wire::batch::{BatchHeader, RecordView, Thinned, bare, look_at_records, thin};
+use thalweg_base::limits::{BATCH_BYTES_MAX, COMPACTION_KEYS_MIN};
+use thalweg_base::{ByteCount, Ticks, is_planted};
+use thalweg_journal::{EntryHead, Slice, StreamId};
+use thalweg_wire::batch::{BatchHeader, RecordView, Thinned, bare, look_at_records, thin};
 
 /// The size of an offset map slot: a key hash, an offset and the hash table's control byte.
 const SLOT_BYTES: u64 = size_of::<(Key, i64)>() as u64 + 1;

@@ -1,9 +1,9 @@
 //! Compaction of a log into which a repair or recovery puts earlier versions of batches.
 
 use super::*;
-use crate::base::NodeId;
-use crate::base::plant::plant;
-use crate::log::{CompactionState, DamagedRange, RepairStatus};
+use crate::{CompactionState, DamagedRange, RepairStatus};
+use thalweg_base::NodeId;
+use thalweg_base::plant::plant;
 
 const KEY: i64 = 77;
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::*;
-use crate::log::OffsetSpec;
+use crate::OffsetSpec;
 
 const LAG: (&str, &str) = ("max.compaction.lag.ms", "3600000");
 

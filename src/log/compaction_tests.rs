@@ -8,12 +8,14 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::base::limits::{BATCH_BYTES_MAX, TICK_WAIT};
-use crate::base::random::Random;
-use crate::base::{ByteCount, WallMs};
-use crate::log::test_world::{P, World};
-use crate::log::{COMPACTION_READ, keys_in};
-use crate::wire::batch::{BatchBuilder, Codec, Marker, NewRecord, Record, check_produced, records};
+use crate::test_world::{P, World};
+use crate::{COMPACTION_READ, keys_in};
+use thalweg_base::limits::{BATCH_BYTES_MAX, TICK_WAIT};
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, WallMs};
+use thalweg_wire::batch::{
+    BatchBuilder, Codec, Marker, NewRecord, Record, check_produced, records,
+};
 
 const KEYS: i64 = 30;
 /// The test's start time and the first record's timestamp.
@@ -196,7 +198,7 @@ impl Compacted {
             let last = slices.last().expect("there is more").head;
             assert!(slices.iter().any(|slice| !slice.head.is_hole()), "{from}");
             for slice in slices.iter().filter(|slice| !slice.head.is_hole()) {
-                let header = crate::wire::batch::BatchHeader::parse(&slice.payload).expect("one");
+                let header = thalweg_wire::batch::BatchHeader::parse(&slice.payload).expect("one");
                 assert_eq!(header.last_offset() + 1, slice.head.end().0);
                 if !header.is_control() {
                     let all = records(&slice.payload, usize::MAX).expect("a batch");

@@ -9,10 +9,10 @@ use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetNumber;
 use super::retention_clock::RetentionTime;
-use crate::base::limits::COMPACTION_SEGMENT_WAIT;
-use crate::base::{Span, Ticks};
-use crate::journal::{Journal, ReadDone, RewriteRequest, Rewriting, Slice, StreamId};
-use crate::wire::batch::{BatchHeader, Codec};
+use thalweg_base::limits::COMPACTION_SEGMENT_WAIT;
+use thalweg_base::{Span, Ticks};
+use thalweg_journal::{Journal, ReadDone, RewriteRequest, Rewriting, Slice, StreamId};
+use thalweg_wire::batch::{BatchHeader, Codec};
 
 /// A worker job yields after 2 MiB of records. Compressed batches count as eight times their size.
 const WORK_BYTES: usize = 2 << 20;
@@ -172,8 +172,8 @@ impl Compactor {
     }
 
     /// Returns the partition that is being compacted.
-    #[cfg(test)]
-    pub(crate) fn current(&self) -> Option<StreamId> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn current(&self) -> Option<StreamId> {
         self.active.as_ref().map(|it| it.reads.stream)
     }
 

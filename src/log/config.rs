@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::config_table::{ConfigKey, RECORD_BYTES_MAX, is_true, items};
-use crate::base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAIT_MAX};
-use crate::base::{Quoted, Span};
-use crate::wire::batch::{Codec, TimestampType};
+use thalweg_base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAIT_MAX};
+use thalweg_base::{Quoted, Span};
+use thalweg_wire::batch::{Codec, TimestampType};
 
 /// A topic's explicitly set configs by name, validated by `TopicConfig::from_overrides`. All others
 /// have their defaults.

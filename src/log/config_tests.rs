@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::Span;
-use crate::base::limits::UNFLUSHED_WAIT_MAX;
-use crate::log::TOPIC_CONFIGS;
+use crate::TOPIC_CONFIGS;
+use thalweg_base::Span;
+use thalweg_base::limits::UNFLUSHED_WAIT_MAX;
 
 fn with(name: &str, value: &str) -> Result<TopicConfig, ConfigError> {
     let overrides = Overrides::from([(name.to_string(), value.to_string())]);

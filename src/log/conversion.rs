@@ -3,8 +3,8 @@
 use super::admit::{check_size, refusal};
 use super::config::TopicConfig;
 use super::error::LogError;
-use crate::base::limits::BATCH_BYTES_MAX;
-use crate::wire::batch::{CheckedBatch, Codec, Compression, Wanted, recode};
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_wire::batch::{CheckedBatch, Codec, Compression, Wanted, recode};
 
 /// The recompression that a batch needs before it is appended. Too slow for a shard's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,9 +17,9 @@ use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::{History, SetNumber};
 use super::resync::{CompactionState, Resync};
-use crate::base::{NodeId, Position, Ticks};
-use crate::journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
-use crate::runtime::FileId;
+use thalweg_base::{NodeId, Position, Ticks};
+use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
+use thalweg_runtime::FileId;
 
 /// Damaged ranges that one shard keeps track of. Further ones are found again by a later read.
 const RANGES_MAX: usize = 100_000;

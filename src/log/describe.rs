@@ -3,8 +3,8 @@
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::partitions::Partitions;
-use crate::base::Now;
-use crate::journal::StreamId;
+use thalweg_base::Now;
+use thalweg_journal::StreamId;
 
 /// The state of an idempotent producer in a partition (DescribeProducers, KIP-664).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

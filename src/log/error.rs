@@ -1,7 +1,7 @@
 //! Partition errors.
 
 use super::offset::{LeaderEpoch, Offset};
-use crate::journal::{JournalError, StreamId};
+use thalweg_journal::{JournalError, StreamId};
 
 /// One error of a partition. `shard` turns each variant into its Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

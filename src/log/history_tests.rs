@@ -7,9 +7,9 @@ use super::epochs::Epochs;
 use super::producers::Producers;
 use super::test_world::{P, Q, World, config};
 use super::{LeaderEpoch, LogError, Offset};
-use crate::base::random::Random;
-use crate::journal::{JournalError, StreamId};
-use crate::wire::batch::{BatchBuilder, CheckedBatch, check_produced};
+use thalweg_base::random::Random;
+use thalweg_journal::{JournalError, StreamId};
+use thalweg_wire::batch::{BatchBuilder, CheckedBatch, check_produced};
 
 /// A partition's producer and epoch state at one log end offset.
 #[derive(Clone, Debug, Default)]
@@ -123,7 +123,7 @@ impl Simulation {
         if again.settled {
             assert!(end <= self.world.high_watermark(stream))
         } else {
-            drop(self.tokens.insert(token, (stream, end, 0)))
+            self.tokens.insert(token, (stream, end, 0));
         }
     }
 

@@ -3,8 +3,8 @@
 
 use super::compaction::Task;
 use super::offset::Offset;
-use crate::base::limits::{COMPACTION_ENTRIES, COMPACTION_READ_BYTES};
-use crate::journal::{
+use thalweg_base::limits::{COMPACTION_ENTRIES, COMPACTION_READ_BYTES};
+use thalweg_journal::{
     Journal, JournalError, ReadDone, ReadRequest, ReadToken, Slice, StreamId, UNCACHED,
 };
 

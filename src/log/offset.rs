@@ -1,6 +1,6 @@
 //! Offsets, leader epochs, and the tokens that identify waiting requests.
 
-use crate::journal::{Index, Term};
+use thalweg_journal::{Index, Term};
 
 /// The Kafka offset of a record in its partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

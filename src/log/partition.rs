@@ -13,9 +13,9 @@ use super::replicated::SetNumber;
 use super::retention_arrivals::Arrivals;
 use super::settled::Decided;
 use super::transactions::Transactions;
-use crate::base::{Now, Span, Ticks, is_planted};
-use crate::journal::{Entry, EntryHead, StreamId};
-use crate::wire::batch::{CheckedBatch, Marker};
+use thalweg_base::{Now, Span, Ticks, is_planted};
+use thalweg_journal::{Entry, EntryHead, StreamId};
+use thalweg_wire::batch::{CheckedBatch, Marker};
 
 /// The `set` of an unreplicated partition.
 const NO_SET: u32 = u32::MAX;

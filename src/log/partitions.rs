@@ -17,9 +17,9 @@ use super::settled::Settled;
 use super::streams::StreamMap;
 use super::waiters::Waiters;
 use super::watches::Watches;
-use crate::base::{ByteCount, ChunkedVec, Now, Span, Ticks};
-use crate::journal::{Journal, JournalError, StreamId};
-use crate::wire::batch::CheckedBatch;
+use thalweg_base::{ByteCount, ChunkedVec, Now, Span, Ticks};
+use thalweg_journal::{Journal, JournalError, StreamId};
+use thalweg_wire::batch::CheckedBatch;
 
 /// Broker-wide settings that partitions follow; see `Partitions::expire_producers_after`.
 #[derive(Clone, Copy, Debug)]
@@ -276,7 +276,7 @@ impl Partitions {
         std::mem::take(&mut self.walked)
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn walked(&self) -> usize {
         self.walked
     }

@@ -1,7 +1,7 @@
 use super::*;
-use crate::log::Offset;
-use crate::log::test_world::{P, Q, World, batch, config, produced};
-use crate::runtime::DiskOp;
+use crate::Offset;
+use crate::test_world::{P, Q, World, batch, config, produced};
+use thalweg_runtime::DiskOp;
 
 #[test]
 fn a_batch_is_acknowledged_and_visible_only_when_it_is_flushed() {
@@ -286,11 +286,11 @@ fn deleting_a_partition_with_a_pending_batch_does_not_affect_its_slots_next_user
         .partitions
         .delete(&mut world.journal, P)
         .expect("deleted");
-    world.create(crate::journal::StreamId(99), &[]);
+    world.create(thalweg_journal::StreamId(99), &[]);
     world.flush();
 
     assert!(world.acked.contains(&token));
-    assert_eq!(world.high_watermark(crate::journal::StreamId(99)), 0);
+    assert_eq!(world.high_watermark(thalweg_journal::StreamId(99)), 0);
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn a_stream_that_the_metadata_never_assigned_is_not_dropped_as_deleted() {
 #[test]
 fn a_failed_journal_returns_every_token_and_rejects_appends() {
     let mut world = World::with(&[]);
-    let mut faults = crate::runtime::sim::DiskFaults::NONE;
+    let mut faults = thalweg_runtime::sim::DiskFaults::NONE;
     (faults.write_error, faults.flush_error) = (1, 1);
     let (_, token) = world.append(&batch(&[1])).expect("appended");
 

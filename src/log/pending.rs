@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::offset::{AckToken, Offset};
 use super::replicated::SetNumber;
-use crate::journal::{CopyNumber, Sequence, StreamId};
+use thalweg_journal::{CopyNumber, Sequence, StreamId};
 
 /// A change that takes effect once its group is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

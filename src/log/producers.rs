@@ -8,12 +8,12 @@ use std::fmt;
 
 use super::error::LogError;
 use super::offset::Offset;
-use crate::base::limits::{
+use thalweg_base::limits::{
     PRODUCER_BATCHES_KEPT, PRODUCERS_PER_PARTITION_MAX, PRODUCERS_PER_PARTITION_MIN,
     PRODUCERS_PER_SHARD,
 };
-use crate::base::{Span, Ticks};
-use crate::wire::batch::Marker;
+use thalweg_base::{Span, Ticks};
+use thalweg_wire::batch::Marker;
 
 /// The producer id, epoch and sequence range in a batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::Partitions;
 use super::transactions::Aborted;
-use crate::base::ByteCount;
-use crate::base::limits::BATCH_BYTES_MAX;
-use crate::journal::{ReadRequest, ReadToken, SearchRequest, Slice, StreamId};
-use crate::wire::batch::{BatchHeader, Marks, marks};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_journal::{ReadRequest, ReadToken, SearchRequest, Slice, StreamId};
+use thalweg_wire::batch::{BatchHeader, Marks, marks};
 
 /// `isolation_level` of Fetch and ListOffsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -331,7 +331,7 @@ impl Partitions {
     /// Counts the aborted transactions whose markers lie between the start of `plan` and `end`, or
     /// the log end. Returns that end, too. Markers are only appended, so the count for one end
     /// changes only if transactions are forgotten.
-    pub(crate) fn count_aborted(&self, plan: &ReadPlan, end: Option<Offset>) -> (usize, Offset) {
+    pub fn count_aborted(&self, plan: &ReadPlan, end: Option<Offset>) -> (usize, Offset) {
         let partition = self.find(plan.stream);
         let end = end.or(partition.map(|it| it.end)).unwrap_or(plan.until);
         let transactions = partition.and_then(|it| it.transactions.as_ref());

@@ -1,8 +1,8 @@
 use super::*;
-use crate::journal::Sequence;
-use crate::log::replicated::SetNumber;
-use crate::log::test_world::{P, World, batch, config, fetch_from};
-use crate::wire::batch::{BatchBuilder, BatchHeader, Codec, check_produced};
+use crate::replicated::SetNumber;
+use crate::test_world::{P, World, batch, config, fetch_from};
+use thalweg_journal::Sequence;
+use thalweg_wire::batch::{BatchBuilder, BatchHeader, Codec, check_produced};
 
 /// Returns a partition with four durable batches: offsets 0..2, 2..5, 5..6 and 6..8.
 fn world() -> World {

@@ -12,7 +12,7 @@ use super::error::LogError;
 use super::offset::Offset;
 use super::partitions::{Partitions, partition_at};
 use super::replicated::SetNumber;
-use crate::journal::{Journal, Slice, StreamId};
+use thalweg_journal::{Journal, Slice, StreamId};
 
 impl Partitions {
     /// Returns whether a replicated partition must not serve clients, because its log end offset,

@@ -7,8 +7,8 @@ use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
 use super::producers::{CachedBatch, Producers, Restored};
 use super::snapshot;
-use crate::base::is_planted;
-use crate::journal::{EntryHead, Index, LostRange, Replay, Snapshots, StreamId};
+use thalweg_base::is_planted;
+use thalweg_journal::{EntryHead, Index, LostRange, Replay, Snapshots, StreamId};
 
 /// Returns whether the stream is a partition rather than an internal stream.
 fn is_partition(stream: StreamId) -> bool {
@@ -233,9 +233,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::Ticks;
-    use crate::log::offset::LeaderEpoch;
-    use crate::log::producers::ProducerBatch;
+    use crate::offset::LeaderEpoch;
+    use crate::producers::ProducerBatch;
+    use thalweg_base::Ticks;
 
     #[test]
     fn truncation_rolls_back_epochs_and_producers_with_the_records() {

@@ -4,29 +4,29 @@ use std::collections::BTreeSet;
 
 use super::partitions::Partitions;
 use super::replicated::SetNumber;
-use crate::journal::{CopyNumber, Sequence};
+use thalweg_journal::{CopyNumber, Sequence};
 
 impl Partitions {
-    pub(crate) fn set_relaxed_sets(&mut self, sets: BTreeSet<SetNumber>) {
+    pub fn set_relaxed_sets(&mut self, sets: BTreeSet<SetNumber>) {
         self.relaxed = sets;
     }
 
-    pub(crate) fn is_relaxed(&self, set: SetNumber) -> bool {
+    pub fn is_relaxed(&self, set: SetNumber) -> bool {
         self.relaxed.contains(&set)
     }
 
     /// Returns the copy of the last relaxed batch that this shard has appended as a leader.
-    pub(crate) fn last_led_copy(&self) -> CopyNumber {
+    pub fn last_led_copy(&self) -> CopyNumber {
         self.pending.last_led_copy
     }
 
     /// Returns whether a change in this write group or a later one waits for its followers' flush.
-    pub(crate) fn awaits_flush_of(&self, group: Sequence) -> bool {
+    pub fn awaits_flush_of(&self, group: Sequence) -> bool {
         group <= self.pending.last_led_uncopied
     }
 
     /// Marks the set's batches as committed up to this write buffer copy.
-    pub(crate) fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
+    pub fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
         self.pending.commit_copies(set, up_to);
     }
 }

@@ -8,8 +8,8 @@ use super::offset::{AckToken, LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
 use super::pending::Pending;
-use crate::base::{Now, is_planted};
-use crate::journal::{Entry, EntryHead, Journal, JournalError, Sequence, StreamId};
+use thalweg_base::{Now, is_planted};
+use thalweg_journal::{Entry, EntryHead, Journal, JournalError, Sequence, StreamId};
 
 /// The number of a replica set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,7 +52,7 @@ impl History {
 
     /// Like `agreed_end`, for a follower that may have missed an unclean election. The records that
     /// it has deleted may then differ from the leader's at those offsets.
-    pub(crate) fn proven_end(&self, follower: &Self) -> Option<Offset> {
+    pub fn proven_end(&self, follower: &Self) -> Option<Offset> {
         let has_start = follower.start == self.start;
         self.common_end(follower)
             .or(has_start.then_some(follower.start))
@@ -125,7 +125,7 @@ impl Partitions {
     }
 
     /// Planted bug: changes the set but leaves pending changes waiting for the old one.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn change_set_alone(&mut self, stream: StreamId, set: SetNumber) {
         if let Some(partition) = self.find_mut(stream) {
             partition.enter(set);
@@ -413,10 +413,10 @@ pub fn is_retriable(error: &LogError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::crc::crc32c;
-    use crate::journal::{Index, Term};
-    use crate::log::admit::NO_PRODUCER;
-    use crate::log::test_world::{P, World, batch, config, produced, transactional};
+    use crate::admit::NO_PRODUCER;
+    use crate::test_world::{P, World, batch, config, produced, transactional};
+    use thalweg_base::crc::crc32c;
+    use thalweg_journal::{Index, Term};
 
     fn history(start: i64, end: i64, epochs: &[(i32, i64)]) -> History {
         let epochs = epochs

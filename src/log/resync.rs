@@ -10,8 +10,8 @@ use super::damage::{DamagedRange, RepairStatus};
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::transactions::Aborted;
-use crate::base::{NodeId, Ticks, is_planted};
-use crate::journal::{Journal, Slice, StreamId};
+use thalweg_base::{NodeId, Ticks, is_planted};
+use thalweg_journal::{Journal, Slice, StreamId};
 
 /// How far a replica has compacted a partition. All zero if the topic is not compacted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,13 +120,13 @@ impl Partitions {
 
     /// Records that `source` lacks a piece of the partition's resync. Returns false if it has
     /// failed before.
-    pub(crate) fn note_failed_source(&mut self, stream: StreamId, source: NodeId) -> bool {
+    pub fn note_failed_source(&mut self, stream: StreamId, source: NodeId) -> bool {
         self.damage.failed_sources.insert((stream, source))
     }
 
     /// Returns whether `source` has failed a resync, and is used only if no other replica has a
     /// copy.
-    pub(crate) fn is_failed_source(&self, stream: StreamId, source: NodeId) -> bool {
+    pub fn is_failed_source(&self, stream: StreamId, source: NodeId) -> bool {
         self.damage.failed_sources.contains(&(stream, source))
     }
 

@@ -5,8 +5,8 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::Partitions;
 pub use super::retention_clock::{RetentionClock, RetentionTime};
-use crate::base::{Span, WallMs, is_planted};
-use crate::journal::{Extent, Journal, JournalError, StreamId};
+use thalweg_base::{Span, WallMs, is_planted};
+use thalweg_journal::{Extent, Journal, JournalError, StreamId};
 
 impl Partitions {
     /// Applies retention to the next `count` partitions, round-robin, and expires their idle

@@ -2,7 +2,7 @@
 //! before any consumer saw them, so time-based retention gives them a grace period.
 
 use super::offset::Offset;
-use crate::base::{Span, Ticks};
+use thalweg_base::{Span, Ticks};
 
 /// The offset below which a partition's records are past their grace period.
 ///

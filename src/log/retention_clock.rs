@@ -14,7 +14,7 @@
 //!   jump, so several batches are needed.
 //! - **Peers** whose clocks agree.
 
-use crate::base::{Now, Span, Ticks, WallMs};
+use thalweg_base::{Now, Span, Ticks, WallMs};
 
 /// The most that each restart may advance the retention clock without confirmation.
 const RESTART_ALLOWANCE_MS: i64 = 10 * 60 * 1_000;

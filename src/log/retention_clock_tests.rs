@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;

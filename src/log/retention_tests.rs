@@ -1,8 +1,8 @@
 use super::*;
-use crate::base::Ticks;
-use crate::journal::StreamId;
-use crate::log::test_world::{P, World, batch, config};
-use crate::log::{LeaderEpoch, OffsetSpec};
+use crate::test_world::{P, World, batch, config};
+use crate::{LeaderEpoch, OffsetSpec};
+use thalweg_base::Ticks;
+use thalweg_journal::StreamId;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -34,8 +34,8 @@ fn check_once(world: &mut World, wall: i64) -> u64 {
 fn filled(overrides: &[(&str, &str)], batches: i64) -> World {
     let mut world = World::with(overrides);
     for n in 0..batches {
-        let big = crate::wire::batch::BatchBuilder::new().value(n, &[0; 30_000]);
-        let big = crate::wire::batch::check_produced(&big.build()).expect("valid");
+        let big = thalweg_wire::batch::BatchBuilder::new().value(n, &[0; 30_000]);
+        let big = thalweg_wire::batch::check_produced(&big.build()).expect("valid");
         world.append(&big).expect("appended");
         world.flush();
     }
@@ -273,8 +273,8 @@ fn records_without_timestamps_expire_by_append_time() {
 fn without_its_first(values: &[&[u8]]) -> World {
     let mut world = World::with(&[]);
     for value in values {
-        let batch = crate::wire::batch::BatchBuilder::new().value(1, value);
-        let batch = crate::wire::batch::check_produced(&batch.build()).expect("valid");
+        let batch = thalweg_wire::batch::BatchBuilder::new().value(1, value);
+        let batch = thalweg_wire::batch::check_produced(&batch.build()).expect("valid");
         world.append(&batch).expect("appended");
         world.flush();
     }
@@ -319,10 +319,10 @@ fn only_retention_and_delete_records_advance_the_log_start_past_lost_records() {
 /// A follower's clock and segments may differ, so the leader decides what is deleted.
 #[test]
 fn only_the_leader_applies_retention() {
-    let set = crate::log::SetNumber(1);
+    let set = crate::SetNumber(1);
     let mut world = filled(&[("retention.ms", "1000")], 20);
     world.partitions.enter_set(P, set);
-    let end = crate::journal::Sequence(u64::MAX);
+    let end = thalweg_journal::Sequence(u64::MAX);
     world.partitions.commit_set(set, end);
     world.settle();
 

@@ -1,7 +1,7 @@
 //! The completions that result from the journal's and replicas' progress.
 
 use super::offset::{AckToken, FetchToken, Offset, WatchToken};
-use crate::journal::StreamId;
+use thalweg_journal::StreamId;
 
 /// Completed requests and partition changes. `Partitions::settle` fills it; the caller drains and
 /// reuses it.

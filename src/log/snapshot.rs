@@ -17,7 +17,7 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::producers::{CachedBatch, Producers, Restored};
 use super::transactions::{Aborted, Ended, Open, Transactions};
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 const PLAIN: u8 = 1;
 const TRANSACTIONAL: u8 = 2;

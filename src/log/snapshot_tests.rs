@@ -1,14 +1,14 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::base::random::{Random, fuzz_runs};
-use crate::base::{Now, Span, WallMs};
-use crate::journal::{EntryHead, StreamId};
-use crate::log::LogError;
-use crate::log::config::{Overrides, TopicConfig};
-use crate::log::partition::Verdict;
-use crate::runtime::counting::rise;
-use crate::wire::batch::{BatchBuilder, CheckedBatch, Marker, check_produced};
+use crate::LogError;
+use crate::config::{Overrides, TopicConfig};
+use crate::partition::Verdict;
+use thalweg_base::random::{Random, fuzz_runs};
+use thalweg_base::{Now, Span, WallMs};
+use thalweg_journal::{EntryHead, StreamId};
+use thalweg_runtime::counting::rise;
+use thalweg_wire::batch::{BatchBuilder, CheckedBatch, Marker, check_produced};
 
 const NOW: Now = Now {
     ticks: Ticks(1_000),
@@ -91,7 +91,7 @@ impl World {
         let batch = self.random_batch();
         let stamped = match self.live.validate(
             &batch,
-            crate::log::FirstSequence::Any,
+            crate::FirstSequence::Any,
             &mut None,
             NOW,
             DAY,

@@ -1,7 +1,7 @@
 //! Hash maps keyed by ids that the broker itself assigns.
 
-use crate::base::IdMap;
-use crate::journal::StreamId;
+use thalweg_base::IdMap;
+use thalweg_journal::StreamId;
 
 /// A map keyed by a broker-assigned id.
 pub(super) type NumberMap<K, V> = IdMap<K, V>;

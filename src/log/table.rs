@@ -7,8 +7,8 @@ use super::error::LogError;
 use super::offset::LeaderEpoch;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
-use crate::base::is_planted;
-use crate::journal::{Journal, JournalError, StreamId};
+use thalweg_base::is_planted;
+use thalweg_journal::{Journal, JournalError, StreamId};
 
 impl Partitions {
     pub fn count(&self) -> usize {

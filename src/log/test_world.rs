@@ -8,22 +8,22 @@ use super::{
     OffsetFound, OffsetPlan, OffsetSpec, Overrides, Partitions, PartitionsSettings, Settled,
     TopicConfig,
 };
-use crate::base::{ByteCount, Now, Span, Ticks, WallMs};
-use crate::journal::{
+use thalweg_base::{ByteCount, Now, Span, Ticks, WallMs};
+use thalweg_journal::{
     EntryHead, Journal, ReadDone, ReadRequest, ReadToken, Replay, SearchRequest, Settings, Slice,
     StreamId,
 };
-use crate::runtime::BlockPool;
-use crate::runtime::sim::{DiskFaults, SimDisk};
-pub(crate) use crate::wire::batch::CheckedBatch;
-use crate::wire::batch::{BatchBuilder, Marker, check_produced};
+use thalweg_runtime::BlockPool;
+use thalweg_runtime::sim::{DiskFaults, SimDisk};
+pub use thalweg_wire::batch::CheckedBatch;
+use thalweg_wire::batch::{BatchBuilder, Marker, check_produced};
 
 /// The stream of the partition that most tests use.
-pub(crate) const P: StreamId = StreamId(20);
+pub const P: StreamId = StreamId(20);
 /// The stream of a second partition.
 pub(crate) const Q: StreamId = StreamId(21);
 
-pub(crate) struct World {
+pub struct World {
     pub disk: SimDisk,
     pub journal: Journal,
     pub partitions: Partitions,
@@ -285,30 +285,30 @@ pub(crate) fn fetch_from(from: i64) -> FetchParams {
     }
 }
 
-pub(crate) fn config(overrides: &[(&str, &str)]) -> Arc<TopicConfig> {
+pub fn config(overrides: &[(&str, &str)]) -> Arc<TopicConfig> {
     let pair = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
     let overrides: Overrides = overrides.iter().map(pair).collect();
     Arc::new(TopicConfig::from_overrides(&overrides).expect("a valid configuration"))
 }
 
 /// Returns a batch with one record per timestamp.
-pub(crate) fn batch(times: &[i64]) -> CheckedBatch {
+pub fn batch(times: &[i64]) -> CheckedBatch {
     built(BatchBuilder::new(), times)
 }
 
 /// Returns a batch of three records from an idempotent producer.
-pub(crate) fn produced(id: i64, sequence: i32) -> CheckedBatch {
+pub fn produced(id: i64, sequence: i32) -> CheckedBatch {
     built(BatchBuilder::new().producer(id, 0, sequence), &[5, 6, 7])
 }
 
 /// Returns a transactional batch with one record.
-pub(crate) fn transactional(producer: i64, time: i64) -> CheckedBatch {
+pub fn transactional(producer: i64, time: i64) -> CheckedBatch {
     let builder = BatchBuilder::new().producer(producer, 0, 0);
     built(builder.transactional(), &[time])
 }
 
 /// Returns a commit or abort marker for the producer.
-pub(crate) fn marker(producer: i64, commits: bool, time: i64) -> CheckedBatch {
+pub fn marker(producer: i64, commits: bool, time: i64) -> CheckedBatch {
     let marker = Marker {
         producer_id: producer,
         producer_epoch: 0,

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::offset::Offset;
-use crate::base::is_planted;
+use thalweg_base::is_planted;
 
 /// An ongoing transaction with records in this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

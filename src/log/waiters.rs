@@ -5,8 +5,8 @@ use std::collections::hash_map::Entry;
 
 use super::offset::FetchToken;
 use super::streams::{NumberMap, StreamMap};
-use crate::base::ByteCount;
-use crate::journal::StreamId;
+use thalweg_base::ByteCount;
+use thalweg_journal::StreamId;
 
 /// One waiting fetch.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::offset::WatchToken;
 use super::streams::{NumberMap, StreamMap};
-use crate::journal::StreamId;
+use thalweg_journal::StreamId;
 
 /// All watches of a shard.
 ///

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::frame::{Entries, Frame};
 use super::relaxed::StagedFrame;
 use super::replicator::{Replicator, Role, ShardStorage};
-use crate::base::{NodeId, Now};
-use crate::cluster::SetId;
-use crate::journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
-use crate::log::{Followed, LeaderEpoch, LogError, SetNumber};
+use thalweg_base::{NodeId, Now};
+use thalweg_cluster::SetId;
+use thalweg_journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
+use thalweg_log::{Followed, LeaderEpoch, LogError, SetNumber};
 
 /// The receive state of a link: unhandled frames and pending acknowledgements.
 #[derive(Debug, Default)]

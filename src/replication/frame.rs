@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::cluster::SetId;
-use crate::cluster::quorum::{In, Out};
-use crate::journal::{Entry, Sequence, StreamId};
-use crate::log::{History, LeaderEpoch, Offset};
+use thalweg_cluster::SetId;
+use thalweg_cluster::quorum::{In, Out};
+use thalweg_journal::{Entry, Sequence, StreamId};
+use thalweg_log::{History, LeaderEpoch, Offset};
 
 /// Maximum partition histories (offsets and leader epochs) per frame.
 pub const HISTORIES_MAX: usize = 2_000;
@@ -359,7 +359,7 @@ fn read_history(bytes: &mut In<'_>) -> Option<History> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::random::Random;
+    use thalweg_base::random::Random;
 
     fn all(version: Option<u64>) -> Vec<Frame> {
         let (set, epoch) = (SetId(3), LeaderEpoch(9));

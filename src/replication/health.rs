@@ -3,8 +3,8 @@
 //! A fault is reported immediately. A recovery is reported only after a fault-free period, which
 //! doubles after each premature recovery, to prevent flapping.
 
-use crate::base::{Span, Ticks};
-use crate::journal::{Journal, Sequence};
+use thalweg_base::{Span, Ticks};
+use thalweg_journal::{Journal, Sequence};
 
 /// Ticks without write progress, about 1.5 s, after which a disk counts as hung. Counting ticks
 /// instead of time keeps a process pause from looking like a disk failure.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use super::frame::Frame;
 use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
-use crate::base::{NodeId, Now, Span, Ticks, is_planted};
-use crate::cluster::SetId;
-use crate::journal::CopyNumber;
-use crate::log::SetNumber;
+use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
+use thalweg_cluster::SetId;
+use thalweg_journal::CopyNumber;
+use thalweg_log::SetNumber;
 
 /// A follower whose link has been down for this long is removed from the ISR.
 const LINK_LOST_MAX: Span = Span::millis(100);

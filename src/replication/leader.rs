@@ -7,11 +7,11 @@ use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
 use super::throttle::Window;
-use crate::base::limits::FOLLOWER_TIMEOUT;
-use crate::base::{NodeId, Span, Ticks};
-use crate::cluster::{ReplicaSet, SetId};
-use crate::journal::{CopyNumber, Sequence, StreamId};
-use crate::log::{History, Offset};
+use thalweg_base::limits::FOLLOWER_TIMEOUT;
+use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_cluster::{ReplicaSet, SetId};
+use thalweg_journal::{CopyNumber, Sequence, StreamId};
+use thalweg_log::{History, Offset};
 
 /// The state of a replica set that this shard leads.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! A slow link delays a follower's acknowledgements, which is no reason to shrink the ISR.
 
 use super::replicator::Replicator;
-use crate::base::{NodeId, Span};
+use thalweg_base::{NodeId, Span};
 
 impl Replicator {
     /// Sets how long records and their acknowledgement currently spend on the link to each node.

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::replicator::{Replicator, Role};
-use crate::base::{NodeId, Span, Ticks};
-use crate::cluster::Metadata;
-use crate::journal::Sequence;
+use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_cluster::Metadata;
+use thalweg_journal::Sequence;
 
 /// The interval between log reconciliations with a replica whose storage is offline.
 const RECONCILE_INTERVAL: Span = Span::seconds(1);

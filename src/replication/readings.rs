@@ -2,7 +2,7 @@
 
 use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
-use crate::base::{Metric, NodeId, Reading, Span, Ticks};
+use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
 
 static LEADER_CHANGES: Metric = Metric::counter(
     "thalweg_leader_changes_total",
@@ -71,9 +71,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::cluster::SetId;
-    use crate::journal::{Sequence, StreamId};
-    use crate::log::Offset;
+    use thalweg_cluster::SetId;
+    use thalweg_journal::{Sequence, StreamId};
+    use thalweg_log::Offset;
 
     #[test]
     fn acks_reduce_follower_lag_and_catch_up_is_counted_separately() {

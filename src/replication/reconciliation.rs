@@ -7,11 +7,11 @@ use super::follower::FrameError;
 use super::frame::{Frame, HISTORIES_MAX};
 use super::leader::Phase;
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
-use crate::base::NodeId;
-use crate::base::scale::scaled;
-use crate::cluster::{Metadata, SetId};
-use crate::journal::{Sequence, StreamId};
-use crate::log::{History, LeaderEpoch, Offset, SetNumber};
+use thalweg_base::NodeId;
+use thalweg_base::scale::scaled;
+use thalweg_cluster::{Metadata, SetId};
+use thalweg_journal::{Sequence, StreamId};
+use thalweg_log::{History, LeaderEpoch, Offset, SetNumber};
 
 impl Replicator {
     /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
@@ -198,9 +198,9 @@ impl Replicator {
     /// Returns true if records recovered at startup are treated as committed, which they may be.
     /// This is off with a planted bug, because it would mask most of them.
     fn protects_recovered(&self) -> bool {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         let is_enabled = self.plant.is_none();
-        #[cfg(not(test))]
+        #[cfg(not(any(test, feature = "testing")))]
         let is_enabled = true;
         is_enabled
     }

@@ -5,8 +5,8 @@
 //! the high watermark waits for a follower that keeps pace with it, as in Kafka's
 //! `Partition.maybeIncrementLeaderHW`.
 
-use crate::base::{Span, Ticks};
-use crate::journal::Sequence;
+use thalweg_base::{Span, Ticks};
+use thalweg_journal::Sequence;
 
 /// A follower keeps pace if it is at most this far behind. The high watermark waits no longer.
 const LAG_MAX: Span = Span::seconds(1);

@@ -13,10 +13,10 @@ use super::follower::FrameError;
 use super::frame::Entries;
 use super::leader::{LeaderState, Phase, Sending};
 use super::replicator::{Link, Replicator, ShardStorage};
-use crate::base::{NodeId, is_planted};
-use crate::cluster::SetId;
-use crate::journal::{CopyNumber, Journal, Sequence};
-use crate::log::SetNumber;
+use thalweg_base::{NodeId, is_planted};
+use thalweg_cluster::SetId;
+use thalweg_journal::{CopyNumber, Journal, Sequence};
+use thalweg_log::SetNumber;
 
 /// The leader's view of one follower's write buffer.
 #[derive(Debug, Default)]

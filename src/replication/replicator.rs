@@ -8,10 +8,10 @@ use super::frame::Frame;
 use super::leader::{LeaderState, Phase, Sending};
 use super::offline::OfflineReplicas;
 use super::throttle::Throttle;
-use crate::base::{NodeId, Now, ShardId, Ticks, is_planted};
-use crate::cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId};
-use crate::journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
-use crate::log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
+use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
+use thalweg_cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId};
+use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
+use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
 
 /// The first token for this module's journal reads. Other modules count from 1.
 pub const FIRST_READ: u64 = 1 << 63;
@@ -55,12 +55,6 @@ pub enum IsrChange {
         to: NodeId,
     },
 }
-
-/// The names of these types in release 0.2.0.
-#[doc(hidden)]
-pub type Wish = IsrChange;
-#[doc(hidden)]
-pub type Seat<'a> = ShardStorage<'a>;
 
 /// This shard's role in a set.
 #[derive(Debug)]
@@ -142,7 +136,7 @@ pub struct Replicator {
     pub(super) live: BTreeSet<NodeId>,
     /// Errors of the local log that made this follower refuse a set, until they are logged.
     pub(super) errors: Vec<(SetId, LogError)>,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub plant: Option<super::Plant>,
 }
 
@@ -169,13 +163,13 @@ impl Replicator {
             throttle: Throttle::default(),
             live: BTreeSet::new(),
             errors: Vec::new(),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             plant: None,
         }
     }
 
     /// Formats all roles and links, for the output of a failed test.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn state(&self) -> String {
         let mut lines = String::new();
         for (set, role) in &self.roles {

@@ -5,13 +5,13 @@ use bytes::Bytes;
 use super::frame::{Entries, Frame};
 use super::leader::{CatchUpPriority, Phase, Sending};
 use super::replicator::{Link, Replicator, Role, ShardStorage};
-use crate::base::scale::scaled_in_tests;
-use crate::base::{ByteCount, NodeId, Now};
-use crate::cluster::SetId;
-use crate::journal::{
+use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::{ByteCount, NodeId, Now};
+use thalweg_cluster::SetId;
+use thalweg_journal::{
     Entry, EntryHead, JournalError, ReadDone, ReadRequest, ReadToken, StreamId, TailGroup,
 };
-use crate::log::{LeaderEpoch, Offset};
+use thalweg_log::{LeaderEpoch, Offset};
 
 /// Returns how many bytes may be unacknowledged on a link before the leader stops sending.
 pub(super) fn unacknowledged_bytes_max() -> usize {

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::scale::scaled_in_tests;
-use crate::base::{NodeId, ShardId, Span, Ticks};
-use crate::cluster::{BrokerScope, Metadata};
+use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::{BrokerScope, Metadata};
 
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -151,7 +151,7 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::scale::scale_down;
+    use thalweg_base::scale::scale_down;
 
     /// Sends frames of 256 KiB for ten seconds. Returns the bytes that have arrived, and the
     /// longest time that the link's queue took to drain.

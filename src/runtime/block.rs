@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::pool::Pool;
 use super::prefault::{Prefaulter, Reserve, Urgency};
 use super::raw::Raw;
-use crate::base::ByteCount;
-use crate::base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX, RECEIVE_BYTES_MAX};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX, RECEIVE_BYTES_MAX};
 
 /// A buffer aligned for direct I/O. One owner appends; filled ranges can be shared across threads
 /// as `Bytes`. The memory returns to its pool when the last reference is dropped.

@@ -37,10 +37,10 @@ mod ops;
 mod pressure;
 mod timer;
 
-use crate::base::{ByteCount, Now, ShardId};
-use crate::runtime::disk::Directory;
-use crate::runtime::event::{Actions, Event};
-use crate::runtime::machine::{Boot, Machine};
+use crate::disk::Directory;
+use crate::event::{Actions, Event};
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ByteCount, Now, ShardId};
 
 /// A test harness for one driver.
 pub trait Rig {
@@ -173,4 +173,4 @@ fn stops_with_the_largest_code(rig: &mut impl Rig) {
 }
 
 /// The unit of I/O used throughout the suite.
-const PAGE: ByteCount = crate::base::limits::ALIGN_BYTES;
+const PAGE: ByteCount = thalweg_base::limits::ALIGN_BYTES;

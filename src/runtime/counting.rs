@@ -11,10 +11,7 @@ thread_local! {
 }
 
 /// An allocator that tracks each thread's live and peak bytes.
-struct Counting;
-
-#[global_allocator]
-static COUNTING: Counting = Counting;
+pub struct Counting;
 
 // SAFETY: every call goes to the broker's allocator unchanged; the counters are plain cells
 // that allocate nothing.
@@ -38,6 +35,9 @@ unsafe impl GlobalAlloc for Counting {
 /// Runs `work` and returns its result and peak allocation. It must not free older allocations.
 pub fn rise<T>(work: impl FnOnce() -> T) -> (T, usize) {
     LIVE.with(|live| live.set(0));
+    let probe = std::hint::black_box(Box::new(0_u8));
+    assert_eq!(LIVE.get(), 1, "`Counting` must be the global allocator");
+    drop(probe);
     PEAK.with(|peak| peak.set(0));
     let result = work();
     (result, PEAK.with(Cell::get))

@@ -25,8 +25,8 @@
 use bytes::Bytes;
 
 use super::block::Block;
-use crate::base::limits::ALIGN_BYTES;
-use crate::base::{ByteCount, Position};
+use thalweg_base::limits::ALIGN_BYTES;
+use thalweg_base::{ByteCount, Position};
 
 /// The number of a file in a shard's directory (`00000012.journal`). The driver opens files on
 /// demand. File 0 holds the superblock.
@@ -36,10 +36,10 @@ pub struct FileId(pub u32);
 impl FileId {
     /// The file `write-buffer`, which `Directory::list` omits. It is written through the page
     /// cache, at any position and length, and is never flushed.
-    pub(crate) const WRITE_BUFFER: Self = Self(u32::MAX);
+    pub const WRITE_BUFFER: Self = Self(u32::MAX);
 
     /// Returns the file's name in its directory.
-    pub(crate) fn name(self) -> String {
+    pub fn name(self) -> String {
         if self == Self::WRITE_BUFFER {
             return "write-buffer".to_owned();
         }
@@ -163,7 +163,7 @@ impl DiskError {
     }
 
     /// Returns true for ENOENT.
-    pub(crate) fn is_missing_file(&self) -> bool {
+    pub fn is_missing_file(&self) -> bool {
         self.errno == 2
     }
 }

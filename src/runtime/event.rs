@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::block::Block;
 use super::disk::{DiskDone, DiskOp};
-use crate::base::{ByteCount, ShardId, Ticks};
+use thalweg_base::{ByteCount, ShardId, Ticks};
 
 /// The id of a shard's connection, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,7 @@
 use super::block::BlockPool;
 use super::disk::Directory;
 use super::event::{Actions, Event};
-use crate::base::{Now, Reading, ShardId};
+use thalweg_base::{Now, Reading, ShardId};
 
 /// A deterministic state machine, such as a shard, that turns events into actions. It never blocks,
 /// reads a clock or uses unseeded randomness, so that the simulator can run it.

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use super::prefault::{Prefaulter, Reserve, SLAB_BYTES, SLAB_PIECES, Urgency};
 use super::raw::{HUGE, Raw, SIZES, Size};
 use super::stack::Stack;
-use crate::base::limits::FRAME_BYTES_MAX;
+use thalweg_base::limits::FRAME_BYTES_MAX;
 
 /// Maximum idle bytes in the free lists, and again in the remote-free stacks. It covers all chunks
 /// of a maximum-size request. With 64 MiB, a third of them was unmapped and faulted in again per

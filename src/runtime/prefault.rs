@@ -20,8 +20,8 @@ use super::probe::headroom;
 use super::raw::{self, HUGE, Raw, Size};
 use super::stack::Stack;
 use super::system::{self, Errno, FREED_MEMORY_WAIT};
-use crate::base::ByteCount;
-use crate::base::limits::{FRAME_BYTES_MAX, READY_BYTES_MAX};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{FRAME_BYTES_MAX, READY_BYTES_MAX};
 
 /// Number of huge pages that are prefaulted together as a slab.
 pub(super) const SLAB_PIECES: usize = 8;
@@ -303,9 +303,9 @@ impl PressureMonitor {
         self.short.store(is_short, Ordering::Relaxed);
         let (left, total) = (ByteCount(left.left), ByteCount(left.total));
         if is_short {
-            tracing::warn!(%left, %total, "memory is short, and the caches give theirs back")
+            thalweg_base::warn!(%left, %total, "memory is short, and the caches give theirs back")
         } else {
-            tracing::info!(%left, %total, "there is enough memory again for the caches")
+            thalweg_base::info!(%left, %total, "there is enough memory again for the caches")
         }
     }
 }

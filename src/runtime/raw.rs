@@ -3,7 +3,7 @@
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
-use crate::base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX};
+use thalweg_base::limits::{ALIGN_BYTES, POOLED_BYTES_MAX};
 
 /// The size classes: two per doubling, so that at most a third is wasted.
 pub(super) const SIZES: [usize; 20] = {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::block::{Block, BlockPool};
 use super::disk::{Directory, DiskError, DiskSpace, FileId, Found};
-use crate::base::limits::ALIGN_BYTES;
-use crate::base::{ByteCount, Position};
+use thalweg_base::limits::ALIGN_BYTES;
+use thalweg_base::{ByteCount, Position};
 
 const UNIT: u64 = ALIGN_BYTES.0;
 
@@ -142,7 +142,7 @@ impl<D: Directory> Directory for Shadow<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::real::FileDirectory;
+    use crate::real::FileDirectory;
 
     const ONE: FileId = FileId(1);
 

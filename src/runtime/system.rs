@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::disk::DiskSpace;
-use crate::base::{ByteCount, Now, Ticks, WallMs};
+use thalweg_base::{ByteCount, Now, Ticks, WallMs};
 
 /// A raw OS error number.
 pub(super) type Errno = i32;

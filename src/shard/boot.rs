@@ -1,26 +1,26 @@
 //! Opens a shard: recovers its journal and partitions before the first event.
 
-use crate::base::plant::is_planted;
-use crate::base::random::Random;
-use crate::base::{NodeId, ShardId};
-use crate::cluster::metadata_log::MetadataError;
-use crate::cluster::{Metadata, MetadataLog, MetadataOwner, QuorumLog, Recovery};
-use crate::journal::{
+use crate::api::requests::Requests;
+use crate::clients::Clients;
+use crate::config::ShardConfig;
+use crate::coordinator::groups::GroupCoordinator;
+use crate::coordinator::shares::ShareCoordinator;
+use crate::coordinator::transactions::TransactionCoordinator;
+use crate::metadata::MetadataCopy;
+use crate::metadata::controller::Controller;
+use crate::partitions::Owner;
+use crate::partitions::committed::read_committed;
+use crate::share_partitions::SharePartitionManager;
+use thalweg_base::plant::is_planted;
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::metadata_log::MetadataError;
+use thalweg_cluster::{Metadata, MetadataLog, MetadataOwner, QuorumLog, Recovery};
+use thalweg_journal::{
     EntryHead, Index, Journal, JournalError, LostRange, Replay, Settings, StreamId,
 };
-use crate::log::Partitions;
-use crate::runtime::Boot;
-use crate::shard::api::requests::Requests;
-use crate::shard::clients::Clients;
-use crate::shard::config::ShardConfig;
-use crate::shard::coordinator::groups::GroupCoordinator;
-use crate::shard::coordinator::shares::ShareCoordinator;
-use crate::shard::coordinator::transactions::TransactionCoordinator;
-use crate::shard::metadata::MetadataCopy;
-use crate::shard::metadata::controller::Controller;
-use crate::shard::partitions::Owner;
-use crate::shard::partitions::committed::read_committed;
-use crate::shard::share_partitions::SharePartitionManager;
+use thalweg_log::Partitions;
+use thalweg_runtime::Boot;
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
@@ -143,7 +143,7 @@ fn check_standalone(belongs: MetadataOwner, log: &MetadataLog) -> Result<(), Sha
         MetadataOwner::Standalone => Ok(()),
         // An earlier version allowed this start. The data written since exists nowhere else.
         MetadataOwner::Diverged => {
-            tracing::warn!(
+            thalweg_base::warn!(
                 "this former cluster member has already run standalone: it stays standalone, and \
                  its new records do not reach the cluster"
             );
@@ -170,7 +170,7 @@ fn check_rejoin(archive: &MetadataLog) -> Result<(), ShardError> {
     match archive.belongs() {
         Some(MetadataOwner::Diverged) => return Err(ShardError::Strayed),
         Some(MetadataOwner::Shared) => {
-            tracing::warn!("this node has lost its quorum state and will rejoin the cluster");
+            thalweg_base::warn!("this node has lost its quorum state and will rejoin the cluster");
         }
         Some(MetadataOwner::Standalone) | None => {}
     }
@@ -195,14 +195,16 @@ fn open_quorum(
             QuorumLog::open(config.node, log, journal, boot.directory, boot.seed)
         }
         Err(MetadataError::Journal(error)) if was_member => {
-            tracing::error!(
+            thalweg_base::error!(
                 ?error,
                 "the metadata is damaged here: other nodes send it again"
             );
             Ok(Err(MetadataLog::lost(journal)))
         }
         Ok(_) => {
-            tracing::error!("the end of the metadata may be lost here: other nodes send it again");
+            thalweg_base::error!(
+                "the end of the metadata may be lost here: other nodes send it again"
+            );
             Ok(Err(MetadataLog::lost(journal)))
         }
         Err(error) => Err(error),
@@ -225,13 +227,13 @@ fn apply_recovery(
         return Ok(log);
     };
     if recovery.joins {
-        tracing::warn!(
+        thalweg_base::warn!(
             ?recovery,
             "this node joins the recovered cluster, as ordered"
         );
         return Ok(Err(MetadataLog::lost(journal)));
     }
-    tracing::warn!(?recovery, "this node re-creates the cluster, as ordered");
+    thalweg_base::warn!(?recovery, "this node re-creates the cluster, as ordered");
     let archive = match log {
         Ok(quorum) => quorum.into_archive(journal)?,
         Err(archive) => archive,

@@ -8,22 +8,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::admin::replicas::PlacementContext;
-use crate::base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
-use crate::cluster::growth::Growth;
-use crate::cluster::quorum::MessageError;
-use crate::cluster::{
+use thalweg_admin::replicas::PlacementContext;
+use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
+use thalweg_cluster::growth::Growth;
+use thalweg_cluster::quorum::MessageError;
+use thalweg_cluster::{
     Command, Findings, ListenerAddress, METADATA_VERSION, Metadata, NodeState, Placement,
     QuorumLog, Refusal, Registration,
 };
-use crate::groups::OFFSETS_TOPIC;
-use crate::journal::Journal;
-use crate::replication::{
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_journal::Journal;
+use thalweg_replication::{
     FOLLOWER_RATE, Frame, IsrChange, LEADER_RATE, Repairer, Replicator, ShardStorage,
 };
-use crate::runtime::{Actions, BlockPool};
-use crate::shares::SHARES_TOPIC;
-use crate::txn::TRANSACTIONS_TOPIC;
+use thalweg_runtime::{Actions, BlockPool};
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
 
 use super::api::calls::Call;
 use super::api::transactions::links::{TxnLinks, is_coordinator_frame};
@@ -257,7 +257,7 @@ impl Shard {
         let is_registered = member.is_some_and(|member| member.process == process);
         let refused = nodes.peers.refused.filter(DuplicateRejection::is_final);
         if let Some(refused) = refused.filter(|_| !is_registered) {
-            tracing::error!(
+            thalweg_base::error!(
                 by = refused.by.0,
                 "another process runs as node {}, and the cluster keeps that one: this one \
                  exits. Its data directory is a copy of the other's, or both have the same node \
@@ -444,7 +444,7 @@ impl Shard {
         }
         for (set, error) in nodes.replicator.errors() {
             if nodes.follower_errors.allow(now.ticks, Span::seconds(10)) {
-                tracing::error!(
+                thalweg_base::error!(
                     ?set,
                     ?error,
                     "this follower cannot store what its leader sent, and stays out of the ISR"
@@ -487,14 +487,14 @@ impl Shard {
             } => {
                 let by = self.config.node;
                 if is_committed {
-                    tracing::error!(?set, "its leader has lost records that this node has");
+                    thalweg_base::error!(?set, "its leader has lost records that this node has");
                 } else {
-                    tracing::debug!(?set, "this node has a longer log than the leader");
+                    thalweg_base::debug!(?set, "this node has a longer log than the leader");
                 }
                 Command::DistrustLeader { set, epoch, by }
             }
             IsrChange::Resign { set, epoch, to } => {
-                tracing::error!(
+                thalweg_base::error!(
                     ?set,
                     "this disk has lost records, so another replica takes over; they are truncated \
                      if they were never committed, or else repaired once every node runs this \
@@ -555,8 +555,8 @@ fn on_raft_message(
         return true;
     };
     match error {
-        MessageError::Malformed => tracing::error!(?from, "malformed Raft message"),
-        MessageError::Diverged if peers.may_warn(from, now.ticks) => tracing::error!(
+        MessageError::Malformed => thalweg_base::error!(?from, "malformed Raft message"),
+        MessageError::Diverged if peers.may_warn(from, now.ticks) => thalweg_base::error!(
             "this node and node {} have diverging metadata logs, so one of them stays \
              disconnected and keeps its data. This happens when most disks of a cluster are put \
              back to an older state. Put all back to the same state; or give the one that \
@@ -565,7 +565,7 @@ fn on_raft_message(
         ),
         MessageError::Diverged => {}
         MessageError::Lost => {
-            tracing::error!(
+            thalweg_base::error!(
                 ?from,
                 "the disk has lost metadata: it comes from the other nodes"
             );

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::cluster::{METADATA_VERSION, NodeState};
-use crate::replication::{Health, JournalSample, RepairContext};
-use crate::shard::api::calls::Call;
+use crate::api::calls::Call;
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_cluster::{METADATA_VERSION, NodeState};
+use thalweg_replication::{Health, JournalSample, RepairContext};
 
 use super::connection::peer_frames::PeerFrameType;
 use super::machine::Shard;
@@ -101,13 +101,13 @@ impl Shard {
         let after = nodes.storage.health.fault();
         match after {
             _ if before == after => return,
-            Some(ailment) => tracing::error!(
+            Some(ailment) => thalweg_base::error!(
                 shard = %self.id,
                 ?ailment,
                 "this shard's storage is offline: its partitions move to leaders with healthy \
                  disks"
             ),
-            None => tracing::info!(
+            None => thalweg_base::info!(
                 shard = %self.id,
                 "this shard's storage is back online: its replicas are catching up"
             ),

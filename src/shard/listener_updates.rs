@@ -9,14 +9,14 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use crate::admin::listeners::{dynamic_listeners, listeners_differ};
-use crate::admin::{InForce, ListenAt, share_a_port};
-use crate::base::ShardId;
-use crate::cluster::{BrokerScope, Command, Metadata, Refusal, edited};
-use crate::log::Overrides;
-use crate::runtime::{Bind, BindRefusal, Bound, ListenerId};
-use crate::shard::api::calls::Call;
-use crate::shard::config::address::Listener;
+use crate::api::calls::Call;
+use crate::config::address::Listener;
+use thalweg_admin::listeners::{dynamic_listeners, listeners_differ};
+use thalweg_admin::{InForce, ListenAt, share_a_port};
+use thalweg_base::ShardId;
+use thalweg_cluster::{BrokerScope, Command, Metadata, Refusal, edited};
+use thalweg_log::Overrides;
+use thalweg_runtime::{Bind, BindRefusal, Bound, ListenerId};
 
 use super::machine::Shard;
 use super::message::{Message, Outcome};
@@ -214,11 +214,11 @@ impl Shard {
             (Err(refusal), None) => {
                 // The others stay reachable, so that the operator can correct the configuration.
                 let name = update.name_of(refusal.listener);
-                tracing::error!("listener {name} is not opened: {}", refusal.words);
+                thalweg_base::error!("listener {name} is not opened: {}", refusal.words);
                 update.wanted.retain(|(_, one)| one.name != name);
                 self.clients.listeners.close.append(&mut update.added);
                 if update.wanted.is_empty() {
-                    tracing::error!(
+                    thalweg_base::error!(
                         "none of the dynamically configured listeners can be opened; using those \
                          of the configuration file"
                     );
@@ -354,7 +354,7 @@ impl Shard {
             Ok(wanted) => self.start_listener_update(None, wanted, Overrides::new()),
             Err(error) => {
                 let message = error.message;
-                tracing::error!(
+                thalweg_base::error!(
                     "the dynamically configured listeners are invalid; using those of the \
                      configuration file: {message}"
                 );

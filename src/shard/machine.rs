@@ -1,18 +1,18 @@
 //! The state of a shard, and its event loop: events in, actions out.
 
-use crate::base::{Now, Reading, ShardId, Ticks};
-use crate::runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
-use crate::shard::api::requests::Requests;
-use crate::shard::clients::Clients;
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::config::ShardConfig;
-use crate::shard::coordinator::groups::GroupCoordinator;
-use crate::shard::coordinator::shares::ShareCoordinator;
-use crate::shard::coordinator::transactions::TransactionCoordinator;
-use crate::shard::metadata::MetadataCopy;
-use crate::shard::metadata::controller::Controller;
-use crate::shard::partitions::Owner;
-use crate::shard::share_partitions::SharePartitionManager;
+use crate::api::requests::Requests;
+use crate::clients::Clients;
+use crate::clients::listeners::ListenState;
+use crate::config::ShardConfig;
+use crate::coordinator::groups::GroupCoordinator;
+use crate::coordinator::shares::ShareCoordinator;
+use crate::coordinator::transactions::TransactionCoordinator;
+use crate::metadata::MetadataCopy;
+use crate::metadata::controller::Controller;
+use crate::partitions::Owner;
+use crate::share_partitions::SharePartitionManager;
+use thalweg_base::{Now, Reading, ShardId, Ticks};
+use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;

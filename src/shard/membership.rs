@@ -1,8 +1,8 @@
 //! Logs membership events for operators. The controller logs nodes that leave or rejoin, and each
 //! node logs the peers that it is waiting for.
 
-use crate::base::Span;
-use crate::cluster::Membership;
+use thalweg_base::Span;
+use thalweg_cluster::Membership;
 
 use super::clients::listeners::ListenState;
 use super::config::awaited::Awaited;
@@ -35,9 +35,9 @@ impl Shard {
             (false, false) => "most nodes are needed",
         };
         if missing.is_empty() {
-            tracing::warn!("clients are not served yet: {what}")
+            thalweg_base::warn!("clients are not served yet: {what}")
         } else {
-            tracing::warn!(
+            thalweg_base::warn!(
                 "clients are not served yet: this node waits for {}; {what}; if they run, \
                  'thalweg doctor --peers LIST' shows why they cannot connect",
                 Awaited::list(&missing)
@@ -57,7 +57,7 @@ impl Shard {
         };
         let address = known.member(node).map_or("", |member| &member.peer);
         if nodes.unlisted.allow(self.turn.now.ticks, UNLISTED_WAIT) {
-            tracing::error!(
+            thalweg_base::error!(
                 "--peers leaves out node {} at {address}, which is one of the cluster: there is no \
                  link to it, and what it leads is not copied here; name the same nodes on all",
                 node.0
@@ -117,19 +117,19 @@ impl Shard {
         let (number, moved) = (node.0, LeaderChanges::of(known, change));
         match event {
             MembershipEvent::Fenced if known.is_leaving(node) => {
-                tracing::info!("node {number} has stopped: {moved}");
+                thalweg_base::info!("node {number} has stopped: {moved}");
             }
             MembershipEvent::Fenced => {
                 let why = fence_reason(nodes.peers.contact(node), change, self.turn.now.ticks);
-                tracing::warn!("node {number} is gone: {why}; {moved}");
+                thalweg_base::warn!("node {number} is gone: {why}; {moved}");
             }
             MembershipEvent::ShuttingDown => {
-                tracing::info!("node {number} is about to stop: {moved}")
+                thalweg_base::info!("node {number} is about to stop: {moved}")
             }
             MembershipEvent::Rejoined => {
-                tracing::info!("node {number} is back: its replicas are catching up");
+                thalweg_base::info!("node {number} is back: its replicas are catching up");
             }
-            MembershipEvent::Joined => tracing::info!("node {number} is new in the cluster"),
+            MembershipEvent::Joined => thalweg_base::info!("node {number} is new in the cluster"),
         }
     }
 
@@ -142,7 +142,7 @@ impl Shard {
         for (node, partitions) in nodes.membership_log.caught_up(known) {
             if leads && partitions > 0 {
                 let number = node.0;
-                tracing::info!(
+                thalweg_base::info!(
                     "node {number} is in sync: it has all of its {partitions} partitions"
                 );
             }

@@ -11,23 +11,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::{ByteCount, NodeId, ShardId, Ticks};
-use crate::cluster::{Change, Command, Metadata, Refusal, Uuid};
-use crate::groups::{GroupRequest, GroupResponse};
-use crate::journal::{Slice, StreamId};
-use crate::log::{
+use crate::config::address::Listener;
+use crate::connection::client_library::Library;
+use crate::connection::slots::Slot;
+use crate::connection::{Connection, QuotaError, QuotaKey};
+use crate::metadata::quorum_status::QuorumStatus;
+use thalweg_base::{ByteCount, NodeId, ShardId, Ticks};
+use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid};
+use thalweg_groups::{GroupRequest, GroupResponse};
+use thalweg_journal::{Slice, StreamId};
+use thalweg_log::{
     Aborted, Appended, Conversion, FetchParams, Isolation, LeaderEpoch, LogError, Offset,
     OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts, ReadPlan, Worked,
 };
-use crate::runtime::{ConnectionId, DetachedSocket, DiskSpace};
-use crate::shard::config::address::Listener;
-use crate::shard::connection::client_library::Library;
-use crate::shard::connection::slots::Slot;
-use crate::shard::connection::{Connection, QuotaError, QuotaKey};
-use crate::shard::metadata::quorum_status::QuorumStatus;
-use crate::shares::{self, Ack, Acquired, Cause, ShareError};
-use crate::wire::batch::CheckedBatch;
-use crate::wire::{ReplyTo, Request, StrBytes, WireError};
+use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
+use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
+use thalweg_wire::batch::CheckedBatch;
+use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
 
 use super::timers::Token;
 pub use super::txn_message::{PeerReply, TransactionOf, TxnMessage, Verification};
@@ -187,20 +187,20 @@ pub enum Message {
 #[derive(Debug)]
 pub enum ShareMessage {
     /// Acknowledges and acquires records for a share group member on the owning shard.
-    Lend {
+    Acquire {
         token: Token,
         ask: Box<AcquireRequest>,
     },
-    /// The response to `Lend`. If `waits` is set, `Woken` follows when records may be available,
+    /// The response to `Acquire`. If `waits` is set, `Woken` follows when records may be available,
     /// unless `Unwatch` comes first.
-    Lent {
+    Acquired {
         token: Token,
         parts: Vec<(PartIndex, AcquiredPart)>,
         waits: bool,
     },
-    /// Notifies the sender of a waiting `Lend` that it should retry.
+    /// Notifies the sender of a waiting `Acquire` that it should retry.
     Woken { token: Token },
-    /// Cancels a waiting `Lend` on the owning shard.
+    /// Cancels a waiting `Acquire` on the owning shard.
     Unwatch { token: Token },
     /// Routes a request to its share coordinator. A shard sends this to itself; `Answer` follows.
     Seek {
@@ -230,7 +230,7 @@ pub enum ShareMessage {
     },
     /// Routes dead letters to their partition leader. A shard sends this to itself; `Answer`
     /// follows.
-    Bury {
+    WriteDeadLetters {
         token: Token,
         letters: Box<DeadLetterBatch>,
     },

@@ -6,8 +6,8 @@
 //! sums over all nodes are correct. Without a majority there is no controller, and one of the
 //! remaining nodes reports its local view.
 
-use crate::base::{Metric, NodeId, Reading};
-use crate::cluster::{Metadata, ReplicaSet};
+use thalweg_base::{Metric, NodeId, Reading};
+use thalweg_cluster::{Metadata, ReplicaSet};
 
 use super::machine::Shard;
 

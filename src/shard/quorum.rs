@@ -12,17 +12,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::admin::InForce;
-use crate::admin::replicas::{PlacementContext, count};
-use crate::base::{NodeId, Now, Span, Ticks, is_planted};
-use crate::cluster::growth::{Follower, STEADY};
-use crate::cluster::quorum::Change as VoterChange;
-use crate::cluster::timeouts::Timeouts;
-use crate::cluster::{
+use thalweg_admin::InForce;
+use thalweg_admin::replicas::{PlacementContext, count};
+use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
+use thalweg_cluster::growth::{Follower, STEADY};
+use thalweg_cluster::quorum::Change as VoterChange;
+use thalweg_cluster::timeouts::Timeouts;
+use thalweg_cluster::{
     Command, INTERNAL_TOPICS, MIN_ISR_KEY, NodeState, Placement, QuorumLog, Replicas, SetKind,
     Topic,
 };
-use crate::log::Overrides;
+use thalweg_log::Overrides;
 
 use super::cluster::{ClusterState, JOINED};
 use super::machine::Shard;
@@ -56,9 +56,13 @@ impl Shard {
                     let (id, journal) = (&self.config.cluster_id, &mut self.owner.journal);
                     match controller.found(node, id, journal, seed) {
                         Ok(()) => {
-                            tracing::info!("this node created a new cluster for the others to join")
+                            thalweg_base::info!(
+                                "this node created a new cluster for the others to join"
+                            )
                         }
-                        Err(error) => tracing::error!(?error, "this node cannot create a cluster"),
+                        Err(error) => {
+                            thalweg_base::error!(?error, "this node cannot create a cluster")
+                        }
                     }
                 }
             }
@@ -142,20 +146,20 @@ impl Shard {
         match (self.metadata.quorum.is_cut_off(), status.is_cut_off()) {
             // A journal that is being sealed rejects changes regardless of free space.
             _ if self.lifecycle.stopping.is_some() => {}
-            (false, true) if status.missed.is_empty() => tracing::warn!(
+            (false, true) if status.missed.is_empty() => thalweg_base::warn!(
                 "the disk is too full or too slow for metadata changes: until they are written, \
                  this node accepts records only for unreplicated partitions"
             ),
-            (false, true) => tracing::warn!(
+            (false, true) => thalweg_base::warn!(
                 "cannot reach a majority or the controller (no response from {}): meanwhile this \
                  node accepts records only for unreplicated partitions",
                 NodeId::list(&status.missed)
             ),
             (true, false) if self.metadata.quorum.missed.is_empty() => {
-                tracing::info!("the metadata is up to date again: resuming normal operation");
+                thalweg_base::info!("the metadata is up to date again: resuming normal operation");
             }
             (true, false) => {
-                tracing::info!("the quorum is reachable again: resuming normal operation")
+                thalweg_base::info!("the quorum is reachable again: resuming normal operation")
             }
             _ => {}
         }

@@ -1,10 +1,10 @@
 //! Sends messages between shards, and dispatches received ones to their handlers.
 
-use crate::base::ShardId;
+use thalweg_base::ShardId;
 
 use super::machine::Shard;
 use super::message::{Message, ShareMessage, TxnMessage};
-use crate::shares::ShareResponse;
+use thalweg_shares::ShareResponse;
 
 impl Shard {
     /// Handles messages to this shard itself, and those that follow from them. Messages to other
@@ -94,14 +94,14 @@ impl Shard {
     fn deliver_share_message(&mut self, from: ShardId, message: ShareMessage) {
         let (owner, turn) = (&self.owner, &mut self.turn);
         match message {
-            ShareMessage::Lend {
+            ShareMessage::Acquire {
                 token,
                 ask: request,
             } => {
                 self.share_partitions
                     .on_request((from, token), *request, owner, turn);
             }
-            ShareMessage::Lent {
+            ShareMessage::Acquired {
                 token,
                 parts,
                 waits,
@@ -143,7 +143,9 @@ impl Shard {
                 };
                 turn.send(from, Message::Share(message));
             }
-            ShareMessage::Bury { token, letters } => self.write_dead_letters(token, &letters),
+            ShareMessage::WriteDeadLetters { token, letters } => {
+                self.write_dead_letters(token, &letters)
+            }
             ShareMessage::Relay {
                 token,
                 place,

@@ -1,21 +1,21 @@
 //! Every shard's copy of the metadata: received from shard 0 at start, kept up to date by its
 //! changes, and applied to the shard's partitions.
 
-use crate::base::{ShardId, Span};
-use crate::cluster::{
-    Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_VERSION, Refusal,
-};
-use crate::groups::OFFSETS_TOPIC;
-use crate::log::{LeaderEpoch, LogError, SetNumber};
-use crate::shard::api::calls::Call;
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::metadata::controller::Controller;
-use crate::shard::metadata::start_position::StartPosition;
-use crate::shard::partitions::damage::{
+use crate::api::calls::Call;
+use crate::clients::listeners::ListenState;
+use crate::metadata::controller::Controller;
+use crate::metadata::start_position::StartPosition;
+use crate::partitions::damage::{
     report_lost_changes, report_lost_metadata, report_lost_partitions, report_stray_records,
 };
-use crate::shares::SHARES_TOPIC;
-use crate::txn::TRANSACTIONS_TOPIC;
+use thalweg_base::{ShardId, Span};
+use thalweg_cluster::{
+    Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_VERSION, Refusal,
+};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_log::{LeaderEpoch, LogError, SetNumber};
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
 
 use super::machine::Shard;
 use super::message::{Message, Outcome};
@@ -95,7 +95,7 @@ impl Shard {
             |refusal: &&Refusal| matches!(refusal, Refusal::AlreadyStarted | Refusal::Unchanged);
         let mut refusals = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if let Some(refusal) = refusals.find(|refusal| !harmless(refusal)) {
-            tracing::error!(
+            thalweg_base::error!(
                 ?refusal,
                 "cannot register this node in the metadata; the broker stops"
             );
@@ -206,7 +206,7 @@ impl Shard {
     pub(super) fn leaders_elected(&mut self, outcomes: &[Outcome]) {
         // Keep serving consumers even if the disk is too full for the epoch bump.
         if let Some(Err(Refusal::Journal(error))) = outcomes.first() {
-            tracing::warn!(
+            thalweg_base::warn!(
                 ?error,
                 "cannot bump the leader epochs: consumers will not detect records that topics \
                  with flush.messages or flush.ms lost in a power cut"
@@ -280,7 +280,7 @@ impl Shard {
                 Some(_) => report_stray_records(self.id, stream),
                 None => report_lost_metadata(self.id, stream),
             },
-            Err(error) => tracing::error!(
+            Err(error) => thalweg_base::error!(
                 ?error,
                 "cannot open the partitions of shard {}; the broker stops",
                 self.id
@@ -335,7 +335,7 @@ impl Shard {
         let started = self.metadata.log_reports.started.group.0;
         let mark = self.flush_mark().zip(self.metadata.known());
         if mark.is_some_and(|(mark, known)| known.is_rolled_back(&mark, started)) {
-            tracing::error!(
+            thalweg_base::error!(
                 "shard {} has less on disk than it had flushed: the disk was rolled back, or \
                  ignores flushes; its replicas lead only where no complete one is left",
                 self.id
@@ -458,7 +458,7 @@ impl Shard {
     /// Installs a quorum snapshot on all shards, after this node fell too far behind for
     /// incremental changes.
     fn metadata_replaced(&mut self) {
-        tracing::info!("the metadata was replaced by a snapshot, as this node was far behind");
+        thalweg_base::info!("the metadata was replaced by a snapshot, as this node was far behind");
         let quorum = self.controller.as_mut().and_then(Controller::quorum);
         let snapshot = quorum.map(|quorum| quorum.metadata().clone());
         if !snapshot.is_some_and(|snapshot| self.install_snapshot(snapshot)) {
@@ -486,7 +486,7 @@ impl Shard {
     /// Handles the failure of this shard's journal, which leaves its partitions without a leader.
     pub(super) fn local_journal_failed(&mut self) {
         let error = self.owner.journal.failure();
-        tracing::error!(
+        thalweg_base::error!(
             ?error,
             "the journal of shard {} has failed: its partitions have no leader until a restart; \
              check the disk (dmesg, smartctl)",

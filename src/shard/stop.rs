@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::limits::STOP_WAIT;
-use crate::base::{ShardId, Span, Ticks};
-use crate::cluster::{Command, NodeState};
-use crate::runtime::Actions;
-use crate::shard::api::calls::Call;
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::clients::migration::RoutingCounts;
+use crate::api::calls::Call;
+use crate::clients::listeners::ListenState;
+use crate::clients::migration::RoutingCounts;
+use thalweg_base::limits::STOP_WAIT;
+use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_cluster::{Command, NodeState};
+use thalweg_runtime::Actions;
 
 use super::machine::Shard;
 use super::message::Message;
@@ -43,7 +43,7 @@ impl ControlledShutdown {
         if leads {
             self.done_at = None
         } else {
-            drop(self.done_at.get_or_insert(now))
+            self.done_at.get_or_insert(now);
         }
         let is_known = |at: Ticks| now.since(at) >= REDIRECT_WAIT;
         self.done_at.is_some_and(is_known) || now.since(self.since) >= LEAVE_MAX
@@ -142,7 +142,7 @@ impl Shard {
             forwarded,
             migrated,
         } = self.clients.routing;
-        tracing::debug!(
+        thalweg_base::debug!(
             local,
             forwarded,
             migrated,
@@ -160,7 +160,7 @@ impl Shard {
     /// Drops the outstanding replies and seals the journal when `STOP_WAIT` expires.
     pub(super) fn stop_deadline(&mut self) {
         if self.lifecycle.stopping == Some(Stopping::Draining) {
-            tracing::warn!(
+            thalweg_base::warn!(
                 "shutting down with outstanding replies; clients will retry their requests"
             );
             self.lifecycle.stopping = Some(Stopping::Sealing);

@@ -1,12 +1,12 @@
 //! Periodic work of a shard, every `TICK_WAIT`: retention and its clock, compaction, journal
 //! cleaning, the scrub, expiry of offsets.
 
-use crate::base::limits::TICK_WAIT;
-use crate::base::{ByteCount, Span, WallMs};
-use crate::cluster::{Command, Metadata, SetId};
-use crate::journal::ScrubSettings;
-use crate::log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime, SetNumber};
-use crate::shard::api::calls::Call;
+use crate::api::calls::Call;
+use thalweg_base::limits::TICK_WAIT;
+use thalweg_base::{ByteCount, Span, WallMs};
+use thalweg_cluster::{Command, Metadata, SetId};
+use thalweg_journal::ScrubSettings;
+use thalweg_log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime, SetNumber};
 
 use super::machine::Shard;
 use super::partitions::damage::report_scrub;
@@ -58,7 +58,7 @@ impl Shard {
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(owner.partitions.count(), round);
         if let Err(error) = owner.partitions.retain(&mut owner.journal, time, count) {
-            tracing::warn!(
+            thalweg_base::warn!(
                 ?error,
                 "retention was interrupted and is retried in a few seconds"
             );
@@ -177,12 +177,12 @@ impl Shard {
     /// Logs a wall clock jump. Only shard 0 logs, since all shards share the clock.
     fn log_clock_event(&self, event: Option<ClockEvent>) {
         match event.filter(|_| self.controller.is_some()) {
-            Some(ClockEvent::Believed { ahead_ms, because }) => tracing::info!(
+            Some(ClockEvent::Believed { ahead_ms, because }) => thalweg_base::info!(
                 ahead_ms,
                 because,
                 "the system clock jumped, and the new time is accepted for retention"
             ),
-            Some(ClockEvent::Jumped { ahead_ms }) => tracing::warn!(
+            Some(ClockEvent::Jumped { ahead_ms }) => thalweg_base::warn!(
                 ahead_ms,
                 "the system clock jumped forward, and the new time is unconfirmed: retention \
                  ignores the jump until the kernel calls the clock synchronised (see \

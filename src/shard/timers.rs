@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::base::Ticks;
-use crate::runtime::ConnectionId;
+use thalweg_base::Ticks;
+use thalweg_runtime::ConnectionId;
 
 /// Correlates a message to another shard with its reply. Unique per sending shard while the process
 /// runs.

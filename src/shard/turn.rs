@@ -1,8 +1,8 @@
 //! The context shared by a shard's components while it handles an event: the time and the outputs.
 
-use crate::base::random::Random;
-use crate::base::{Now, ShardId};
-use crate::runtime::Errand;
+use thalweg_base::random::Random;
+use thalweg_base::{Now, ShardId};
+use thalweg_runtime::Errand;
 
 use super::message::{Message, Outbox};
 use super::timers::{Timers, Token};
@@ -79,7 +79,7 @@ impl Turn {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Ticks, WallMs};
+    use thalweg_base::{Ticks, WallMs};
 
     #[test]
     fn a_restarted_process_does_not_use_the_tokens_of_the_one_before() {

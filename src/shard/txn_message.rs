@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::NodeId;
-use crate::journal::StreamId;
-use crate::log::LeaderEpoch;
-use crate::txn;
+use thalweg_base::NodeId;
+use thalweg_journal::StreamId;
+use thalweg_log::LeaderEpoch;
+use thalweg_txn as txn;
 
 use super::message::PartIndex;
 use super::timers::Token;

@@ -1,6 +1,6 @@
 //! Share group configuration.
 
-use crate::base::Span;
+use thalweg_base::Span;
 
 /// The topic that stores share partition state.
 pub const SHARES_TOPIC: &str = "__share_group_state";

@@ -14,8 +14,8 @@ use super::request::{
     Caller, Described, GroupId, GroupState, HeartbeatResult, Listed, ShareHeartbeat, ShareProgress,
     ShareRequest, ShareResponse, TopicIdPartition,
 };
-use crate::base::limits::{GROUP_BATCH_BYTES, SHARERS_BYTES};
-use crate::base::{ByName, Now, Ticks};
+use thalweg_base::limits::{GROUP_BATCH_BYTES, SHARERS_BYTES};
+use thalweg_base::{ByName, Now, Ticks};
 
 /// Estimated memory of a group, excluding members.
 const GROUP_BYTES: usize = 256;

@@ -13,7 +13,7 @@ use super::request::{
     Assignment, DescribedMember, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, ShareError,
     ShareHeartbeat,
 };
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// A lookup from a topic name to its id and partition count.
 pub type Topics<'a> = &'a dyn Fn(&str) -> Option<(Uuid, u32)>;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::partition::{Saved, SavedRun};
 use super::request::{GroupId, TopicIdPartition};
-use crate::base::{WallMs, varint};
+use thalweg_base::{WallMs, varint};
 
 /// The record type of `ShareSnapshotKey`.
 const SNAPSHOT: i16 = 0;

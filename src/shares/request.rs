@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::partition::{MemberId, Saved};
-use crate::base::ShardId;
+use thalweg_base::ShardId;
 
 pub type GroupId = Arc<str>;
 /// A topic's id and a partition.

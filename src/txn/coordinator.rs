@@ -10,8 +10,8 @@ use super::long_running::{LongTransaction, WARN_AFTER_MS};
 use super::records::Record;
 use super::request::{Caller, Id, Producer, TopicPartition, TxnRequest, TxnResponse};
 use super::transaction::{State, Transaction, Transition};
-use crate::base::limits::TRANSACTION_MEMORY_BYTES;
-use crate::base::{Now, Span, Ticks, WallMs, is_planted};
+use thalweg_base::limits::TRANSACTION_MEMORY_BYTES;
+use thalweg_base::{Now, Span, Ticks, WallMs, is_planted};
 
 /// The delay before unconfirmed markers are resent and waiting requests fail with
 /// CONCURRENT_TRANSACTIONS.
@@ -43,7 +43,7 @@ impl Effects {
     /// Logs a warning for each long-running or timed-out transaction.
     pub fn log_warnings(&self) {
         for txn in &self.held_up {
-            tracing::warn!(
+            thalweg_base::warn!(
                 id = &*txn.id,
                 client = &*txn.client,
                 producer = txn.producer,

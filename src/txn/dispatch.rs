@@ -3,7 +3,7 @@
 use super::error::TxnError;
 use super::request::{EpochPolicy, TxnRequest, TxnResponse};
 use super::transaction::{Transaction, Transition};
-use crate::base::WallMs;
+use thalweg_base::WallMs;
 
 /// Returns the transition for a transactional id that has no record yet.
 pub(super) fn initial_transition(

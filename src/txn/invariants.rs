@@ -57,10 +57,10 @@ fn is_legal(from: Option<State>, to: Option<State>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::WallMs;
-    use crate::txn::TxnConfig;
-    use crate::txn::coordinator::Entry;
-    use crate::txn::request::InitProducerId;
+    use crate::TxnConfig;
+    use crate::coordinator::Entry;
+    use crate::request::InitProducerId;
+    use thalweg_base::WallMs;
 
     fn transaction(state: State) -> Transaction {
         let request = InitProducerId {

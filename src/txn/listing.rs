@@ -4,7 +4,7 @@ use super::coordinator::Transactions;
 use super::error::TxnError;
 use super::request::{Described, Filter, Id, Listed};
 use super::transaction::Transaction;
-use crate::base::WallMs;
+use thalweg_base::WallMs;
 
 impl Transactions {
     pub(super) fn described(&self, id: &Id) -> Result<Box<Described>, TxnError> {

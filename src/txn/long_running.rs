@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use super::request::{Id, TopicPartition};
 use super::transaction::Transaction;
-use crate::base::WallMs;
+use thalweg_base::WallMs;
 
 /// The age at which an open transaction is logged, once. Most end within a second.
 pub(super) const WARN_AFTER_MS: i64 = 10_000;

@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::config::CLIENT_TAG;
 use super::request::{Id, Producer, TopicPartition};
 use super::transaction::{State, Transaction};
-use crate::base::{WallMs, varint};
+use thalweg_base::{WallMs, varint};
 
 /// Kafka's tagged fields.
 const LAST_ID: u32 = 0;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::error::TxnError;
 pub use super::transaction::State;
-use crate::base::{ShardId, WallMs};
+use thalweg_base::{ShardId, WallMs};
 
 /// `transactional.id`
 pub type Id = Arc<str>;

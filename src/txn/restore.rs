@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::coordinator::{Effects, Entry, StatePartition, Transactions};
 use super::records::{decode, decode_key};
 use super::request::Id;
-use crate::base::Now;
+use thalweg_base::Now;
 
 impl Transactions {
     /// Starts loading a partition. Requests for its ids are rejected until `loaded` is called.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::error::TxnError;
 use super::request::{InitProducerId, Producer, TopicPartition};
-use crate::base::WallMs;
+use thalweg_base::WallMs;
 
 const EPOCH_MAX: i16 = Producer::EPOCH_MAX;
 

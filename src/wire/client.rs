@@ -66,8 +66,8 @@ pub fn decode<R: Message>(version: i16, mut frame: Bytes) -> Result<(i32, R::Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::messages::{MetadataRequest, MetadataResponse};
-    use crate::wire::{Request, RequestHeader, request};
+    use crate::messages::{MetadataRequest, MetadataResponse};
+    use crate::{Request, RequestHeader, request};
 
     #[test]
     fn requests_and_responses_round_trip_between_client_and_broker() {

@@ -11,20 +11,20 @@ pub(crate) enum ReadError {
 
 /// A read position in a byte slice. Cheap to copy; the position is unspecified after a failed read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cursor<'a> {
+pub struct Cursor<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Cursor<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+    pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
-    pub(crate) fn remaining(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], ReadError> {
+    pub fn take(&mut self, count: usize) -> Result<&'a [u8], ReadError> {
         let (taken, rest) = self
             .rest
             .split_at_checked(count)
@@ -42,35 +42,35 @@ impl<'a> Cursor<'a> {
         Ok(*taken)
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, ReadError> {
+    pub fn u8(&mut self) -> Result<u8, ReadError> {
         let [byte] = self.array::<1>()?;
         Ok(byte)
     }
 
-    pub(crate) fn i16(&mut self) -> Result<i16, ReadError> {
+    pub fn i16(&mut self) -> Result<i16, ReadError> {
         self.array().map(i16::from_be_bytes)
     }
 
-    pub(crate) fn i32(&mut self) -> Result<i32, ReadError> {
+    pub fn i32(&mut self) -> Result<i32, ReadError> {
         self.array().map(i32::from_be_bytes)
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, ReadError> {
+    pub fn u32(&mut self) -> Result<u32, ReadError> {
         self.array().map(u32::from_be_bytes)
     }
 
-    pub(crate) fn i64(&mut self) -> Result<i64, ReadError> {
+    pub fn i64(&mut self) -> Result<i64, ReadError> {
         self.array().map(i64::from_be_bytes)
     }
 
     /// Reads an unsigned 32-bit varint, as used for compact lengths and tags.
-    pub(crate) fn uvarint(&mut self) -> Result<u32, ReadError> {
+    pub fn uvarint(&mut self) -> Result<u32, ReadError> {
         let wide = self.varint_bits(5)?;
         u32::try_from(wide).map_err(|_| ReadError::VarintTooLong)
     }
 
     /// Reads a zigzag 32-bit varint, as used for record lengths and offset deltas.
-    pub(crate) fn varint(&mut self) -> Result<i32, ReadError> {
+    pub fn varint(&mut self) -> Result<i32, ReadError> {
         let raw = self.uvarint()?;
         Ok(((raw >> 1) as i32) ^ 0i32.wrapping_sub((raw & 1) as i32))
     }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::wire::messages::{FetchRequest, FetchResponse};
-use crate::wire::{ApiKey, client};
+use crate::messages::{FetchRequest, FetchResponse};
+use crate::{ApiKey, client};
 
 fn sample(records: Vec<Vec<Bytes>>) -> FetchReply {
     let partitions = records

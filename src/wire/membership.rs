@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::WireError;
-use crate::base::limits::TOPIC_NAME_BYTES_MAX;
+use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
 
 /// The consumer protocol version used. Later versions only append fields.
 const VERSION: i16 = 0;

@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::cursor::Cursor;
 use super::{ApiKey, guard, versions};
-use crate::base::Quoted;
+use thalweg_base::Quoted;
 
 /// A part of a client's default client id, and its setting that selects the protocol version.
 const SETTINGS: [(&str, &str); 5] = [

@@ -1,9 +1,9 @@
 use super::*;
-use crate::wire::messages::produce_response::{
+use crate::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
-use crate::wire::messages::{ProduceRequest, ProduceResponse, TopicName};
-use crate::wire::{ApiKey, StrBytes, client};
+use crate::messages::{ProduceRequest, ProduceResponse, TopicName};
+use crate::{ApiKey, StrBytes, client};
 
 const APPENDED: PartitionReply<'static> = PartitionReply {
     index: 2,

@@ -76,8 +76,8 @@ fn put_text(out: &mut Writer, text: Option<&StrBytes>) -> Result<(), WireError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::shares::{AcquiredRecords, FetchedTopic, Leader, ShareFetchRequest};
-    use crate::wire::{ApiKey, client};
+    use crate::shares::{AcquiredRecords, FetchedTopic, Leader, ShareFetchRequest};
+    use crate::{ApiKey, client};
 
     #[test]
     fn a_response_round_trips_with_small_and_large_buffers() {

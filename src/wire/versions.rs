@@ -243,7 +243,7 @@ pub(super) fn advertisement(api: &Api) -> ApiVersion {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::messages;
+    use crate::messages;
 
     /// The APIs whose messages are defined in `shares` instead of `kafka-protocol`.
     const DEFINED_HERE: [ApiKey; 3] = [

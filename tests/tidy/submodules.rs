@@ -1,7 +1,7 @@
 //! Dependency rules between the submodules of large modules.
 //!
 //! A submodule is a directory in a top-level module. Imports from another submodule must use the
-//! full path, `crate::MODULE::SUBMODULE::NAME`, so that these tests can see the dependency.
+//! full path, `crate::SUBMODULE::NAME`, so that these tests can see the dependency.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,7 +103,7 @@ impl Layered {
             name == current || known.any(|it| it == name)
         };
         let lines: Vec<&str> = source.code.lines().collect();
-        for (line, used) in source.names_after(&format!("crate::{}::", self.module)) {
+        for (line, used) in source.names_after("crate::") {
             // Uses of the main type are checked below.
             if !may_use(&used) && !has_word(lines[line - 1], facade) {
                 violations.push((line, format!("{current} may not use {used}")));
@@ -162,7 +162,7 @@ fn every_submodule_has_a_rule_and_a_header() {
             if !rows.any(|(submodule, _)| submodule == name) {
                 violations.push(format!("{module}/{name}: no row of `LAYERED`"));
             }
-            check_header(&format!("{module}/{name}"), &mut violations);
+            check_header(&format!("{module}/{name}/mod.rs"), &mut violations);
         }
     }
     check("a submodule without a rule or header", violations);
@@ -182,17 +182,12 @@ fn imports(layered: &Layered, source: &Source) -> Vec<String> {
     let files = paths.filter_map(|path| {
         let (from, rest) = match path.strip_prefix("super::") {
             Some(rest) => (dir, rest),
-            None => (
-                module.as_str(),
-                path.strip_prefix("crate::")?.split_once("::")?.1,
-            ),
+            None => (module.as_str(), path.strip_prefix("crate::")?),
         };
-        let in_module = path.starts_with("super::")
-            || path.starts_with(&format!("crate::{}::", module.trim_start_matches("src/")));
         let names: Vec<&str> = rest.split("::").take(2).collect();
         let near = format!("{from}/{}.rs", names[0]);
         let below = format!("{from}/{}.rs", names.join("/"));
-        in_module.then_some([near, below])
+        Some([near, below])
     });
     files.flatten().collect()
 }
@@ -232,7 +227,12 @@ fn directories_of_layered_modules_have_few_files() {
         let folders = submodules.map(|(name, _)| format!("{module}/{name}"));
         for dir in folders.chain([module.clone()]) {
             let is_here = |path: &&String| path[dir.len() + 1..].find('/').is_none();
-            let is_test = |path: &&String| path.ends_with("_tests.rs") || path.ends_with("/mod.rs");
+            let is_test = |path: &&String| {
+                path.ends_with("_tests.rs")
+                    || ["/mod.rs", "/lib.rs", "/compat.rs", ".toml"]
+                        .iter()
+                        .any(|end| path.ends_with(end))
+            };
             let files = files(&dir);
             let count = files
                 .iter()

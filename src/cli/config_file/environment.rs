@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::listeners::{ADVERTISED, LISTENERS};
-use crate::admin::{BrokerConfig, BrokerKey, Named};
+use thalweg_admin::listeners::{ADVERTISED, LISTENERS};
+use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 
 use super::{Failure, KeyPositions, canonical_name, set};
 
@@ -75,7 +75,7 @@ pub fn read(
 }
 
 /// Returns the keys and values of Bitnami's `KAFKA_CFG_*` variables, without applying them.
-pub(in crate::cli) fn bitnami(variables: &[(String, String)]) -> BTreeMap<String, String> {
+pub(crate) fn bitnami(variables: &[(String, String)]) -> BTreeMap<String, String> {
     let non_empty = variables
         .iter()
         .filter(|(_, value)| !value.trim().is_empty());

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::admin::{BrokerConfig, BrokerKey, Named};
+use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 
 use super::Failure;
 use super::byte_count::without_unit;

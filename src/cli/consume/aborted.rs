@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::wire::batch::{BatchHeader, Marker};
-use crate::wire::messages::fetch_response::{AbortedTransaction, PartitionData};
+use thalweg_wire::batch::{BatchHeader, Marker};
+use thalweg_wire::messages::fetch_response::{AbortedTransaction, PartitionData};
 
 /// Tracks a partition's aborted transactions while its batches are read in order.
 #[derive(Debug)]
@@ -47,8 +47,8 @@ impl Aborted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::batch::BatchBuilder;
-    use crate::wire::messages::ProducerId;
+    use thalweg_wire::batch::BatchBuilder;
+    use thalweg_wire::messages::ProducerId;
 
     fn batch(producer: i64, offset: i64) -> BatchBuilder {
         let batch = BatchBuilder::new().producer(producer, 0, 0);

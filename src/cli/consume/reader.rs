@@ -9,17 +9,17 @@ use bytes::Bytes;
 use super::aborted::Aborted;
 use super::newest::Newest;
 use super::record::write_record;
-use crate::base::limits::BATCH_BYTES_MAX;
-use crate::cli::arguments::{Consume, Format, IsolationLevel, Output};
-use crate::cli::client::{check, text};
-use crate::cli::cluster::{Cluster, Round};
-use crate::cli::group::offsets::{EARLIEST, LATEST, OffsetLookup};
-use crate::cli::{Failure, hint, stdout_failure};
-use crate::wire::ErrorCode;
-use crate::wire::batch::{BatchHeader, records};
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::fetch_response::PartitionData;
-use crate::wire::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
+use crate::arguments::{Consume, Format, IsolationLevel, Output};
+use crate::client::{check, text};
+use crate::cluster::{Cluster, Round};
+use crate::group::offsets::{EARLIEST, LATEST, OffsetLookup};
+use crate::{Failure, hint, stdout_failure};
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BatchHeader, records};
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::fetch_response::PartitionData;
+use thalweg_wire::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
 
 /// The total fetch wait of one round when no records are available.
 pub const FETCH_WAIT: Duration = Duration::from_millis(500);

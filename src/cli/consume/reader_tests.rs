@@ -1,9 +1,9 @@
 use clap::Parser;
 
 use super::*;
-use crate::cli::arguments::{Arguments, Command};
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use crate::arguments::{Arguments, Command};
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 
 fn options(flags: &[&str]) -> Consume {
     let parsed = Arguments::parse_from([&["thalweg", "consume", "t"], flags].concat());

@@ -7,8 +7,8 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde_json::json;
 
-use crate::cli::arguments::Format;
-use crate::wire::batch::Record;
+use crate::arguments::Format;
+use thalweg_wire::batch::Record;
 
 pub fn write_record(
     format: Format,

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use super::newest::Newest;
 use super::reader::Reader;
-use crate::cli::Failure;
-use crate::cli::arguments::Consume;
-use crate::cli::cluster::Cluster;
-use crate::cli::group::offsets::{EARLIEST, OffsetLookup};
+use crate::Failure;
+use crate::arguments::Consume;
+use crate::cluster::Cluster;
+use crate::group::offsets::{EARLIEST, OffsetLookup};
 
 /// Each attempt reads this many times as many offsets as the one before.
 const GROWTH: i64 = 8;

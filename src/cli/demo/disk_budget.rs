@@ -1,6 +1,6 @@
 //! Limits the demo's disk usage. The load writes at full speed and keeps all data for verification.
 
-use crate::base::ByteCount;
+use thalweg_base::ByteCount;
 
 /// Duration of the load before measurement starts.
 const WARM_UP_SECONDS: u64 = 1;

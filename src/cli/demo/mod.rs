@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::base::ByteCount;
-use crate::load::{Length, Plan};
-use crate::runtime::probe::{self, DeviceProbe, DirectIo};
-use crate::runtime::real::Stopper;
+use thalweg_base::ByteCount;
+use thalweg_load::{Length, Plan};
+use thalweg_runtime::probe::{self, DeviceProbe, DirectIo};
+use thalweg_runtime::real::Stopper;
 
 use super::arguments::{Broker, Consume, Demo, Format, Output, Topic};
 use super::{Failure, consume, hint, print_line, produce, program, stdout_failure, topic};
@@ -203,7 +203,7 @@ fn load(
     plan.producers = 3;
     plan.length = Length::Time(Duration::from_secs(seconds));
     let mut monitor = Monitor::new(broker, plan.warm_up.as_secs() + seconds);
-    let outcome = crate::load::run(&plan, &mut monitor);
+    let outcome = thalweg_load::run(&plan, &mut monitor);
     monitor.bar.finish_and_clear();
     let outcome = outcome.map_err(|error| Failure::failed(format!("the load: {error}")))?;
     if !outcome.holds() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::load::process::{DiskSample, ProcessSample};
-use crate::load::{Observer, Tick};
+use thalweg_load::process::{DiskSample, ProcessSample};
+use thalweg_load::{Observer, Tick};
 
 use super::broker::BrokerOutput;
 

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::cli::table::Table;
-use crate::load::Outcome;
-use crate::runtime::probe::share_reached;
-use crate::wire::ErrorCode;
+use crate::table::Table;
+use thalweg_load::Outcome;
+use thalweg_runtime::probe::share_reached;
+use thalweg_wire::ErrorCode;
 
 use super::monitor::Monitor;
 

@@ -8,13 +8,13 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::finding::{Finding, State};
-use crate::cli::Failure;
-use crate::cli::client::{self, Client, address_of};
-use crate::cli::listen::HostPort;
-use crate::runtime::real::those_there;
-use crate::wire::StrBytes;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use crate::Failure;
+use crate::client::{self, Client, address_of};
+use thalweg_base::address::HostPort;
+use thalweg_runtime::real::those_there;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 const AREA: &str = "addresses";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -198,7 +198,7 @@ fn producer_metadata_request() -> MetadataRequest {
 }
 
 /// Checks that a broker listed in the metadata is reachable at its advertised address.
-fn listed(broker: &crate::wire::messages::metadata_response::MetadataResponseBroker) -> Finding {
+fn listed(broker: &thalweg_wire::messages::metadata_response::MetadataResponseBroker) -> Finding {
     let at = HostPort {
         host: broker.host.to_string(),
         port: u16::try_from(broker.port).unwrap_or(0),
@@ -320,7 +320,7 @@ fn arrived(ours: &[TcpListener], stream: &TcpStream) -> bool {
                 .set_nonblocking(true)
                 .and_then(|()| listener.accept());
             if let Ok((_, peer)) = ready {
-                tracing::debug!(?peer, own = ?local, "the test connection arrived");
+                thalweg_base::debug!(?peer, own = ?local, "the test connection arrived");
                 return true;
             }
         }

@@ -9,10 +9,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::json;
 
 use super::Doctor;
-use crate::base::WallMs;
-use crate::cli::Failure;
-use crate::cli::arguments::Output;
-use crate::cli::data_dir;
+use crate::Failure;
+use crate::arguments::Output;
+use crate::data_dir;
+use thalweg_base::WallMs;
 
 /// Records in the manifest that the current wall clock time is correct.
 pub fn accept(options: &Doctor) -> Result<u8, Failure> {

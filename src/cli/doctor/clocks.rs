@@ -6,9 +6,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::finding::{Finding, State};
-use crate::cli::client::{Client, address_of};
-use crate::cli::{Failure, status};
-use crate::wire::messages::MetadataRequest;
+use crate::client::{Client, address_of};
+use crate::{Failure, status};
+use thalweg_wire::messages::MetadataRequest;
 
 /// Maximum tolerated clock skew. More affects time-based retention and timestamp order.
 const SKEW_MS_MAX: u64 = 300;

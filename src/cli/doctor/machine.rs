@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use super::finding::{Finding, State};
-use crate::base::ByteCount;
-use crate::base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
-use crate::cli::driver::FALLBACK_WARNING;
-use crate::cli::requirements::OPEN_FILES_RECOMMENDED;
-use crate::runtime::probe::{self, HostFinding, Limit, Memory, Processors, Refused};
+use crate::driver::FALLBACK_WARNING;
+use crate::requirements::OPEN_FILES_RECOMMENDED;
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
+use thalweg_runtime::probe::{self, HostFinding, Limit, Memory, Processors, Refused};
 
 const AREA: &str = "machine";
 /// The oldest kernel with all io_uring features that the broker uses.

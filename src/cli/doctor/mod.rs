@@ -23,7 +23,7 @@ use self::finding::{Finding, State};
 use self::peers::PeerFlags;
 use super::arguments::Output;
 use super::{Failure, data_dir, has_colours, paths};
-use crate::runtime::probe;
+use thalweg_runtime::probe;
 
 /// Flags of `doctor`. Flags shared with `serve` mean the same. Each run checks one listener.
 #[derive(Args, Clone, Debug)]

@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use super::finding::{Finding, State};
-use crate::cli::Failure;
-use crate::cli::listen::HostPort;
+use crate::Failure;
+use thalweg_base::address::HostPort;
 
 const LIMIT: &str = "thalweg_journal_flush_rate_limit";
 const STALLS: &str = "thalweg_journal_write_stalls_total";

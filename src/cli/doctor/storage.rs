@@ -5,11 +5,11 @@ use std::path::Path;
 
 use super::finding::{Finding, State};
 use super::nearest;
-use crate::base::ByteCount;
-use crate::base::limits::{FREE_BYTES_MIN, RESERVE_BYTES, SEGMENT_BYTES};
-use crate::cli::data_dir;
-use crate::cli::requirements::IN_MEMORY;
-use crate::runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
+use crate::data_dir;
+use crate::requirements::IN_MEMORY;
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{FREE_BYTES_MIN, RESERVE_BYTES, SEGMENT_BYTES};
+use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
 
 const AREA: &str = "data directory";
 /// Network and shared file systems, where a flush depends on another machine or process.

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::Failure;
-use crate::cli::client::{NEWEST, text};
-use crate::cli::coordinator::Coordinator;
-use crate::wire::membership::ranges;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, TopicName};
+use crate::Failure;
+use crate::client::{NEWEST, text};
+use crate::coordinator::Coordinator;
+use thalweg_wire::membership::ranges;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, TopicName};
 
 /// The partitions of each topic; empty for a topic that does not exist.
 pub type Partitions = BTreeMap<String, Vec<i32>>;

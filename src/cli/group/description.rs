@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::offsets::PartitionOf;
-use crate::cli::table::Table;
-use crate::cli::{Failure, print_line};
+use crate::table::Table;
+use crate::{Failure, print_line};
 
 /// A group, as its coordinator describes it.
 pub(super) struct GroupDescription {

@@ -4,10 +4,10 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use crate::cli::Failure;
-use crate::cli::client::NEWEST;
-use crate::cli::coordinator::Coordinator;
-use crate::wire::messages::HeartbeatRequest;
+use crate::Failure;
+use crate::client::NEWEST;
+use crate::coordinator::Coordinator;
+use thalweg_wire::messages::HeartbeatRequest;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 

@@ -10,17 +10,17 @@ use super::assignor::{Partitions, by_range, partitions_of};
 use super::heartbeat::HeartbeatThread;
 use super::offsets::{self, Identity};
 use super::shutdown::ShutdownHook;
-use crate::cli::Failure;
-use crate::cli::client::{check, text};
-use crate::cli::cluster::METADATA_AGE_MAX;
-use crate::cli::coordinator::Coordinator;
-use crate::wire::membership::{RANGE, assignment, partitions_in, subscription, topics_in};
-use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::wire::messages::{
+use crate::Failure;
+use crate::client::{check, text};
+use crate::cluster::METADATA_AGE_MAX;
+use crate::coordinator::Coordinator;
+use thalweg_wire::membership::{RANGE, assignment, partitions_in, subscription, topics_in};
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest,
 };
-use crate::wire::{ErrorCode, WireError};
+use thalweg_wire::{ErrorCode, WireError};
 
 /// The session timeout. Kafka's default of 45 s is too long a wait when rerunning a command.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -25,15 +25,15 @@ use super::client::{NEWEST, check, shown};
 use super::coordinator::{Coordinator, call_each};
 use super::table::Table;
 use super::{Failure, print_line};
-use crate::wire::ErrorCode;
-use crate::wire::messages::describe_groups_response::DescribedGroupMember;
-use crate::wire::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
-    TopicName,
-};
 use description::{GroupDescription, Member, Position, Positions};
 use offsets::PartitionOf;
 pub use reset::Reset;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::describe_groups_response::DescribedGroupMember;
+use thalweg_wire::messages::{
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
+    TopicName,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum Group {
@@ -272,7 +272,7 @@ fn classic_member(member: &DescribedGroupMember) -> Member {
         host: member.client_host.to_string(),
         instance: member.group_instance_id.as_ref().map(ToString::to_string),
         // Assignments of other protocol types are opaque.
-        partitions: crate::wire::membership::partitions_in(&member.member_assignment)
+        partitions: thalweg_wire::membership::partitions_in(&member.member_assignment)
             .unwrap_or_default(),
     }
 }

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::Failure;
-use crate::cli::arguments::IsolationLevel;
-use crate::cli::client::{NEWEST, check, text};
-use crate::cli::cluster::{Cluster, Round};
-use crate::cli::coordinator::Coordinator;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::offset_commit_request::{
+use crate::Failure;
+use crate::arguments::IsolationLevel;
+use crate::client::{NEWEST, check, text};
+use crate::cluster::{Cluster, Round};
+use crate::coordinator::Coordinator;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::{
+use thalweg_wire::messages::{
     BrokerId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
 };
 
 /// A topic name and partition index.
-pub use crate::wire::membership::PartitionOf;
+pub use thalweg_wire::membership::PartitionOf;
 
 /// The ListOffsets sentinel timestamps for the latest and the earliest offset.
 pub const LATEST: i64 = -1;

@@ -8,12 +8,12 @@ use serde_json::json;
 use super::description::offset_name;
 use super::offsets::{self, EARLIEST, Identity, LATEST, PartitionOf};
 use super::shares;
-use crate::cli::arguments::{Broker, Output};
-use crate::cli::client::check;
-use crate::cli::coordinator::Coordinator;
-use crate::cli::table::Table;
-use crate::cli::time::parse_time;
-use crate::cli::{Failure, print_line};
+use crate::arguments::{Broker, Output};
+use crate::client::check;
+use crate::coordinator::Coordinator;
+use crate::table::Table;
+use crate::time::parse_time;
+use crate::{Failure, print_line};
 
 /// Flags of `group reset-offsets`, named as in `kafka-consumer-groups.sh`.
 #[derive(Args, Clone, Debug)]

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use super::offsets::{PartitionOf, topics_of};
 use super::{GroupDescription, Member, Position, check, find, flatten};
-use crate::cli::Failure;
-use crate::cli::client::{NEWEST, text};
-use crate::cli::coordinator::Coordinator;
-use crate::wire::messages::alter_share_group_offsets_request::{
+use crate::Failure;
+use crate::client::{NEWEST, text};
+use crate::coordinator::Coordinator;
+use thalweg_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use crate::wire::messages::share_group_describe_response as response;
-use crate::wire::messages::{AlterShareGroupOffsetsRequest, ShareGroupDescribeRequest, TopicName};
-use crate::wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe, Lag};
+use thalweg_wire::messages::share_group_describe_response as response;
+use thalweg_wire::messages::{AlterShareGroupOffsetsRequest, ShareGroupDescribeRequest, TopicName};
+use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe, Lag};
 
 /// Describes a share group, or returns `None` if there is none of that name.
 pub(super) fn described(

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::Failure;
-use crate::cli::client::text;
-use crate::cli::coordinator::Coordinator;
-use crate::runtime::real::Stopper;
-use crate::wire::messages::LeaveGroupRequest;
+use crate::Failure;
+use crate::client::text;
+use crate::coordinator::Coordinator;
+use thalweg_runtime::real::Stopper;
+use thalweg_wire::messages::LeaveGroupRequest;
 
 /// The last LeaveGroup version without the fields of KIP-345.
 const LEAVE_VERSION: i16 = 2;

@@ -1,9 +1,9 @@
 //! Describes a streams group: each member with the input partitions of its active tasks.
 
 use super::{GroupDescription, Member, find};
-use crate::cli::Failure;
-use crate::cli::coordinator::Coordinator;
-use crate::wire::streams::{DescribedMember, DescribedSubtopology, StreamsGroupDescribeRequest};
+use crate::Failure;
+use crate::coordinator::Coordinator;
+use thalweg_wire::streams::{DescribedMember, DescribedSubtopology, StreamsGroupDescribeRequest};
 
 /// Describes a streams group, or returns `None` if there is none of that name.
 pub(super) fn described(

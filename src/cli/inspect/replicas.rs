@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::StreamNames;
-use crate::base::NodeId;
-use crate::cli::table::Table;
-use crate::cluster::{Metadata, PartitionLocation, ReplicaSet, SetId};
-use crate::journal::{EntryHead, Index, Replay, StreamFacts, StreamId};
-use crate::shard::Committed;
+use crate::table::Table;
+use thalweg_base::NodeId;
+use thalweg_cluster::{Metadata, PartitionLocation, ReplicaSet, SetId};
+use thalweg_journal::{EntryHead, Index, Replay, StreamFacts, StreamId};
+use thalweg_shard::Committed;
 
 /// The truncations replayed during recovery: those after each stream's latest checkpoint.
 #[derive(Debug, Default)]
@@ -188,10 +188,10 @@ impl std::fmt::Display for Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{ByteCount, ShardId};
-    use crate::cluster::SetKind;
-    use crate::log::LeaderEpoch;
-    use crate::log::test_world::{P, World, batch};
+    use thalweg_base::{ByteCount, ShardId};
+    use thalweg_cluster::SetKind;
+    use thalweg_log::LeaderEpoch;
+    use thalweg_log::test_world::{P, World, batch};
 
     #[test]
     fn a_truncation_is_reported_by_partition_and_offset() {

@@ -6,11 +6,11 @@
 
 use std::net::UdpSocket;
 
-use crate::admin::BrokerConfig;
-use crate::admin::listeners::{ADVERTISED, LISTENERS};
-use crate::base::NodeId;
-use crate::cli::listen::HostPort;
-use crate::runtime::real::resolve;
+use thalweg_admin::BrokerConfig;
+use thalweg_admin::listeners::{ADVERTISED, LISTENERS};
+use thalweg_base::NodeId;
+use thalweg_base::address::HostPort;
+use thalweg_runtime::real::resolve;
 
 use super::controller_listener;
 use super::topology::{ROLES, has_role};
@@ -115,7 +115,7 @@ pub fn is_here(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::config_file::set;
+    use crate::config_file::set;
 
     /// Resolves the voters for a node whose controller listener is on `port`.
     fn read(list: &str, node: u16, port: u16) -> Result<Option<String>, String> {

@@ -1,10 +1,10 @@
 //! Kafka's controller listener: where a node accepts connections from other nodes. The voters may
 //! name another address, such as a published port or a Kubernetes Service.
 
-use crate::admin::BrokerConfig;
-use crate::admin::listener_key::{is_for_controllers, split_listener};
-use crate::admin::listeners::{LISTENERS, MAP, is_plaintext, read_address};
-use crate::cli::listen::HostPort;
+use thalweg_admin::BrokerConfig;
+use thalweg_admin::listener_key::{is_for_controllers, split_listener};
+use thalweg_admin::listeners::{LISTENERS, MAP, is_plaintext, read_address};
+use thalweg_base::address::HostPort;
 
 /// Returns the addresses of the controller listeners in `listeners` or `advertised.listeners`.
 pub fn addresses(broker: &BrokerConfig, key: &str) -> Vec<HostPort> {

@@ -6,9 +6,9 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cli::client::address_of;
-use crate::runtime::real::resolve;
-use crate::shard::Peer;
+use crate::client::address_of;
+use thalweg_runtime::real::resolve;
+use thalweg_shard::Peer;
 
 /// Total timeout for resolving all names. An unreachable DNS server could delay startup by 30 s.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ fn compare(peers: &[Peer], addresses: &[Vec<IpAddr>]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::peers::read;
+    use crate::peers::read;
 
     /// Returns true if `list` is rejected when its hosts resolve to 10.0.0.x for each x in `ends`.
     fn is_refused(list: &str, ends: [&[u8]; 2]) -> bool {

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::BrokerConfig;
-use crate::base::NodeId;
+use thalweg_admin::BrokerConfig;
+use thalweg_base::NodeId;
 
 use super::{VOTERS, bootstrap};
 

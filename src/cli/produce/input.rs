@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::lines::{Conversions, Lines};
-use crate::cli::Failure;
+use crate::Failure;
 
 /// Memory limit of the line buffer. A longer line is buffered on its own.
 const BUFFER_BYTES_MAX: usize = 4 << 20;

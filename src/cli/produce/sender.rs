@@ -10,16 +10,16 @@ use bytes::Bytes;
 
 use super::input::Line;
 use super::{ACKS_ALL, ACKS_NONE};
-use crate::cli::Failure;
-use crate::cli::arguments::{Compression, Produce};
-use crate::cli::client::{Client, check, text};
-use crate::cli::cluster::{Cluster, Round};
-use crate::wire::ErrorCode;
-use crate::wire::batch::{BATCH_HEADER_BYTES, BatchBuilder, Codec, NewRecord};
-use crate::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::wire::messages::produce_response::PartitionProduceResponse;
-use crate::wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
-use crate::wire::partitioner::partition_of;
+use crate::Failure;
+use crate::arguments::{Compression, Produce};
+use crate::client::{Client, check, text};
+use crate::cluster::{Cluster, Round};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchBuilder, Codec, NewRecord};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::produce_response::PartitionProduceResponse;
+use thalweg_wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
+use thalweg_wire::partitioner::partition_of;
 
 /// Maximum batch size, a quarter of the default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 256 << 10;

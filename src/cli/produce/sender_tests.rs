@@ -1,9 +1,9 @@
 use clap::Parser;
 
 use super::*;
-use crate::cli::arguments::{Arguments, Command};
-use crate::wire::batch::BatchHeader;
-use crate::wire::messages::produce_response::BatchIndexAndErrorMessage;
+use crate::arguments::{Arguments, Command};
+use thalweg_wire::batch::BatchHeader;
+use thalweg_wire::messages::produce_response::BatchIndexAndErrorMessage;
 
 fn options(flags: &[&str]) -> Produce {
     let parsed = Arguments::parse_from([&["thalweg", "produce", "t"], flags].concat());

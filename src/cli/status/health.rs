@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{Status, gather, print, query};
-use crate::cli::Failure;
-use crate::cli::arguments::Broker;
-use crate::cli::client::Client;
-use crate::cli::duration::parse_duration;
-use crate::cli::retry::RetryPolicy;
+use crate::Failure;
+use crate::arguments::Broker;
+use crate::client::Client;
+use crate::duration::parse_duration;
+use crate::retry::RetryPolicy;
 
 /// Flags of `cluster status` for scripts.
 #[derive(Args, Clone, Debug)]

@@ -39,7 +39,7 @@ impl Status {
 mod tests {
     use super::super::Node;
     use super::*;
-    use crate::wire::messages::metadata_response::MetadataResponsePartition;
+    use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
     /// Returns the status text of node 1, which has no controller. Other nodes are down or `empty`.
     fn status_text(empty: &[i32], shards_needed: Option<i16>) -> String {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::messages::describe_quorum_response::ReplicaState;
+use thalweg_wire::messages::describe_quorum_response::ReplicaState;
 
 fn brokers(missing: i32) -> Vec<DescribeClusterBroker> {
     let broker = |id: i32| {

@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use crate::cli::node_numbers::NodeNumbers;
-use crate::wire::messages::metadata_response::MetadataResponsePartition;
+use crate::node_numbers::NodeNumbers;
+use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
 /// Maximum number of partition ranges in text output. JSON lists all.
 const RANGES_MAX: usize = 10;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::TransactionInfo;
-use crate::cli::Failure;
-use crate::cli::client::{Client, address_of};
-use crate::wire::messages::describe_producers_request::TopicRequest;
-use crate::wire::messages::{
+use crate::Failure;
+use crate::client::{Client, address_of};
+use thalweg_wire::messages::describe_producers_request::TopicRequest;
+use thalweg_wire::messages::{
     DescribeProducersRequest, DescribeProducersResponse, MetadataRequest, TopicName,
 };
 
@@ -116,7 +116,7 @@ impl From<OpenTransaction> for TransactionInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::text;
+    use crate::client::text;
 
     #[test]
     fn a_transaction_hangs_if_no_coordinator_has_it_open_for_that_partition() {

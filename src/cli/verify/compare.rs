@@ -10,9 +10,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::keys::ExtraValues;
-use crate::base::crc::crc32c;
-use crate::base::limits::BATCH_BYTES_MAX;
-use crate::wire::batch::{BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, Record, records};
+use thalweg_base::crc::crc32c;
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_wire::batch::{BATCH_HEAD_BYTES, BATCH_HEADER_BYTES, BatchHeader, Record, records};
 
 /// Maximum findings per partition. Beyond it, a new finding widens the last one of its kind.
 const FINDINGS_MAX: usize = 100;

@@ -3,7 +3,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::compare::{Finding, Kind, Outcome, Read, Replicas, compare};
-use crate::wire::batch::{BatchBuilder, BatchHeader, Marker, NewRecord, Thinned, thin};
+use thalweg_wire::batch::{BatchBuilder, BatchHeader, Marker, NewRecord, Thinned, thin};
 
 /// A fake replica that returns two batches per read.
 #[derive(Clone, Default)]

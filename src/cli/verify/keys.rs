@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::wire::batch::{BatchHeader, Marker, Record};
+use thalweg_wire::batch::{BatchHeader, Marker, Record};
 
 /// Maximum number of extra values tracked per replica, about 150 MiB. Further values are not
 /// checked.

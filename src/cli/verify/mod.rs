@@ -16,12 +16,14 @@ mod report;
 
 use clap::Args;
 
-use crate::admin::ResourceKind;
-use crate::wire::ErrorCode;
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use crate::wire::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse, TopicName};
+use thalweg_admin::ResourceKind;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use thalweg_wire::messages::{
+    DescribeConfigsRequest, MetadataRequest, MetadataResponse, TopicName,
+};
 
 use super::arguments::{Broker, Output};
 use super::byte_count::parse_bytes;

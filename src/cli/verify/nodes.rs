@@ -10,15 +10,15 @@ use kafka_protocol::protocol::Request;
 
 use super::compare::{Kind, Read};
 use super::name_of;
-use crate::base::NodeId;
-use crate::cli::client::{Client, address_of, text};
-use crate::wire::ErrorCode;
-use crate::wire::codes::DEBUGGING_REPLICA_ID;
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::fetch_response::PartitionData;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::metadata_response::MetadataResponseTopic;
-use crate::wire::messages::{FetchRequest, ListOffsetsRequest, MetadataResponse, TopicName};
+use crate::client::{Client, address_of, text};
+use thalweg_base::NodeId;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::fetch_response::PartitionData;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
+use thalweg_wire::messages::{FetchRequest, ListOffsetsRequest, MetadataResponse, TopicName};
 
 /// The newest version of Fetch that has the replica id as a plain field (KIP-903).
 const VERSION_MAX: i16 = 14;

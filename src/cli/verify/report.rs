@@ -5,9 +5,9 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::compare::{Finding, Kind, Outcome};
-use crate::cli::node_numbers::NodeNumbers;
-use crate::cli::{FAILED, TRY_AGAIN};
-use crate::wire::messages::metadata_response::MetadataResponsePartition;
+use crate::node_numbers::NodeNumbers;
+use thalweg_base::failure::{FAILED, TRY_AGAIN};
+use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
 /// Maximum number of uncompared ranges in text output. JSON lists all.
 const NOT_COMPARED_LINES_MAX: usize = 20;

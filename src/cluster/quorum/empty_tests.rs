@@ -1,7 +1,7 @@
 //! Tests of when an empty node accepts a snapshot, and of what it persists.
 
 use super::*;
-use crate::base::plant::plant;
+use thalweg_base::plant::plant;
 
 impl World {
     /// Restarts a node with an empty disk and new links.

@@ -1,7 +1,7 @@
 //! Tests of promoting two voters by joint consensus under random failures.
 
 use super::*;
-use crate::base::scale::scale_down;
+use thalweg_base::scale::scale_down;
 
 impl World {
     /// Proposes the next change toward three voters, if there is one.

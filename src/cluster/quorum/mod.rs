@@ -30,8 +30,8 @@ pub(super) use self::storage::split_record;
 use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
-use crate::base::scale::scaled;
-use crate::base::{NodeId, is_planted};
+use thalweg_base::scale::scaled;
+use thalweg_base::{NodeId, is_planted};
 
 /// The heartbeat interval and the election timeout, in ticks.
 const HEARTBEAT_TICKS: usize = 2;

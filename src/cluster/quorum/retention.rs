@@ -1,6 +1,6 @@
 //! Retention of applied Raft entries in memory, for lagging followers.
 
-use crate::base::scale::scaled;
+use thalweg_base::scale::scaled;
 
 /// A follower that lags by more entries than this gets a snapshot.
 const ENTRIES_KEPT: u64 = 10_000;

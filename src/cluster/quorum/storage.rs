@@ -12,7 +12,7 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use super::bytes::{In, Out};
 use super::codec::{read_entries, write_entries};
 use super::{Change, Voters};
-use crate::base::NodeId;
+use thalweg_base::NodeId;
 
 const FORMAT: u8 = 1;
 const APPEND: u8 = 0;

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 /// Simulated Raft nodes whose disks keep flushed data, on a network that drops and delays messages.
 struct World {

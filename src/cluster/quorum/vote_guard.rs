@@ -13,7 +13,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::codec::encode;
 use super::{Messages, Quorum, Voters, node, raft_id};
-use crate::base::{NodeId, is_planted};
+use thalweg_base::{NodeId, is_planted};
 
 /// An upper limit on the number of terms that a disk can lose.
 const TERMS_FORGOTTEN_MAX: u64 = 1_024;

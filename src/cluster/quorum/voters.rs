@@ -13,7 +13,7 @@ use raft::eraftpb::{
 
 use super::bytes::{In, Out};
 use super::raft_id;
-use crate::base::NodeId;
+use thalweg_base::NodeId;
 
 /// The members of the quorum. Learners replicate the log, but do not vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

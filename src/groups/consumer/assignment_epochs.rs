@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::member::{Current, Member};
-use crate::groups::topics::{Partitions, contains};
+use crate::topics::{Partitions, contains};
 
 /// An epoch for each partition that is assigned to a member or pending revocation.
 pub type AssignmentEpochs = BTreeMap<(Uuid, i32), i32>;

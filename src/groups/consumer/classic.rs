@@ -8,15 +8,15 @@ use bytes::Bytes;
 use super::embedded::{Subscription, write_assignment};
 use super::group::ConsumerGroup;
 use super::member::{Classic, Member, Profile};
-use crate::groups::context::Context;
-use crate::groups::error::GroupError;
-use crate::groups::member_assignment::MemberState;
-use crate::groups::member_timers::RebalanceStep;
-use crate::groups::rebalance_reason::Cause;
-use crate::groups::request::{
+use crate::context::Context;
+use crate::error::GroupError;
+use crate::member_assignment::MemberState;
+use crate::member_timers::RebalanceStep;
+use crate::rebalance_reason::Cause;
+use crate::request::{
     GroupId, JoinRequest, Joined, Leaver, MemberId, MemberRef, SyncRequest, Synced,
 };
-use crate::groups::topics::{Partitions, Topics};
+use crate::topics::{Partitions, Topics};
 
 /// The protocol type of a consumer group.
 pub const CONSUMER: &str = "consumer";

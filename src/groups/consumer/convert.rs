@@ -11,13 +11,13 @@ use super::embedded::{Subscription, read_assignment};
 use super::group::ConsumerGroup;
 use super::member::{Classic, Current, Member, Profile};
 use super::record::{ConsumerRecord, GroupEpoch};
-use crate::groups::group::Group;
-use crate::groups::member::Member as ClassicMember;
-use crate::groups::member_assignment::MemberState;
-use crate::groups::records::Change;
-use crate::groups::request::MemberId;
-use crate::groups::state::{State, Unsynced};
-use crate::groups::topics::{Partitions, Topics, contains};
+use crate::group::Group;
+use crate::member::Member as ClassicMember;
+use crate::member_assignment::MemberState;
+use crate::records::Change;
+use crate::request::MemberId;
+use crate::state::{State, Unsynced};
+use crate::topics::{Partitions, Topics, contains};
 
 impl ConsumerGroup {
     /// Converts a classic group. Returns `None` if a member's metadata is malformed or its

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 
-use crate::groups::records::{Reader, put_text};
-use crate::groups::subscription;
+use crate::records::{Reader, put_text};
+use crate::subscription;
 
 /// Partition indexes by topic name.
 pub type Named = Vec<(Arc<str>, Vec<i32>)>;

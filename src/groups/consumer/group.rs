@@ -9,11 +9,11 @@ use super::assign::Assignor;
 use super::assignment_epochs::AssignmentEpochs;
 use super::member::{Current, Member, Profile};
 use super::record::{ConsumerRecord, GroupEpoch};
-use crate::groups::member_map::MemberMap;
-use crate::groups::pending_records::PendingRecords;
-use crate::groups::rebalance_reason::RebalanceReason;
-use crate::groups::records::Change;
-use crate::groups::request::{GroupId, MemberId};
+use crate::member_map::MemberMap;
+use crate::pending_records::PendingRecords;
+use crate::rebalance_reason::RebalanceReason;
+use crate::records::Change;
+use crate::request::{GroupId, MemberId};
 
 /// Estimated memory of a group, excluding its members.
 const GROUP_BYTES: usize = 512;

@@ -7,13 +7,13 @@ use super::group::ConsumerGroup;
 use super::member::{Member, Profile};
 use super::record::ConsumerRecord;
 use super::subscribe::resolve_regex;
-use crate::groups::context::Context;
-use crate::groups::error::GroupError;
-use crate::groups::member_assignment::STATIC_LEAVE_EPOCH;
-use crate::groups::member_timers::MemberKey;
-use crate::groups::rebalance_reason::Cause;
-use crate::groups::request::{ConsumerHeartbeat, GroupId, HeartbeatResult, MemberId};
-use crate::groups::topics::includes;
+use crate::context::Context;
+use crate::error::GroupError;
+use crate::member_assignment::STATIC_LEAVE_EPOCH;
+use crate::member_timers::MemberKey;
+use crate::rebalance_reason::Cause;
+use crate::request::{ConsumerHeartbeat, GroupId, HeartbeatResult, MemberId};
+use crate::topics::includes;
 
 /// The relation of a heartbeat's sender to the group.
 pub(super) enum Membership {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::assignment_epochs::AssignmentEpochs;
-use crate::groups::member_assignment;
-use crate::groups::member_map::GroupMember;
-use crate::groups::member_timers::MemberTimers;
-use crate::groups::topics::Partitions;
+use crate::member_assignment;
+use crate::member_map::GroupMember;
+use crate::member_timers::MemberTimers;
+use crate::topics::Partitions;
 
 /// Estimated memory of a member, excluding strings and partitions.
 const MEMBER_BYTES: usize = 1_024;

@@ -2,9 +2,9 @@
 
 use super::group::ConsumerGroup;
 use super::member::Member;
-use crate::groups::error::GroupError;
-use crate::groups::request::{CommitRequest, MemberId, NewOffset};
-use crate::groups::topics::Topics;
+use crate::error::GroupError;
+use crate::request::{CommitRequest, MemberId, NewOffset};
+use crate::topics::Topics;
 
 impl ConsumerGroup {
     pub fn check_commit(&self, request: &CommitRequest, topics: &Topics) -> Result<(), GroupError> {

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::member::Current;
-use crate::base::is_planted;
-use crate::groups::member_assignment::MemberState;
-use crate::groups::topics::{Partitions, contains, overlap};
+use crate::member_assignment::MemberState;
+use crate::topics::{Partitions, contains, overlap};
+use thalweg_base::is_planted;
 
 /// The input of reconciliation: a member's target assignment and reported partitions.
 pub struct Goal<'a> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::assignment_epochs::AssignmentEpochs;
 use super::member::{Current, Profile};
-use crate::groups::request::MemberId;
-use crate::groups::topics::Partitions;
+use crate::request::MemberId;
+use crate::topics::Partitions;
 
 /// One record of a consumer group's state. A `None` value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]

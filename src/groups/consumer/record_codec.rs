@@ -15,15 +15,15 @@ use uuid::Uuid;
 use super::assignment_epochs::{AssignmentEpochs, default_epoch};
 use super::member::{Classic, Current, Profile};
 use super::record::{ConsumerRecord, GroupEpoch};
-use crate::base::varint;
-use crate::groups::flexible::{
+use crate::flexible::{
     key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags, put_tag,
     read, read_list, read_names, read_plain, value_reader,
 };
-use crate::groups::member_assignment::MemberState;
-use crate::groups::records::{Reader, Record};
-use crate::groups::request::GroupId;
-use crate::groups::topics::Partitions;
+use crate::member_assignment::MemberState;
+use crate::records::{Reader, Record};
+use crate::request::GroupId;
+use crate::topics::Partitions;
+use thalweg_base::varint;
 
 /// Record types, stored in the first two bytes of a key.
 const GROUP: i16 = 3;
@@ -82,7 +82,7 @@ impl ConsumerRecord {
 
     /// Decodes a record whose type `kind` was already read from `key`. Returns `None` if it is
     /// malformed or of an unknown type.
-    pub(in crate::groups) fn decode(
+    pub(crate) fn decode(
         kind: i16,
         key: &mut Reader<'_>,
         value: Option<&[u8]>,

@@ -10,12 +10,12 @@ use super::group::ConsumerGroup;
 use super::member::Profile;
 use super::reconcile::{Goal, next_assignment};
 use super::record::{ConsumerRecord, GroupEpoch};
-use crate::base::re2::{self, Alphabet};
-use crate::groups::context::Context;
-use crate::groups::error::GroupError;
-use crate::groups::rebalance_reason::{Cause, MemberIdentity, RebalanceReason};
-use crate::groups::request::{GroupId, MemberId};
-use crate::groups::topics::{Partitions, Topics};
+use crate::context::Context;
+use crate::error::GroupError;
+use crate::rebalance_reason::{Cause, MemberIdentity, RebalanceReason};
+use crate::request::{GroupId, MemberId};
+use crate::topics::{Partitions, Topics};
+use thalweg_base::re2::{self, Alphabet};
 
 /// Returns the topics whose whole name matches `pattern`.
 pub fn resolve_regex(pattern: &str, topics: &Topics) -> Result<BTreeSet<Arc<str>>, GroupError> {

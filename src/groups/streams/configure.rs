@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::request::Status;
 use super::topology::{InternalTopic, Subtopology, Task, Topology};
-use crate::groups::error::GroupError;
-use crate::groups::topics::Topics;
+use crate::error::GroupError;
+use crate::topics::Topics;
 
 /// The maximum number of topics named in a status detail. The rest are only counted.
 const NAMED_MAX: usize = 3;

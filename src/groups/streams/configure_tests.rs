@@ -1,7 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::groups::streams::topology::Copartitioned;
+use crate::streams::topology::Copartitioned;
 
 fn topics(all: &[(&str, u32)]) -> Topics {
     let mut topics = Topics::default();

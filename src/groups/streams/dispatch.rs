@@ -4,14 +4,14 @@
 use super::group::StreamsGroup;
 use super::record::StreamsRecord;
 use super::request::{StreamsHeartbeat, StreamsHeartbeatResult};
-use crate::base::{Ticks, WallMs};
-use crate::groups::context::{Context, OnWritten, TimerKind, Usage};
-use crate::groups::error::GroupError;
-use crate::groups::group::Group;
-use crate::groups::member::Member;
-use crate::groups::records::Change;
-use crate::groups::request::{Caller, GroupId, GroupRequest, GroupResponse, Joined};
-use crate::groups::state::State;
+use crate::context::{Context, OnWritten, TimerKind, Usage};
+use crate::error::GroupError;
+use crate::group::Group;
+use crate::member::Member;
+use crate::records::Change;
+use crate::request::{Caller, GroupId, GroupRequest, GroupResponse, Joined};
+use crate::state::State;
+use thalweg_base::{Ticks, WallMs};
 
 type GroupResult<T> = Result<T, GroupError>;
 

@@ -7,12 +7,12 @@ use super::member::{Current, Member, Profile};
 use super::reconcile::Owners;
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::topology::Topology;
-use crate::base::Ticks;
-use crate::groups::member_map::MemberMap;
-use crate::groups::pending_records::PendingRecords;
-use crate::groups::rebalance_reason::RebalanceReason;
-use crate::groups::records::Change;
-use crate::groups::request::{GroupId, MemberId};
+use crate::member_map::MemberMap;
+use crate::pending_records::PendingRecords;
+use crate::rebalance_reason::RebalanceReason;
+use crate::records::Change;
+use crate::request::{GroupId, MemberId};
+use thalweg_base::Ticks;
 
 /// Estimated memory of a group, excluding its members and topology.
 const GROUP_BYTES: usize = 1_024;

@@ -11,10 +11,10 @@ use super::reconcile::{Goal, next_assignment};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::request::{Status, StreamsHeartbeat, StreamsHeartbeatResult};
 use super::topology::Topology;
-use crate::groups::context::Context;
-use crate::groups::error::GroupError;
-use crate::groups::rebalance_reason::{Cause, RebalanceReason};
-use crate::groups::request::{GroupId, MemberId};
+use crate::context::Context;
+use crate::error::GroupError;
+use crate::rebalance_reason::{Cause, RebalanceReason};
+use crate::request::{GroupId, MemberId};
 
 const INITIAL_DELAY_DETAIL: &str =
     "Assignment delayed due to the configured initial rebalance delay.";

@@ -6,12 +6,12 @@ use super::group::StreamsGroup;
 use super::member::{Member, Profile};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::request::{StreamsHeartbeat, StreamsHeartbeatResult};
-use crate::groups::context::Context;
-use crate::groups::error::GroupError;
-use crate::groups::member_assignment::STATIC_LEAVE_EPOCH;
-use crate::groups::member_timers::MemberKey;
-use crate::groups::rebalance_reason::{Cause, RebalanceReason};
-use crate::groups::request::{GroupId, MemberId};
+use crate::context::Context;
+use crate::error::GroupError;
+use crate::member_assignment::STATIC_LEAVE_EPOCH;
+use crate::member_timers::MemberKey;
+use crate::rebalance_reason::{Cause, RebalanceReason};
+use crate::request::{GroupId, MemberId};
 
 /// The relation of a heartbeat's sender to the group.
 pub(super) enum Membership {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::request::Endpoint;
 use super::topology::{Task, Tasks};
-use crate::groups::member_assignment;
-use crate::groups::member_map::GroupMember;
-use crate::groups::member_timers::MemberTimers;
+use crate::member_assignment;
+use crate::member_map::GroupMember;
+use crate::member_timers::MemberTimers;
 
 /// Estimated memory of a member, excluding strings and tasks.
 const MEMBER_BYTES: usize = 1_024;

@@ -2,8 +2,8 @@
 
 use super::group::StreamsGroup;
 use super::member::Member;
-use crate::groups::error::GroupError;
-use crate::groups::request::{CommitRequest, MemberId};
+use crate::error::GroupError;
+use crate::request::{CommitRequest, MemberId};
 
 impl StreamsGroup {
     pub fn check_commit(&self, request: &CommitRequest) -> Result<(), GroupError> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::member::{Current, OwnedTasks, TaskSet};
 use super::topology::{Task, Tasks};
-use crate::groups::member_assignment::MemberState;
+use crate::member_assignment::MemberState;
 
 /// The processes that own each task, including tasks pending revocation.
 #[derive(Debug, Default)]

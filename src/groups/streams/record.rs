@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::member::{Current, Profile, TaskSet};
 use super::topology::{Task, Topology};
-use crate::groups::request::MemberId;
+use crate::request::MemberId;
 
 /// One record of a streams group's state. A `None` value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,14 +13,14 @@ use bytes::{BufMut, Bytes};
 use super::member::{Current, OwnedTasks, Profile, TaskSet};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::topology::{Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology};
-use crate::base::varint;
-use crate::groups::flexible::{
+use crate::flexible::{
     key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags, put_tag,
     read, read_list, read_names, read_plain, value_reader,
 };
-use crate::groups::member_assignment::MemberState;
-use crate::groups::records::{Reader, Record};
-use crate::groups::request::GroupId;
+use crate::member_assignment::MemberState;
+use crate::records::{Reader, Record};
+use crate::request::GroupId;
+use thalweg_base::varint;
 
 /// Record types, stored in the first two bytes of a key.
 const GROUP: i16 = 17;
@@ -83,7 +83,7 @@ impl StreamsRecord {
     }
 
     /// Decodes a record whose type `kind` was already read from `key`. Returns `None` if malformed.
-    pub(in crate::groups) fn decode(
+    pub(crate) fn decode(
         kind: i16,
         key: &mut Reader<'_>,
         value: Option<&[u8]>,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 pub use super::member::{Profile, TaskSet};
 use super::topology::{InternalTopic, Task, Tasks, Topology};
-use crate::groups::error::GroupError;
-use crate::groups::request::{GroupId, MemberId};
+use crate::error::GroupError;
+use crate::request::{GroupId, MemberId};
 
 /// A StreamsGroupHeartbeat request. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! Session and rebalance timeouts of streams group members.
 
 use super::group::StreamsGroup;
-use crate::groups::context::Context;
-use crate::groups::member_assignment::MemberState;
-use crate::groups::member_timers::{MemberKey, RebalanceStep};
-use crate::groups::request::{GroupId, MemberId};
+use crate::context::Context;
+use crate::member_assignment::MemberState;
+use crate::member_timers::{MemberKey, RebalanceStep};
+use crate::request::{GroupId, MemberId};
 
 impl StreamsGroup {
     /// Restarts the member's session timeout.

@@ -7,7 +7,7 @@ use super::assign;
 use super::group::StreamsGroup;
 use super::request::{DescribedMember, DescribedStreams, EndpointOf};
 use super::topology::{Task, Topology};
-use crate::groups::topics::Topics;
+use crate::topics::Topics;
 
 impl StreamsGroup {
     pub fn described(&self, topics: &Topics) -> DescribedStreams {

@@ -20,8 +20,8 @@ use bytes::Bytes;
 
 use super::request::*;
 use super::*;
-use crate::base::random::Random;
-use crate::base::{Now, Span, Ticks, WallMs};
+use thalweg_base::random::Random;
+use thalweg_base::{Now, Span, Ticks, WallMs};
 
 const PARTITION: u32 = 3;
 const SESSION_MS: i32 = 10_000;

@@ -149,7 +149,7 @@ fn offsets_expire_seven_days_after_the_group_empties_and_never_while_subscribed(
 
 #[test]
 fn at_the_memory_limit_new_offsets_are_rejected_but_existing_ones_advance() {
-    let mut world = World::with(|config| config.memory = crate::base::ByteCount::kib(4));
+    let mut world = World::with(|config| config.memory = thalweg_base::ByteCount::kib(4));
     let mut refused = None;
     for number in 0..100 {
         let topic = format!("topic-{number}");

@@ -165,7 +165,7 @@ fn transactional_offsets_stay_pending_after_a_restart() {
 
 #[test]
 fn pending_offsets_count_towards_the_memory_limit() {
-    let mut world = World::with(|config| config.memory = crate::base::ByteCount::kib(4));
+    let mut world = World::with(|config| config.memory = thalweg_base::ByteCount::kib(4));
     let mut refused = None;
     for producer in 0..100 {
         let GroupRequest::Commit(mut request) = txn_commit(42) else {

@@ -9,20 +9,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::crc::crc32c;
-use crate::base::{ByteCount, is_planted};
-use crate::journal::entry::{Index, Sequence, Slice, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{Kind, ROW_BYTES, Row};
-use crate::journal::format::pages::RunRecord;
-use crate::journal::index::catalog::{Catalog, Segment};
-use crate::journal::index::parts::Part;
-use crate::journal::index::streams::Stream;
-use crate::journal::index::unfold::Unfolding;
-use crate::journal::read::plan::Query;
-use crate::journal::read::reads::Reads;
-use crate::journal::requests::{CLEANING, ReadDone, ReadRequest, Snapshots};
-use crate::journal::write::writer::Writer;
+use crate::entry::{Index, Sequence, Slice, StreamId};
+use crate::error::JournalError;
+use crate::format::group::{Kind, ROW_BYTES, Row};
+use crate::format::pages::RunRecord;
+use crate::index::catalog::{Catalog, Segment};
+use crate::index::parts::Part;
+use crate::index::streams::Stream;
+use crate::index::unfold::Unfolding;
+use crate::read::plan::Query;
+use crate::read::reads::Reads;
+use crate::requests::{CLEANING, ReadDone, ReadRequest, Snapshots};
+use crate::write::writer::Writer;
+use thalweg_base::crc::crc32c;
+use thalweg_base::{ByteCount, is_planted};
 
 use super::phase::{Cursor, Job, MergeMode, Phase, RewriteState, Split, Victims};
 
@@ -408,7 +408,7 @@ impl Cleaner {
                     self.reset(catalog);
                     return None;
                 };
-                tracing::error!(
+                thalweg_base::error!(
                     segment,
                     error = ?result.err(),
                     "entries of an old segment cannot be read; it is kept as it is"

@@ -12,15 +12,15 @@
 //! A truncated folded part is unfolded in the same way but not moved: no single footer shows in
 //! which segment it now ends.
 
-use crate::journal::entry::StreamId;
-use crate::journal::files::next::Need;
-use crate::journal::format::group::UNIT;
-use crate::journal::index::catalog::Catalog;
-use crate::journal::index::parts::Part;
-use crate::journal::index::streams::Stream;
-use crate::journal::index::unfold::Unfolding;
-use crate::journal::read::plan::Query;
-use crate::journal::write::writer::Writer;
+use crate::entry::StreamId;
+use crate::files::next::Need;
+use crate::format::group::UNIT;
+use crate::index::catalog::Catalog;
+use crate::index::parts::Part;
+use crate::index::streams::Stream;
+use crate::index::unfold::Unfolding;
+use crate::read::plan::Query;
+use crate::write::writer::Writer;
 
 use super::cleaner::{Cleaner, Context};
 use super::phase::{Cursor, Job, Merge, MergeMode, Phase};

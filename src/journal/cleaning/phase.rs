@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use crate::journal::entry::{Index, Slice, StreamId};
-use crate::journal::index::parts::Part;
-use crate::journal::requests::RewriteRequest;
+use crate::entry::{Index, Slice, StreamId};
+use crate::index::parts::Part;
+use crate::requests::RewriteRequest;
 
 /// The segments that are cleaned together, by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

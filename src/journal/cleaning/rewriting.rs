@@ -5,12 +5,12 @@
 //! between ranges, and the source segments remain for other streams. An entry may come back
 //! smaller, or several as one hole. A crash at any point leaves a valid, partly rewritten stream.
 
-use crate::journal::entry::{Slice, StreamId};
-use crate::journal::files::next::Need;
-use crate::journal::index::catalog::Catalog;
-use crate::journal::index::parts::Part;
-use crate::journal::requests::{RewriteRequest, Rewriting};
-use crate::journal::write::writer::Writer;
+use crate::entry::{Slice, StreamId};
+use crate::files::next::Need;
+use crate::index::catalog::Catalog;
+use crate::index::parts::Part;
+use crate::requests::{RewriteRequest, Rewriting};
+use crate::write::writer::Writer;
 
 use super::cleaner::{Cleaner, Context, SLICE_BYTES, UNWRITTEN_BYTES_MAX, weight};
 use super::phase::{Job, Merge, MergeMode, Phase, Pipeline, RewriteState};

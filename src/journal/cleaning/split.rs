@@ -4,10 +4,10 @@
 //! The states of the affected streams are then staged before any of their entries: recovery must
 //! know a piece as a separate part before it replays a move out of it.
 
-use crate::journal::format::pages::{PageId, RunId, RunRecord};
-use crate::journal::index::catalog::Catalog;
-use crate::journal::index::parts::{NONE, Part};
-use crate::journal::read::plan::Query;
+use crate::format::pages::{PageId, RunId, RunRecord};
+use crate::index::catalog::Catalog;
+use crate::index::parts::{NONE, Part};
+use crate::read::plan::Query;
 
 use super::cleaner::{Cleaner, Context, UNWRITTEN_BYTES_MAX};
 use super::phase::{Phase, Split};
@@ -82,7 +82,7 @@ impl Cleaner {
     }
 
     pub fn skip_ambiguous(&mut self, segment: u32, catalog: &mut Catalog) {
-        tracing::error!(
+        thalweg_base::error!(
             segment,
             "an old segment's index does not show which entries are live; it is kept as it is"
         );

@@ -1,7 +1,7 @@
 //! Freeing the segments that no stream and no restart needs.
 
-use crate::journal::read::reads::Reads;
-use crate::journal::write::writer::Writer;
+use crate::read::reads::Reads;
+use crate::write::writer::Writer;
 
 use super::cleaner::Cleaner;
 

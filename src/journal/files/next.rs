@@ -3,14 +3,14 @@
 //! The file is prepared as soon as a segment starts. When writers have been idle for a while it is
 //! released, and prepared again once the open segment is half full.
 
-use crate::base::limits::JOURNAL_SPACE_WAIT;
-use crate::base::{ByteCount, IdMap, Now, Ticks};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{SegmentPosition, UNIT};
-use crate::journal::index::catalog::Tail;
-use crate::journal::requests::Settings;
-use crate::journal::tickets::Tickets;
-use crate::runtime::{
+use crate::error::JournalError;
+use crate::format::group::{SegmentPosition, UNIT};
+use crate::index::catalog::Tail;
+use crate::requests::Settings;
+use crate::tickets::Tickets;
+use thalweg_base::limits::JOURNAL_SPACE_WAIT;
+use thalweg_base::{ByteCount, IdMap, Now, Ticks};
+use thalweg_runtime::{
     BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket,
 };
 
@@ -416,14 +416,14 @@ impl Files {
             Purpose::Remove => {
                 self.spares.removed(now.ticks);
                 if let Err(error) = done.result {
-                    tracing::warn!(?error, "a file that is not needed could not be removed");
+                    thalweg_base::warn!(?error, "a file that is not needed could not be removed");
                 }
             }
             Purpose::Zeroes => match done.result {
                 // A short write is harmless: the remainder already reads as zeroes.
                 Ok(_) => self.zeroing.ended(),
                 Err(error) => {
-                    tracing::warn!(?error, "a file could not be zeroed ahead of its records");
+                    thalweg_base::warn!(?error, "a file could not be zeroed ahead of its records");
                     self.zeroing.failed();
                 }
             },
@@ -465,7 +465,7 @@ impl Files {
                 Next::Ready(file)
             }
             Err(error) => {
-                tracing::warn!(?error, "no file could be prepared for the next segment");
+                thalweg_base::warn!(?error, "no file could be prepared for the next segment");
                 self.spares.add_failed(file);
                 Next::Short(now.ticks + JOURNAL_SPACE_WAIT)
             }
@@ -478,7 +478,7 @@ impl Files {
         self.reserve = match result {
             Ok(_) => Reserve::Ready(file),
             Err(error) => {
-                tracing::warn!(?error, "no file could be prepared out of the reserve");
+                thalweg_base::warn!(?error, "no file could be prepared out of the reserve");
                 self.spares.add_failed(file);
                 Reserve::Untouched
             }

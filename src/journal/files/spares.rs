@@ -12,9 +12,9 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::{JOURNAL_REMOVE_WAIT, JOURNAL_SPARES_SPAN};
-use crate::base::{Span, Ticks};
-use crate::runtime::FileId;
+use thalweg_base::limits::{JOURNAL_REMOVE_WAIT, JOURNAL_SPARES_SPAN};
+use thalweg_base::{Span, Ticks};
+use thalweg_runtime::FileId;
 
 /// The longest time that a spare is kept for the next segment. A slower writer has a file deleted
 /// and created per segment, which is too rare to matter.
@@ -159,7 +159,7 @@ impl Spares {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Span;
+    use thalweg_base::Span;
 
     const START: Ticks = Ticks(1_000);
 

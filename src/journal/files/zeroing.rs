@@ -19,11 +19,11 @@
 
 use bytes::Bytes;
 
-use crate::base::{ByteCount, Position};
-use crate::journal::entry::Sequence;
-use crate::journal::format::group::UNIT;
-use crate::journal::index::catalog::Tail;
-use crate::runtime::{BlockPool, FileId};
+use crate::entry::Sequence;
+use crate::format::group::UNIT;
+use crate::index::catalog::Tail;
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{BlockPool, FileId};
 
 /// 1/16 of a segment is zeroed ahead of the tail.
 const AHEAD_SHARE: u64 = 16;

@@ -13,8 +13,8 @@
 //! | 104 | | the payload |
 
 use super::group::{ROW_BYTES, Row, get_u32, get_u64, put};
-use crate::base::crc::{crc32c, crc32c_append};
-use crate::journal::entry::Sequence;
+use crate::entry::Sequence;
+use thalweg_base::crc::{crc32c, crc32c_append};
 
 pub const COPY_HEADER_BYTES: usize = 40 + ROW_BYTES;
 

@@ -45,9 +45,9 @@
 //! The header records its own position to detect misdirected writes. It records the session so that
 //! a group discarded by recovery can never follow one written after that recovery.
 
-use crate::base::crc::{crc32c, crc32c_append};
-use crate::base::limits::ALIGN_BYTES;
-use crate::journal::entry::{EntryHead, Index, Note, Sequence, StreamId, Term};
+use crate::entry::{EntryHead, Index, Note, Sequence, StreamId, Term};
+use thalweg_base::crc::{crc32c, crc32c_append};
+use thalweg_base::limits::ALIGN_BYTES;
 
 /// The direct I/O alignment, as a `usize`.
 pub const UNIT: usize = ALIGN_BYTES.as_usize();

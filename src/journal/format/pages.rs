@@ -13,8 +13,8 @@
 //! Row: as in a group's table (64), the payload's position in the segment (4), its number in
 //! staging order (4).
 
-use crate::base::crc::crc32c;
-use crate::journal::entry::{Index, StreamId};
+use crate::entry::{Index, StreamId};
+use thalweg_base::crc::crc32c;
 
 use super::group::{ROW_BYTES, Row, UNIT, get_u32, get_u64, put};
 

@@ -14,11 +14,11 @@
 //! | 44 | 4 | position of the group that holds it, in units of 4 KiB |
 //! | 48 | 4 | CRC-32C of bytes 0..48 |
 
-use crate::base::crc::crc32c;
-use crate::base::{ByteCount, Position};
-use crate::journal::entry::Sequence;
-use crate::journal::error::JournalError;
-use crate::runtime::FileId;
+use crate::entry::Sequence;
+use crate::error::JournalError;
+use thalweg_base::crc::crc32c;
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::FileId;
 
 use super::group::{UNIT, VERSION, VERSION_WITH_TRUNCATION, get_u16, get_u32, get_u64, put};
 

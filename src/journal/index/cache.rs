@@ -9,10 +9,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::base::ByteCount;
-use crate::journal::format::group::{Header, SegmentPosition, UNIT};
-use crate::journal::format::pages::{PageId, is_valid_page};
-use crate::runtime::{Block, BlockPool};
+use crate::format::group::{Header, SegmentPosition, UNIT};
+use crate::format::pages::{PageId, is_valid_page};
+use thalweg_base::ByteCount;
+use thalweg_runtime::{Block, BlockPool};
 
 use super::catalog::Catalog;
 

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use crate::base::Ticks;
-use crate::journal::entry::{Sequence, StreamId};
-use crate::journal::format::group::{Kind, Row, UNIT};
-use crate::journal::format::pages::{Footer, PAGES_PER_READ, PageId, RunId};
-use crate::runtime::FileId;
+use crate::entry::{Sequence, StreamId};
+use crate::format::group::{Kind, Row, UNIT};
+use crate::format::pages::{Footer, PAGES_PER_READ, PageId, RunId};
+use thalweg_base::Ticks;
+use thalweg_runtime::FileId;
 
 use super::parts::{Change, NONE, Part};
 use super::segment::SegmentIndex;

@@ -14,11 +14,11 @@
 //! in an older segment than its predecessor ends in. Such parts are merged by relocating them
 //! together (`merging`).
 
-use crate::base::{ByteCount, is_planted};
-use crate::journal::entry::Index;
-use crate::journal::format::group::{ROW_BYTES, Row};
-use crate::journal::format::pages::{RunId, RunRecord};
-use crate::journal::requests::Extent;
+use crate::entry::Index;
+use crate::format::group::{ROW_BYTES, Row};
+use crate::format::pages::{RunId, RunRecord};
+use crate::requests::Extent;
+use thalweg_base::{ByteCount, is_planted};
 
 /// The sentinel for a missing row or run number.
 pub const NONE: u32 = u32::MAX;
@@ -328,8 +328,8 @@ impl Part {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::entry::StreamId;
-    use crate::journal::format::group::Kind;
+    use crate::entry::StreamId;
+    use crate::format::group::Kind;
 
     /// Returns a part with the entries `first..end`, of 100 bytes each.
     fn part(first: i64, end: i64, segment: u32) -> Part {

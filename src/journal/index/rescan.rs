@@ -7,11 +7,11 @@
 //! own, more often than elsewhere, before it is skipped, and the cleaner does not touch a segment
 //! with an incomplete index.
 
-use crate::base::limits::{READS_AGAIN_MAX, RESCAN_TRIES, UNREADABLE_IN_RESCAN_MAX};
-use crate::base::{ByteCount, Position};
-use crate::journal::entry::Sequence;
-use crate::journal::format::group::{BadHeader, Header, Row, UNIT, rows};
-use crate::runtime::{DiskError, FileId};
+use crate::entry::Sequence;
+use crate::format::group::{BadHeader, Header, Row, UNIT, rows};
+use thalweg_base::limits::{READS_AGAIN_MAX, RESCAN_TRIES, UNREADABLE_IN_RESCAN_MAX};
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{DiskError, FileId};
 
 use super::catalog::Segment;
 use super::runs::Runs;
@@ -203,7 +203,7 @@ impl Rescan {
         if let Some(error) = self.error {
             return Err(error);
         }
-        tracing::error!(
+        thalweg_base::error!(
             segment = self.segment,
             file = self.file.0,
             lost_bytes = u64::from(self.lost) * UNIT as u64,

@@ -1,7 +1,7 @@
 //! Tests of rebuilding the index of small segments.
 
-use crate::journal::entry::{Index, StreamId};
-use crate::journal::format::group::{HEADER_BYTES, Kind, ROW_BYTES, VERSION, group_bytes};
+use crate::entry::{Index, StreamId};
+use crate::format::group::{HEADER_BYTES, Kind, ROW_BYTES, VERSION, group_bytes};
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use crate::base::is_planted;
-use crate::journal::entry::StreamId;
-use crate::journal::format::group::{Kind, Row};
+use crate::entry::StreamId;
+use crate::format::group::{Kind, Row};
+use thalweg_base::is_planted;
 
 use super::parts::NONE;
 use super::segment::SegmentIndex;

@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::crc::crc32c;
-use crate::journal::entry::{Index, Sequence, StreamId, Term};
-use crate::journal::format::group::{Kind, Row, get_u32, get_u64, put};
-use crate::journal::format::pages::Footer;
-use crate::journal::requests::Snapshots;
-use crate::runtime::FileId;
+use crate::entry::{Index, Sequence, StreamId, Term};
+use crate::format::group::{Kind, Row, get_u32, get_u64, put};
+use crate::format::pages::Footer;
+use crate::requests::Snapshots;
+use thalweg_base::crc::crc32c;
+use thalweg_runtime::FileId;
 
 use super::catalog::Catalog;
 use super::parts::{FOLD_WORDS_MAX, Part, Segments};
@@ -197,7 +197,7 @@ pub fn read_table(payload: &[u8]) -> BTreeMap<u32, SavedSegment> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::format::pages::RunId;
+    use crate::format::pages::RunId;
 
     fn part(first: i64, segment: u32) -> Part {
         let row = Row {

@@ -8,10 +8,10 @@
 //! Truncating a stream shortens its runs, so no two runs cover the same index, and a footer is
 //! correct without any later row.
 
-use crate::base::ChunkedVec;
-use crate::journal::entry::{Index, StreamId};
-use crate::journal::format::group::{Kind, Row, UNIT};
-use crate::journal::format::pages::{Footer, RunId, RunRecord};
+use crate::entry::{Index, StreamId};
+use crate::format::group::{Kind, Row, UNIT};
+use crate::format::pages::{Footer, RunId, RunRecord};
+use thalweg_base::ChunkedVec;
 
 use super::parts::NONE;
 

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::journal::entry::{Index, Sequence, StreamId, Term};
-use crate::journal::format::group::{Kind, ROW_BYTES, Row};
-use crate::journal::format::pages::RunId;
+use crate::entry::{Index, Sequence, StreamId, Term};
+use crate::format::group::{Kind, ROW_BYTES, Row};
+use crate::format::pages::RunId;
 
 use super::parts::{Change, NONE, Part};
 

@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::journal::entry::{Index, StreamId};
-use crate::journal::format::pages::{Footer, PageId, RunId, RunRecord};
+use crate::entry::{Index, StreamId};
+use crate::format::pages::{Footer, PageId, RunId, RunRecord};
 
 use super::cache::PageCache;
 use super::catalog::{Catalog, Segment};
@@ -243,8 +243,8 @@ impl Unfolded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::format::group::{Kind, Row};
-    use crate::runtime::FileId;
+    use crate::format::group::{Kind, Row};
+    use thalweg_runtime::FileId;
 
     const STREAM: StreamId = StreamId(20);
 

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use crate::base::limits::READ_TRIES;
-use crate::journal::damage::LostRange;
-use crate::journal::entry::Slice;
-use crate::journal::error::JournalError;
-use crate::journal::index::cache::ReadView;
-use crate::journal::index::catalog::{Catalog, pin, unpin};
-use crate::journal::requests::{CLEANING, ReadDone, ReadToken, UNCACHED};
-use crate::runtime::{DiskError, DiskOutput};
+use crate::damage::LostRange;
+use crate::entry::Slice;
+use crate::error::JournalError;
+use crate::index::cache::ReadView;
+use crate::index::catalog::{Catalog, pin, unpin};
+use crate::requests::{CLEANING, ReadDone, ReadToken, UNCACHED};
+use thalweg_base::limits::READ_TRIES;
+use thalweg_runtime::{DiskError, DiskOutput};
 
 use super::plan::LocatedRow;
 use super::ranges::{PendingRead, Range, Source, block_of, cover, cover_within, file_of};

@@ -3,19 +3,19 @@
 
 use std::cmp::Reverse;
 
-use crate::base::Position;
-use crate::journal::damage::LostRange;
-use crate::journal::entry::{EntryHead, Index, Slice, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{Row, SegmentPosition};
-use crate::journal::format::pages::PageId;
-use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::journal::index::cache::PageCache;
-use crate::journal::index::catalog::{Catalog, Segment};
-use crate::journal::index::parts::Part;
-use crate::journal::index::streams::Stream;
-use crate::journal::index::unfold::{FoldId, Unfolded};
-use crate::journal::requests::{CLEANING, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
+use crate::damage::LostRange;
+use crate::entry::{EntryHead, Index, Slice, StreamId};
+use crate::error::JournalError;
+use crate::format::group::{Row, SegmentPosition};
+use crate::format::pages::PageId;
+use crate::format::superblock::SUPERBLOCK_FILE;
+use crate::index::cache::PageCache;
+use crate::index::catalog::{Catalog, Segment};
+use crate::index::parts::Part;
+use crate::index::streams::Stream;
+use crate::index::unfold::{FoldId, Unfolded};
+use crate::requests::{CLEANING, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
+use thalweg_base::Position;
 
 /// A row and the disk position of its payload.
 #[derive(Clone, Copy, Debug)]

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use crate::base::Position;
-use crate::base::limits::CHECKED_BYTES_PER_TURN_MAX;
-use crate::journal::entry::Slice;
-use crate::journal::error::JournalError;
-use crate::journal::format::group::UNIT;
-use crate::journal::index::catalog::Catalog;
-use crate::journal::requests::ReadToken;
-use crate::runtime::{DiskError, DiskOutput, FileId};
+use crate::entry::Slice;
+use crate::error::JournalError;
+use crate::format::group::UNIT;
+use crate::index::catalog::Catalog;
+use crate::requests::ReadToken;
+use thalweg_base::Position;
+use thalweg_base::limits::CHECKED_BYTES_PER_TURN_MAX;
+use thalweg_runtime::{DiskError, DiskOutput, FileId};
 
 use super::plan::LocatedRow;
 use super::windows::WindowId;

@@ -2,18 +2,18 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
-use crate::base::{ByteCount, IdMap, Position};
-use crate::journal::damage::LostRange;
-use crate::journal::error::JournalError;
-use crate::journal::format::group::SegmentPosition;
-use crate::journal::format::pages::PageId;
-use crate::journal::index::cache::{PageCache, ReadView};
-use crate::journal::index::catalog::{Catalog, page_batch_range, pin, unpin};
-use crate::journal::index::rescan::Rescan;
-use crate::journal::index::unfold::{FoldId, Unfolded, Unfolding};
-use crate::journal::requests::{CLEANING, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
-use crate::runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
+use crate::damage::LostRange;
+use crate::error::JournalError;
+use crate::format::group::SegmentPosition;
+use crate::format::pages::PageId;
+use crate::index::cache::{PageCache, ReadView};
+use crate::index::catalog::{Catalog, page_batch_range, pin, unpin};
+use crate::index::rescan::Rescan;
+use crate::index::unfold::{FoldId, Unfolded, Unfolding};
+use crate::requests::{CLEANING, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
+use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
+use thalweg_base::{ByteCount, IdMap, Position};
+use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
 use super::plan::{LocatedRow, PlanError, Planner, Query};
 use super::ranges::{ChecksumBudget, PendingRead, block_of, file_of};

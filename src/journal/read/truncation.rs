@@ -1,6 +1,6 @@
 //! Applies a truncation to reads in progress, so that none returns a removed entry.
 
-use crate::journal::entry::{EntryHead, Index, StreamId};
+use crate::entry::{EntryHead, Index, StreamId};
 
 use super::plan::Query;
 use super::ranges::PendingRead;

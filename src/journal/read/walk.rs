@@ -5,12 +5,12 @@
 
 use std::ops::Range;
 
-use crate::journal::entry::{Index, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::Row;
-use crate::journal::format::pages::{Footer, PageId, RowRecord, RunRecord};
-use crate::journal::index::catalog::Segment;
-use crate::journal::index::parts::{NONE, Part};
+use crate::entry::{Index, StreamId};
+use crate::error::JournalError;
+use crate::format::group::Row;
+use crate::format::pages::{Footer, PageId, RowRecord, RunRecord};
+use crate::index::catalog::Segment;
+use crate::index::parts::{NONE, Part};
 
 use super::plan::{LocatedRow, PlanError, Planner};
 

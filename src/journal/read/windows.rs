@@ -11,10 +11,10 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::base::ByteCount;
-use crate::base::limits::CHUNK_BYTES;
-use crate::journal::format::group::UNIT;
-use crate::runtime::DiskError;
+use crate::format::group::UNIT;
+use thalweg_base::ByteCount;
+use thalweg_base::limits::CHUNK_BYTES;
+use thalweg_runtime::DiskError;
 
 use super::checked::Checked;
 use super::plan::LocatedRow;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::journal::entry::{Index, StreamId};
-use crate::journal::format::group::{Kind, Row};
+use crate::entry::{Index, StreamId};
+use crate::format::group::{Kind, Row};
 
 const SEGMENT: u32 = 1 << 20;
 const WINDOW: u32 = SEGMENT / 4;
@@ -204,8 +204,8 @@ fn an_unreadable_window_is_not_retried() {
     windows.take_due();
     let error = DiskError {
         call: "read",
-        file: crate::runtime::FileId(1),
-        at: crate::base::Position(0),
+        file: thalweg_runtime::FileId(1),
+        at: thalweg_base::Position(0),
         errno: 5,
     };
     windows.ended(id(0), Err(error));

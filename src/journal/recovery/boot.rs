@@ -1,21 +1,21 @@
 //! Blocking reads for use during startup.
 
-use crate::base::crc::crc32c;
-use crate::base::limits::READ_TRIES;
-use crate::base::{ByteCount, Position};
-use crate::journal::entry::{Index, Slice, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::UNIT;
-use crate::journal::format::pages::PageId;
-use crate::journal::index::cache::{PageCache, ReadView};
-use crate::journal::index::catalog::{Catalog, page_batch_range};
-use crate::journal::index::parts::Part;
-use crate::journal::index::rescan::Rescan;
-use crate::journal::index::unfold::Unfolding;
-use crate::journal::read::plan::{LocatedRow, PlanError, Planner, Query};
-use crate::journal::read::reads::Reads;
-use crate::journal::requests::{ReadRequest, ReadToken};
-use crate::runtime::{Block, Directory};
+use crate::entry::{Index, Slice, StreamId};
+use crate::error::JournalError;
+use crate::format::group::UNIT;
+use crate::format::pages::PageId;
+use crate::index::cache::{PageCache, ReadView};
+use crate::index::catalog::{Catalog, page_batch_range};
+use crate::index::parts::Part;
+use crate::index::rescan::Rescan;
+use crate::index::unfold::Unfolding;
+use crate::read::plan::{LocatedRow, PlanError, Planner, Query};
+use crate::read::reads::Reads;
+use crate::requests::{ReadRequest, ReadToken};
+use thalweg_base::crc::crc32c;
+use thalweg_base::limits::READ_TRIES;
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{Block, Directory};
 
 use super::scan::read_with_retries;
 

@@ -3,12 +3,12 @@
 
 use super::scan::Item;
 use super::torn::{Found, Verdict};
-use crate::base::limits::WRITE_BUFFER_BYTES;
-use crate::base::{Position, is_planted};
-use crate::journal::entry::Sequence;
-use crate::journal::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
-use crate::journal::format::group::Row;
-use crate::runtime::{Directory, DiskError, FileId};
+use crate::entry::Sequence;
+use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
+use crate::format::group::Row;
+use thalweg_base::limits::WRITE_BUFFER_BYTES;
+use thalweg_base::{Position, is_planted};
+use thalweg_runtime::{Directory, DiskError, FileId};
 
 /// Rows and their payloads, in the order in which they were staged.
 pub type BufferedEntries = Vec<(Row, Vec<u8>)>;
@@ -25,7 +25,7 @@ pub(super) fn read_write_buffer(
         Ok(file) => file,
         Err(error) if error.is_missing_file() => return Ok(None),
         Err(error) if error.is_medium() => {
-            tracing::error!(
+            thalweg_base::error!(
                 ?error,
                 "the write buffer cannot be read: relaxed topics may lack their last records"
             );
@@ -47,12 +47,12 @@ pub(super) fn read_write_buffer(
     let run = runs.take(1).find(|run| run[0].0.previous_group <= last);
     let intact = run.map_or(0, <[_]>::len);
     if intact < copies.len() && !is_planted("copies after a gap are appended") {
-        tracing::warn!("the write buffer has a gap: relaxed topics lack their last records");
+        thalweg_base::warn!("the write buffer has a gap: relaxed topics lack their last records");
         copies.truncate(intact);
     }
     copies.retain(|(it, _)| it.requires <= last || is_planted("a copy outlives a lost truncation"));
     if !copies.is_empty() {
-        tracing::info!(
+        thalweg_base::info!(
             batches = copies.len(),
             "recovering relaxed topics from the write buffer"
         );

@@ -4,8 +4,8 @@
 //! and tables are then enough, so opening 460 MB reads only a few MB. If they contradict the
 //! superblock or the segment table, everything is read, as after a crash.
 
-use crate::journal::error::JournalError;
-use crate::journal::format::superblock::Superblock;
+use crate::error::JournalError;
+use crate::format::superblock::Superblock;
 
 use super::recover::{Discovery, Recovery};
 use super::sources::MissingSegment;

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::Position;
-use crate::base::limits::LOST_GROUP_INDEXES;
-use crate::journal::damage::Damage;
-use crate::journal::entry::{Index, Sequence, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{Kind, Row};
-use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::journal::index::parts::Part;
-use crate::journal::requests::Replay;
+use crate::damage::Damage;
+use crate::entry::{Index, Sequence, StreamId};
+use crate::error::JournalError;
+use crate::format::group::{Kind, Row};
+use crate::format::superblock::SUPERBLOCK_FILE;
+use crate::index::parts::Part;
+use crate::requests::Replay;
+use thalweg_base::Position;
+use thalweg_base::limits::LOST_GROUP_INDEXES;
 
 use super::rebuild::Rebuild;
 use super::sources::{MissingSegment, Source};

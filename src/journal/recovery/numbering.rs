@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::journal::error::JournalError;
-use crate::journal::format::group::UNIT;
-use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::runtime::disk::Found;
-use crate::runtime::{Directory, FileId};
+use crate::error::JournalError;
+use crate::format::group::UNIT;
+use crate::format::superblock::SUPERBLOCK_FILE;
+use thalweg_runtime::disk::Found;
+use thalweg_runtime::{Directory, FileId};
 
 use super::scan::{Reader, front_of, group_at, number_of};
 
@@ -86,7 +86,7 @@ fn resolve_conflicts(
 ) -> Result<(), JournalError> {
     let mut owners: BTreeMap<u32, Claimant> = BTreeMap::new();
     for (number, found) in disputed {
-        tracing::error!(
+        thalweg_base::error!(
             file = found.file.0,
             segment = number,
             "several files hold groups of this segment: a write was misdirected"

@@ -9,20 +9,20 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::base::{Position, is_planted};
-use crate::journal::damage::{Damage, LostRange};
-use crate::journal::entry::{Index, Sequence, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{Kind, Row};
-use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::journal::index::cache::PageCache;
-use crate::journal::index::catalog::{Catalog, Segment};
-use crate::journal::index::parts::{Change, NONE, Part};
-use crate::journal::index::runs::Runs;
-use crate::journal::index::saved::{end_of, read_state, stale_below_of};
-use crate::journal::index::segment::SegmentIndex;
-use crate::journal::requests::Replay;
-use crate::runtime::Directory;
+use crate::damage::{Damage, LostRange};
+use crate::entry::{Index, Sequence, StreamId};
+use crate::error::JournalError;
+use crate::format::group::{Kind, Row};
+use crate::format::superblock::SUPERBLOCK_FILE;
+use crate::index::cache::PageCache;
+use crate::index::catalog::{Catalog, Segment};
+use crate::index::parts::{Change, NONE, Part};
+use crate::index::runs::Runs;
+use crate::index::saved::{end_of, read_state, stale_below_of};
+use crate::index::segment::SegmentIndex;
+use crate::requests::Replay;
+use thalweg_base::{Position, is_planted};
+use thalweg_runtime::Directory;
 
 use super::boot::BootIndex;
 use super::sources::{FooterReader, FoundRow, MissingSegment, Source};
@@ -170,7 +170,7 @@ impl<'a> Rebuild<'a> {
                 return Ok(rows);
             }
             let segment = source.segment;
-            tracing::warn!(segment, "a footer cannot be read; scanning");
+            thalweg_base::warn!(segment, "a footer cannot be read; scanning");
             source.scan(self.directory, self.incarnation, Sequence(u64::MAX))?;
             if let Some(segment) = self.catalog.segments.get_mut(&segment) {
                 segment.footer = None;
@@ -193,7 +193,7 @@ impl<'a> Rebuild<'a> {
                     .insert(seen.row.stream, (source.segment, seen.at));
             } else if !self.saved.contains_key(&seen.row.stream) {
                 let (stream, segment) = (seen.row.stream.0, source.segment);
-                tracing::error!(stream, segment, "a checkpoint cannot be read");
+                thalweg_base::error!(stream, segment, "a checkpoint cannot be read");
                 self.unsaved.insert(seen.row.stream);
             }
         }

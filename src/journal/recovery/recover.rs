@@ -9,16 +9,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::journal::damage::Damage;
-use crate::journal::entry::Sequence;
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{Kind, UNIT, rows};
-use crate::journal::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
-use crate::journal::index::catalog::{Catalog, Tail};
-use crate::journal::index::saved::{SavedSegment, read_table, saved_from};
-use crate::journal::requests::{Replay, Settings};
-use crate::runtime::disk::Found as FoundFile;
-use crate::runtime::{BlockPool, Directory, FileId};
+use crate::damage::Damage;
+use crate::entry::Sequence;
+use crate::error::JournalError;
+use crate::format::group::{Kind, UNIT, rows};
+use crate::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
+use crate::index::catalog::{Catalog, Tail};
+use crate::index::saved::{SavedSegment, read_table, saved_from};
+use crate::requests::{Replay, Settings};
+use thalweg_runtime::disk::Found as FoundFile;
+use thalweg_runtime::{BlockPool, Directory, FileId};
 
 use super::buffered::{BufferedEntries, read_write_buffer};
 use super::numbering::{number_files, number_fronts};
@@ -268,7 +268,7 @@ impl<'a> Recovery<'a> {
             (self.table, self.saved_from) = table_at(&mut reader, at, self.settings.incarnation)?;
         }
         let Some(newest) = self.table.keys().next_back().copied() else {
-            tracing::error!(
+            thalweg_base::error!(
                 segment,
                 at,
                 "the table of segments cannot be read; scanning all"
@@ -318,7 +318,7 @@ impl<'a> Recovery<'a> {
                 continue;
             }
             let segment = source.segment;
-            tracing::warn!(segment, "a footer cannot be read; scanning");
+            thalweg_base::warn!(segment, "a footer cannot be read; scanning");
             let next = self.table.range(segment + 1..).next();
             let end = next.map_or(Sequence(u64::MAX), |(_, next)| next.first);
             items = source.find_losses(self.directory, incarnation, items, end, &mut losses)?;

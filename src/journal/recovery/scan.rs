@@ -9,13 +9,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::base::limits::{READ_TRIES, READS_AGAIN_MAX, UNREADABLE_UNITS_MAX};
-use crate::base::{ByteCount, Position};
-use crate::journal::entry::Sequence;
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{BadHeader, HEADER_BYTES, Header, Row, UNIT, rows_in};
-use crate::runtime::disk::Found;
-use crate::runtime::{Block, BlockPool, Directory, DiskError, FileId};
+use crate::entry::Sequence;
+use crate::error::JournalError;
+use crate::format::group::{BadHeader, HEADER_BYTES, Header, Row, UNIT, rows_in};
+use thalweg_base::limits::{READ_TRIES, READS_AGAIN_MAX, UNREADABLE_UNITS_MAX};
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::disk::Found;
+use thalweg_runtime::{Block, BlockPool, Directory, DiskError, FileId};
 
 /// The maximum read-ahead while scanning.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
                 Err(error) if error.is_medium() && self.unreadable > 0 => {
                     self.unreadable -= 1;
                     self.bad_blocks.insert(unit);
-                    tracing::error!(
+                    thalweg_base::error!(
                         file = file.0,
                         at = unit,
                         errno = error.errno,

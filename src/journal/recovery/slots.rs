@@ -1,11 +1,11 @@
 //! The superblock's two slots. Recovery loads the newer one and stores the next generation.
 
-use crate::base::limits::READ_TRIES;
-use crate::base::{ByteCount, Position};
-use crate::journal::error::JournalError;
-use crate::journal::format::group::UNIT;
-use crate::journal::format::superblock::{SUPERBLOCK_FILE, Superblock};
-use crate::runtime::{BlockPool, Directory};
+use crate::error::JournalError;
+use crate::format::group::UNIT;
+use crate::format::superblock::{SUPERBLOCK_FILE, Superblock};
+use thalweg_base::limits::READ_TRIES;
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{BlockPool, Directory};
 
 use super::scan::read_with_retries;
 
@@ -81,7 +81,7 @@ fn load_slot(directory: &mut dyn Directory, slot: u64) -> Result<Slot, JournalEr
             return Ok(Slot::Blank);
         }
     }
-    tracing::warn!(at = at.0, "a slot of the superblock is torn or damaged");
+    thalweg_base::warn!(at = at.0, "a slot of the superblock is torn or damaged");
     Ok(Slot::Damaged)
 }
 

@@ -5,16 +5,14 @@
 
 use std::collections::HashMap;
 
-use crate::journal::entry::Sequence;
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{Row, UNIT, rows_in};
-use crate::journal::format::pages::{
-    Footer, PageId, RowRecord, RunRecord, belongs_to, is_valid_page,
-};
-use crate::journal::index::parts::NONE;
-use crate::journal::index::saved::SavedSegment;
-use crate::runtime::disk::Found as FoundFile;
-use crate::runtime::{Directory, FileId};
+use crate::entry::Sequence;
+use crate::error::JournalError;
+use crate::format::group::{Row, UNIT, rows_in};
+use crate::format::pages::{Footer, PageId, RowRecord, RunRecord, belongs_to, is_valid_page};
+use crate::index::parts::NONE;
+use crate::index::saved::SavedSegment;
+use thalweg_runtime::disk::Found as FoundFile;
+use thalweg_runtime::{Directory, FileId};
 
 use super::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, payload_of, scan};
 use super::torn::Loss;

@@ -1,12 +1,12 @@
 //! Sealing the recovered log so that appends can resume and the torn tail never reappears.
 
-use crate::base::{ByteCount, Position};
-use crate::journal::entry::Sequence;
-use crate::journal::error::JournalError;
-use crate::journal::format::group::{HEADER_BYTES, Header, UNIT};
-use crate::journal::format::superblock::Superblock;
-use crate::journal::index::catalog::{Catalog, Segment, Tail};
-use crate::runtime::{Block, BlockPool, FileId};
+use crate::entry::Sequence;
+use crate::error::JournalError;
+use crate::format::group::{HEADER_BYTES, Header, UNIT};
+use crate::format::superblock::Superblock;
+use crate::index::catalog::{Catalog, Segment, Tail};
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{Block, BlockPool, FileId};
 
 use super::recover::{FoundLog, HEAD_WINDOW_BYTES, Recovery};
 use super::scan::{Item, Reader, ScannedGroup, group_at};

@@ -5,7 +5,7 @@
 //! Otherwise it is kept and reported as damage, and later groups are served. The same holds for an
 //! unreadable group, which may be intact. `Diagnosis` lists the cases.
 
-use crate::journal::entry::Sequence;
+use crate::entry::Sequence;
 
 use super::scan::{Item, ScannedGroup};
 
@@ -239,7 +239,7 @@ fn gap_before(items: &[Found], number: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::format::group::{Header, VERSION};
+    use crate::format::group::{Header, VERSION};
 
     fn group(sequence: u64, flushed: u64, whole: bool) -> Found {
         group_in(1, sequence, flushed, whole)

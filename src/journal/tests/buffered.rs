@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
 use super::world::{Caller, settings};
-use crate::base::crc::crc32c;
-use crate::base::plant::plant;
-use crate::base::random::Random;
-use crate::base::{ByteCount, Now, Span};
-use crate::journal::{
+use crate::{
     CopyNumber, Entry, EntryHead, Index, Journal, ReadRequest, ReadToken, Replay, Sequence,
     StreamId, Term,
 };
-use crate::runtime::BlockPool;
-use crate::runtime::sim::{DiskFaults, SimDisk};
+use thalweg_base::crc::crc32c;
+use thalweg_base::plant::plant;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Now, Span};
+use thalweg_runtime::BlockPool;
+use thalweg_runtime::sim::{DiskFaults, SimDisk};
 
 const SEEDS: u64 = 150;
 

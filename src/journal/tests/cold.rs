@@ -1,8 +1,8 @@
 //! Tests of cold reads: sharing, read-ahead, and small reads that bypass the cache.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::journal::{Index, JournalError, ReadRequest, ReadToken, StreamId};
+use crate::{Index, JournalError, ReadRequest, ReadToken, StreamId};
+use thalweg_base::ByteCount;
 
 const STREAMS: u64 = 3;
 const LENGTH: usize = 3_000;

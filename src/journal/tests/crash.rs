@@ -1,9 +1,9 @@
 //! Tests of durability across power cuts.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::journal::{JournalError, Settings, StreamId};
-use crate::runtime::FileId;
+use crate::{JournalError, Settings, StreamId};
+use thalweg_base::ByteCount;
+use thalweg_runtime::FileId;
 
 #[test]
 fn a_clean_stop_keeps_everything_and_rewrites_nothing() {
@@ -137,7 +137,7 @@ fn damage_in_the_middle_is_reported_and_the_rest_is_served() {
         assert!(!world.journal.damage().is_empty(), "byte {byte}");
         assert_eq!(world.end_of(16), end);
         world.settle();
-        let slices = world.read(crate::journal::StreamId(16), end - 3, end, 100_000);
+        let slices = world.read(crate::StreamId(16), end - 3, end, 100_000);
         assert_eq!(slices.expect("a read").len(), 3);
     }
 }

@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::base::random::Random;
-use crate::base::{ByteCount, Position};
-use crate::runtime::disk::{DiskSpace, Found};
-use crate::runtime::{
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::disk::{DiskSpace, Found};
+use thalweg_runtime::{
     Block, BlockPool, Directory, DiskDone, DiskError, DiskOp, DiskOutput, FileId,
 };
 

@@ -1,9 +1,9 @@
 //! Tests of streams that span enough segments for their parts to be folded.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::journal::cleaning::phase::Phase;
-use crate::journal::{Index, Settings, StreamId};
+use crate::cleaning::phase::Phase;
+use crate::{Index, Settings, StreamId};
+use thalweg_base::ByteCount;
 
 const PARTS_MAX: usize = 6;
 

@@ -1,8 +1,8 @@
 //! Tests of a full disk, gradual space reclamation, and the free-space reserve.
 
 use super::world::{World, settings};
-use crate::base::{ByteCount, Span};
-use crate::journal::{JournalError, Settings};
+use crate::{JournalError, Settings};
+use thalweg_base::{ByteCount, Span};
 
 const SEGMENT: u64 = 256 << 10;
 /// The free-space reserve, in segments.

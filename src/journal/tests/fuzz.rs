@@ -8,21 +8,21 @@
 
 use bytes::Bytes;
 
-use crate::base::crc::crc32c;
-use crate::base::random::{Random, fuzz_runs};
-use crate::journal::entry::{Index, Sequence, StreamId, Term};
-use crate::journal::format::group::{
+use crate::entry::{Index, Sequence, StreamId, Term};
+use crate::format::group::{
     HEADER_BYTES, Header, Kind, ROW_BYTES, Row, UNIT, VERSION, padded, put, rows,
 };
-use crate::journal::format::pages::{
+use crate::format::pages::{
     FOOTER_ROW_BYTES, Footer, PageId, ROWS_PER_PAGE, RUNS_PER_PAGE, RowRecord, RunId, RunRecord,
     seal_page,
 };
-use crate::journal::format::superblock::Superblock;
-use crate::journal::index::cache::PageCache;
-use crate::journal::index::parts::Part;
-use crate::journal::index::saved::{read_state, read_table, write_parts};
-use crate::runtime::counting::rise;
+use crate::format::superblock::Superblock;
+use crate::index::cache::PageCache;
+use crate::index::parts::Part;
+use crate::index::saved::{read_state, read_table, write_parts};
+use thalweg_base::crc::crc32c;
+use thalweg_base::random::{Random, fuzz_runs};
+use thalweg_runtime::counting::rise;
 
 const INCARNATION: u64 = 77;
 

@@ -1,9 +1,9 @@
 //! Tests that an idle journal releases disk space and is ready when writes resume.
 
 use super::world::{World, settings};
-use crate::base::{ByteCount, Span};
-use crate::journal::{JournalError, Settings};
-use crate::runtime::DiskOp;
+use crate::{JournalError, Settings};
+use thalweg_base::{ByteCount, Span};
+use thalweg_runtime::DiskOp;
 
 const SEGMENT: u64 = 256 << 10;
 /// The size of the superblock file.

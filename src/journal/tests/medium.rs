@@ -1,10 +1,10 @@
 //! Tests of transient and permanent media errors.
 
 use super::world::World;
-use crate::base::Span;
-use crate::base::limits::LOST_GROUP_INDEXES;
-use crate::journal::{Index, JournalError, StreamId};
-use crate::runtime::FileId;
+use crate::{Index, JournalError, StreamId};
+use thalweg_base::Span;
+use thalweg_base::limits::LOST_GROUP_INDEXES;
+use thalweg_runtime::FileId;
 
 const UNIT: u64 = 4096;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::world::{World, settings};
-use crate::journal::write::checkpoint::Round;
-use crate::journal::{Index, JournalError, StreamId};
-use crate::runtime::{Directory, FileId};
+use crate::write::checkpoint::Round;
+use crate::{Index, JournalError, StreamId};
+use thalweg_runtime::{Directory, FileId};
 
 const FIRST_STREAM: u64 = 20;
 

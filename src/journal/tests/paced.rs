@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::world::{Caller, settings};
-use crate::base::crc::crc32c;
-use crate::base::plant::plant;
-use crate::base::random::Random;
-use crate::base::{ByteCount, Now, Span, Ticks};
-use crate::journal::{Entry, Index, Journal, Sequence, Settings, StreamId, Term};
-use crate::runtime::sim::{DiskFaults, SimDisk};
-use crate::runtime::{BlockPool, DiskDone, DiskOp, DiskOutput};
+use crate::{Entry, Index, Journal, Sequence, Settings, StreamId, Term};
+use thalweg_base::crc::crc32c;
+use thalweg_base::plant::plant;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Now, Span, Ticks};
+use thalweg_runtime::sim::{DiskFaults, SimDisk};
+use thalweg_runtime::{BlockPool, DiskDone, DiskOp, DiskOutput};
 
 const STEP: Span = Span::micros(40);
 /// The duration of an operation on an idle device.

@@ -1,9 +1,9 @@
 //! The cache keeps small write groups without their padding.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::base::random::Random;
-use crate::journal::Settings;
+use crate::Settings;
+use thalweg_base::ByteCount;
+use thalweg_base::random::Random;
 
 fn world_with_cache(seed: u64, cache_bytes: ByteCount) -> World {
     let settings = Settings {

@@ -1,8 +1,8 @@
 //! Tests of relaxed entries, which are acknowledged before their flush.
 
 use super::world::World;
-use crate::base::{Span, Ticks};
-use crate::runtime::{DiskDone, DiskError, DiskOp};
+use thalweg_base::{Span, Ticks};
+use thalweg_runtime::{DiskDone, DiskError, DiskOp};
 
 /// Stages an entry, relaxed or not, and hands its group to the device.
 fn stage(world: &mut World, relaxed: bool) {

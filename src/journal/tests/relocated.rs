@@ -1,9 +1,9 @@
 //! Tests of recovery from a crash during relocation, when some of the copies are unreadable.
 
 use super::world::{Staged, World, settings};
-use crate::base::ByteCount;
-use crate::journal::{Index, Settings, StreamId};
-use crate::runtime::FileId;
+use crate::{Index, Settings, StreamId};
+use thalweg_base::ByteCount;
+use thalweg_runtime::FileId;
 
 const UNIT: u64 = 4096;
 /// The number of relocated entries: two groups of copies, and few enough to trigger cleaning.

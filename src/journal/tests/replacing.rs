@@ -2,8 +2,8 @@
 
 use super::folds::filled_world;
 use super::world::{Staged, World};
-use crate::base::{Span, WallMs};
-use crate::journal::{EntryHead, Index, JournalError, LostRange, ScrubSettings, Slice, StreamId};
+use crate::{EntryHead, Index, JournalError, LostRange, ScrubSettings, Slice, StreamId};
+use thalweg_base::{Span, WallMs};
 
 const STREAM: StreamId = StreamId(16);
 

@@ -2,7 +2,7 @@
 
 use super::folds::filled_world;
 use super::world::{Staged, World};
-use crate::journal::{EntryHead, Index, RewriteRequest, Rewriting, Slice, StreamId};
+use crate::{EntryHead, Index, RewriteRequest, Rewriting, Slice, StreamId};
 
 const STREAM: StreamId = StreamId(16);
 

@@ -1,8 +1,8 @@
 //! Tests of normal journal operation.
 
 use super::world::{World, settings};
-use crate::base::{ByteCount, Span};
-use crate::journal::{Index, JournalError, StreamId};
+use crate::{Index, JournalError, StreamId};
+use thalweg_base::{ByteCount, Span};
 
 #[test]
 fn what_is_staged_can_be_read_once_it_is_flushed() {

@@ -1,11 +1,11 @@
 //! Tests of the journal's memory and disk usage, and of how much recovery reads.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::journal::recovery::numbering::number_files;
-use crate::journal::{Index, JournalError, Settings, StreamId};
-use crate::runtime::disk::Found;
-use crate::runtime::{Directory, FileId};
+use crate::recovery::numbering::number_files;
+use crate::{Index, JournalError, Settings, StreamId};
+use thalweg_base::ByteCount;
+use thalweg_runtime::disk::Found;
+use thalweg_runtime::{Directory, FileId};
 
 fn tight() -> Settings {
     Settings {

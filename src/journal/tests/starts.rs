@@ -1,9 +1,9 @@
 //! Tests of what recovery reads, and how often.
 
 use super::world::World;
-use crate::base::ByteCount;
-use crate::journal::Settings;
-use crate::runtime::FileId;
+use crate::Settings;
+use thalweg_base::ByteCount;
+use thalweg_runtime::FileId;
 
 const UNIT: u64 = 4096;
 

@@ -1,8 +1,8 @@
 //! Tests of replicating one journal to another, group by group.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::journal::{Entry, Sequence, Settings, StreamId};
+use crate::{Entry, Sequence, Settings, StreamId};
+use thalweg_base::ByteCount;
 
 /// Copies the groups sealed after `last` to the follower, and returns their number.
 fn follow(leader: &World, follower: &mut World, last: &mut Sequence) -> usize {

@@ -1,14 +1,12 @@
 //! Tests of truncating streams and appending different entries at the same indexes.
 
 use super::world::{World, settings};
-use crate::base::ByteCount;
-use crate::base::crc::crc32c;
-use crate::journal::cleaning::phase::{Job, Merge, Phase};
-use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::journal::{
-    Entry, Index, JournalError, ReadRequest, ReadToken, Settings, StreamId, Term,
-};
-use crate::runtime::DiskOp;
+use crate::cleaning::phase::{Job, Merge, Phase};
+use crate::format::superblock::SUPERBLOCK_FILE;
+use crate::{Entry, Index, JournalError, ReadRequest, ReadToken, Settings, StreamId, Term};
+use thalweg_base::ByteCount;
+use thalweg_base::crc::crc32c;
+use thalweg_runtime::DiskOp;
 
 fn few_parts() -> Settings {
     Settings {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::crc::crc32c;
-use crate::base::random::Random;
-use crate::base::{ByteCount, Now, Span, Ticks, WallMs};
-use crate::journal::index::parts::Part;
-use crate::journal::{
+use crate::index::parts::Part;
+use crate::{
     Entry, EntryHead, Index, Journal, JournalError, Placed, ReadDone, ReadRequest, ReadToken,
     Replay, SearchRequest, Sequence, Settings, Slice, Snapshots, StreamId, Term,
 };
-use crate::runtime::{BlockPool, DiskOp};
+use thalweg_base::crc::crc32c;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Now, Span, Ticks, WallMs};
+use thalweg_runtime::{BlockPool, DiskOp};
 
 use super::disk::Disk;
 

@@ -1,8 +1,8 @@
 //! Zeroes are written ahead of the records of new files, and never on them.
 
-use crate::base::ByteCount;
-use crate::journal::requests::Settings;
-use crate::runtime::DiskOp;
+use crate::requests::Settings;
+use thalweg_base::ByteCount;
+use thalweg_runtime::DiskOp;
 
 use super::world::{World, settings};
 

@@ -5,12 +5,12 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::GROUP_BYTES_MAX;
-use crate::base::{ByteCount, Span, Ticks};
-use crate::journal::entry::Sequence;
-use crate::journal::format::group::{HEADER_BYTES, Header, ROW_BYTES, Row, group_bytes};
-use crate::journal::index::catalog::Tail;
-use crate::runtime::{Block, BlockPool, FileId, Ticket};
+use crate::entry::Sequence;
+use crate::format::group::{HEADER_BYTES, Header, ROW_BYTES, Row, group_bytes};
+use crate::index::catalog::Tail;
+use thalweg_base::limits::GROUP_BYTES_MAX;
+use thalweg_base::{ByteCount, Span, Ticks};
+use thalweg_runtime::{Block, BlockPool, FileId, Ticket};
 
 use super::sealed::{Progress, SealedGroup};
 use super::unflushed::Unflushed;

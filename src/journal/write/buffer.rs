@@ -14,14 +14,14 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::base::limits::{BUFFERED_ENTRY_BYTES_MAX, WRITE_BUFFER_BYTES};
-use crate::base::{ByteCount, Position, is_planted};
-use crate::journal::entry::Sequence;
-use crate::journal::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
-use crate::journal::format::group::Row;
-use crate::journal::requests::Settings;
-use crate::journal::tickets::Tickets;
-use crate::runtime::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
+use crate::entry::Sequence;
+use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
+use crate::format::group::Row;
+use crate::requests::Settings;
+use crate::tickets::Tickets;
+use thalweg_base::limits::{BUFFERED_ENTRY_BYTES_MAX, WRITE_BUFFER_BYTES};
+use thalweg_base::{ByteCount, Position, is_planted};
+use thalweg_runtime::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
 
 /// The file is at most 1/8 of a segment long.
 const SEGMENT_SHARE: u64 = 8;
@@ -213,7 +213,7 @@ impl WriteBuffer {
         self.state = State::Idle;
         if !succeeded {
             self.state = State::Failed;
-            tracing::warn!(
+            thalweg_base::warn!(
                 result = ?done.result,
                 "the write buffer has failed: until a restart, relaxed topics wait for the disk"
             );

@@ -9,8 +9,8 @@
 //! some stream ends, and the footers listed in the table would hide the damage from later restarts,
 //! so those ends must be saved first.
 
-use crate::base::limits::{CHECKPOINT_SHARES, CHECKPOINT_STREAMS_MIN};
-use crate::journal::entry::Sequence;
+use crate::entry::Sequence;
+use thalweg_base::limits::{CHECKPOINT_SHARES, CHECKPOINT_STREAMS_MIN};
 
 /// The state of a checkpoint round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

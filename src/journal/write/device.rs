@@ -1,12 +1,12 @@
 //! Issuing the writer's disk operations and handling their completions.
 
-use crate::base::limits::JOURNAL_SEAL_WAIT;
-use crate::base::{ByteCount, Now, Position, Ticks, is_planted};
-use crate::journal::entry::Sequence;
-use crate::journal::format::group::UNIT;
-use crate::journal::format::superblock::SUPERBLOCK_FILE;
-use crate::journal::tickets::Tickets;
-use crate::runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
+use crate::entry::Sequence;
+use crate::format::group::UNIT;
+use crate::format::superblock::SUPERBLOCK_FILE;
+use crate::tickets::Tickets;
+use thalweg_base::limits::JOURNAL_SEAL_WAIT;
+use thalweg_base::{ByteCount, Now, Position, Ticks, is_planted};
+use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
 use super::checkpoint::Round;
 use super::pacer::PACED_BYTES_MAX;
@@ -257,7 +257,7 @@ impl Writer {
     }
 
     fn fail(&mut self, error: DiskError) {
-        tracing::error!(
+        thalweg_base::error!(
             ?error,
             "the journal's device failed; nothing more is written to it"
         );

@@ -10,16 +10,16 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{ByteCount, Position};
-use crate::journal::format::group::UNIT;
-use crate::journal::format::pages::{
+use crate::format::group::UNIT;
+use crate::format::pages::{
     FOOTER_ROW_BYTES, Footer, PageId, RUN_BYTES, RowRecord, RunId, RunRecord, seal_page,
 };
-use crate::journal::index::catalog::{Catalog, Segment};
-use crate::journal::index::parts::{NONE, Part};
-use crate::journal::index::segment::SegmentIndex;
-use crate::journal::requests::Settings;
-use crate::runtime::{Block, BlockPool, DiskOp, FileId, Ticket};
+use crate::index::catalog::{Catalog, Segment};
+use crate::index::parts::{NONE, Part};
+use crate::index::segment::SegmentIndex;
+use crate::requests::Settings;
+use thalweg_base::{ByteCount, Position};
+use thalweg_runtime::{Block, BlockPool, DiskOp, FileId, Ticket};
 
 /// The maximum number of pages per write, which bounds the encoding time in one turn.
 const PAGES_PER_SLICE: u32 = 32;
@@ -112,7 +112,7 @@ fn writer_for(catalog: &Catalog, settings: &Settings, number: u32) -> Option<Foo
     if !is_full && writer.end() <= settings.segment_bytes.0 {
         return Some(writer);
     }
-    tracing::warn!(
+    thalweg_base::warn!(
         segment = number,
         "no space for a footer; its index stays in memory"
     );

@@ -9,7 +9,7 @@
 //! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
 //! So a new limit is on trial: it is dropped if the stalls go on, or if fewer entries get through.
 
-use crate::base::{Span, Ticks};
+use thalweg_base::{Span, Ticks};
 
 /// Decisions are made at multiples of this time, from what was seen since the last one.
 const WINDOW: Span = Span::millis(500);

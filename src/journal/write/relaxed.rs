@@ -4,14 +4,14 @@
 use super::appender::Fit;
 use super::buffer::{Groups, WriteBuffer};
 use super::writer::{Relaxed, Writer};
-use crate::base::limits::RELAXED_LINGER;
-use crate::base::{Position, Ticks, is_planted};
-use crate::journal::entry::{Index, Sequence};
-use crate::journal::error::JournalError;
-use crate::journal::files::next::Need;
-use crate::journal::format::group::{Kind, Row};
-use crate::journal::requests::Replay;
-use crate::runtime::Directory;
+use crate::entry::{Index, Sequence};
+use crate::error::JournalError;
+use crate::files::next::Need;
+use crate::format::group::{Kind, Row};
+use crate::requests::Replay;
+use thalweg_base::limits::RELAXED_LINGER;
+use thalweg_base::{Position, Ticks, is_planted};
+use thalweg_runtime::Directory;
 
 impl Writer {
     pub fn enable_write_buffer(&mut self) {

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::base::{Span, Ticks};
-use crate::journal::entry::Sequence;
-use crate::runtime::FileId;
+use crate::entry::Sequence;
+use thalweg_base::{Span, Ticks};
+use thalweg_runtime::FileId;
 
 /// The I/O state of a sealed group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

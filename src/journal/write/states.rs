@@ -1,9 +1,9 @@
 //! Staging a checkpoint: stream states, then the segment table. See `index::saved` for the format.
 
-use crate::journal::entry::StreamId;
-use crate::journal::error::JournalError;
-use crate::journal::index::saved::{state_of, table_of};
-use crate::journal::requests::Snapshots;
+use crate::entry::StreamId;
+use crate::error::JournalError;
+use crate::index::saved::{state_of, table_of};
+use crate::requests::Snapshots;
 
 use super::checkpoint::Round;
 use super::writer::Writer;

@@ -8,10 +8,10 @@
 
 use std::collections::VecDeque;
 
-use crate::base::Ticks;
-use crate::base::limits::UNFLUSHED_BYTES_MAX;
-use crate::journal::entry::Sequence;
-use crate::runtime::{FileId, Ticket};
+use crate::entry::Sequence;
+use thalweg_base::Ticks;
+use thalweg_base::limits::UNFLUSHED_BYTES_MAX;
+use thalweg_runtime::{FileId, Ticket};
 
 use super::sealed::SealedGroup;
 

@@ -1,17 +1,17 @@
 //! The writer: places staged rows in write groups, and owns the state of the write path.
 
-use crate::base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
-use crate::base::{ByteCount, IdMap, Now, Position, Span, Ticks};
-use crate::journal::entry::{Index, Placed, Sequence, StreamId};
-use crate::journal::error::JournalError;
-use crate::journal::files::next::{Files, FilesFound, Need};
-use crate::journal::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
-use crate::journal::format::superblock::Superblock;
-use crate::journal::index::cache::{Cache, ReadView};
-use crate::journal::index::catalog::{Catalog, Segment, Tail};
-use crate::journal::index::segment::SegmentIndex;
-use crate::journal::requests::Settings;
-use crate::runtime::{BlockPool, DiskError, FileId, Ticket};
+use crate::entry::{Index, Placed, Sequence, StreamId};
+use crate::error::JournalError;
+use crate::files::next::{Files, FilesFound, Need};
+use crate::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
+use crate::format::superblock::Superblock;
+use crate::index::cache::{Cache, ReadView};
+use crate::index::catalog::{Catalog, Segment, Tail};
+use crate::index::segment::SegmentIndex;
+use crate::requests::Settings;
+use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
+use thalweg_base::{ByteCount, IdMap, Now, Position, Span, Ticks};
+use thalweg_runtime::{BlockPool, DiskError, FileId, Ticket};
 
 use super::appender::{Appender, AppenderConfig, Fit};
 use super::buffer::{CopyNumber, WriteBuffer};
@@ -86,7 +86,7 @@ pub struct Writer {
     /// Written groups that are still in memory.
     pub cache: Cache,
     pub files: Files,
-    pub(in crate::journal) appender: Appender,
+    pub(crate) appender: Appender,
     /// The write buffer, if enabled. Without it, relaxed entries wait for their group's write.
     pub relaxed: Option<Relaxed>,
     pub pacer: Pacer,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::stub::{Fault, Stub};
-use crate::base::ByteCount;
-use crate::load::admin::Admin;
-use crate::load::{Length, Observer, Outcome, Plan, Workload, run};
+use crate::admin::Admin;
+use crate::{Length, Observer, Outcome, Plan, Workload, run};
+use thalweg_base::ByteCount;
 
 /// Each workload, and whether its consumers join a group.
 const WORKLOADS: [(Workload, bool); 6] = [

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::stub::{Fault, Stub};
-use crate::base::ByteCount;
-use crate::load::{Length, Observer, Outcome, Plan, Workload, run};
+use crate::{Length, Observer, Outcome, Plan, Workload, run};
+use thalweg_base::ByteCount;
 
 struct NoObserver;
 

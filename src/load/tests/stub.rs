@@ -10,26 +10,26 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::stub_groups::{Groups, not_coordinator};
-use crate::base::crc::crc32c;
-use crate::load::batch::{
+use crate::batch::{
     COUNT_AT, CRC_AT, CRC_DATA_AT, HEAD_BYTES, LENGTH_AT, PRODUCER_AT, SEQUENCE_AT,
 };
-use crate::wire::StrBytes;
-use crate::wire::messages::api_versions_response::ApiVersion;
-use crate::wire::messages::create_topics_response::CreatableTopicResult;
-use crate::wire::messages::delete_topics_response::DeletableTopicResult;
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::list_offsets_response::{
+use thalweg_base::crc::crc32c;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::api_versions_response::ApiVersion;
+use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
+use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use crate::wire::messages::metadata_response::{
+use thalweg_wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::wire::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use crate::wire::messages::*;
-use crate::wire::{ApiKey, ApiSet, ReplyTo, Request, RequestHeader, reply, request};
+use thalweg_wire::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use thalweg_wire::messages::*;
+use thalweg_wire::{ApiKey, ApiSet, ReplyTo, Request, RequestHeader, reply, request};
 
 /// A fault or event to inject. A number is the triggering batch, counted across all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::wire::StrBytes;
-use crate::wire::messages::join_group_response::JoinGroupResponseMember;
-use crate::wire::messages::offset_commit_response::{
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::join_group_response::JoinGroupResponseMember;
+use thalweg_wire::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::offset_fetch_response::{
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::offset_fetch_response::{
     OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
-use crate::wire::messages::*;
-use crate::wire::{ReplyTo, Request, reply};
+use thalweg_wire::messages::*;
+use thalweg_wire::{ReplyTo, Request, reply};
 
 const NOT_COORDINATOR: i16 = 16;
 const REBALANCE_IN_PROGRESS: i16 = 27;

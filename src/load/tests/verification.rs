@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use super::stub::{Fault, Stub};
-use crate::base::ByteCount;
-use crate::load::{Length, Observer, Outcome, Plan, Verdict, Workload, run};
+use crate::{Length, Observer, Outcome, Plan, Verdict, Workload, run};
+use thalweg_base::ByteCount;
 
 /// The batch at which faults are injected, late enough to be in the measurement phase.
 const AT: u64 = 40;

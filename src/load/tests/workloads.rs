@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::stub::{Fault, Stub};
-use crate::base::ByteCount;
-use crate::load::{
+use crate::{
     Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload, run, run_with_scope,
 };
-use crate::wire::batch::Codec;
+use thalweg_base::ByteCount;
+use thalweg_wire::batch::Codec;
 
 struct NoObserver;
 

@@ -6,8 +6,8 @@
 //! be committed.
 
 use super::message::Offer;
-use crate::journal::{EntryHead, Slice};
-use crate::log::{DamagedRange, History, LeaderEpoch, Offset};
+use thalweg_journal::{EntryHead, Slice};
+use thalweg_log::{DamagedRange, History, LeaderEpoch, Offset};
 
 /// A damaged range to repair, with the local log's leader epochs.
 pub struct RepairTarget<'a> {
@@ -121,9 +121,9 @@ pub mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::base::Position;
-    use crate::journal::{Index, LostRange, StreamId};
-    use crate::runtime::FileId;
+    use thalweg_base::Position;
+    use thalweg_journal::{Index, LostRange, StreamId};
+    use thalweg_runtime::FileId;
 
     const STREAM: StreamId = StreamId(16);
 

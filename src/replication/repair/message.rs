@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::cluster::quorum::{In, Out};
-use crate::journal::{Entry, EntryHead, Slice, StreamId};
-use crate::log::{Aborted, CompactionState, History, LeaderEpoch, Offset};
+use thalweg_cluster::quorum::{In, Out};
+use thalweg_journal::{Entry, EntryHead, Slice, StreamId};
+use thalweg_log::{Aborted, CompactionState, History, LeaderEpoch, Offset};
 
 const REQUEST: u8 = 1;
 const RESPONSE: u8 = 2;
@@ -191,7 +191,7 @@ fn offset(bytes: &mut In<'_>) -> Option<Offset> {
 mod tests {
     use super::super::choice::tests::offer;
     use super::*;
-    use crate::base::random::Random;
+    use thalweg_base::random::Random;
 
     fn messages() -> [Message; 3] {
         let request = Request {

@@ -25,9 +25,9 @@ pub use repairer::{Context, Repairer};
 pub use report::RepairEvent;
 
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
-use crate::base::NodeId;
-use crate::cluster::{ReplicaSet, SetId};
-use crate::log::{LeaderEpoch, SetNumber};
+use thalweg_base::NodeId;
+use thalweg_cluster::{ReplicaSet, SetId};
+use thalweg_log::{LeaderEpoch, SetNumber};
 
 impl Replicator {
     /// Notifies the log when this replica has caught up with a set and rejoined its ISR.

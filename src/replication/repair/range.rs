@@ -4,11 +4,11 @@ use super::choice::RepairTarget;
 use super::message::{Offer, Request};
 use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
-use crate::base::{NodeId, Span};
-use crate::cluster::ReplicaSet;
-use crate::journal::{JournalError, Slice, StreamId};
-use crate::log::{DamagedRange, History, Offset, Partitions, RepairStatus};
-use crate::replication::IsrChange;
+use crate::IsrChange;
+use thalweg_base::{NodeId, Span};
+use thalweg_cluster::ReplicaSet;
+use thalweg_journal::{JournalError, Slice, StreamId};
+use thalweg_log::{DamagedRange, History, Offset, Partitions, RepairStatus};
 
 /// The delay before the repair of a gap is retried, since a read error may be transient.
 const GAP_RETRY_DELAY: Span = Span::seconds(60);

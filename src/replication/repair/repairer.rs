@@ -7,11 +7,11 @@ use bytes::Bytes;
 use super::message::{Message, Offer, Request};
 use super::report::Report;
 use super::source::Source;
-use crate::base::{NodeId, Now, Span, Ticks};
-use crate::cluster::{Metadata, REPAIR_VERSION, ReplicaSet, SetId};
-use crate::journal::{Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
-use crate::log::{LeaderEpoch, Offset, Partitions};
-use crate::replication::Replicator;
+use crate::Replicator;
+use thalweg_base::{NodeId, Now, Span, Ticks};
+use thalweg_cluster::{Metadata, REPAIR_VERSION, ReplicaSet, SetId};
+use thalweg_journal::{Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
+use thalweg_log::{LeaderEpoch, Offset, Partitions};
 
 /// The interval between scans for damaged ranges whose repair is due.
 const SCAN_INTERVAL: Span = Span::millis(100);

@@ -1,9 +1,9 @@
 //! Log events and metrics of repairs.
 
 use super::repairer::Repairer;
-use crate::base::{Metric, NodeId, Reading};
-use crate::journal::StreamId;
-use crate::log::{DamagedRange, Offset, Partitions};
+use thalweg_base::{Metric, NodeId, Reading};
+use thalweg_journal::StreamId;
+use thalweg_log::{DamagedRange, Offset, Partitions};
 
 static REPAIRED: Metric = Metric::counter(
     "thalweg_repaired_ranges_total",

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::message::{Message, Offer, Request};
 use super::repairer::Context;
-use crate::base::{ByteCount, NodeId};
-use crate::journal::{JournalError, ReadDone, ReadRequest, ReadToken, Slice};
-use crate::log::Offset;
+use thalweg_base::{ByteCount, NodeId};
+use thalweg_journal::{JournalError, ReadDone, ReadRequest, ReadToken, Slice};
+use thalweg_log::Offset;
 
 /// The size limits of a repair response. A batch is sent whole, whatever its size.
 const RESPONSE_BYTES: ByteCount = ByteCount::mib(1);

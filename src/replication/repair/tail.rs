@@ -9,9 +9,9 @@ use super::choice::{TailStep, tail_step};
 use super::message::Offer;
 use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
-use crate::base::NodeId;
-use crate::journal::{Entry, StreamId};
-use crate::log::{LogError, Offset};
+use thalweg_base::NodeId;
+use thalweg_journal::{Entry, StreamId};
+use thalweg_log::{LogError, Offset};
 
 impl Repairer {
     /// Continues a tail repair with the offers received. Returns false if more are needed.

@@ -1,9 +1,9 @@
 //! Stands in for the shards and the controller in fencing and in elections.
 
 use super::{Cluster, NODES, Node};
-use crate::base::{NodeId, ShardId, WallMs};
-use crate::cluster::{Command, FlushMark, LogEnd, LogReport, SetId};
-use crate::log::LeaderEpoch;
+use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_cluster::{Command, FlushMark, LogEnd, LogReport, SetId};
+use thalweg_log::LeaderEpoch;
 
 impl Cluster {
     /// Fences a node, which may still run.

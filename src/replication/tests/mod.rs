@@ -15,15 +15,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::*;
-use crate::base::random::Random;
-use crate::base::{NodeId, ShardId, Span};
-use crate::cluster::{
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::{
     Command, Findings, Metadata, NodeState, Placement, Refusal, Registration, Replicas, SetId,
     SetKind, Uuid,
 };
-use crate::journal::StreamId;
-use crate::log::test_world::{CheckedBatch, World, batch, config};
-use crate::log::{Overrides, PartitionFacts, SetNumber};
+use thalweg_journal::StreamId;
+use thalweg_log::test_world::{CheckedBatch, World, batch, config};
+use thalweg_log::{Overrides, PartitionFacts, SetNumber};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const KIND: SetKind = SetKind {
@@ -89,6 +89,7 @@ struct Transaction {
 
 impl Cluster {
     fn new(seed: u64, plant: Option<Plant>) -> Self {
+        thalweg_base::scale::mark_test_thread();
         let node = |id: &NodeId| Node {
             id: *id,
             world: World::empty(),
@@ -194,7 +195,7 @@ impl Cluster {
             journals: vec![u64::from(node.0) + 10 * member.wiped],
             troubled: Vec::new(),
             room: None,
-            level: crate::cluster::METADATA_VERSION,
+            level: thalweg_cluster::METADATA_VERSION,
             rack: None,
             relaxes_by_default: false,
         });

@@ -1,7 +1,7 @@
 //! Seeded random fault scenarios. THALWEG_SIM_SEEDS sets their number.
 
 use super::*;
-use crate::log::test_world::{marker, transactional};
+use thalweg_log::test_world::{marker, transactional};
 
 #[test]
 fn acknowledged_records_reach_all_replicas_despite_random_faults() {

@@ -2,9 +2,9 @@
 //! bugs that it must detect.
 
 use super::*;
-use crate::cluster::ReplicaSet;
-use crate::journal::Entry;
-use crate::log::Offset;
+use thalweg_cluster::ReplicaSet;
+use thalweg_journal::Entry;
+use thalweg_log::Offset;
 
 /// The leader, the two followers and one partition of the replica set under test.
 pub struct Roles {

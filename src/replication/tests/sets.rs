@@ -3,8 +3,8 @@
 
 use super::scenarios::{Roles, run_scenario};
 use super::*;
-use crate::cluster::{Change, ChangeKind, Membership, ReplicaSet, SetId, Topic};
-use crate::replication::replicator::Role;
+use crate::replicator::Role;
+use thalweg_cluster::{Change, ChangeKind, Membership, ReplicaSet, SetId, Topic};
 
 impl Cluster {
     /// Creates a topic with three replicas, in sets of this kind.
@@ -375,6 +375,6 @@ fn a_follower_does_not_treat_different_records_at_an_offset_as_duplicates() {
     };
     scenario();
 
-    let _planted = crate::base::plant::plant("an offset names its record");
+    let _planted = thalweg_base::plant::plant("an offset names its record");
     assert!(std::panic::catch_unwind(scenario).is_err());
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::net::receive_request;
 use super::{Network, Peer, Rig, Script, Topology, stops_on_request};
-use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Send};
-use crate::runtime::machine::Boot;
+use crate::event::{Actions, CloseReason, ConnectionId, Event, Send};
+use crate::machine::Boot;
 
 pub fn run(rig: &mut impl Rig) {
     a_reset_is_reported_and_affects_no_other_connection(rig);

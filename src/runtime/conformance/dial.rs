@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::net::{noise, receive_request};
 use super::{Network, Rig, Topology};
-use crate::base::{Now, ShardId};
-use crate::runtime::event::{Actions, ConnectionId, DetachedSocket, Dial, DialTicket, Event, Send};
-use crate::runtime::machine::{Boot, Machine};
+use crate::event::{Actions, ConnectionId, DetachedSocket, Dial, DialTicket, Event, Send};
+use crate::machine::{Boot, Machine};
+use thalweg_base::{Now, ShardId};
 
 const MULTI_CORE: Topology = Topology {
     shards: 3,

@@ -2,10 +2,10 @@
 
 use super::ops::{FILE, OTHER, page, pages};
 use super::{PAGE, Rig, Script, Topology, no_client};
-use crate::base::ByteCount;
-use crate::runtime::disk::{Directory, DiskDone, DiskOp, DiskOutput, Ticket};
-use crate::runtime::event::{Actions, Event};
-use crate::runtime::machine::Boot;
+use crate::disk::{Directory, DiskDone, DiskOp, DiskOutput, Ticket};
+use crate::event::{Actions, Event};
+use crate::machine::Boot;
+use thalweg_base::ByteCount;
 
 const PAGES: u64 = 16;
 

@@ -5,9 +5,9 @@ use super::ops::{
     stored, write, write_durably,
 };
 use super::{Rig, Script, Topology, no_client};
-use crate::runtime::disk::{Directory, FileId};
-use crate::runtime::event::{Actions, Event};
-use crate::runtime::machine::Boot;
+use crate::disk::{Directory, FileId};
+use crate::event::{Actions, Event};
+use crate::machine::Boot;
 
 pub fn run(rig: &mut impl Rig) {
     a_flush_persists_the_writes_that_completed_before_it(rig);

@@ -5,7 +5,7 @@ use super::ops::{
     BatchResults, ENOENT, Extent, FILE, OTHER, Plan, extent, flush, listed, page, prepare, read,
     remove, run_plan, stored, write, write_durably,
 };
-use crate::runtime::disk::{DiskOp, FileId, Ticket};
+use crate::disk::{DiskOp, FileId, Ticket};
 
 pub fn run(rig: &mut impl Rig) {
     each_concurrent_operation_completes_once_with_its_length(rig);

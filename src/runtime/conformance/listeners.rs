@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use super::net::receive_request;
 use super::{Network, Rig, Script, Topology};
-use crate::base::ShardId;
-use crate::runtime::event::{Actions, Bind, ConnectionId, Event, ListenerId, Send};
-use crate::runtime::machine::Boot;
+use crate::event::{Actions, Bind, ConnectionId, Event, ListenerId, Send};
+use crate::machine::Boot;
+use thalweg_base::ShardId;
 
 /// Client commands: open a listener, bind a port that is in use, or shut the newest listener.
 const OPEN: u8 = b'o';

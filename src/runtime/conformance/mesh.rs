@@ -1,9 +1,9 @@
 //! Messages between shards.
 
 use super::{Rig, Script, Topology, no_client, stops_on_request};
-use crate::base::{Now, ShardId, Span, Ticks};
-use crate::runtime::event::{Actions, Errand, Event};
-use crate::runtime::machine::Boot;
+use crate::event::{Actions, Errand, Event};
+use crate::machine::Boot;
+use thalweg_base::{Now, ShardId, Span, Ticks};
 
 /// Messages per sender. Two senders together exceed the real driver's limit per turn.
 const MESSAGES: u64 = 2_500;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::{Network, Rig, Script, Topology};
-use crate::base::{ByteCount, Now, ShardId};
-use crate::runtime::block::BlockPool;
-use crate::runtime::event::{Actions, ConnectionId, DetachedSocket, Event, Receive, Send};
-use crate::runtime::machine::{Boot, Machine};
+use crate::block::BlockPool;
+use crate::event::{Actions, ConnectionId, DetachedSocket, Event, Receive, Send};
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ByteCount, Now, ShardId};
 
 pub fn run(rig: &mut impl Rig) {
     a_moving_connection_keeps_every_byte_in_order(rig);
@@ -153,7 +153,7 @@ impl Machine for MigratingEcho {
 /// Sends chunks smaller than `STAY_BYTES`, first one at a time and then pipelined.
 fn talkative_client(network: &mut dyn Network) {
     let mut sent = vec![0; BYTES];
-    crate::base::random::Random::with_seed(11).fill(&mut sent);
+    thalweg_base::random::Random::with_seed(11).fill(&mut sent);
     {
         let mut peer = network.connect();
         for piece in sent.chunks(STAY_BYTES / 2) {

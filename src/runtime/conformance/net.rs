@@ -1,9 +1,9 @@
 //! Connections: bytes stay in order however they are split, and closes are reported.
 
 use super::{Network, Rig, Script, Topology, stops_on_request};
-use crate::base::ByteCount;
-use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Receive, Send};
-use crate::runtime::machine::Boot;
+use crate::event::{Actions, CloseReason, ConnectionId, Event, Receive, Send};
+use crate::machine::Boot;
+use thalweg_base::ByteCount;
 
 const BYTES: usize = 300_000;
 
@@ -15,7 +15,7 @@ pub fn run(rig: &mut impl Rig) {
 
 pub(super) fn noise() -> Vec<u8> {
     let mut bytes = vec![0; BYTES];
-    crate::base::random::Random::with_seed(9).fill(&mut bytes);
+    thalweg_base::random::Random::with_seed(9).fill(&mut bytes);
     bytes
 }
 

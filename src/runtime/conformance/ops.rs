@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{PAGE, Rig, Topology, no_client};
-use crate::base::{ByteCount, Now, Position};
-use crate::runtime::block::BlockPool;
-use crate::runtime::disk::{Directory, DiskError, DiskOp, DiskOutput, FileId, Ticket};
-use crate::runtime::event::{Actions, Event};
-use crate::runtime::machine::{Boot, Machine};
+use crate::block::BlockPool;
+use crate::disk::{Directory, DiskError, DiskOp, DiskOutput, FileId, Ticket};
+use crate::event::{Actions, Event};
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ByteCount, Now, Position};
 
 pub const FILE: FileId = FileId(3);
 pub const OTHER: FileId = FileId(12);

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::net::receive_request;
 use super::{Network, Rig, Script, Topology};
-use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Send};
-use crate::runtime::machine::Boot;
+use crate::event::{Actions, CloseReason, ConnectionId, Event, Send};
+use crate::machine::Boot;
 
 const SENDS: usize = 64;
 const EARLY: &[u8] = b"said before anybody listened";

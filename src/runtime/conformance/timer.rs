@@ -1,10 +1,10 @@
 //! The timer fires once, never early, and for the latest deadline. Also tests clock queries.
 
 use super::{Rig, Script, Topology, no_client};
-use crate::base::{Now, Span, Ticks};
-use crate::runtime::disk::{DiskOp, Ticket};
-use crate::runtime::event::{Actions, Event};
-use crate::runtime::machine::Boot;
+use crate::disk::{DiskOp, Ticket};
+use crate::event::{Actions, Event};
+use crate::machine::Boot;
+use thalweg_base::{Now, Span, Ticks};
 
 pub fn run(rig: &mut impl Rig) {
     starts_once_and_wakes_in_time(rig);

@@ -8,9 +8,9 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use crate::base::{ByteCount, Span};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::system::{self, Errno};
+use crate::block::{Block, BlockPool};
+use crate::system::{self, Errno};
+use thalweg_base::{ByteCount, Span};
 
 /// The size of each journal's scratch file. Writes wrap around at its end.
 const SCRATCH: ByteCount = ByteCount::mib(16);

@@ -6,10 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use crate::base::ByteCount;
-use crate::base::limits::ALIGN_BYTES;
-use crate::runtime::block::BlockPool;
-use crate::runtime::system::{self, Errno};
+use crate::block::BlockPool;
+use crate::system::{self, Errno};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::ALIGN_BYTES;
 
 /// A directory's file system.
 #[derive(Clone, Debug, PartialEq, Eq)]

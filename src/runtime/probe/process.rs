@@ -7,7 +7,7 @@ use std::path::Path;
 use io_uring::{IoUring, Probe, opcode};
 
 use super::memory::cgroups;
-use crate::runtime::system::{self, Errno};
+use crate::system::{self, Errno};
 
 /// The reason why io_uring is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::host::chosen;
-use crate::base::ByteCount;
+use thalweg_base::ByteCount;
 
 /// A disk's settings from /sys/block. Unreadable ones are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,9 +16,9 @@ use super::listen::{self, ListenSocket};
 use super::net::Net;
 use super::ring::{Ring, Tag};
 use super::socket;
-use crate::base::{LogThrottle, Span, Ticks};
-use crate::runtime::event::{Event, ListenerId};
-use crate::runtime::system;
+use crate::event::{Event, ListenerId};
+use crate::system;
+use thalweg_base::{LogThrottle, Span, Ticks};
 
 /// Maximum connections accepted per listener and turn.
 const ACCEPTED_MAX: usize = 64;
@@ -79,7 +79,7 @@ impl Acceptor {
             listen::open_for(&mut self.sockets, local, Some(listener), |_, _| Ok(()))
         });
         let opened = opened.unwrap_or_else(|error| {
-            tracing::error!("a listener that was bound does not listen: {error}");
+            thalweg_base::error!("a listener that was bound does not listen: {error}");
             Vec::new()
         });
         for number in opened {
@@ -195,7 +195,7 @@ impl Acceptor {
     /// Pauses accepting for `ACCEPT_PAUSE`.
     fn pause(&mut self, now: Ticks, why: &str) {
         if self.log_throttle.allow(now, LOG_INTERVAL) {
-            tracing::warn!("no more connections can be accepted for now: {why}");
+            thalweg_base::warn!("no more connections can be accepted for now: {why}");
         }
         self.paused_until = Some(now + ACCEPT_PAUSE);
     }

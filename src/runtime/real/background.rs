@@ -4,9 +4,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::error::RunError;
 use super::mesh::{Envelope, Mailbox};
-use crate::base::ShardId;
-use crate::runtime::event::{Actions, Errand};
-use crate::runtime::system;
+use crate::event::{Actions, Errand};
+use crate::system;
+use thalweg_base::ShardId;
 
 /// A background task and the shard that submitted it.
 type Task<M> = (ShardId, Errand<M>);

@@ -1,14 +1,14 @@
 //! Binds listeners at run time, on a separate thread because name resolution may be slow.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use super::error::BindError;
 use super::listen::{Listeners, SharedListeners};
 use super::mesh::{Envelope, Mailbox};
-use crate::base::ShardId;
-use crate::runtime::event::{Bind, BindRefusal, Bound, ListenerId};
+use crate::event::{Bind, BindRefusal, Bound, ListenerId};
+use thalweg_base::ShardId;
 
 /// The numbers of cores and shards to bind sockets for.
 #[derive(Clone, Copy, Debug)]
@@ -88,25 +88,12 @@ fn bind_all(requests: &[Bind], layout: PortLayout, shared: &Mutex<SharedListener
     Ok(addresses)
 }
 
-/// Resolves a host to all of its addresses, IPv4 first.
-///
-/// # Errors
-/// The resolver's error, or `NotFound` if there is no address.
-pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    addresses.dedup();
-    if addresses.is_empty() {
-        Err(io::Error::new(io::ErrorKind::NotFound, "no address"))
-    } else {
-        Ok(addresses)
-    }
-}
+pub use thalweg_base::address::resolve;
 
 /// Warns of the addresses of a host that were left out because this machine does not have them.
 pub fn warn_of_absent(host: &str, addresses: &[SocketAddr], bound: &[SocketAddr]) {
     for ip in absent(addresses, bound) {
-        tracing::warn!(
+        thalweg_base::warn!(
             "{host} also stands for {ip}, which this machine does not have: no client is served \
              there; restart the broker once it has it, or listen on a name or an address of this \
              machine alone"

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use super::{
     Config, Driver, FileDirectory, Listeners, ShardHome, Stats, Stopper, ZeroCopyMode, run_with,
 };
-use crate::base::{ShardId, Span};
-use crate::runtime::block::BlockPool;
-use crate::runtime::conformance::{LOST, Network, Peer, Rig, Topology, run_all};
-use crate::runtime::disk::Directory;
-use crate::runtime::faults;
-use crate::runtime::machine::{Boot, Machine};
+use crate::block::BlockPool;
+use crate::conformance::{LOST, Network, Peer, Rig, Topology, run_all};
+use crate::disk::Directory;
+use crate::faults;
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ShardId, Span};
 
 /// The environment variable that makes tests use the driver without io_uring.
 pub(super) const WITHOUT_URING: &str = "THALWEG_TEST_WITHOUT_URING";

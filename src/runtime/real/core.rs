@@ -15,9 +15,9 @@ use super::net::Net;
 use super::ring::{Completion, Ring};
 use super::stats::Stats;
 use super::timer::Timer;
-use crate::base::{ShardId, Ticks};
-use crate::runtime::event::Actions;
-use crate::runtime::machine::Machine;
+use crate::event::Actions;
+use crate::machine::Machine;
+use thalweg_base::{ShardId, Ticks};
 
 /// A shard's core, and its index among that core's shards.
 #[derive(Clone, Copy)]

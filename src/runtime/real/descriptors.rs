@@ -1,6 +1,6 @@
 //! Divides the process's file descriptor limit between connections and journal files.
 
-use crate::runtime::probe;
+use crate::probe;
 
 /// Maximum open files per shard. Reading an older segment opens it.
 const FILES_MAX: u64 = 256;

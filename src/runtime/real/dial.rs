@@ -12,9 +12,9 @@ use super::core::Core;
 use super::lookups::{Lookups, Resolved};
 use super::mesh::{Envelope, Mailbox};
 use super::socket;
-use crate::runtime::event::{Dial, DialRefusal, DialTicket, Event};
-use crate::runtime::machine::Machine;
-use crate::runtime::system::errno_of;
+use crate::event::{Dial, DialRefusal, DialTicket, Event};
+use crate::machine::Machine;
+use crate::system::errno_of;
 
 /// The connect timeout. TCP retransmits a lost SYN after a second, so redialling is equivalent.
 const DIAL_WAIT: Duration = Duration::from_secs(1);

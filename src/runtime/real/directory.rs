@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::descriptors::Descriptors;
 use super::files::{Files, ShardDirectory, failed};
-use crate::base::{ByteCount, Position};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::disk::{Directory, DiskError, DiskSpace, FileId, Found};
-use crate::runtime::system;
+use crate::block::{Block, BlockPool};
+use crate::disk::{Directory, DiskError, DiskSpace, FileId, Found};
+use crate::system;
+use thalweg_base::{ByteCount, Position};
 
 /// A `Directory` implemented with blocking system calls.
 pub struct FileDirectory {
@@ -39,7 +39,7 @@ impl FileDirectory {
     /// Applies the injected faults to a flush. Returns false if a planted bug skips the flush.
     #[cfg(any(test, feature = "faults"))]
     fn flush_faulty(&self, file: FileId) -> Result<bool, DiskError> {
-        if crate::runtime::faults::planted("no-flush") {
+        if crate::faults::planted("no-flush") {
             return Ok(false);
         }
         let directory = self.files.directory();

@@ -13,10 +13,10 @@ use super::files::{Files, ShardDirectory, failed};
 use super::helper::Job;
 use super::idle_poll::Wait;
 use super::ring::{Completion, Deadline, Ring, Tag, Transfer, TransferKind};
-use crate::base::{ByteCount, Position, Span};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::disk::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
-use crate::runtime::system;
+use crate::block::{Block, BlockPool};
+use crate::disk::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
+use crate::system;
+use thalweg_base::{ByteCount, Position, Span};
 
 /// An operation in flight, which owns its file and buffer until it completes.
 struct InFlight {

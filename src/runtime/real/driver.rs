@@ -12,7 +12,7 @@ use super::mesh::Doorbell;
 use super::ring::Ring;
 use super::ring::kernel::KernelRing;
 use super::ring::threads::ThreadRing;
-use crate::runtime::probe;
+use crate::probe;
 
 /// glommio's minimum I/O memory, since it only runs one task that waits in our ring. Registered
 /// with three shallow rings, it stays far below a locked-memory limit of 8 MiB.

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::base::ShardId;
-use crate::runtime::system::{Errno, errno_of};
+use crate::system::{Errno, errno_of};
+use thalweg_base::ShardId;
 
 /// The reason why `run` failed to start or had to stop.
 #[derive(Debug)]

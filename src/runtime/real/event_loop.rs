@@ -5,10 +5,10 @@
 
 use super::core::Core;
 use super::error::RunError;
-use crate::base::Span;
-use crate::runtime::event::Event;
-use crate::runtime::machine::Machine;
-use crate::runtime::system;
+use crate::event::Event;
+use crate::machine::Machine;
+use crate::system;
+use thalweg_base::Span;
 
 /// A turn ends after this many events, or once it has taken this long.
 const TURN_EVENTS_MAX: u64 = 256;

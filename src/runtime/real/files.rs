@@ -5,9 +5,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::base::{ByteCount, IdMap, Position};
-use crate::runtime::disk::{DiskError, DiskSpace, FileId, Found};
-use crate::runtime::system::{self, Errno};
+use crate::disk::{DiskError, DiskSpace, FileId, Found};
+use crate::system::{self, Errno};
+use thalweg_base::{ByteCount, IdMap, Position};
 
 /// The write size for zeroing a file where the device cannot do that itself.
 const ZEROES: usize = 1 << 20;
@@ -43,7 +43,7 @@ impl ShardDirectory {
             buffered,
             files_max,
             #[cfg(any(test, feature = "faults"))]
-            volatile: crate::runtime::faults::current()
+            volatile: crate::faults::current()
                 .is_ok_and(|faults| faults.volatile_disk)
                 .then(Default::default),
         })
@@ -209,7 +209,7 @@ fn extend(file: &File, length: u64) -> Result<bool, (&'static str, Errno)> {
 }
 
 fn write_zeroes_by_hand(file: &File, length: u64) -> Result<(), (&'static str, Errno)> {
-    let pool = crate::runtime::block::BlockPool::default();
+    let pool = crate::block::BlockPool::default();
     let mut zeroes = pool.take(ByteCount(ZEROES as u64));
     zeroes.spare().fill(0);
     zeroes.advance(ZEROES);
@@ -272,7 +272,7 @@ impl Files {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::real::conformance_tests::Scratch;
+    use crate::real::conformance_tests::Scratch;
 
     #[test]
     fn a_removed_file_frees_its_space_in_steps() {

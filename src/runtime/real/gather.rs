@@ -6,10 +6,10 @@
 use super::core::{Core, HostedShard};
 use super::mesh::Envelope;
 use super::ring::{Completion, Tag};
-use crate::base::ShardId;
-use crate::runtime::event::Event;
-use crate::runtime::machine::Machine;
-use crate::runtime::system;
+use crate::event::Event;
+use crate::machine::Machine;
+use crate::system;
+use thalweg_base::ShardId;
 
 /// Maximum cross-thread messages received per turn.
 const ENVELOPES_MAX: usize = 256;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::error::RunError;
 use super::files::{ShardDirectory, UnlinkedFile, failed};
 use super::mesh::{Envelope, Mailbox};
-use crate::runtime::disk::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
+use crate::disk::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
 
 /// The pause between the truncation steps of a removed file, which lets flushes proceed.
 const STEP_WAIT: Duration = Duration::from_millis(5);

@@ -4,9 +4,9 @@ use super::core::Core;
 use super::error::RunError;
 use super::idle_poll::Wait;
 use super::ring::SpinOutcome;
-use crate::base::{Span, Ticks};
-use crate::runtime::machine::Machine;
-use crate::runtime::system;
+use crate::machine::Machine;
+use crate::system;
+use thalweg_base::{Span, Ticks};
 
 impl<M: Machine> Core<M> {
     /// Publishes the shard metrics that are due, and returns when the next ones are.

@@ -13,7 +13,7 @@
 //! times a raw flushed write with 100 us of spinning, and 1.7 without. CPU cost at full load is
 //! unchanged at 0.64 to 0.74 s/GB; unconditional spinning cost 0.80 to 0.87.
 
-use crate::base::{Span, Ticks};
+use thalweg_base::{Span, Ticks};
 
 /// The kind of event that a core waits for. Each has its own score, since a device responds within
 /// tens of microseconds regardless of the clients.

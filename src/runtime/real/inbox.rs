@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::runtime::event::Event;
+use crate::event::Event;
 
 /// The number of pending events per core at which the driver stops collecting more.
 const WAITING_MAX: usize = 4096;

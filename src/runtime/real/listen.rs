@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::error::BindError;
-use crate::base::ShardId;
-use crate::runtime::event::ListenerId;
+use crate::event::ListenerId;
+use thalweg_base::ShardId;
 
 /// The length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;

@@ -7,10 +7,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use socket2::Socket;
 
-use crate::base::ShardId;
-use crate::runtime::disk::{DiskDone, FileId};
-use crate::runtime::event::{Bound, DialRefusal, DialTicket};
-use crate::runtime::system::{self, Errno};
+use crate::disk::{DiskDone, FileId};
+use crate::event::{Bound, DialRefusal, DialTicket};
+use crate::system::{self, Errno};
+use thalweg_base::ShardId;
 
 /// A message to a core from another thread.
 pub(super) enum Envelope<M> {

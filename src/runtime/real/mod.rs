@@ -51,11 +51,11 @@ pub use directory::FileDirectory;
 pub use driver::Driver;
 pub use error::{BindError, RunError};
 pub use listen::{Listeners, those_there};
-pub(crate) use run::run_with;
+pub use run::run_with;
 pub use run::{Config, ShardHome, run, run_on};
 pub use stats::{ShardPhase, Stats, TurnStats};
 pub use stop::Stopper;
-pub(crate) use zero_copy::ZeroCopyMode;
+pub use zero_copy::ZeroCopyMode;
 
 #[cfg(test)]
 mod conformance_tests;

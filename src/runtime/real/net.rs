@@ -15,12 +15,10 @@ use super::ring::{Ring, Tag};
 use super::sender::{Sender, Target};
 use super::socket::{Outgoing, Progress, receive_into};
 use super::zero_copy::Route;
-use crate::base::ByteCount;
-use crate::base::limits::{FRESH_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MAX};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::event::{
-    CloseReason, ConnectionId, DetachedSocket, Event, Receive, Send, SocketHandle,
-};
+use crate::block::{Block, BlockPool};
+use crate::event::{CloseReason, ConnectionId, DetachedSocket, Event, Receive, Send, SocketHandle};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{FRESH_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MAX};
 
 const SLOT_BITS: u32 = 20;
 

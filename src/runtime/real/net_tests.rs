@@ -13,9 +13,9 @@ use bytes::Bytes;
 
 use super::conformance_tests::Scratch;
 use super::{BindError, Config, Listeners, RunError, Stats, Stopper, run};
-use crate::base::{ByteCount, Now, ShardId, Span};
-use crate::runtime::event::{Actions, CloseReason, ConnectionId, Event, Receive, Send};
-use crate::runtime::machine::{Boot, Machine};
+use crate::event::{Actions, CloseReason, ConnectionId, Event, Receive, Send};
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ByteCount, Now, ShardId, Span};
 
 /// The time after which a test is considered hung.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,10 +3,10 @@
 use super::core::Core;
 use super::error::RunError;
 use super::mesh::Envelope;
-use crate::base::ShardId;
-use crate::runtime::event::{Actions, Bind, Event};
-use crate::runtime::machine::Machine;
-use crate::runtime::system;
+use crate::event::{Actions, Bind, Event};
+use crate::machine::Machine;
+use crate::system;
+use thalweg_base::ShardId;
 
 impl<M: Machine> Core<M> {
     /// Executes and clears `self.actions`.
@@ -107,7 +107,7 @@ impl<M: Machine> Core<M> {
             Some(location) => {
                 self.mesh.mailboxes[location.core].put(Envelope::Message { from, to, message });
             }
-            None => tracing::error!(%from, %to, "a message to a shard that is not here"),
+            None => thalweg_base::error!(%from, %to, "a message to a shard that is not here"),
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Span, Ticks};
-use crate::runtime::system;
+use crate::system;
+use thalweg_base::{Span, Ticks};
 
 /// Maximum size of a small transfer, which equals the size of a connection's first receive.
 const SMALL_BYTES_MAX: usize = 64 << 10;

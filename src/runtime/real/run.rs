@@ -30,13 +30,13 @@ use super::stats::Stats;
 use super::stop::Stopper;
 use super::timer::Timer;
 use super::zero_copy::{ZeroCopy, ZeroCopyMode, budget_bytes};
-use crate::base::{ShardId, Span};
-use crate::runtime::block::BlockPool;
-use crate::runtime::event::Actions;
-use crate::runtime::machine::{Boot, Machine};
-use crate::runtime::prefault::Prefaulter;
-use crate::runtime::probe;
-use crate::runtime::system::{self, Errno};
+use crate::block::BlockPool;
+use crate::event::Actions;
+use crate::machine::{Boot, Machine};
+use crate::prefault::Prefaulter;
+use crate::probe;
+use crate::system::{self, Errno};
+use thalweg_base::{ShardId, Span};
 
 /// How often a long boot logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ where
 }
 
 /// Runs like `run_on`, with an explicit zero-copy mode.
-pub(crate) fn run_with<M, E, F>(
+pub fn run_with<M, E, F>(
     driver: Driver,
     zero_copy: ZeroCopyMode,
     config: Config,
@@ -114,7 +114,7 @@ where
     F: Fn(Boot<'_>) -> Result<M, E> + Send + Sync + 'static,
 {
     #[cfg(any(test, feature = "faults"))]
-    crate::runtime::faults::current().map_err(RunError::Faults)?;
+    crate::faults::current().map_err(RunError::Faults)?;
     let (stopper, stats) = (config.stopper.clone(), config.stats.clone());
     let (plans, mailboxes) = plan::<M>(driver, zero_copy, config)?;
     let factory = Arc::new(factory);
@@ -435,7 +435,7 @@ fn await_boot(
             stop_seen_at = Some(Instant::now());
         }
         if stop_seen_at.is_some_and(|at| at.elapsed() >= BOOT_AFTER_STOP_MAX) {
-            tracing::info!(
+            thalweg_base::info!(
                 "stopped while it read its journals: {}",
                 boot_progress(stats)
             );
@@ -447,7 +447,7 @@ fn await_boot(
                 left -= 1;
             }
             Err(RecvTimeoutError::Timeout) => {
-                tracing::info!("reading the journals: {}", boot_progress(stats));
+                thalweg_base::info!("reading the journals: {}", boot_progress(stats));
             }
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(RunError::Config("a core ended while it booted"));
@@ -455,7 +455,7 @@ fn await_boot(
         }
     }
     if began.elapsed() > PROGRESS_INTERVAL {
-        tracing::info!(
+        thalweg_base::info!(
             "read the journals in {:.1} s",
             began.elapsed().as_secs_f64()
         );

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::{Metric, Reading};
+use thalweg_base::{Metric, Reading};
 
 static ZERO_COPY: Metric = Metric::counter(
     "thalweg_send_zero_copy_bytes_total",

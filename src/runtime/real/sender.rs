@@ -8,7 +8,7 @@ use super::ring::Ring;
 use super::send_stats::SendStats;
 use super::socket::{Outgoing, Progress};
 use super::zero_copy::{HeldSend, Route, ZeroCopy};
-use crate::runtime::system::{self, Errno};
+use crate::system::{self, Errno};
 
 /// Maximum bytes per send call.
 const SEND_BYTES_MAX: usize = 256 << 10;

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use super::files::ShardDirectory;
 use super::mesh::{Envelope, Mailbox};
 use super::volatile::{self, Pending};
-use crate::base::ByteCount;
-use crate::runtime::block::BlockPool;
-use crate::runtime::disk::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
-use crate::runtime::faults::{self, Faults};
+use crate::block::BlockPool;
+use crate::disk::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
+use crate::faults::{self, Faults};
+use thalweg_base::ByteCount;
 
 /// How the shim handles an operation.
 pub(super) enum Verdict {
@@ -113,7 +113,7 @@ impl Shim {
         &self,
         (local, directory): (usize, &Arc<ShardDirectory>),
         (ticket, file): (Ticket, FileId),
-        (at, data, durable): (crate::base::Position, bytes::Bytes, bool),
+        (at, data, durable): (thalweg_base::Position, bytes::Bytes, bool),
     ) -> Verdict {
         let Some(volatile) = &directory.volatile else {
             // Without a volatile disk, the worker performs durable writes that are delayed or

@@ -7,9 +7,9 @@ use std::os::fd::AsRawFd;
 use bytes::Bytes;
 use socket2::Socket;
 
-use crate::base::limits::LOCAL_CONGESTION_CONTROL;
-use crate::runtime::block::Block;
-use crate::runtime::system;
+use crate::block::Block;
+use crate::system;
+use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
 
 /// Maximum iovecs per send call. The kernel's IOV_MAX is 1024.
 const SEND_PIECES_MAX: usize = 256;

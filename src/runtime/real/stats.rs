@@ -5,9 +5,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use super::send_stats::SendStats;
-use crate::base::limits::READINGS_WAIT;
-use crate::base::reading::BUCKET_BOUNDS;
-use crate::base::{Metric, Reading, ShardId, Span, SpanHistogram, Ticks};
+use thalweg_base::limits::READINGS_WAIT;
+use thalweg_base::reading::BUCKET_BOUNDS;
+use thalweg_base::{Metric, Reading, ShardId, Span, SpanHistogram, Ticks};
 
 static TURNS: Metric = Metric::histogram(
     "thalweg_turn_seconds",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 
 use super::error::RunError;
-use crate::runtime::system;
+use crate::system;
 
 /// A cloneable handle to request shutdown from any thread.
 #[derive(Clone)]

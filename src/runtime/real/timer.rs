@@ -1,7 +1,7 @@
 //! A core's timer, built on ring timeouts.
 
 use super::ring::{Deadline, Ring, Tag};
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// The timeouts armed in the ring. A later deadline leaves an earlier timeout to fire spuriously,
 /// so postponing the deadline in every turn costs no system call.

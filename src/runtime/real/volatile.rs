@@ -6,9 +6,9 @@ use std::sync::Mutex;
 use bytes::Bytes;
 
 use super::files::{ShardDirectory, failed};
-use crate::base::{ByteCount, Position};
-use crate::runtime::disk::{DiskError, FileId};
-use crate::runtime::system;
+use crate::disk::{DiskError, FileId};
+use crate::system;
+use thalweg_base::{ByteCount, Position};
 
 /// A write that has not reached the file.
 #[derive(Clone, Debug)]

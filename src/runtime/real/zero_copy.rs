@@ -11,8 +11,8 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
 use super::send_stats::SendStats;
-use crate::base::limits::{ZERO_COPY_BYTES_MIN, ZERO_COPY_HELD_BYTES_MAX};
-use crate::runtime::system::Errno;
+use crate::system::Errno;
+use thalweg_base::limits::{ZERO_COPY_BYTES_MIN, ZERO_COPY_HELD_BYTES_MAX};
 
 /// Minimum mean piece size for zero-copy: the kernel pins each piece separately, and a packet has
 /// at most 17 fragments.
@@ -20,7 +20,7 @@ const MEAN_PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// The broker key `zero.copy.send`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ZeroCopyMode {
+pub enum ZeroCopyMode {
     /// Use zero-copy on a connection until the kernel reports that it copied anyway.
     Auto,
     /// Use zero-copy regardless of the kernel's reports.

@@ -21,8 +21,8 @@ use super::ring::{Ring, Tag};
 use super::send_stats::SendStats;
 use super::sender::Sender;
 use super::zero_copy::{ZeroCopy, ZeroCopyMode};
-use crate::runtime::block::BlockPool;
-use crate::runtime::event::{CloseReason, ConnectionId, Event, Send};
+use crate::block::BlockPool;
+use crate::event::{CloseReason, ConnectionId, Event, Send};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BUDGET: usize = 512 << 10;

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::{DiskFaults, NetworkFaults, Notice, Plant, SocketId, World};
-use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::runtime::block::BlockPool;
-use crate::runtime::conformance::{LOST, Network, Peer, REORDERED, Rig, Topology, run_all};
-use crate::runtime::disk::Directory;
-use crate::runtime::event::DialRefusal;
-use crate::runtime::machine::{Boot, Machine};
+use crate::block::BlockPool;
+use crate::conformance::{LOST, Network, Peer, REORDERED, Rig, Topology, run_all};
+use crate::disk::Directory;
+use crate::event::DialRefusal;
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 
 struct SimRig {
     seed: u64,

@@ -5,8 +5,8 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::file::SimFile;
-use crate::base::Position;
-use crate::runtime::disk::FileId;
+use crate::disk::FileId;
+use thalweg_base::Position;
 
 /// An injected corruption of stored bytes.
 #[derive(Clone, Debug)]

@@ -3,9 +3,9 @@
 use super::faults::Plant;
 use super::network::Link;
 use super::world::{Due, Notice, SocketId, World};
-use crate::base::{Span, Ticks};
-use crate::runtime::event::{ConnectionId, Dial, DialRefusal, DialTicket, Event};
-use crate::runtime::machine::Machine;
+use crate::event::{ConnectionId, Dial, DialRefusal, DialTicket, Event};
+use crate::machine::Machine;
+use thalweg_base::{Span, Ticks};
 
 /// A pending dial: the shard's slot and its ticket.
 pub(super) type PendingDial = (usize, DialTicket);
@@ -112,7 +112,7 @@ impl<M: Machine> World<M> {
         if self.is_machine_open(socket) {
             self.reset(socket)
         } else {
-            drop(self.links.remove(&socket))
+            self.links.remove(&socket);
         }
     }
 }

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::disk::{EIO, SimDisk, block_of, refused};
-use crate::base::{ByteCount, Position};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::disk::{Directory, DiskError, DiskSpace, FileId, Found};
+use crate::block::{Block, BlockPool};
+use crate::disk::{Directory, DiskError, DiskSpace, FileId, Found};
+use thalweg_base::{ByteCount, Position};
 
 /// The factor by which read faults are rarer at startup, where several in a row look permanent.
 const BOOT_READS_PER_FAULT: u64 = 20;

@@ -12,11 +12,11 @@ use super::directory::SimDirectory;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::file::{Pending, SECTOR_BYTES, SimFile};
 use super::write_buffer::CachedFile;
-use crate::base::limits::ALIGN_BYTES;
-use crate::base::random::Random;
-use crate::base::{ByteCount, Position, Span, Ticks};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::disk::{DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
+use crate::block::{Block, BlockPool};
+use crate::disk::{DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
+use thalweg_base::limits::ALIGN_BYTES;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Position, Span, Ticks};
 
 /// The factor by which durable writes fail more rarely than flushes, as they are far more common.
 const DURABLE_PER_FLUSH: u64 = 50;
@@ -110,8 +110,8 @@ impl SimDisk {
     }
 
     /// Returns the content of the write buffer, which survives a kill.
-    #[cfg(test)]
-    pub(crate) fn write_buffer(&self) -> &[u8] {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn write_buffer(&self) -> &[u8] {
         self.write_buffer.as_ref().map_or(&[], |file| &file.cached)
     }
 
@@ -159,7 +159,7 @@ impl SimDisk {
     }
 
     /// Returns whether an operation in flight only writes to the page cache.
-    pub(crate) fn is_cached_write(&self, ticket: Ticket) -> bool {
+    pub fn is_cached_write(&self, ticket: Ticket) -> bool {
         let op = &self.in_flight[&ticket].op;
         matches!(op, DiskOp::Write { file, .. } if *file == FileId::WRITE_BUFFER)
     }
@@ -494,8 +494,8 @@ impl SimDisk {
 
     /// As `rot_bytes`, but spares each file with a probability of one in three. With `in_page`, the
     /// bit is that far from the start of the page that holds the bytes.
-    #[cfg(test)]
-    pub(crate) fn rot_some_copies(&mut self, bytes: &[u8], in_page: Option<u64>) -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn rot_some_copies(&mut self, bytes: &[u8], in_page: Option<u64>) -> bool {
         let before = self.corruptions.len();
         for (number, file) in &mut self.files {
             if let Some(at) = file.find(bytes).filter(|_| !self.fault_rng.one_in(3)) {

@@ -184,7 +184,7 @@ fn the_same_seed_gives_the_same_crash_image() {
 
 #[test]
 fn a_boot_can_die_in_the_middle() {
-    use crate::runtime::disk::Directory;
+    use crate::disk::Directory;
     let mut disk = SimDisk::new(1, DiskFaults::NONE);
     let mut directory = disk.directory(BlockPool::default(), Some(1));
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::base::{ByteCount, Span};
+use thalweg_base::{ByteCount, Span};
 
 /// A disk's fault rates and limits. A rate of 100 means one in 100 operations; zero means never.
 #[derive(Clone, Copy, Debug)]

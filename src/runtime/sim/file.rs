@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 /// The unit of atomic writes, except for `CrashOutcome::Torn`.
 pub const SECTOR_BYTES: u64 = 512;

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::world::{Due, START, World};
-use crate::base::Span;
-use crate::runtime::event::{Bind, BindRefusal, Bound, ListenerId};
-use crate::runtime::machine::Machine;
+use crate::event::{Bind, BindRefusal, Bound, ListenerId};
+use crate::machine::Machine;
+use thalweg_base::Span;
 
 /// The first simulated ephemeral port.
 const FREE_PORTS: u16 = 30_000;

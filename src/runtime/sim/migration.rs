@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use super::faults::Plant;
 use super::network::Packet;
 use super::world::{SocketId, World};
-use crate::runtime::event::{CloseReason, ConnectionId, DetachedSocket, Event, SocketHandle};
-use crate::runtime::machine::Machine;
+use crate::event::{CloseReason, ConnectionId, DetachedSocket, Event, SocketHandle};
+use crate::machine::Machine;
 
 /// The bits of a connection id that name its socket. The bits above count its migrations.
 const SOCKET_BITS: u32 = 40;

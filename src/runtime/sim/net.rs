@@ -14,10 +14,10 @@ use tracing::debug_span;
 use super::network::Packet;
 use super::queue::EventQueue;
 use super::world::{Notice, START, SocketId, World};
-use crate::base::random::Random;
-use crate::base::{Span, Ticks};
-use crate::runtime::event::DialRefusal;
-use crate::runtime::machine::Machine;
+use crate::event::DialRefusal;
+use crate::machine::Machine;
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
 
 /// The connect timeout, as in the real driver.
 const DIAL_WAIT: Span = Span::seconds(1);

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use bytes::Bytes;
 
 use super::{DiskFaults, Net, World};
-use crate::base::{ByteCount, Now, ShardId, Span};
-use crate::runtime::event::{Actions, ConnectionId, Dial, DialTicket, Event, Receive, Send};
-use crate::runtime::machine::{Boot, Machine};
+use crate::event::{Actions, ConnectionId, Dial, DialTicket, Event, Receive, Send};
+use crate::machine::{Boot, Machine};
+use thalweg_base::{ByteCount, Now, ShardId, Span};
 
 const PIECE: usize = 1 << 20;
 const PIECES: usize = 8;

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use bytes::Bytes;
 
 use super::{DiskFaults, Net, NetworkFaults, World};
-use crate::base::random::Random;
-use crate::base::{ByteCount, Now, ShardId, Span, Ticks};
-use crate::runtime::event::{Actions, ConnectionId, Dial, DialTicket, Event, Receive, Send};
-use crate::runtime::machine::Machine;
+use crate::event::{Actions, ConnectionId, Dial, DialTicket, Event, Receive, Send};
+use crate::machine::Machine;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Now, ShardId, Span, Ticks};
 
 /// How often a machine sends to each peer, or dials it.
 const PACE: Span = Span::millis(5);

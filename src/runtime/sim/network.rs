@@ -5,10 +5,10 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 
-use crate::base::random::Random;
-use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::runtime::block::{Block, BlockPool};
-use crate::runtime::event::{ConnectionId, Event, Receive};
+use crate::block::{Block, BlockPool};
+use crate::event::{ConnectionId, Event, Receive};
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 
 /// A network's latency, window and fault rates.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 /// Events ordered by time, and for equal times by the order in which they were pushed. Events are
 /// large, so the heap holds only their slots.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::faults::Plant;
 use super::network::{Link, Packet};
 use super::world::{Due, ERRAND_DELAY_MAX, Notice, SocketId, World};
-use crate::base::{ShardId, Span, Ticks};
-use crate::runtime::event::{Actions, CloseReason, ConnectionId, Errand, Event};
-use crate::runtime::machine::Machine;
+use crate::event::{Actions, CloseReason, ConnectionId, Errand, Event};
+use crate::machine::Machine;
+use thalweg_base::{ShardId, Span, Ticks};
 
 /// How long a planted bug keeps a reply back, if no other overtakes it.
 const HELD_WAIT: Span = Span::millis(2);

@@ -13,12 +13,12 @@ use super::disk::SimDisk;
 use super::faults::{DiskFaults, Plant, Tally};
 use super::network::{Link, NetworkFaults, Packet};
 use super::queue::EventQueue;
-use crate::base::random::Random;
-use crate::base::{Now, ShardId, Span, Ticks, WallMs};
-use crate::runtime::block::BlockPool;
-use crate::runtime::disk::Ticket;
-use crate::runtime::event::{Actions, Bound, Dial, Event, ListenerId};
-use crate::runtime::machine::{Boot, Machine};
+use crate::block::BlockPool;
+use crate::disk::Ticket;
+use crate::event::{Actions, Bound, Dial, Event, ListenerId};
+use crate::machine::{Boot, Machine};
+use thalweg_base::random::Random;
+use thalweg_base::{Now, ShardId, Span, Ticks, WallMs};
 
 /// A client's end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -147,7 +147,7 @@ pub struct World<M: Machine> {
     /// and one turn then handles many events.
     pub turn_delay_max: Span,
     /// Maximum simulated duration of a low-priority task, such as a compaction step.
-    pub(crate) chore_delay_max: Span,
+    pub chore_delay_max: Span,
     /// Whether a send travels as one packet instead of one per piece, which is faster to simulate.
     pub merges_pieces: bool,
     pub(super) plant: Option<Plant>,
@@ -242,8 +242,8 @@ impl<M: Machine> World<M> {
     }
 
     /// Changes the number of shards while the process is down. New shards have empty disks.
-    #[cfg(test)]
-    pub(crate) fn set_shards(&mut self, shards: u16) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn set_shards(&mut self, shards: u16) {
         assert!(!self.is_up(), "the process is up");
         self.slots.truncate(shards.into());
         for number in self.slots.len() as u16..shards {

@@ -1,8 +1,8 @@
 //! The simulated `FileId::WRITE_BUFFER`: a file in the page cache that is never flushed.
 
 use super::file::SECTOR_BYTES;
-use crate::base::Position;
-use crate::base::random::Random;
+use thalweg_base::Position;
+use thalweg_base::random::Random;
 
 /// The kernel writes the file back before one write in this many.
 const WRITES_PER_WRITEBACK: u64 = 50;

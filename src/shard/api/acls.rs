@@ -1,15 +1,15 @@
 //! DescribeAcls, CreateAcls and DeleteAcls 1-3. There is no authorizer, so all operations are
 //! allowed. The responses match those of Kafka without an authorizer.
 
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::create_acls_response::AclCreationResult;
-use crate::wire::messages::delete_acls_response::DeleteAclsFilterResult;
-use crate::wire::messages::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_wire::messages::create_acls_response::AclCreationResult;
+use thalweg_wire::messages::delete_acls_response::DeleteAclsFilterResult;
+use thalweg_wire::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse,
 };
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 const CODE: i16 = ErrorCode::SecurityDisabled.code();
 

@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 
-use crate::runtime::ConnectionId;
-use crate::shard::clients::early_clients::OWN_SOFTWARE;
-use crate::shard::connection::client_library::Library;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::codes::BROKER_IDS_OF_NODES;
-use crate::wire::later::{Earlier, Meant};
-use crate::wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use crate::clients::early_clients::OWN_SOFTWARE;
+use crate::connection::client_library::Library;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::codes::BROKER_IDS_OF_NODES;
+use thalweg_wire::later::{Earlier, Meant};
+use thalweg_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 /// The highest version with a decoder. Error responses to later versions use it too.
 const DECODED_VERSION_MAX: i16 = 4;

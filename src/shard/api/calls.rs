@@ -2,27 +2,27 @@
 
 use std::collections::VecDeque;
 
-use crate::base::IdMap;
-use crate::base::limits::MESH_CALLS_MAX;
-use crate::replication::IsrChange;
-use crate::shard::api::configs::alter_configs::AlterConfigsCall;
-use crate::shard::api::fetch::FetchCall;
-use crate::shard::api::groups::GroupCall;
-use crate::shard::api::groups::find_coordinator::FindCoordinatorCall;
-use crate::shard::api::metadata::MetadataCall;
-use crate::shard::api::queries::QueryCall;
-use crate::shard::api::shares::fetch::ShareCall;
-use crate::shard::api::shares::groups::ShareGroupCall;
-use crate::shard::api::topics::create_partitions::CreatePartitionsCall;
-use crate::shard::api::topics::create_topics::CreateTopicsCall;
-use crate::shard::api::topics::delete_topics::DeleteTopicsCall;
-use crate::shard::api::topics::elect_leaders::ElectLeadersCall;
-use crate::shard::api::topics::reassignments::ReassignCall;
-use crate::shard::api::transactions::TransactionCall;
-use crate::shard::api::transactions::markers::MarkersCall;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::shard::timers::Token;
+use crate::api::configs::alter_configs::AlterConfigsCall;
+use crate::api::fetch::FetchCall;
+use crate::api::groups::GroupCall;
+use crate::api::groups::find_coordinator::FindCoordinatorCall;
+use crate::api::metadata::MetadataCall;
+use crate::api::queries::QueryCall;
+use crate::api::shares::fetch::ShareCall;
+use crate::api::shares::groups::ShareGroupCall;
+use crate::api::topics::create_partitions::CreatePartitionsCall;
+use crate::api::topics::create_topics::CreateTopicsCall;
+use crate::api::topics::delete_topics::DeleteTopicsCall;
+use crate::api::topics::elect_leaders::ElectLeadersCall;
+use crate::api::topics::reassignments::ReassignCall;
+use crate::api::transactions::TransactionCall;
+use crate::api::transactions::markers::MarkersCall;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use crate::timers::Token;
+use thalweg_base::IdMap;
+use thalweg_base::limits::MESH_CALLS_MAX;
+use thalweg_replication::IsrChange;
 
 use super::produce::call::ProduceCall;
 
@@ -169,7 +169,7 @@ impl Calls {
 
 impl Shard {
     /// Completes the call whose metadata proposal shard 0 has decided.
-    pub(in crate::shard) fn on_proposal_decided(&mut self, token: Token, outcomes: Vec<Outcome>) {
+    pub(crate) fn on_proposal_decided(&mut self, token: Token, outcomes: Vec<Outcome>) {
         match self.requests.calls.close(token) {
             Some(Call::Registration) => self.registered(&outcomes),
             Some(Call::Election) => self.leaders_elected(&outcomes),

@@ -2,15 +2,15 @@
 
 use std::fmt::Display;
 
-use crate::admin::AdminError;
-use crate::base::Quoted;
-use crate::cluster::Refusal;
-use crate::groups::GroupError;
-use crate::journal::JournalError;
-use crate::log::{ConfigError, LogError};
-use crate::txn::TxnError;
-use crate::wire::batch::BatchError;
-use crate::wire::{ErrorCode, StrBytes};
+use thalweg_admin::AdminError;
+use thalweg_base::Quoted;
+use thalweg_cluster::Refusal;
+use thalweg_groups::GroupError;
+use thalweg_journal::JournalError;
+use thalweg_log::{ConfigError, LogError};
+use thalweg_txn::TxnError;
+use thalweg_wire::batch::BatchError;
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// Error code and message, as replies carry them (Kafka's class of the same name).
 #[derive(Clone, Debug, PartialEq, Eq)]

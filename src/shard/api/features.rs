@@ -4,12 +4,12 @@
 //! stored as the broker configuration of a reserved node id, so that every Thalweg version can
 //! persist it.
 
-use crate::base::NodeId;
-use crate::cluster::{BrokerScope, EPOCH_BUMP_VERSION, Metadata};
-use crate::shard::machine::Shard;
-use crate::wire::StrBytes;
-use crate::wire::messages::ApiVersionsResponse;
-use crate::wire::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
+use crate::machine::Shard;
+use thalweg_base::NodeId;
+use thalweg_cluster::{BrokerScope, EPOCH_BUMP_VERSION, Metadata};
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::ApiVersionsResponse;
+use thalweg_wire::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 
 /// The reserved configuration scope that stores the feature levels.
 pub(super) const FEATURES: BrokerScope = BrokerScope::Node(NodeId(u16::MAX));
@@ -126,8 +126,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::ShardId;
-    use crate::cluster::{Command, Findings, METADATA_VERSION, NodeState, Registration};
+    use thalweg_base::ShardId;
+    use thalweg_cluster::{Command, Findings, METADATA_VERSION, NodeState, Registration};
 
     #[test]
     fn transaction_version_2_is_advertised_once_all_nodes_support_it() {

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::log::{Isolation, LeaderEpoch};
-use crate::wire::StrBytes;
+use thalweg_log::{Isolation, LeaderEpoch};
+use thalweg_wire::StrBytes;
 
 /// One resource of a request.
 #[derive(Debug, PartialEq, Eq)]

@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::cluster::{ChangeKind, Command};
-use crate::runtime::ConnectionId;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::txn::request::InitProducerId;
-use crate::txn::{Producer, TxnRequest};
-use crate::wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_cluster::{ChangeKind, Command};
+use thalweg_runtime::ConnectionId;
+use thalweg_txn::request::InitProducerId;
+use thalweg_txn::{Producer, TxnRequest};
+use thalweg_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 use super::calls::Call;
 use super::error::ApiError;
@@ -97,7 +97,7 @@ impl Shard {
     }
 
     /// Serves or fails the waiting requests after the controller's producer id block allocation.
-    pub(in crate::shard) fn on_producer_id_block(&mut self, outcomes: &[Outcome]) {
+    pub(crate) fn on_producer_id_block(&mut self, outcomes: &[Outcome]) {
         match outcomes.first() {
             Some(Ok(change)) => {
                 if let ChangeKind::ProducerIds { first, count } = change.kind {

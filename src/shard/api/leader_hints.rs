@@ -7,16 +7,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::{NodeId, Span};
-use crate::cluster::Uuid;
-use crate::runtime::ConnectionId;
-use crate::shard::api::produce::call::ProduceCall;
-use crate::shard::config::address::Endpoint;
-use crate::shard::machine::Shard;
-use crate::wire::ErrorCode;
-use crate::wire::fetch_reply::{FetchReply, LeaderAndEpoch};
-use crate::wire::messages::produce_response::{LeaderIdAndEpoch, NodeEndpoint};
-use crate::wire::messages::{ProduceResponse, fetch_response};
+use crate::api::produce::call::ProduceCall;
+use crate::config::address::Endpoint;
+use crate::machine::Shard;
+use thalweg_base::{NodeId, Span};
+use thalweg_cluster::Uuid;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::fetch_reply::{FetchReply, LeaderAndEpoch};
+use thalweg_wire::messages::produce_response::{LeaderIdAndEpoch, NodeEndpoint};
+use thalweg_wire::messages::{ProduceResponse, fetch_response};
 
 /// The maximum delay of a NOT_LEADER_OR_FOLLOWER response. Waiting longer would be no faster than
 /// the client's own metadata refresh.
@@ -48,7 +48,7 @@ impl Shard {
     }
 
     /// Sends the delayed Produce responses whose new leaders have taken over. Runs once per turn.
-    pub(in crate::shard) fn send_refusals(&mut self) {
+    pub(crate) fn send_refusals(&mut self) {
         for (until, call) in std::mem::take(&mut self.requests.refusals) {
             if self.awaits_new_leader(&call) && self.turn.now.ticks < until {
                 self.requests.refusals.push((until, call));

@@ -1,6 +1,6 @@
 //! Work that takes several turns, done in slices so that other requests are served in between.
 
-use crate::shard::machine::Shard;
+use crate::machine::Shard;
 
 use super::fetch::slices::LongFetches;
 use super::metadata::all::FullReplies;
@@ -33,7 +33,7 @@ impl LongWork {
 
 impl Shard {
     /// Runs one slice of one queue, round-robin, so that a small request waits for at most one.
-    pub(in crate::shard) fn continue_long_work(&mut self) {
+    pub(crate) fn continue_long_work(&mut self) {
         const KINDS: usize = 5;
         for _ in 0..KINDS {
             self.requests.long.kind = (self.requests.long.kind + 1) % KINDS;

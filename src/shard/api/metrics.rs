@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{Metric, Reading, Span, SpanHistogram};
-use crate::wire::ApiKey;
+use thalweg_base::{Metric, Reading, Span, SpanHistogram};
+use thalweg_wire::ApiKey;
 
 static REQUESTS: Metric = Metric::counter("thalweg_requests_total", "Decoded requests, by API.");
 static REQUEST_SECONDS: Metric = Metric::histogram(

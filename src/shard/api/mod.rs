@@ -45,16 +45,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::ShardId;
-use crate::base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
-use crate::cluster::{PartitionLocation, Topic};
-use crate::log::LogError;
-use crate::runtime::ConnectionId;
-use crate::shard::config::layout::Ids;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::obsolete::ObsoleteRequest;
-use crate::wire::{
+use crate::config::layout::Ids;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::ShardId;
+use thalweg_base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
+use thalweg_cluster::{PartitionLocation, Topic};
+use thalweg_log::LogError;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::obsolete::ObsoleteRequest;
+use thalweg_wire::{
     ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, StrBytes, WireError, later, old_admin,
     old_produce, reply, request,
 };
@@ -339,7 +339,7 @@ impl Shard {
                     .reply(context.connection, slot, pieces);
             }
             Err(error) => {
-                tracing::error!(?error, to = ?context.to, "cannot encode a reply");
+                thalweg_base::error!(?error, to = ?context.to, "cannot encode a reply");
                 let why = "its reply cannot be encoded";
                 self.clients
                     .connections
@@ -377,7 +377,7 @@ impl Shard {
     pub(super) fn find_topic(
         &self,
         name: &str,
-        id: crate::cluster::Uuid,
+        id: thalweg_cluster::Uuid,
     ) -> Result<&Arc<Topic>, ApiError> {
         let known = self.metadata.known();
         if id.is_nil() {

@@ -7,12 +7,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use crate::base::limits::ELEMENTS_PER_TURN_MAX;
-use crate::runtime::Errand;
-use crate::shard::api::queries::QueryCall;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, OffloadResult, Offloaded, RequestContext};
-use crate::wire::{Request, RequestHeader, StrBytes, WireError, request};
+use crate::api::queries::QueryCall;
+use crate::machine::Shard;
+use crate::message::{Message, OffloadResult, Offloaded, RequestContext};
+use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
+use thalweg_runtime::Errand;
+use thalweg_wire::{Request, RequestHeader, StrBytes, WireError, request};
 
 use super::{DECODER_PANICKED, has_large_response};
 
@@ -67,7 +67,7 @@ impl Shard {
         })));
     }
 
-    pub(in crate::shard) fn on_offload_done(&mut self, ended: Offloaded) {
+    pub(crate) fn on_offload_done(&mut self, ended: Offloaded) {
         let Offloaded {
             context,
             held,

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::Quoted;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::describe_client_quotas_request::ComponentData;
-use crate::wire::messages::describe_user_scram_credentials_response as scram;
-use crate::wire::messages::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::Quoted;
+use thalweg_wire::messages::describe_client_quotas_request::ComponentData;
+use thalweg_wire::messages::describe_user_scram_credentials_response as scram;
+use thalweg_wire::messages::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 use super::error::ApiError;
 use super::fields::{Named, dedup_by_name};

@@ -1,8 +1,8 @@
 //! A shard's request handling state that outlives a turn.
 
-use crate::base::Ticks;
-use crate::shard::workarounds::disconnect::Disconnects;
-use crate::wire::ApiSet;
+use crate::workarounds::disconnect::Disconnects;
+use thalweg_base::Ticks;
+use thalweg_wire::ApiSet;
 
 use super::calls::Calls;
 use super::fetch::sessions::Sessions;

@@ -1,12 +1,12 @@
 //! UpdateFeatures 0-2 (KIP-584): sets feature levels (see `features`), either all or none.
 
-use crate::base::Quoted;
-use crate::cluster::{Command, ConfigEdit, Edit};
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::update_features_request::FeatureUpdateKey;
-use crate::wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use crate::wire::{ErrorCode, reply};
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_base::Quoted;
+use thalweg_cluster::{Command, ConfigEdit, Edit};
+use thalweg_wire::messages::update_features_request::FeatureUpdateKey;
+use thalweg_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use thalweg_wire::{ErrorCode, reply};
 
 use super::calls::Call;
 use super::error::ApiError;
@@ -42,11 +42,7 @@ impl Shard {
     }
 
     /// Responds to UpdateFeatures once the controller has decided and all shards have applied it.
-    pub(in crate::shard) fn features_updated(
-        &mut self,
-        context: RequestContext,
-        outcomes: &[Outcome],
-    ) {
+    pub(crate) fn features_updated(&mut self, context: RequestContext, outcomes: &[Outcome]) {
         let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
         let error = refusal.map(ApiError::from);
         // Changing nothing is not an error.

@@ -14,26 +14,26 @@ mod snapshot;
 
 use std::sync::Arc;
 
-use crate::admin::group_config::GroupValues;
-use crate::base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
-use crate::base::{ShardId, Span};
-use crate::cluster::{
+use crate::clients::quotas::QuotaConfig;
+use crate::config::groups::EffectiveGroupConfig;
+use crate::machine::Shard;
+use crate::message::Message;
+use crate::metadata::topic_configs::TopicConfigs;
+use thalweg_admin::group_config::GroupValues;
+use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
+use thalweg_base::{ShardId, Span};
+use thalweg_cluster::{
     Change, ChangeKind, Metadata, PartitionLocation, ReplicaSet, Topic, TopicChange,
 };
-use crate::groups::OFFSETS_TOPIC;
-use crate::journal::JournalError;
-use crate::log::{LogError, SetNumber};
-use crate::shard::clients::quotas::QuotaConfig;
-use crate::shard::config::groups::EffectiveGroupConfig;
-use crate::shard::machine::Shard;
-use crate::shard::message::Message;
-use crate::shard::metadata::topic_configs::TopicConfigs;
-use crate::shares::SHARES_TOPIC;
-use crate::txn::TRANSACTIONS_TOPIC;
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_journal::JournalError;
+use thalweg_log::{LogError, SetNumber};
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
 
 impl Shard {
     /// Queues, applies and acknowledges metadata changes from shard 0.
-    pub(in crate::shard) fn changes_received(&mut self, changes: Vec<Change>) {
+    pub(crate) fn changes_received(&mut self, changes: Vec<Change>) {
         let at_once = self.metadata.changes.is_empty();
         self.metadata.changes.queue.extend(changes);
         if at_once {
@@ -42,12 +42,12 @@ impl Shard {
     }
 
     /// Applies one turn's slice of the queued metadata changes.
-    pub(in crate::shard) fn continue_changes(&mut self) {
+    pub(crate) fn continue_changes(&mut self) {
         self.apply_changes(PARTITIONS_CHANGED_PER_TURN_MAX);
     }
 
     /// Applies queued changes until they have touched `partitions` partitions.
-    pub(in crate::shard) fn apply_changes(&mut self, mut partitions: usize) {
+    pub(crate) fn apply_changes(&mut self, mut partitions: usize) {
         if self.metadata.changes.is_empty() {
             return;
         }
@@ -204,7 +204,7 @@ impl Shard {
             Ok(()) | Err(LogError::UnknownPartition) => {}
             // The node is stopping, or has logged the failure of its disk.
             Err(LogError::Journal(JournalError::Stopped)) => {}
-            Err(error) => tracing::error!(
+            Err(error) => thalweg_base::error!(
                 ?error,
                 topic = &*topic.name,
                 partition = place.partition,
@@ -257,7 +257,7 @@ impl Shard {
 impl Shard {
     /// Applies the broker and group configs of newly received metadata, before partitions are
     /// opened.
-    pub(in crate::shard) fn load_broker_configs(&mut self) {
+    pub(crate) fn load_broker_configs(&mut self) {
         self.metadata.topic_configs = TopicConfigs::new(self.metadata.broker_config(&self.config));
         self.apply_broker_limits();
         let known = self.metadata.known().into_iter();
@@ -292,7 +292,7 @@ impl Shard {
     ///
     /// Like Kafka, visits every topic and the partitions of those that change. This takes a few
     /// milliseconds for 100,000 partitions.
-    pub(in crate::shard) fn broker_configs_changed(&mut self) {
+    pub(crate) fn broker_configs_changed(&mut self) {
         let after = TopicConfigs::new(self.metadata.broker_config(&self.config));
         let before = std::mem::replace(&mut self.metadata.topic_configs, after);
         self.apply_broker_limits();
@@ -313,7 +313,7 @@ impl Shard {
     }
 
     /// Applies the broker-level connection quotas and producer id expiration.
-    pub(in crate::shard) fn apply_broker_limits(&mut self) {
+    pub(crate) fn apply_broker_limits(&mut self) {
         let broker = self.metadata.broker_config(&self.config);
         let quotas = QuotaConfig::new(broker, &self.clients.listeners.addresses);
         let expiration = broker.number("producer.id.expiration.ms");

@@ -4,16 +4,16 @@
 //! snapshot must have all the effects of the changes that it replaces, so they are
 //! derived here from the difference between the old metadata and the new.
 
-use crate::cluster::{Metadata, PartitionLocation, Topic, TopicChange};
-use crate::groups::OFFSETS_TOPIC;
-use crate::shard::machine::Shard;
-use crate::shares::SHARES_TOPIC;
-use crate::txn::TRANSACTIONS_TOPIC;
+use crate::machine::Shard;
+use thalweg_cluster::{Metadata, PartitionLocation, Topic, TopicChange};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
 
 impl Shard {
     /// Replaces the metadata of a shard that is serving. Returns false if its partitions could not
     /// be opened, and the process exits.
-    pub(in crate::shard) fn install_snapshot(&mut self, after: Metadata) -> bool {
+    pub(crate) fn install_snapshot(&mut self, after: Metadata) -> bool {
         self.finish_changes();
         let before = self.metadata.known.replace(after.clone());
         let before = before.unwrap_or_default();

@@ -7,12 +7,12 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::base::ShardId;
-use crate::runtime::{ConnectionId, ListenerId};
-use crate::shard::connection::{QuotaError, QuotaKey};
-use crate::shard::message::{Message, QuotaMessage};
-use crate::shard::timers::Timer;
-use crate::shard::turn::Turn;
+use crate::connection::{QuotaError, QuotaKey};
+use crate::message::{Message, QuotaMessage};
+use crate::timers::Timer;
+use crate::turn::Turn;
+use thalweg_base::ShardId;
+use thalweg_runtime::{ConnectionId, ListenerId};
 
 use super::Clients;
 use super::quotas::{MAX, PendingConnection, QUEUE_SECONDS_MAX, RATE};

@@ -1,6 +1,6 @@
 //! The per-turn limit on request decoding, shared by all connections.
 
-use crate::base::limits::{TURN_BYTES_MAX, TURN_REQUESTS_MAX};
+use thalweg_base::limits::{TURN_BYTES_MAX, TURN_REQUESTS_MAX};
 
 /// The requests and bytes decoded in the current turn.
 #[derive(Debug, Default)]

@@ -5,20 +5,20 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::{
+use crate::config::address::Addresses;
+use crate::config::{ConnectionLimits, ShardConfig};
+use crate::connection::request_memory::RequestMemory;
+use crate::connection::slots::Slot;
+use crate::connection::{Connection, Lingering, QuotaKey, Timeout};
+use crate::message::{Message, MigratingConnection};
+use crate::timers::{Timer, Timers};
+use crate::workarounds::Workaround;
+use thalweg_base::limits::{
     CONNECTIONS_PER_SHARD_MAX, HANDSHAKE_WAIT, IDLE_LOOK_WAIT_MIN, LINGER_BYTES_MAX, LINGER_WAIT,
     LISTENER_END_WAIT, SHORT_MEMORY_SILENCE, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
 };
-use crate::base::{IdMap, LogThrottle, Span, Ticks, limits};
-use crate::runtime::{Actions, ConnectionId, DetachedSocket};
-use crate::shard::config::address::Addresses;
-use crate::shard::config::{ConnectionLimits, ShardConfig};
-use crate::shard::connection::request_memory::RequestMemory;
-use crate::shard::connection::slots::Slot;
-use crate::shard::connection::{Connection, Lingering, QuotaKey, Timeout};
-use crate::shard::message::{Message, MigratingConnection};
-use crate::shard::timers::{Timer, Timers};
-use crate::shard::workarounds::Workaround;
+use thalweg_base::{IdMap, LogThrottle, Span, Ticks, limits};
+use thalweg_runtime::{Actions, ConnectionId, DetachedSocket};
 
 use super::reply_memory::ReplyMemory;
 
@@ -137,7 +137,7 @@ impl Connections {
     /// Removes a closed connection. Returns the quota to release, if the connection was admitted.
     pub fn closed(&mut self, id: ConnectionId) -> Option<QuotaKey> {
         let connection = self.remove(id)?;
-        tracing::debug!(peer = %connection.peer, "connection closed");
+        thalweg_base::debug!(peer = %connection.peer, "connection closed");
         connection.quota
     }
 
@@ -211,7 +211,7 @@ impl Connections {
         if connection.draining && !at_once || connection.closing {
             return;
         }
-        tracing::warn!(peer = %connection.peer, "closing the connection: {why}");
+        thalweg_base::warn!(peer = %connection.peer, "closing the connection: {why}");
         connection.close_gracefully();
         if at_once {
             connection.closing = true;
@@ -225,7 +225,7 @@ impl Connections {
         if let Some(connection) = self.map.get(&id)
             && self.warned.allow(now, WARNING_WAIT)
         {
-            tracing::warn!(peer = %connection.peer, "refusing a request: {why}");
+            thalweg_base::warn!(peer = %connection.peer, "refusing a request: {why}");
         }
     }
 
@@ -234,7 +234,7 @@ impl Connections {
         let Some(connection) = self.map.get_mut(&id).filter(|it| !it.closing) else {
             return;
         };
-        tracing::debug!(peer = %connection.peer, "closing the connection: its listener was closed");
+        thalweg_base::debug!(peer = %connection.peer, "closing the connection: its listener was closed");
         let at = now + LISTENER_END_WAIT;
         connection.drain_until(at);
         timers.set(at, Timer::Connection(id));
@@ -266,10 +266,10 @@ impl Connections {
         let peer = connection.peer;
         match why {
             Timeout::Idle | Timeout::HalfClosed | Timeout::Linger | Timeout::ListenerClosed => {
-                tracing::debug!(%peer, "closing the connection: {why}")
+                thalweg_base::debug!(%peer, "closing the connection: {why}")
             }
             Timeout::Handshake | Timeout::StalledSend => {
-                tracing::info!(%peer, "closing the connection: {why}");
+                thalweg_base::info!(%peer, "closing the connection: {why}");
             }
         }
         // Also applies to a closing connection, whose client may never read its last replies.

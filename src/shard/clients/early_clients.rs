@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::base::{ByteCount, Span, Ticks};
-use crate::runtime::event::Receive;
-use crate::runtime::{Actions, Block, BlockPool, ConnectionId, Send};
-use crate::wire::messages::ApiVersionsResponse;
-use crate::wire::{ErrorCode, Request, RequestHeader, reply, request};
+use thalweg_base::{ByteCount, Span, Ticks};
+use thalweg_runtime::event::Receive;
+use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Send};
+use thalweg_wire::messages::ApiVersionsResponse;
+use thalweg_wire::{ErrorCode, Request, RequestHeader, reply, request};
 
-use crate::shard::config::awaited::{AWAITED_TAG, Awaited};
-use crate::shard::connection::inbound::{Inbound, NextFrame};
-use crate::shard::message::Message;
+use crate::config::awaited::{AWAITED_TAG, Awaited};
+use crate::connection::inbound::{Inbound, NextFrame};
+use crate::message::Message;
 
 /// The maximum number of early clients, each of which stays for at most `REQUEST_TIMEOUT`.
 const CLIENTS_MAX: usize = 64;

@@ -8,15 +8,15 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::{KNOWN_CLIENTS_MAX, ONE_BROKER_WAIT};
-use crate::base::{Span, Ticks};
-use crate::runtime::ConnectionId;
-use crate::shard::connection::client_library::{Activity, Library, MetadataScope};
-use crate::shard::connection::view::ClientHints;
-use crate::shard::message::{ClientIdentity, ClientUpdate, Message, Observation, RequestContext};
-use crate::shard::turn::Turn;
-use crate::wire::messages::MetadataRequest;
-use crate::wire::{ApiKey, StrBytes};
+use crate::connection::client_library::{Activity, Library, MetadataScope};
+use crate::connection::view::ClientHints;
+use crate::message::{ClientIdentity, ClientUpdate, Message, Observation, RequestContext};
+use crate::turn::Turn;
+use thalweg_base::limits::{KNOWN_CLIENTS_MAX, ONE_BROKER_WAIT};
+use thalweg_base::{Span, Ticks};
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::messages::MetadataRequest;
+use thalweg_wire::{ApiKey, StrBytes};
 
 use super::Clients;
 
@@ -88,8 +88,8 @@ impl KnownClients {
     fn hints_for(&self, client: ClientIdentity, now: Ticks) -> ClientHints {
         let known = self.find(client);
         known.map_or_else(ClientHints::default, |known| ClientHints {
-            is_told_shards: known.sees_shards,
-            asks_every_broker: now < known.one_broker_until,
+            knows_shards: known.sees_shards,
+            queries_every_broker: now < known.one_broker_until,
         })
     }
 }
@@ -250,12 +250,12 @@ mod tests {
         assert!(
             clients
                 .hints_for(query.client, minute(120))
-                .asks_every_broker
+                .queries_every_broker
         );
         assert!(
             !clients
                 .hints_for(query.client, minute(161))
-                .asks_every_broker
+                .queries_every_broker
         );
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::base::Ticks;
-use crate::runtime::{Actions, Bind, ListenerId};
-use crate::shard::config::address::{Addresses, Listener};
-use crate::shard::message::Message;
-use crate::shard::turn::Turn;
+use crate::config::address::{Addresses, Listener};
+use crate::message::Message;
+use crate::turn::Turn;
+use thalweg_base::Ticks;
+use thalweg_runtime::{Actions, Bind, ListenerId};
 
 use super::Clients;
 
@@ -63,9 +63,9 @@ impl Listeners {
         for listener in after.iter().filter(is_new) {
             let (name, port) = (&listener.name, listener.port);
             for address in listener.bound.iter().map(|ip| SocketAddr::new(*ip, port)) {
-                tracing::info!("listener {name} is open on {address}");
+                thalweg_base::info!("listener {name} is open on {address}");
                 if !address.ip().is_loopback() {
-                    tracing::warn!(
+                    thalweg_base::warn!(
                         "{address} is reachable from other machines, and there is no \
                          authentication yet"
                     );
@@ -75,7 +75,7 @@ impl Listeners {
         let is_gone = |listener: &&Listener| after.iter().all(|it| it.id != listener.id);
         for listener in before.iter().filter(is_gone) {
             let (name, port) = (&listener.name, listener.port);
-            tracing::info!("listener {name} on port {port} is closed");
+            thalweg_base::info!("listener {name} on port {port} is closed");
         }
     }
 

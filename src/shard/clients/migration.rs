@@ -5,11 +5,11 @@
 //! carries socket and state to the target. Bytes that the client sends meanwhile stay in the
 //! socket's buffer, or travel along if they were received already.
 
-use crate::base::ShardId;
-use crate::runtime::{Actions, Block, ConnectionId, DetachedSocket};
-use crate::shard::connection::Connection;
-use crate::shard::message::{Message, MigratingConnection};
-use crate::shard::turn::Turn;
+use crate::connection::Connection;
+use crate::message::{Message, MigratingConnection};
+use crate::turn::Turn;
+use thalweg_base::ShardId;
+use thalweg_runtime::{Actions, Block, ConnectionId, DetachedSocket};
 
 use super::Clients;
 use super::admission::release_quota;
@@ -112,7 +112,7 @@ impl Clients {
         let Some(target) = target.filter(|_| !connection.draining && !self.is_stopping) else {
             return release_quota(connection.quota, turn);
         };
-        tracing::debug!(peer = %connection.peer, to = %target, "the connection moves");
+        thalweg_base::debug!(peer = %connection.peer, to = %target, "the connection moves");
         let migrating = Box::new(MigratingConnection { connection, socket });
         turn.send(target, Message::Migrate(migrating));
     }

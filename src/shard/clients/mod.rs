@@ -21,12 +21,12 @@ mod reply_memory;
 
 use std::net::SocketAddr;
 
-use crate::admin::InForce;
-use crate::runtime::{BlockPool, ConnectionId};
-use crate::shard::config::ShardConfig;
-use crate::shard::config::layout::Layout;
-use crate::shard::connection::view::View;
-use crate::shard::turn::Turn;
+use crate::config::ShardConfig;
+use crate::config::layout::Layout;
+use crate::connection::view::View;
+use crate::turn::Turn;
+use thalweg_admin::InForce;
+use thalweg_runtime::{BlockPool, ConnectionId};
 
 use admission::{acquire_quota, release_quota};
 use budget::Budget;

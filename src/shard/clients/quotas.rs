@@ -10,12 +10,12 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 
-use crate::admin::InForce;
-use crate::admin::broker_config::ip_limits;
-use crate::base::{ShardId, Ticks};
-use crate::runtime::{ConnectionId, ListenerId};
-use crate::shard::config::address::Addresses;
-use crate::shard::connection::{QuotaError, QuotaKey};
+use crate::config::address::Addresses;
+use crate::connection::{QuotaError, QuotaKey};
+use thalweg_admin::InForce;
+use thalweg_admin::broker_config::ip_limits;
+use thalweg_base::{ShardId, Ticks};
+use thalweg_runtime::{ConnectionId, ListenerId};
 
 use super::rate_limiter::RateLimiter;
 

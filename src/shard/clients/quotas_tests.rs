@@ -1,7 +1,7 @@
 use super::*;
-use crate::admin::{BrokerConfig, BrokerKey, ListenerKey};
-use crate::base::Span;
-use crate::shard::config::address::Listener;
+use crate::config::address::Listener;
+use thalweg_admin::{BrokerConfig, BrokerKey, ListenerKey};
+use thalweg_base::Span;
 const SECOND: u64 = Span::seconds(1).0;
 
 fn config(values: &[(&str, &str)]) -> QuotaConfig {

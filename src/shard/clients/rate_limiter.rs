@@ -4,7 +4,7 @@
 //! most one. Here the bucket refills at the configured rate and holds the tokens of ten seconds. It
 //! is kept as GCRA (the generic cell rate algorithm), whose whole state is one time.
 
-use crate::base::{Span, Ticks};
+use thalweg_base::{Span, Ticks};
 
 /// The bucket's capacity, as time at the configured rate: Kafka's defaults of `quota.window.num`
 /// and `quota.window.size.seconds`.

@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 
-use crate::base::limits::{
+use crate::connection::Connection;
+use crate::connection::inbound::{NextFrame, ReceiveBuffer};
+use crate::message::Message;
+use crate::timers::Timer;
+use crate::turn::Turn;
+use thalweg_base::limits::{
     REQUEST_BYTES_PER_TURN_MAX, REQUESTS_PER_CONNECTION_MAX, REQUESTS_PER_TURN_MAX,
     SHORT_MEMORY_SILENCE, UNSENT_BYTES_MAX,
 };
-use crate::base::{ByteCount, Ticks};
-use crate::runtime::event::Receive;
-use crate::runtime::{Actions, Block, ConnectionId};
-use crate::shard::connection::Connection;
-use crate::shard::connection::inbound::{NextFrame, ReceiveBuffer};
-use crate::shard::message::Message;
-use crate::shard::timers::Timer;
-use crate::shard::turn::Turn;
+use thalweg_base::{ByteCount, Ticks};
+use thalweg_runtime::event::Receive;
+use thalweg_runtime::{Actions, Block, ConnectionId};
 
 use super::Clients;
 

@@ -1,7 +1,7 @@
 //! The memory budget for Fetch replies of one shard.
 
-use crate::base::ByteCount;
-use crate::base::limits::{REPLY_BYTES_MIN, REPLY_MEMORY_SHARE};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{REPLY_BYTES_MIN, REPLY_MEMORY_SHARE};
 
 /// Bytes of batches that were read for a client and that its socket has not taken yet. The limit is
 /// that of requests, `request.memory.bytes`. A slow consumer holds its reply in memory, so a fetch

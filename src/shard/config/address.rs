@@ -3,10 +3,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::admin::{HostPort, ListenAt, covers};
-use crate::cluster::ListenerAddress;
-use crate::runtime::ListenerId;
-use crate::wire::StrBytes;
+use thalweg_admin::{HostPort, ListenAt, covers};
+use thalweg_cluster::ListenerAddress;
+use thalweg_runtime::ListenerId;
+use thalweg_wire::StrBytes;
 
 /// A host and a port, as clients see them.
 #[derive(Clone, Debug, PartialEq, Eq)]

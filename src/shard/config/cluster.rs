@@ -1,7 +1,7 @@
 //! The static cluster configuration of a node.
 
-use crate::base::NodeId;
-use crate::cluster::{ListenerAddress, Recovery};
+use thalweg_base::NodeId;
+use thalweg_cluster::{ListenerAddress, Recovery};
 
 /// The nodes of the cluster, and this node's identity among them.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ impl ClusterConfig {
     /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-    pub(in crate::shard) fn peer(&self, node: NodeId) -> Option<&Peer> {
+    pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.node == node)
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::admin::group_config::{GroupValues, ShareOffsetReset};
-use crate::base::Span;
-use crate::groups::{ConsumerConfig, StreamsConfig};
-use crate::log::Isolation;
-use crate::shares::ShareConfig;
+use thalweg_admin::group_config::{GroupValues, ShareOffsetReset};
+use thalweg_base::Span;
+use thalweg_groups::{ConsumerConfig, StreamsConfig};
+use thalweg_log::Isolation;
+use thalweg_shares::ShareConfig;
 
 use super::ShardConfig;
 

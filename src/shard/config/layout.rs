@@ -5,8 +5,8 @@
 //! served by the core that owns the partitions it asks for. `connection::view` decides who is shown
 //! which.
 
-use crate::admin::BrokerConfig;
-use crate::base::{NodeId, ShardId};
+use thalweg_admin::BrokerConfig;
+use thalweg_base::{NodeId, ShardId};
 
 /// The mapping of a node's shards to broker ids and ports (`listener.layout`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::limits::{ALIGN_BYTES, RESERVE_SEGMENTS, SEGMENT_BYTES, SMALL_SEGMENT_BYTES};
-use crate::base::{ByteCount, NodeId, ShardId, WallMs};
-use crate::cluster::Recovery;
-use crate::journal::Settings;
+use thalweg_base::limits::{ALIGN_BYTES, RESERVE_SEGMENTS, SEGMENT_BYTES, SMALL_SEGMENT_BYTES};
+use thalweg_base::{ByteCount, NodeId, ShardId, WallMs};
+use thalweg_cluster::Recovery;
+use thalweg_journal::Settings;
 
 /// The newest layout of a data directory that this version reads and writes.
 pub const FORMAT: u32 = 1;

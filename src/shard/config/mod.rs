@@ -15,18 +15,18 @@ pub mod manifest;
 
 use std::sync::Arc;
 
-use crate::admin::{BrokerConfig, Loggers, Site};
-use crate::base::limits::{
+use thalweg_admin::{BrokerConfig, Loggers, Site};
+use thalweg_base::limits::{
     FETCH_BYTES_MAX, FETCH_SESSIONS_MAX, FRAME_BYTES_MAX, IDLE_WAIT, LISTENER_IDS_MAX,
     PARTITIONS_PER_TOPIC_MAX, REQUEST_MEMORY_BYTES, REQUEST_MEMORY_BYTES_MIN,
 };
-use crate::base::{ByteCount, NodeId, ShardId, Span, WallMs};
-use crate::groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
-use crate::journal::Settings;
-use crate::log::PartitionsSettings;
-use crate::runtime::Watched;
-use crate::shares::ShareConfig;
-use crate::txn::TxnConfig;
+use thalweg_base::{ByteCount, NodeId, ShardId, Span, WallMs};
+use thalweg_groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
+use thalweg_journal::Settings;
+use thalweg_log::PartitionsSettings;
+use thalweg_runtime::Watched;
+use thalweg_shares::ShareConfig;
+use thalweg_txn::TxnConfig;
 
 use address::Addresses;
 use cluster::ClusterConfig;

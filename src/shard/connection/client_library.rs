@@ -7,8 +7,8 @@
 //! role, so it is inferred from how each library requests metadata. `tests/clients` verifies this
 //! against the real libraries.
 
-use crate::wire::ApiKey;
-use crate::wire::messages::MetadataRequest;
+use thalweg_wire::ApiKey;
+use thalweg_wire::messages::MetadataRequest;
 
 /// A client library that the broker recognizes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

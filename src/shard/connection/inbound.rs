@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 
-use crate::base::ByteCount;
-use crate::base::limits::{
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{
     FRAME_BUFFER_CLASSES, FRAME_BYTES_MAX, FRAME_BYTES_MAX_BUT_PRODUCE, SMALL_FRAME_BYTES,
 };
-use crate::runtime::{Block, BlockPool};
+use thalweg_runtime::{Block, BlockPool};
 
 use super::request_memory::FrameSize;
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::versions::APIS;
+use thalweg_wire::versions::APIS;
 
 /// Simulates the driver: delivers `bytes` in receives of at most `step` bytes, and collects the
 /// frames.

@@ -20,12 +20,12 @@ mod steering;
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT};
-use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::runtime::ListenerId;
-use crate::shard::config::address::Endpoint;
-use crate::shard::config::layout::Layout;
-use crate::shard::timers::Token;
+use crate::config::address::Endpoint;
+use crate::config::layout::Layout;
+use crate::timers::Token;
+use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT};
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_runtime::ListenerId;
 
 use inbound::Inbound;
 use outbound::Outbound;
@@ -363,7 +363,7 @@ mod tests {
     #[test]
     fn a_partially_received_request_counts_as_outstanding() {
         let mut memory = request_memory::RequestMemory::new(ByteCount::mib(1));
-        let frame = memory.begin_frame(crate::runtime::ConnectionId(1));
+        let frame = memory.begin_frame(thalweg_runtime::ConnectionId(1));
         let mut connection = opened();
         assert!(connection.awaits_only_data());
 

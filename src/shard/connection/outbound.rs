@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::base::Ticks;
-use crate::base::limits::SEND_BYTES_MAX;
-use crate::runtime::{ConnectionId, Send};
+use thalweg_base::Ticks;
+use thalweg_base::limits::SEND_BYTES_MAX;
+use thalweg_runtime::{ConnectionId, Send};
 
 /// The in-flight sends of one connection.
 #[derive(Debug, Default)]

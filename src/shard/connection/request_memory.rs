@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::ByteCount;
-use crate::runtime::ConnectionId;
+use thalweg_base::ByteCount;
+use thalweg_runtime::ConnectionId;
 
 /// The accounting for `request.memory.bytes`. When memory is exhausted, only the oldest partial
 /// frame keeps receiving; it completes and frees its memory, so there is no deadlock. Connections

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::Uuid;
+use thalweg_cluster::Uuid;
 
 /// A topic's id and a partition.
 type TopicIdPartition = (Uuid, i32);

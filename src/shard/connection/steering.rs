@@ -8,8 +8,8 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::{STEERING_REQUESTS, STEERING_WAIT};
-use crate::base::{ShardId, Ticks};
+use thalweg_base::limits::{STEERING_REQUESTS, STEERING_WAIT};
+use thalweg_base::{ShardId, Ticks};
 
 /// A sliding window over one connection's routed requests.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Steering {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Span;
+    use thalweg_base::Span;
 
     const HERE: ShardId = ShardId(0);
     const THERE: ShardId = ShardId(3);

@@ -3,7 +3,7 @@
 //! Producers and consumers see shards if their library connects per broker id; all other clients
 //! see nodes. Every response on the connection that contains a broker id follows this choice.
 
-use crate::shard::config::layout::Layout;
+use crate::config::layout::Layout;
 
 use super::client_library::{Activity, Library, MetadataScope, Role};
 
@@ -25,8 +25,8 @@ pub struct View {
 /// The client's behaviour on its other connections, from `known_clients`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientHints {
-    pub is_told_shards: bool,
-    pub asks_every_broker: bool,
+    pub knows_shards: bool,
+    pub queries_every_broker: bool,
 }
 
 impl View {
@@ -69,7 +69,8 @@ impl View {
             self.library().role(scope, self.activity, self.has_listed)
         };
         self.has_listed |= !matches!(scope, MetadataScope::Topics { .. });
-        let queries_all = self.activity == Activity::QueriesAllBrokers || hints.asks_every_broker;
+        let queries_all =
+            self.activity == Activity::QueriesAllBrokers || hints.queries_every_broker;
         // librdkafka fails its requests to a broker that a later reply lacks.
         let is_rdkafka = matches!(self.library(), Library::Rdkafka { .. });
         let keeps_shards = is_rdkafka && self.listed_shards == Some(true);
@@ -78,9 +79,7 @@ impl View {
             && match role {
                 Role::Worker => true,
                 Role::Observer => false,
-                Role::Unclear => {
-                    keeps_shards || hints.is_told_shards || self.layout.prefers_shards()
-                }
+                Role::Unclear => keeps_shards || hints.knows_shards || self.layout.prefers_shards(),
             };
         self.listed_shards = Some(sees_shards);
         sees_shards

@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::ApiKey;
+use thalweg_wire::ApiKey;
 
 const BROKERS: MetadataScope = MetadataScope::Brokers;
 const ALL: MetadataScope = MetadataScope::AllTopics;
@@ -100,11 +100,11 @@ fn a_client_that_queries_all_brokers_sees_one_from_then_on() {
 fn franz_go_is_classified_across_all_its_connections() {
     let mut view = view(Layout::Auto, FRANZ, "kgo");
     let worker = ClientHints {
-        is_told_shards: true,
-        asks_every_broker: false,
+        knows_shards: true,
+        queries_every_broker: false,
     };
     let admin = ClientHints {
-        asks_every_broker: true,
+        queries_every_broker: true,
         ..worker
     };
 

@@ -1,8 +1,8 @@
 //! The wake-up timer of a coordinator.
 
-use crate::base::Ticks;
-use crate::shard::timers::Timer;
-use crate::shard::turn::Turn;
+use crate::timers::Timer;
+use crate::turn::Turn;
+use thalweg_base::Ticks;
 
 /// A coordinator's next wake-up time. Shard timers cannot be cancelled, so one that was superseded
 /// by an earlier timer still fires.

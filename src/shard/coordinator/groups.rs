@@ -4,18 +4,18 @@
 //! A partition of `__consumer_offsets` is loaded when the shard first gets it (`loading`). Its
 //! records are appended like a producer's, so they become durable in order.
 
-use crate::base::random::Random;
-use crate::base::{IdMap, ShardId, WallMs};
-use crate::cluster::Topic;
-use crate::groups::{
+use crate::message::{Message, PartIndex, TransactionOf, Verification};
+use crate::timers::{Timer, Token};
+use crate::turn::Turn;
+use thalweg_base::random::Random;
+use thalweg_base::{IdMap, ShardId, WallMs};
+use thalweg_cluster::Topic;
+use thalweg_groups::{
     Caller, Effects, GroupConfig, GroupError, GroupRequest, Groups, OFFSETS_TOPIC, Write, WriteId,
 };
-use crate::journal::JournalError;
-use crate::log::LogError;
-use crate::shard::message::{Message, PartIndex, TransactionOf, Verification};
-use crate::shard::timers::{Timer, Token};
-use crate::shard::turn::Turn;
-use crate::wire::batch::BatchBuilder;
+use thalweg_journal::JournalError;
+use thalweg_log::LogError;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::alarm::Alarm;
 use super::loader::Loader;

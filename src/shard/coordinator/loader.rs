@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::base::limits::{BATCH_BYTES_MAX, GROUP_LOAD_BYTES};
-use crate::base::{IdMap, Span};
-use crate::cluster::{PartitionLocation, Topic};
-use crate::journal::{JournalError, StreamId};
-use crate::log::{FetchParams, Isolation, LogError, Offset};
-use crate::shard::message::{FetchPart, FetchedPart, Message, PartIndex, ShardFetch};
-use crate::shard::partitions::Owner;
-use crate::shard::timers::{Timer, Token};
-use crate::shard::turn::Turn;
-use crate::wire::batch::{BatchHeader, Marker, records};
+use crate::message::{FetchPart, FetchedPart, Message, PartIndex, ShardFetch};
+use crate::partitions::Owner;
+use crate::timers::{Timer, Token};
+use crate::turn::Turn;
+use thalweg_base::limits::{BATCH_BYTES_MAX, GROUP_LOAD_BYTES};
+use thalweg_base::{IdMap, Span};
+use thalweg_cluster::{PartitionLocation, Topic};
+use thalweg_journal::{JournalError, StreamId};
+use thalweg_log::{FetchParams, Isolation, LogError, Offset};
+use thalweg_wire::batch::{BatchHeader, Marker, records};
 
 /// The delay before a failed read is retried.
 const LOAD_RETRY: Span = Span::seconds(1);
@@ -241,7 +241,7 @@ impl Loader {
             }
             // No replica has the record; the ones after it are still loaded.
             Some((_, Err(LogError::Journal(error @ JournalError::Checksum { .. })))) => {
-                tracing::error!(
+                thalweg_base::error!(
                     ?error,
                     partition,
                     "skipped a damaged record of {topic}: committed offsets, members of a group or \
@@ -250,11 +250,11 @@ impl Loader {
                 from.plus(1)
             }
             Some((_, Err(LogError::Journal(error @ JournalError::Lost { end, .. })))) => {
-                tracing::error!(?error, partition, "{topic} may have lost records");
+                thalweg_base::error!(?error, partition, "{topic} may have lost records");
                 end.into()
             }
             Some((_, Err(error))) => {
-                tracing::error!(
+                thalweg_base::error!(
                     ?error,
                     partition,
                     "cannot read {topic}; what it holds is unavailable until a retry succeeds"
@@ -301,7 +301,7 @@ impl Loader {
             }
         }
         if unread > 0 {
-            tracing::warn!(
+            thalweg_base::warn!(
                 partition = slice.partition,
                 unread,
                 "skipped records of {} that this version cannot decode",

@@ -1,12 +1,12 @@
 //! Loads a partition of `__consumer_offsets` into its groups.
 
-use crate::cluster::{Metadata, PartitionLocation, Topic};
-use crate::groups::Effects;
-use crate::log::{Decided, LogError};
-use crate::shard::message::{FetchedPart, PartIndex};
-use crate::shard::partitions::Owner;
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
+use crate::message::{FetchedPart, PartIndex};
+use crate::partitions::Owner;
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_cluster::{Metadata, PartitionLocation, Topic};
+use thalweg_groups::Effects;
+use thalweg_log::{Decided, LogError};
 
 use super::groups::GroupCoordinator;
 use super::loader::LogEntry;

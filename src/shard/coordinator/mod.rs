@@ -18,15 +18,15 @@ mod loading;
 
 use bytes::Bytes;
 
-use crate::journal::StreamId;
-use crate::shard::message::{Message, PartIndex, ProducePart, TransactionOf};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
+use crate::message::{Message, PartIndex, ProducePart, TransactionOf};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_journal::StreamId;
+use thalweg_wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
 
 /// Logs a coordinator event at info level.
 fn log_event(line: impl std::fmt::Display) {
-    tracing::info!("{line}");
+    thalweg_base::info!("{line}");
 }
 
 /// Appends records to a partition of this shard. `Message::Produced` comes with the token once they

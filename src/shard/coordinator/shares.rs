@@ -1,17 +1,17 @@
 //! The share coordinator of a shard: performs the writes and sends the responses of `shares`.
 
-use crate::base::{IdMap, ShardId};
-use crate::cluster::{Metadata, PartitionLocation, Topic, Uuid};
-use crate::log::LogError;
-use crate::shard::message::{FetchedPart, Message, PartIndex, ShareMessage};
-use crate::shard::partitions::Owner;
-use crate::shard::timers::{Timer, Token};
-use crate::shard::turn::Turn;
-use crate::shares::{
+use crate::message::{FetchedPart, Message, PartIndex, ShareMessage};
+use crate::partitions::Owner;
+use crate::timers::{Timer, Token};
+use crate::turn::Turn;
+use thalweg_base::{IdMap, ShardId};
+use thalweg_cluster::{Metadata, PartitionLocation, Topic, Uuid};
+use thalweg_log::LogError;
+use thalweg_shares::{
     Caller, Effects, SHARES_TOPIC, ShareConfig, ShareError, ShareGroups, ShareRequest, Write,
     WriteId,
 };
-use crate::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::alarm::Alarm;
 use super::append;

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{IdMap, ShardId, Span, WallMs};
-use crate::cluster::{PartitionLocation, Topic};
-use crate::log::LogError;
-use crate::shard::message::{FetchedPart, Message, PartIndex, TxnMessage};
-use crate::shard::partitions::Owner;
-use crate::shard::timers::{Timer, Token};
-use crate::shard::turn::Turn;
-use crate::txn::request::Id;
-use crate::txn::{
+use crate::message::{FetchedPart, Message, PartIndex, TxnMessage};
+use crate::partitions::Owner;
+use crate::timers::{Timer, Token};
+use crate::turn::Turn;
+use thalweg_base::{IdMap, ShardId, Span, WallMs};
+use thalweg_cluster::{PartitionLocation, Topic};
+use thalweg_log::LogError;
+use thalweg_txn::request::Id;
+use thalweg_txn::{
     Caller, Effects, TRANSACTIONS_TOPIC, Transactions, TxnConfig, TxnError, TxnMarker, TxnRequest,
     Write, WriteId,
 };
-use crate::wire::batch::BatchBuilder;
+use thalweg_wire::batch::BatchBuilder;
 
 use super::alarm::Alarm;
 use super::append;
@@ -41,7 +41,7 @@ pub struct TransactionCoordinator {
     markers: BTreeMap<Token, TxnMarker>,
     /// Markers in flight, by transactional id and partition. A duplicate could end the next
     /// transaction.
-    in_flight: BTreeSet<(Id, crate::txn::request::TopicPartition)>,
+    in_flight: BTreeSet<(Id, thalweg_txn::request::TopicPartition)>,
     alarm: Alarm,
 }
 

@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
-use crate::base::{NodeId, ShardId};
-use crate::cluster::{
+use crate::message::{Message, Outbox, Outcome};
+use crate::timers::Token;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::{
     Change, Command, MetadataLog, MetadataOwner, ProposalToken, QuorumLog, Refusal, Settlement,
 };
-use crate::journal::{Journal, JournalError};
-use crate::log::LeaderEpoch;
-use crate::shard::message::{Message, Outbox, Outcome};
-use crate::shard::timers::Token;
+use thalweg_journal::{Journal, JournalError};
+use thalweg_log::LeaderEpoch;
 
 /// The log that commits metadata commands.
 enum Backend {

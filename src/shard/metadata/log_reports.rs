@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use super::start_position::StartPosition;
-use crate::base::{NodeId, ShardId, Span, Ticks};
-use crate::cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
-use crate::journal::{Journal, Sequence};
-use crate::log::{Partitions, SetNumber};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
+use thalweg_journal::{Journal, Sequence};
+use thalweg_log::{Partitions, SetNumber};
 
 /// The minimum interval between reports of the flushed position. Reports follow metadata changes,
 /// which occur at least once a minute. An ISR shrink triggers one immediately, because fewer

@@ -15,12 +15,12 @@ pub mod topic_configs;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::admin::InForce;
-use crate::base::{NodeId, ShardId, is_planted};
-use crate::cluster::timeouts::Timeouts;
-use crate::cluster::{Change, Metadata, PartitionLocation};
-use crate::log::LeaderEpoch;
-use crate::shard::config::ShardConfig;
+use crate::config::ShardConfig;
+use thalweg_admin::InForce;
+use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_cluster::timeouts::Timeouts;
+use thalweg_cluster::{Change, Metadata, PartitionLocation};
+use thalweg_log::LeaderEpoch;
 
 use log_reports::LogReports;
 use quorum_status::QuorumStatus;

@@ -1,7 +1,7 @@
 //! The status of the metadata quorum, as available on every shard.
 
-use crate::base::{NodeId, is_planted};
-use crate::cluster::QuorumLog;
+use thalweg_base::{NodeId, is_planted};
+use thalweg_cluster::QuorumLog;
 
 /// Shard 0's view of the quorum, which it broadcasts to the other shards on each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

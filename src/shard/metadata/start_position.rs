@@ -8,7 +8,7 @@
 //! The position is stored as the first index of the empty stream `StreamId::STARTS`: twice the
 //! write group, plus one while unreported, and plus two afterwards.
 
-use crate::journal::{Index, Journal, Sequence, StreamId};
+use thalweg_journal::{Index, Journal, Sequence, StreamId};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {

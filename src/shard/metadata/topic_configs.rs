@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::admin::InForce;
-use crate::cluster::Topic;
-use crate::log::{Conversion, Overrides, TopicConfig};
-use crate::wire::batch::Codec;
+use thalweg_admin::InForce;
+use thalweg_cluster::Topic;
+use thalweg_log::{Conversion, Overrides, TopicConfig};
+use thalweg_wire::batch::Codec;
 
 /// The broker's defaults for topics (`log.retention.ms` and so on).
 #[derive(Debug)]
@@ -22,12 +22,12 @@ impl TopicConfigs {
         let plain = TopicConfig::from_overrides(&defaults).or_else(|error| {
             // Values are validated when they are set. One that an older version accepted, or two
             // concurrent changes that contradict each other, must not prevent a start.
-            tracing::error!(%error, "ignoring the dynamic topic defaults: they are invalid");
+            thalweg_base::error!(%error, "ignoring the dynamic topic defaults: they are invalid");
             defaults = InForce::fixed(broker.fixed).topic_defaults();
             TopicConfig::from_overrides(&defaults)
         });
         let plain = plain.unwrap_or_else(|error| {
-            tracing::error!(%error, "ignoring the static topic defaults: they are invalid");
+            thalweg_base::error!(%error, "ignoring the static topic defaults: they are invalid");
             defaults.clear();
             TopicConfig::default()
         });
@@ -71,7 +71,7 @@ impl TopicConfigs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{BrokerConfig, BrokerKey};
+    use thalweg_admin::{BrokerConfig, BrokerKey};
 
     fn topic(overrides: &[(&str, &str)]) -> Topic {
         let pairs = overrides.iter();

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::base::{IdMap, ShardId, Ticks};
-use crate::log::{AckToken, Appended, LogError};
-use crate::shard::message::{Message, Outbox, PartIndex, QueryResult};
-use crate::shard::timers::Token;
+use crate::message::{Message, Outbox, PartIndex, QueryResult};
+use crate::timers::Token;
+use thalweg_base::{IdMap, ShardId, Ticks};
+use thalweg_log::{AckToken, Appended, LogError};
 
 /// A reply to a produce or query message whose partition results are not all complete.
 #[derive(Debug)]
@@ -285,8 +285,8 @@ impl Acks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::JournalError;
-    use crate::log::Offset;
+    use thalweg_journal::JournalError;
+    use thalweg_log::Offset;
 
     fn appended(offset: i64) -> Result<Appended, LogError> {
         Ok(Appended {

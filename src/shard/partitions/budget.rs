@@ -1,6 +1,6 @@
 //! Per-turn work limits for requests whose cost does not follow from their size.
 
-use crate::base::limits::{QUERIES_PER_TURN_MAX, TIME_WALK_BYTES_MAX};
+use thalweg_base::limits::{QUERIES_PER_TURN_MAX, TIME_WALK_BYTES_MAX};
 
 /// The cost of one timestamp search of the journal, in ordinary queries.
 const QUERIES_PER_SEARCH: usize = 20;

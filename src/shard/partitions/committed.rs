@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::crc::crc32c;
-use crate::journal::{Entry, Index, Journal, JournalError, StreamId, Term};
-use crate::log::PartitionFacts;
-use crate::runtime::Directory;
+use thalweg_base::crc::crc32c;
+use thalweg_journal::{Entry, Index, Journal, JournalError, StreamId, Term};
+use thalweg_log::PartitionFacts;
+use thalweg_runtime::Directory;
 
 use super::Owner;
 

@@ -1,11 +1,11 @@
 //! Drives log compaction: the shard picks the partitions, and another thread does the work.
 
-use crate::base::{ByteCount, Ticks};
-use crate::cluster::Metadata;
-use crate::log::{MapCapacity, RetentionTime, SetNumber, Worked};
-use crate::runtime::Errand;
-use crate::shard::message::Message;
-use crate::shard::turn::Turn;
+use crate::message::Message;
+use crate::turn::Turn;
+use thalweg_base::{ByteCount, Ticks};
+use thalweg_cluster::Metadata;
+use thalweg_log::{MapCapacity, RetentionTime, SetNumber, Worked};
+use thalweg_runtime::Errand;
 
 use super::Owner;
 
@@ -62,7 +62,7 @@ impl Owner {
                 Some(format!("{}-{}", topic.name, found.partition))
             });
             let (before, after) = (round.before, round.after);
-            tracing::debug!(
+            thalweg_base::debug!(
                 partition = place.as_deref().unwrap_or("deleted"),
                 until = round.learned.0,
                 records = before.records,

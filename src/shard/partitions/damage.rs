@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{NodeId, ShardId};
-use crate::cluster::Metadata;
-use crate::journal::{Damage, JournalError, LostRange, StreamId};
-use crate::log::LogError;
-use crate::replication::RepairEvent;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::Metadata;
+use thalweg_journal::{Damage, JournalError, LostRange, StreamId};
+use thalweg_log::LogError;
+use thalweg_replication::RepairEvent;
 
 use super::Owner;
 
@@ -43,7 +43,7 @@ impl Owner {
             return;
         }
         if let Some(names) = list(partitions.cut_short(), &names) {
-            tracing::error!(
+            thalweg_base::error!(
                 shard = %shard,
                 partitions = names,
                 "damage on disk may have destroyed the last records of these partitions; new \
@@ -51,7 +51,7 @@ impl Owner {
             );
         }
         if let Some(names) = list(partitions.unreadable(), &names) {
-            tracing::error!(
+            thalweg_base::error!(
                 shard = %shard,
                 partitions = names,
                 "the state of these partitions' idempotent producers is damaged: if a producer \
@@ -73,7 +73,7 @@ impl Owner {
         };
         let place = (topic.to_owned(), partition, end.0);
         if self.reported_damage.len() < REPORTED_MAX && self.reported_damage.insert(place) {
-            tracing::error!(
+            thalweg_base::error!(
                 topic,
                 partition,
                 first = first.0,
@@ -100,7 +100,7 @@ pub fn report_repairs(events: &[RepairEvent], metadata: &Metadata) {
                 first,
                 end,
                 source,
-            } => tracing::warn!(
+            } => thalweg_base::warn!(
                 partition = name_of(*stream, &names),
                 first = first.0,
                 last = end.0 - 1,
@@ -111,21 +111,21 @@ pub fn report_repairs(events: &[RepairEvent], metadata: &Metadata) {
                 stream,
                 first,
                 silent,
-            } => tracing::warn!(
+            } => thalweg_base::warn!(
                 partition = name_of(*stream, &names),
                 first = first.0,
                 nodes = ?silent.iter().map(|node| node.0).collect::<Vec<_>>(),
                 "damaged records wait for a repair: no replica that answers has them; bring the \
                  other nodes back"
             ),
-            RepairEvent::Gap { stream, range } => tracing::error!(
+            RepairEvent::Gap { stream, range } => thalweg_base::error!(
                 partition = name_of(*stream, &names),
                 first = range.first.0,
                 last = range.end.0 - 1,
                 seek_to = range.end.0,
                 "records are lost: no replica has an intact copy; {ADVICE}"
             ),
-            RepairEvent::EndUnconfirmed { stream, end } => tracing::error!(
+            RepairEvent::EndUnconfirmed { stream, end } => thalweg_base::error!(
                 partition = name_of(*stream, &names),
                 end = end.0,
                 "damage on several disks may have destroyed the last records of this partition; \
@@ -144,7 +144,7 @@ pub fn report_scrub(found: &[LostRange], metadata: &Metadata) {
     for lost in found {
         let (file, at) = (format!("{:08}.journal", lost.file.0), lost.at.0);
         if lost.stream.is_internal() {
-            tracing::error!(
+            thalweg_base::error!(
                 file,
                 at,
                 "the scrub found damaged metadata: a single node may not start again, so copy its \
@@ -153,7 +153,7 @@ pub fn report_scrub(found: &[LostRange], metadata: &Metadata) {
             );
             continue;
         }
-        tracing::error!(
+        thalweg_base::error!(
             partition = name_of(lost.stream, &names),
             first = lost.first.0,
             last = lost.end.0 - 1,
@@ -167,7 +167,7 @@ pub fn report_scrub(found: &[LostRange], metadata: &Metadata) {
 
 /// Logs that this shard has records of a partition that is missing from the metadata.
 pub fn report_lost_metadata(shard: ShardId, stream: StreamId) {
-    tracing::error!(
+    thalweg_base::error!(
         shard = %shard,
         stream = stream.0,
         "this shard holds records of a topic that the metadata does not know: the last changes \
@@ -180,7 +180,7 @@ pub fn report_lost_metadata(shard: ShardId, stream: StreamId) {
 
 /// Logs that this shard has records of a partition that the cluster's metadata does not have.
 pub fn report_stray_records(shard: ShardId, stream: StreamId) {
-    tracing::error!(
+    thalweg_base::error!(
         shard = %shard,
         stream = stream.0,
         "this shard holds records of a topic that the cluster does not know: this node was \
@@ -199,7 +199,7 @@ pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
     if !lost.is_empty()
         && let Some(partitions) = list(&lost, &names(metadata))
     {
-        tracing::error!(
+        thalweg_base::error!(
             partitions,
             "no replica of these partitions is known to have all of their records, so they have no \
              leader: 'thalweg cluster elect' shows what the other replicas have; if there are \
@@ -210,7 +210,7 @@ pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
 
 /// Logs that the node starts although the tail of the metadata log may be lost.
 pub fn report_lost_changes() {
-    tracing::error!(
+    thalweg_base::error!(
         "damage on disk may have destroyed the last changes of the metadata: see whether \
          topics and configurations that were changed in the last minute before the stop are \
          as they should be"
@@ -223,7 +223,7 @@ fn report_one(damage: &Damage, names: &BTreeMap<StreamId, String>, advice: &str)
         format!("{name} offsets {} to {}", end.0, next.0 - 1)
     });
     let offsets: Vec<String> = offsets.take(NAMED_MAX).collect();
-    tracing::error!(
+    thalweg_base::error!(
         file = format!("{:08}.journal", damage.file.0),
         at = damage.at.0,
         gone = damage.gone,

@@ -1,11 +1,11 @@
 //! The owner's side of a fetch: reads batches and registers waits for new ones.
 
-use crate::base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
-use crate::base::{ByteCount, ShardId};
-use crate::journal::{ReadDone, Slice, StreamId};
-use crate::log::{LogError, Offset};
-use crate::shard::message::{FetchPart, FetchedPart, Message, Outbox, ShardFetch, Wait};
-use crate::shard::timers::Token;
+use crate::message::{FetchPart, FetchedPart, Message, Outbox, ShardFetch, Wait};
+use crate::timers::Token;
+use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
+use thalweg_base::{ByteCount, ShardId};
+use thalweg_journal::{ReadDone, Slice, StreamId};
+use thalweg_log::{LogError, Offset};
 
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
 use super::{Owner, wait_token, watch_token};

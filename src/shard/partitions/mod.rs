@@ -24,18 +24,18 @@ pub mod unverified;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::{Now, ShardId, Span, Ticks, is_planted};
-use crate::journal::{Journal, JournalError, ReadDone, StreamId};
-use crate::log::{
+use crate::message::{Message, Outbox};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
+use thalweg_journal::{Journal, JournalError, ReadDone, StreamId};
+use thalweg_log::{
     AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions,
     RetentionClock, Round, Settled, TimestampSampler, WatchToken,
 };
-use crate::replication::ShardStorage;
-use crate::replication::replicator::FIRST_READ;
-use crate::runtime::{DiskDone, DiskOp};
-use crate::shard::message::{Message, Outbox};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
+use thalweg_replication::ShardStorage;
+use thalweg_replication::replicator::FIRST_READ;
+use thalweg_runtime::{DiskDone, DiskOp};
 
 use acks::Acks;
 use budget::Budget;

@@ -3,9 +3,9 @@
 //! A search ends by scanning one batch, which may need decompression. `Budget` limits the bytes
 //! scanned per turn.
 
-use crate::journal::{ReadDone, StreamId};
-use crate::log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
-use crate::shard::message::{ListOffsetsQuery, Outbox, QueryPart, QueryResult};
+use crate::message::{ListOffsetsQuery, Outbox, QueryPart, QueryResult};
+use thalweg_journal::{ReadDone, StreamId};
+use thalweg_log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
 
 use super::Owner;
 use super::acks::ReplyId;

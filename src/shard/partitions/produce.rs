@@ -2,16 +2,16 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::PRODUCE_BYTES_PER_TURN_MAX;
-use crate::base::{Now, ShardId, Span, Ticks, is_planted};
-use crate::journal::JournalError;
-use crate::log::{
+use crate::message::{AckWait, Outbox, ProducePart};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
+use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
+use thalweg_journal::JournalError;
+use thalweg_log::{
     AckToken, Append, Appended, FirstSequence, LeaderEpoch, LogError, Offset, RecordCheck,
 };
-use crate::runtime::ConnectionId;
-use crate::shard::message::{AckWait, Outbox, ProducePart};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
+use thalweg_runtime::ConnectionId;
 
 use super::Owner;
 use super::acks::ReplyId;
@@ -343,13 +343,13 @@ impl Owner {
     fn note_full(&mut self, error: Option<&LogError>) {
         let full = matches!(error, Some(LogError::Journal(JournalError::Full)));
         if full && !self.full {
-            tracing::error!(
+            thalweg_base::error!(
                 "the disk of the data directory is full: producers get KAFKA_STORAGE_ERROR until \
                  there is space; delete topics, shorten their retention or delete other files"
             );
         }
         if self.full && error.is_none() {
-            tracing::info!("the disk has free space again; producers are served");
+            thalweg_base::info!("the disk has free space again; producers are served");
         }
         self.full = full || self.full && error.is_some();
     }

@@ -3,13 +3,13 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::LONG_SEARCHES_MAX;
-use crate::base::{Now, ShardId};
-use crate::journal::JournalError;
-use crate::log::LogError;
-use crate::shard::message::{PartitionQuery, QueryPart, QueryResult, ShardQuery};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
+use crate::message::{PartitionQuery, QueryPart, QueryResult, ShardQuery};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::limits::LONG_SEARCHES_MAX;
+use thalweg_base::{Now, ShardId};
+use thalweg_journal::JournalError;
+use thalweg_log::LogError;
 
 use super::Owner;
 use super::acks::ReplyId;

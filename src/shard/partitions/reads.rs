@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use crate::base::ShardId;
-use crate::journal::ReadToken;
-use crate::log::{LogError, Offset, OffsetSearch};
-use crate::shard::message::{FetchedPart, PartIndex};
-use crate::shard::timers::Token;
+use crate::message::{FetchedPart, PartIndex};
+use crate::timers::Token;
+use thalweg_base::ShardId;
+use thalweg_journal::ReadToken;
+use thalweg_log::{LogError, Offset, OffsetSearch};
 
 use super::acks::ReplyId;
 

@@ -14,10 +14,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::limits::REFUSALS_MAX;
-use crate::base::{Span, Ticks};
-use crate::journal::{JournalError, StreamId};
-use crate::log::{LeaderEpoch, LogError};
+use thalweg_base::limits::REFUSALS_MAX;
+use thalweg_base::{Span, Ticks};
+use thalweg_journal::{JournalError, StreamId};
+use thalweg_log::{LeaderEpoch, LogError};
 
 /// How long a refusal is remembered. A producer that has not resent the batch within Java's default
 /// `request.timeout.ms` has given it up.

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::base::limits::TOPIC_HISTORY_MAX;
-use crate::journal::StreamId;
+use thalweg_base::limits::TOPIC_HISTORY_MAX;
+use thalweg_journal::StreamId;
 
 /// The deletions of topics that a shard has seen since it started, or since it last forgot them.
 #[derive(Debug, Default)]

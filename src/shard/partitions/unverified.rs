@@ -13,11 +13,11 @@
 
 use std::collections::VecDeque;
 
-use crate::log::LogError;
-use crate::shard::message::{Message, ProducePart, TxnMessage, Verification};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::txn::{Producer, TxnRequest};
+use crate::message::{Message, ProducePart, TxnMessage, Verification};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_log::LogError;
+use thalweg_txn::{Producer, TxnRequest};
 
 use super::Owner;
 use super::produce::{Origin, PendingProduce};

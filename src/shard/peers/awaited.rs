@@ -1,7 +1,7 @@
 //! The peers that this node is waiting for, and when to log them.
 
-use crate::base::{LogThrottle, Now, Span, Ticks};
-use crate::shard::config::awaited::Awaited;
+use crate::config::awaited::Awaited;
+use thalweg_base::{LogThrottle, Now, Span, Ticks};
 
 use super::Peers;
 

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use super::connection::Stage;
 use super::handshake::Hello;
 use super::{LINK_SILENCE_MAX, LinkEvent, Peers};
-use crate::base::plant::is_planted;
-use crate::base::{NodeId, Span, Ticks};
-use crate::runtime::ConnectionId;
-use crate::shard::connection::peer_frames::PeerFrameType;
+use crate::connection::peer_frames::PeerFrameType;
+use thalweg_base::plant::is_planted;
+use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_runtime::ConnectionId;
 
 /// A process that is rejected for this long exits. A restarted node is rejected for at most
 /// `LINK_SILENCE_MAX`.
@@ -107,7 +107,7 @@ impl Peers {
         let are_both_alive = contact.link.is_some() && contact.alive_at > refused_since;
         if are_both_alive && self.may_warn(other.from, now) {
             let from = self.connections.get(&id).and_then(|it| it.from);
-            tracing::error!(
+            thalweg_base::error!(
                 node = other.from.0,
                 from = from.map(|address| address.to_string()),
                 "rejected a second process with this node id while the first is alive. Either it \

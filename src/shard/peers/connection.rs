@@ -4,14 +4,15 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
+use super::fragments::LINK_FRAME_BYTES_MAX;
 use super::fragments::{self, Reassembly};
 use super::handshake::{Hello, Purpose};
 use super::round_trips::RoundTrips;
-use crate::base::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX, LINK_FRAME_BYTES_MAX};
-use crate::base::{NodeId, ShardId, Ticks};
-use crate::runtime::{ConnectionId, Send};
-use crate::shard::connection::inbound::Inbound;
-use crate::shard::connection::outbound::Outbound;
+use crate::connection::inbound::Inbound;
+use crate::connection::outbound::Outbound;
+use thalweg_base::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
+use thalweg_base::{NodeId, ShardId, Ticks};
+use thalweg_runtime::{ConnectionId, Send};
 
 /// The handshake state of a peer connection.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The link and liveness state of a peer.
 
-use crate::base::{LogThrottle, ShardId, Span, Ticks};
-use crate::runtime::ConnectionId;
+use thalweg_base::{LogThrottle, ShardId, Span, Ticks};
+use thalweg_runtime::ConnectionId;
 
 use super::claim::Claim;
 

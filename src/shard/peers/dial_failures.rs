@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Span, Ticks};
 
 /// How long dial failures go unlogged, since they are normal during a start or restart.
 const GRACE: Span = Span::seconds(3);

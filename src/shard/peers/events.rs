@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{LogThrottle, NodeId, ShardId, Span, Ticks};
-use crate::cluster::{Membership, Metadata, NodeState, ReplicaSet};
+use thalweg_base::{LogThrottle, NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::{Membership, Metadata, NodeState, ReplicaSet};
 
 use super::contact::Contact;
 
@@ -95,13 +95,13 @@ impl MembershipLog {
 
     pub fn link_ended(&mut self, node: NodeId, now: Ticks) {
         if !self.is_quiet && self.should_log_down(node, now) {
-            tracing::info!("the link to node {} has ended", node.0);
+            thalweg_base::info!("the link to node {} has ended", node.0);
         }
     }
 
     pub fn link_began(&mut self, node: NodeId) {
         if !self.is_quiet && self.should_log_up(node) {
-            tracing::info!("there is a link to node {} again", node.0);
+            thalweg_base::info!("there is a link to node {} again", node.0);
         }
     }
 

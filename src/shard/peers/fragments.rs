@@ -4,8 +4,16 @@
 
 use bytes::Bytes;
 
-use crate::base::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::shard::connection::peer_frames::PeerFrameType;
+use crate::connection::peer_frames::PeerFrameType;
+use thalweg_base::limits::LINK_MESSAGE_BYTES_MAX;
+use thalweg_base::{ByteCount, limits};
+
+/// The largest unfragmented frame. Unit tests use a small one, so that their snapshots exceed it.
+pub const LINK_FRAME_BYTES_MAX: ByteCount = if cfg!(test) {
+    ByteCount::kib(2)
+} else {
+    limits::LINK_FRAME_BYTES_MAX
+};
 
 pub(super) const FRAGMENT: u8 = PeerFrameType::Fragment as u8;
 const HEADER_BYTES: usize = 2;

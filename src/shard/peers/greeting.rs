@@ -9,9 +9,9 @@ use super::connection::{Role, Stage};
 use super::handshake::{Hello, Purpose, invalid_hello_reason, is_proven, prove, split_response};
 use super::probe::{encode_peers, request_for_peers};
 use super::{LinkEvent, Peers};
-use crate::base::{NodeId, ShardId, Ticks, is_planted};
-use crate::runtime::ConnectionId;
-use crate::shard::turn::Turn;
+use crate::turn::Turn;
+use thalweg_base::{NodeId, ShardId, Ticks, is_planted};
+use thalweg_runtime::ConnectionId;
 
 /// Why a handshake failed, for the log.
 type HandshakeError = &'static str;

@@ -4,10 +4,10 @@
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
-use crate::base::NodeId;
-use crate::base::limits::GREETING_BYTES_MAX;
-use crate::cluster::quorum::{In, Out};
-use crate::shard::config::cluster::ClusterConfig;
+use crate::config::cluster::ClusterConfig;
+use thalweg_base::NodeId;
+use thalweg_base::limits::GREETING_BYTES_MAX;
+use thalweg_cluster::quorum::{In, Out};
 
 /// The first bytes of a hello, which include the peer protocol version.
 const MAGIC: u32 = 0x4857_4701;

@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::connection::Role;
 use super::{LINK_SILENCE_MAX, Peers};
-use crate::base::limits::FOLLOWER_TIMEOUT;
-use crate::base::{NodeId, ShardId, Span, Ticks};
-use crate::runtime::ConnectionId;
-use crate::shard::connection::peer_frames::PeerFrameType;
+use crate::connection::peer_frames::PeerFrameType;
+use thalweg_base::limits::FOLLOWER_TIMEOUT;
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_runtime::ConnectionId;
 
 /// A heartbeat, sent on every connection. The version of the sender's metadata follows.
 pub(super) const HEARTBEAT: u8 = PeerFrameType::Heartbeat as u8;

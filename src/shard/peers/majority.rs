@@ -8,7 +8,7 @@
 
 use super::Peers;
 use super::contact::Contact;
-use crate::base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Span, Ticks};
 
 /// The equivalent of `broker.session.timeout.ms`; matches the controller's `SILENCE_MAX`.
 const SESSION_TIMEOUT: Span = Span::millis(1_500);

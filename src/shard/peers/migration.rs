@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use super::Peers;
 use super::connection::{PeerConnection, Stage};
-use crate::base::ShardId;
-use crate::runtime::{Actions, ConnectionId, DetachedSocket};
-use crate::shard::message::{Message, MigratingPeer};
-use crate::shard::turn::Turn;
+use crate::message::{Message, MigratingPeer};
+use crate::turn::Turn;
+use thalweg_base::ShardId;
+use thalweg_runtime::{Actions, ConnectionId, DetachedSocket};
 
 /// The connections that are leaving this shard, or arriving on it.
 #[derive(Debug, Default)]

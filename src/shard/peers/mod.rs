@@ -21,7 +21,7 @@ mod connection;
 pub mod contact;
 mod dial_failures;
 pub mod events;
-mod fragments;
+pub(crate) mod fragments;
 mod greeting;
 pub mod handshake;
 pub mod heartbeat;
@@ -37,15 +37,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
-use crate::runtime::event::Receive;
-use crate::runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
-use crate::shard::config::cluster::ClusterConfig;
-use crate::shard::connection::inbound::NextFrame;
-use crate::shard::connection::peer_frames::is_control;
-use crate::shard::message::Message;
-use crate::shard::timers::Timer;
-use crate::shard::turn::Turn;
+use crate::config::cluster::ClusterConfig;
+use crate::connection::inbound::NextFrame;
+use crate::connection::peer_frames::is_control;
+use crate::message::Message;
+use crate::timers::Timer;
+use crate::turn::Turn;
+use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
+use thalweg_runtime::event::Receive;
+use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
 
 use claim::{DUPLICATE_NODE, DuplicateRejection};
 use connection::{PeerConnection, Role, Stage};
@@ -106,7 +106,7 @@ pub struct Peers {
     pub refused: Option<DuplicateRejection>,
     /// A log throttle for each reason to reject a connection.
     refusals: BTreeMap<&'static str, LogThrottle>,
-    out: Vec<crate::runtime::Send>,
+    out: Vec<thalweg_runtime::Send>,
     close: Vec<ConnectionId>,
     dials_out: Vec<Dial>,
     pub events: Vec<LinkEvent>,
@@ -266,7 +266,7 @@ impl Peers {
                 let is_expected = refusal.nobody_listens && contact.has_left;
                 let is_logged = self.shard == ShardId::ZERO && !is_expected;
                 if is_logged && self.dial_failures.failed(node, &refusal.words, now) {
-                    tracing::warn!("cannot reach node {}: {}", node.0, refusal.words);
+                    thalweg_base::warn!("cannot reach node {}: {}", node.0, refusal.words);
                 }
                 if refusal.nobody_listens && !contact.has_ended && contact.link.is_none() {
                     contact.has_ended = true;
@@ -371,10 +371,10 @@ impl Peers {
     fn refuse(&mut self, id: ConnectionId, dialled: Option<NodeId>, why: &'static str, now: Ticks) {
         match (dialled, self.connections.get(&id).and_then(|it| it.from)) {
             (Some(node), _) if self.may_warn(node, now) => {
-                tracing::warn!("there is no link to node {}: {why}", node.0);
+                thalweg_base::warn!("there is no link to node {}: {why}", node.0);
             }
             (None, Some(from)) if self.may_log_refusal(why, now) => {
-                tracing::warn!("{from} is refused at the port for other nodes: {why}");
+                thalweg_base::warn!("{from} is refused at the port for other nodes: {why}");
             }
             _ => {}
         }

@@ -7,9 +7,9 @@
 //! two different nodes.
 
 use super::handshake::{Hello, Proof, Purpose, is_proven, prove, split_response};
-use crate::base::NodeId;
-use crate::cluster::quorum::{In, Out};
-use crate::shard::config::cluster::Peer;
+use crate::config::cluster::Peer;
+use thalweg_base::NodeId;
+use thalweg_cluster::quorum::{In, Out};
 
 /// The length of an encoded `Purpose::Link`.
 const PURPOSE_BYTES: usize = 1;

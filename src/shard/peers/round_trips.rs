@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use crate::base::limits::FOLLOWER_TIMEOUT;
-use crate::base::{Span, Ticks};
+use thalweg_base::limits::FOLLOWER_TIMEOUT;
+use thalweg_base::{Span, Ticks};
 
 /// The recent pings of one connection.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! The peers that are silent or suspected to have failed, as needed for Metadata responses.
 
 use super::Peers;
-use crate::base::{NodeId, Ticks};
+use thalweg_base::{NodeId, Ticks};
 
 impl Peers {
     /// Returns whether a node that is being fenced fell silent, as opposed to closing its link.

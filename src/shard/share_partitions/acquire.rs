@@ -1,20 +1,18 @@
 //! Reads records from the log and acquires them for a share group member.
 
-use crate::base::limits::SHARE_READ_BYTES;
-use crate::journal::Slice;
-use crate::log::{Aborted, FetchParams, LogError, Offset};
-use crate::shard::message::{
-    AcquireError, FetchPart, FetchedPart, Message, PartIndex, ShardFetch, Wait,
-};
-use crate::shard::partitions::Owner;
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::shares::{Acquired, Acquirer, LogBatch};
-use crate::wire::batch::BatchHeader;
+use crate::message::{AcquireError, FetchPart, FetchedPart, Message, PartIndex, ShardFetch, Wait};
+use crate::partitions::Owner;
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::limits::SHARE_READ_BYTES;
+use thalweg_journal::Slice;
+use thalweg_log::{Aborted, FetchParams, LogError, Offset};
+use thalweg_shares::{Acquired, Acquirer, LogBatch};
+use thalweg_wire::batch::BatchHeader;
 
 use super::pending_fetch::{PendingFetch, Stage};
 use super::{Caller, SharePartitionManager, part_index};
-use crate::base::ByteCount;
+use thalweg_base::ByteCount;
 
 /// The wait condition of a share fetch: any new record ends it.
 const WAIT: Wait = Wait {

@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::limits::SHARE_READ_BYTES;
-use crate::base::{Span, Ticks};
-use crate::log::{FetchParams, Isolation, LogError, Offset};
-use crate::shard::message::{
+use crate::message::{
     DeadLetterBatch, DeadLetterRecord, FetchPart, FetchedPart, Message, PartIndex, ShardFetch,
     ShareMessage,
 };
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::shares::{ArchivingRange, ShareResponse};
-use crate::wire::batch::records;
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::limits::SHARE_READ_BYTES;
+use thalweg_base::{Span, Ticks};
+use thalweg_log::{FetchParams, Isolation, LogError, Offset};
+use thalweg_shares::{ArchivingRange, ShareResponse};
+use thalweg_wire::batch::records;
 
 use super::{Key, SharePartitionManager, part_index};
 
@@ -144,7 +144,7 @@ impl SharePartitionManager {
         let letters = Box::new(letters);
         turn.send(
             turn.shard_id,
-            Message::Share(ShareMessage::Bury { token, letters }),
+            Message::Share(ShareMessage::WriteDeadLetters { token, letters }),
         );
     }
 

@@ -19,17 +19,17 @@ mod state;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::admin::group_config::ShareOffsetReset;
-use crate::base::{ByName, IdMap, ShardId, Span, Ticks};
-use crate::journal::StreamId;
-use crate::log::{LogError, OffsetSpec};
-use crate::shard::config::groups::SharePartitionConfig;
-use crate::shard::coordinator::alarm::Alarm;
-use crate::shard::message::{AcquireError, AcquireRequest, Message, PartIndex, ShareMessage};
-use crate::shard::partitions::Owner;
-use crate::shard::timers::{Timer, Token};
-use crate::shard::turn::Turn;
-use crate::shares::{ShareConfig, ShareError, ShareResponse};
+use crate::config::groups::SharePartitionConfig;
+use crate::coordinator::alarm::Alarm;
+use crate::message::{AcquireError, AcquireRequest, Message, PartIndex, ShareMessage};
+use crate::partitions::Owner;
+use crate::timers::{Timer, Token};
+use crate::turn::Turn;
+use thalweg_admin::group_config::ShareOffsetReset;
+use thalweg_base::{ByName, IdMap, ShardId, Span, Ticks};
+use thalweg_journal::StreamId;
+use thalweg_log::{LogError, OffsetSpec};
+use thalweg_shares::{ShareConfig, ShareError, ShareResponse};
 
 use pending_fetch::{PendingFetch, Stage};
 use state::SharePartitionState;
@@ -166,7 +166,7 @@ impl SharePartitionManager {
         let keys = fetch.keys();
         let should_wake = fetch.is_woken || self.releases(&keys) != fetch.releases;
         let places = fetch.request.parts.iter().map(|part| part.place);
-        let message = ShareMessage::Lent {
+        let message = ShareMessage::Acquired {
             token: caller.1,
             parts: places.zip(fetch.replies).collect(),
             waits,

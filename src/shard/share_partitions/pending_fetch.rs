@@ -1,10 +1,10 @@
 //! A share fetch in progress, and the handling of its acknowledgements.
 
-use crate::base::Ticks;
-use crate::shard::message::{AcquireError, AcquireRequest, AcquiredPart};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::shares::ShareError;
+use crate::message::{AcquireError, AcquireRequest, AcquiredPart};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::Ticks;
+use thalweg_shares::ShareError;
 
 use super::{Key, SharePartitionManager};
 

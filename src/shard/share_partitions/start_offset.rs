@@ -1,14 +1,14 @@
 //! Start offset lookup by timestamp, for `share.auto.offset.reset=by_duration`.
 
-use crate::log::{Isolation, LogError, Offset, OffsetFound, OffsetSpec};
-use crate::shard::message::{
+use crate::message::{
     AcquireError, ListOffsetsQuery, Message, PartIndex, PartitionQuery, QueryPart, QueryResult,
     ShardQuery,
 };
-use crate::shard::partitions::Owner;
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::shares::Saved;
+use crate::partitions::Owner;
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_log::{Isolation, LogError, Offset, OffsetFound, OffsetSpec};
+use thalweg_shares::Saved;
 
 use super::{COORDINATOR_WAIT, Key, SharePartitionManager, part_index};
 

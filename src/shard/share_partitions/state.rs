@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::base::Ticks;
-use crate::log::{LeaderEpoch, Offset};
-use crate::shard::message::{AcquirePart, Message, ShareMessage};
-use crate::shard::timers::Token;
-use crate::shard::turn::Turn;
-use crate::shares::{ArchivingRange, Saved, ShareConfig, SharePartition, ShareRequest, request};
+use crate::message::{AcquirePart, Message, ShareMessage};
+use crate::timers::Token;
+use crate::turn::Turn;
+use thalweg_base::Ticks;
+use thalweg_log::{LeaderEpoch, Offset};
+use thalweg_shares::{ArchivingRange, Saved, ShareConfig, SharePartition, ShareRequest, request};
 
 use super::dead_letters::DlqState;
 use super::{Key, SharePartitionManager, part_index};

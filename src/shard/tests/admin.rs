@@ -2,15 +2,15 @@
 
 use super::configs::{APPEND, BROKER, DELETE, Edits, SET, TOPIC, describe_of, edit_of};
 use super::*;
-use crate::groups::OFFSETS_TOPIC;
-use crate::wire::ErrorCode;
-use crate::wire::messages::alter_configs_request::{
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as Replaced,
 };
-use crate::wire::messages::create_partitions_request::{
+use thalweg_wire::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 const GROUP: i8 = 32;
 const SUBTRACT: i8 = 3;
@@ -62,7 +62,7 @@ fn describe_configs_shows_every_key_with_its_source_in_every_version() {
 
         let result = &response.results[0];
         assert_eq!(result.error_code, 0);
-        assert_eq!(result.configs.len(), crate::log::TOPIC_CONFIGS.len());
+        assert_eq!(result.configs.len(), thalweg_log::TOPIC_CONFIGS.len());
         let is_set = |config: &&_| {
             let config: &describe_configs_response::DescribeConfigsResourceResult = config;
             config.config_source == 1

@@ -1,25 +1,25 @@
 //! Tests of DeleteRecords, OffsetForLeaderEpoch and the smaller admin APIs on a single node.
 
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::alter_partition_reassignments_request::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::wire::messages::create_acls_request::AclCreation;
-use crate::wire::messages::delete_acls_request::DeleteAclsFilter;
-use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::wire::messages::delete_records_response::DeleteRecordsPartitionResult;
-use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use crate::wire::messages::describe_producers_request::TopicRequest as ProducersTopic;
-use crate::wire::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use crate::wire::messages::describe_user_scram_credentials_request::UserName;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::offset_for_leader_epoch_request::{
+use thalweg_wire::messages::create_acls_request::AclCreation;
+use thalweg_wire::messages::delete_acls_request::DeleteAclsFilter;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::delete_records_response::DeleteRecordsPartitionResult;
+use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use thalweg_wire::messages::describe_producers_request::TopicRequest as ProducersTopic;
+use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use thalweg_wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use thalweg_wire::messages::describe_user_scram_credentials_request::UserName;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use crate::wire::messages::update_features_request::FeatureUpdateKey;
+use thalweg_wire::messages::update_features_request::FeatureUpdateKey;
 
 pub fn deletion_of(topic: &str, parts: &[(i32, i64)]) -> DeleteRecordsRequest {
     let part = |(index, offset): &(i32, i64)| {
@@ -255,7 +255,7 @@ fn describe_log_dirs_reports_the_size_of_each_partition() {
     broker.create_topic("t", 3);
     let socket = broker.connect();
     broker.produce(socket, "t", 1, &[b'x'; 5_000]);
-    broker.advance(crate::base::limits::TICK_WAIT);
+    broker.advance(thalweg_base::limits::TICK_WAIT);
     for version in 1..=4 {
         let request = DescribeLogDirsRequest::default().with_topics(None);
         let response = broker.call(socket, &request, version);

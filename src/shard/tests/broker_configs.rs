@@ -2,8 +2,8 @@
 
 use super::configs::{APPEND, BROKER, DELETE, Edits, SET, TOPIC, describe_of, edit_of};
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::alter_configs_request::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as Replaced,
 };
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::shard::Layout;
+use crate::Layout;
 
 use super::metadata_request::MetadataRequestTopic;
 

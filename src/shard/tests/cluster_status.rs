@@ -2,11 +2,11 @@
 
 use super::cluster::Cluster;
 use super::{batch_of, create_topic_request, name, produce_of, text};
-use crate::base::{Reading, ReadingValue, ShardId, Span};
-use crate::runtime::Machine;
-use crate::runtime::sim::DiskFaults;
-use crate::wire::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::wire::messages::{
+use thalweg_base::{Reading, ReadingValue, ShardId, Span};
+use thalweg_runtime::Machine;
+use thalweg_runtime::sim::DiskFaults;
+use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use thalweg_wire::messages::{
     DescribeLogDirsRequest, DescribeQuorumRequest, InitProducerIdRequest, ListGroupsRequest,
     ListTransactionsRequest, MetadataRequest, TransactionalId,
 };

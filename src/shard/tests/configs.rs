@@ -1,9 +1,9 @@
 //! Test helpers that describe and alter topic and broker configs.
 
 use super::*;
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::describe_configs_response::DescribeConfigsResourceResult;
-use crate::wire::messages::incremental_alter_configs_request::{
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 

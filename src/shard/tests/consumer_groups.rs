@@ -1,8 +1,8 @@
 //! Tests of the consumer group protocol (KIP-848) through the wire API.
 
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::consumer_group_heartbeat_request::TopicPartitions;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
 
 fn group() -> GroupId {
     GroupId(text("g"))

@@ -1,9 +1,9 @@
 //! Tests of batch recompression for `compression.type`.
 
 use super::*;
-use crate::admin::{BrokerConfig, BrokerKey};
-use crate::wire::ErrorCode;
-use crate::wire::batch::{BatchHeader, Codec};
+use thalweg_admin::{BrokerConfig, BrokerKey};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BatchHeader, Codec};
 
 const TIME: i64 = 1_760_000_000_000;
 
@@ -221,7 +221,7 @@ fn malformed_records_are_rejected_instead_of_recompressed() {
         let mut batch = builder.build().to_vec();
         // The header claims one record of the two.
         (batch[26], batch[60]) = (0, 1);
-        let crc = crate::base::crc::crc32c(&batch[21..]);
+        let crc = thalweg_base::crc::crc32c(&batch[21..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
 
         let response = broker.call(socket, &produce_of("t", 0, -1, batch.into()), 9);

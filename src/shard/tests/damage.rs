@@ -1,6 +1,6 @@
 use super::*;
-use crate::base::limits::LOST_GROUP_INDEXES;
-use crate::wire::ErrorCode;
+use thalweg_base::limits::LOST_GROUP_INDEXES;
+use thalweg_wire::ErrorCode;
 
 /// A byte position in a page's write group header. `IN_BATCH` is one in the batch after it.
 const IN_HEADER: u64 = 20;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::ErrorCode;
+use thalweg_wire::ErrorCode;
 
 #[test]
 fn a_produce_is_not_answered_before_its_flush_completes() {

@@ -2,8 +2,8 @@
 //! cut.
 
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::offset_for_leader_epoch_request::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 

@@ -2,11 +2,11 @@
 
 use super::configs::{SET, TOPIC, edit_of};
 use super::*;
-use crate::wire::messages::alter_partition_reassignments_request::{
+use thalweg_wire::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
 
 #[track_caller]
 fn check(message: Option<&StrBytes>, expected: &str) {

@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
-use crate::wire::ErrorCode;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 #[test]
 fn a_waiting_fetch_is_woken_by_a_produce_through_another_shard() {
@@ -129,7 +129,7 @@ fn a_disconnect_ends_the_clients_delayed_fetches() {
         broker.advance(Span::millis(100));
         let machine = broker.world.machine(ShardId(0)).expect("it is up");
         assert_eq!(machine.requests.calls.fetches(), []);
-        let id = crate::runtime::ConnectionId(leaving.0);
+        let id = thalweg_runtime::ConnectionId(leaving.0);
         assert!(machine.clients.connections.get(id).is_none());
     }
 }

@@ -6,9 +6,9 @@ use super::shares::{
 };
 use super::transactions::Producer;
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::list_config_resources_request::ListConfigResourcesRequest;
-use crate::wire::shares::ShareFetchRequest;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::list_config_resources_request::ListConfigResourcesRequest;
+use thalweg_wire::shares::ShareFetchRequest;
 
 const GROUP: i8 = 32;
 /// The `DescribeConfigsResponse.ConfigSource` of a dynamic group config.

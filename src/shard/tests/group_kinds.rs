@@ -3,8 +3,8 @@
 use super::groups::{commit_of, find_coordinator, join_of};
 use super::shares::{Member, heartbeat_of, one, produce};
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::list_groups_response::ListedGroup;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::list_groups_response::ListedGroup;
 
 const REFUSED: ErrorCode = ErrorCode::GroupIdNotFound;
 

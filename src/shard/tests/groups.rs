@@ -1,17 +1,17 @@
 use super::*;
-use crate::groups::{OFFSETS_TOPIC, partition_of};
-use crate::wire::ErrorCode;
-use crate::wire::messages::describe_groups_response::DescribedGroup;
-use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::wire::messages::leave_group_request::MemberIdentity;
-use crate::wire::messages::offset_commit_request::{
+use thalweg_groups::{OFFSETS_TOPIC, partition_of};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::describe_groups_response::DescribedGroup;
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::leave_group_request::MemberIdentity;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::offset_delete_request::{
+use thalweg_wire::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use crate::wire::messages::offset_fetch_request::*;
-use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::offset_fetch_request::*;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 
 fn group(name: &str) -> GroupId {
     GroupId(text(name))

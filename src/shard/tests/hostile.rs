@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::random::Random;
-use crate::wire::ErrorCode;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_base::random::Random;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
 
 /// Asserts that a well-behaved client is served while another one sends `bytes`.
 fn check(broker: &mut Broker, bytes: &[u8], what: &str) {

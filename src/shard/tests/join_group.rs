@@ -1,8 +1,8 @@
 //! Tests of JoinGroup validation that needs no coordinator, and of generated member ids.
 
 use super::*;
-use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::wire::{ErrorCode, client};
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::{ErrorCode, client};
 
 fn join_of(group: &str, session_timeout_ms: i32) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));

@@ -1,6 +1,6 @@
 use super::*;
-use crate::admin::{BrokerConfig, BrokerKey};
-use crate::base::limits::{
+use thalweg_admin::{BrokerConfig, BrokerKey};
+use thalweg_base::limits::{
     HANDSHAKE_WAIT, IDLE_WAIT, LINGER_WAIT, REQUESTS_PER_CONNECTION_MAX, SHORT_MEMORY_WAIT,
     STALLED_SEND_WAIT,
 };
@@ -336,7 +336,7 @@ fn a_rejected_connection_gets_its_pending_replies_and_is_closed_soon() {
 
     for shard in 0..2 {
         let machine = broker.world.machine(ShardId(shard)).expect("it is up");
-        let connection = crate::runtime::ConnectionId(socket.0);
+        let connection = thalweg_runtime::ConnectionId(socket.0);
         assert!(machine.clients.connections.get(connection).is_none());
     }
 }

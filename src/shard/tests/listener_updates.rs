@@ -2,7 +2,7 @@
 
 use super::configs::{BROKER, DELETE, Edits, SET, TOPIC, edit_of};
 use super::*;
-use crate::wire::ErrorCode;
+use thalweg_wire::ErrorCode;
 
 const LISTENERS: &str = "listeners";
 const MAP: &str = "listener.security.protocol.map";

@@ -2,9 +2,9 @@
 
 use super::configs::{BROKER, DELETE, SET, describe_of, edit_of};
 use super::*;
-use crate::admin::loggers::{Loggers, ROOT};
-use crate::wire::ErrorCode;
-use crate::wire::messages::alter_configs_request::{
+use thalweg_admin::loggers::{Loggers, ROOT};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::alter_configs_request::{
     AlterConfigsResource, AlterableConfig as Replaced,
 };
 

@@ -1,8 +1,8 @@
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::delete_topics_request::DeleteTopicState;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 fn named(topics: &[&str]) -> MetadataRequest {
     let topic = |topic: &&str| MetadataRequestTopic::default().with_name(Some(name(topic)));
@@ -226,7 +226,7 @@ fn api_versions_describe_cluster_and_find_coordinator_work_in_every_version() {
         }
         let response = broker.call(socket, &request, version);
         assert_eq!(response.error_code, 0);
-        let served = crate::wire::ApiSet::ENGINE.advertised();
+        let served = thalweg_wire::ApiSet::ENGINE.advertised();
         assert_eq!(response.api_keys, served);
     }
     for version in 0..=2 {

@@ -45,18 +45,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::protocol::Request as Message;
 
-use crate::admin::Loggers;
-use crate::base::{ByteCount, NodeId, ShardId, Span};
-use crate::journal::Settings;
-use crate::runtime::Watched;
-use crate::runtime::sim::{DiskFaults, Notice, SocketId, World};
-use crate::wire::batch::{BatchBuilder, records};
-use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::wire::messages::produce_response::PartitionProduceResponse;
-use crate::wire::messages::*;
-use crate::wire::{StrBytes, client};
+use thalweg_admin::Loggers;
+use thalweg_base::{ByteCount, NodeId, ShardId, Span};
+use thalweg_journal::Settings;
+use thalweg_runtime::Watched;
+use thalweg_runtime::sim::{DiskFaults, Notice, SocketId, World};
+use thalweg_wire::batch::{BatchBuilder, records};
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::produce_response::PartitionProduceResponse;
+use thalweg_wire::messages::*;
+use thalweg_wire::{StrBytes, client};
 
 use super::{Addresses, Shard, ShardConfig, ShardError};
 
@@ -159,7 +159,7 @@ impl Broker {
             let socket = self.connect();
             self.advance(Span::millis(1));
             let machine = self.world.machine(ShardId(shard)).expect("it is up");
-            let id = crate::runtime::ConnectionId(socket.0);
+            let id = thalweg_runtime::ConnectionId(socket.0);
             if machine.clients.connections.get(id).is_some() {
                 return socket;
             }
@@ -387,7 +387,7 @@ pub fn call_when_loaded<R: Message>(
 ) -> R::Response {
     for _ in 0..1_000 {
         let response = broker.call(socket, request, version);
-        let loading = crate::wire::ErrorCode::CoordinatorLoadInProgress.code();
+        let loading = thalweg_wire::ErrorCode::CoordinatorLoadInProgress.code();
         if code(&response) != loading {
             return response;
         }

@@ -4,10 +4,10 @@ use super::configs::{BROKER, SET};
 use super::consumer_groups::{heartbeat, join_request};
 use super::transactions::{Producer, id, start};
 use super::*;
-use crate::admin::{BrokerConfig, BrokerKey};
-use crate::runtime::sim::{logged, logged_at};
-use crate::wire::ErrorCode;
-use crate::wire::batch::NewRecord;
+use thalweg_admin::{BrokerConfig, BrokerKey};
+use thalweg_runtime::sim::{logged, logged_at};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::NewRecord;
 
 fn init_producer(broker: &mut Broker, timeout_ms: i32) -> (SocketId, InitProducerIdResponse) {
     let socket = broker.connect();

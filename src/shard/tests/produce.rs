@@ -1,6 +1,6 @@
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::batch::{Codec, NewRecord};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{Codec, NewRecord};
 
 #[test]
 fn produced_records_are_fetched_in_order_through_any_shard() {
@@ -335,7 +335,7 @@ fn batches_with_invalid_headers_are_rejected_with_kafkas_codes() {
     let changed = |change: fn(&mut Vec<u8>)| {
         let mut bytes = batch_of(b"honest").to_vec();
         change(&mut bytes);
-        let checksum = crate::base::crc::crc32c(&bytes[21..]);
+        let checksum = thalweg_base::crc::crc32c(&bytes[21..]);
         bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
         Bytes::from(bytes)
     };

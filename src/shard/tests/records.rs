@@ -1,11 +1,11 @@
 //! Tests of batches whose header does not match their records.
 
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::batch::{BATCH_HEADER_BYTES, BatchHeader, Codec, TimestampType};
-use crate::wire::messages::ListOffsetsRequest;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::produce_response::PartitionProduceResponse;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader, Codec, TimestampType};
+use thalweg_wire::messages::ListOffsetsRequest;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::produce_response::PartitionProduceResponse;
 
 const TIME: i64 = 1_760_000_000_000;
 const YEARS_AGO: i64 = 1_600_000_000_000;
@@ -30,7 +30,7 @@ fn offset_at(broker: &mut Broker, topic: &str, time: i64) -> i64 {
 
 /// Returns the batch with its checksum recomputed.
 fn with_checksum(mut bytes: Vec<u8>) -> Bytes {
-    let checksum = crate::base::crc::crc32c(&bytes[21..]);
+    let checksum = thalweg_base::crc::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
     bytes.into()
 }

@@ -1,10 +1,10 @@
 //! Relaxed topics are acknowledged and read from the write buffer, without waiting for the disk.
 
 use super::{Broker, batch_of, fetch_of, produce_of, values_in};
-use crate::base::{ReadingValue, ShardId, Span};
-use crate::runtime::Machine;
-use crate::runtime::sim::{DiskFaults, SocketId};
-use crate::wire::messages::{FetchRequest, ProduceRequest};
+use thalweg_base::{ReadingValue, ShardId, Span};
+use thalweg_runtime::Machine;
+use thalweg_runtime::sim::{DiskFaults, SocketId};
+use thalweg_wire::messages::{FetchRequest, ProduceRequest};
 
 /// Starts a broker whose topic `relaxed` has one record, so that the write buffer exists.
 fn start(configs: &[(&str, &str)]) -> (Broker, SocketId) {

@@ -1,8 +1,8 @@
 //! Tests of time-based retention and its protection against wall clock jumps.
 
 use super::*;
-use crate::base::WallMs;
-use crate::wire::ErrorCode;
+use thalweg_base::WallMs;
+use thalweg_wire::ErrorCode;
 
 const DAY_MS: i64 = 86_400_000;
 /// A retention longer than the time that the retention clock credits for a restart alone.

@@ -1,10 +1,10 @@
 //! End-to-end tests of fetch sessions (KIP-227).
 
 use super::*;
-use crate::base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
-use crate::wire::ErrorCode;
-use crate::wire::messages::fetch_request::ForgottenTopic;
-use crate::wire::messages::{DeleteTopicsRequest, FetchResponse};
+use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::fetch_request::ForgottenTopic;
+use thalweg_wire::messages::{DeleteTopicsRequest, FetchResponse};
 
 /// A client's side of one session.
 struct Client {

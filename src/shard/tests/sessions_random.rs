@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
-use crate::base::random::{Random, fuzz_runs};
-use crate::wire::messages::fetch_request::ForgottenTopic;
+use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
+use thalweg_base::random::{Random, fuzz_runs};
+use thalweg_wire::messages::fetch_request::ForgottenTopic;
 
 const TOPICS: [&str; 2] = ["a", "b"];
 /// A `max_wait_ms` far beyond `TIMEOUT`, so that a missed wakeup shows as a missing response.

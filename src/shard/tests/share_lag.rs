@@ -3,9 +3,9 @@
 use super::shares::{ACCEPT, Member, REJECT, RELEASE, produce, start};
 use super::transactions::{self, Producer};
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::alter_share_group_offsets_request::*;
-use crate::wire::shares::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::alter_share_group_offsets_request::*;
+use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupToDescribe, Lag,
     PartitionOffsets,
 };
@@ -103,7 +103,7 @@ fn version_0_and_partitions_that_nobody_has_read_have_no_lag() {
 
     let older = broker.call(socket, &offsets_request(), 0);
     let mut request = offsets_request();
-    let named = |topic| crate::wire::shares::TopicToDescribe {
+    let named = |topic| thalweg_wire::shares::TopicToDescribe {
         topic_name: text(topic),
         partitions: vec![0],
         ..Default::default()

@@ -1,9 +1,9 @@
 //! End-to-end tests of share groups (KIP-932): heartbeats, fetches, acknowledgements and crashes.
 
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::shares::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::shares::{
     AcknowledgementBatch, FetchedPartition, NamedPartition, NamedTopic, ShareAcknowledgeRequest,
     ShareFetchRequest, ShareFetchResponse,
 };
@@ -16,7 +16,7 @@ pub const RENEW: i8 = 4;
 /// A share consumer's session state for one partition of topic `t`.
 pub struct Reader {
     name: &'static str,
-    topic: crate::cluster::Uuid,
+    topic: thalweg_cluster::Uuid,
     pub partition: i32,
     pub epoch: i32,
 }

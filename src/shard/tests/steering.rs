@@ -1,5 +1,5 @@
 use super::*;
-use crate::shard::Layout;
+use crate::Layout;
 
 /// Builds an ApiVersions request with this client software name and version.
 fn api_versions(name: &str, version: &str) -> ApiVersionsRequest {
@@ -39,7 +39,7 @@ fn partition_of(broker: &mut Broker, topic: &str, shard: u16) -> i32 {
         .expect("one") as i32
 }
 
-fn counts(broker: &Broker, shard: u16) -> crate::shard::clients::migration::RoutingCounts {
+fn counts(broker: &Broker, shard: u16) -> crate::clients::migration::RoutingCounts {
     broker
         .world
         .machine(ShardId(shard))
@@ -417,7 +417,7 @@ fn a_group_connection_migrates_to_the_shard_of_its_offsets_partition() {
             .with_member_id(text("nobody"));
         for _ in 0..2 {
             let code = broker.call(socket, &heartbeat, 4).error_code;
-            assert_eq!(code, crate::wire::ErrorCode::UnknownMemberId.code());
+            assert_eq!(code, thalweg_wire::ErrorCode::UnknownMemberId.code());
         }
 
         let after = counts(&broker, 1);

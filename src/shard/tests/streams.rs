@@ -2,8 +2,8 @@
 
 use super::metadata_request::MetadataRequestTopic;
 use super::*;
-use crate::wire::ErrorCode;
-use crate::wire::streams::{
+use thalweg_wire::ErrorCode;
+use thalweg_wire::streams::{
     DescribedGroup, KeyValue, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TopicInfo, Topology,
 };

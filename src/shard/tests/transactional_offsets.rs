@@ -3,9 +3,9 @@
 use super::groups::commit;
 use super::transactions::{Producer, id, offset, start};
 use super::*;
-use crate::groups::partition_of;
-use crate::wire::ErrorCode;
-use crate::wire::messages::txn_offset_commit_request::{
+use thalweg_groups::partition_of;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 

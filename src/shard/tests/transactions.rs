@@ -1,17 +1,19 @@
 //! End-to-end tests of transactions: what `read_committed` consumers see, and when.
 
 use super::*;
-use crate::groups::partition_of;
-use crate::txn::TRANSACTIONS_TOPIC;
-use crate::wire::ErrorCode;
-use crate::wire::batch::{BatchHeader, Marker};
-use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::wire::messages::fetch_response::PartitionData;
-use crate::wire::messages::offset_fetch_request::*;
-use crate::wire::messages::txn_offset_commit_request::{
+use thalweg_groups::partition_of;
+use thalweg_txn::TRANSACTIONS_TOPIC;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BatchHeader, Marker};
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use thalweg_wire::messages::fetch_response::PartitionData;
+use thalweg_wire::messages::offset_fetch_request::*;
+use thalweg_wire::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use crate::wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use thalweg_wire::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 
 /// A transactional producer that behaves like librdkafka.
 pub struct Producer {

@@ -4,7 +4,7 @@
 use super::transactional_offsets::commit_of;
 use super::transactions::{aborted, committed, first_values, id, offset, start};
 use super::*;
-use crate::wire::ErrorCode;
+use thalweg_wire::ErrorCode;
 
 /// A transactional producer that behaves like the Java client since 4.0.
 struct Producer(super::transactions::Producer);

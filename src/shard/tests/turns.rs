@@ -1,17 +1,17 @@
 //! Tests of fairness within and between turns: no client starves, whatever the load.
 
 use super::*;
-use crate::base::limits::{
+use thalweg_base::limits::{
     DECODED_ELEMENTS_MAX, ELEMENTS_PER_TURN_MAX, FETCH_PARTITIONS_PER_TURN_MAX, LONG_SEARCHES_MAX,
     MESH_CALLS_MAX, PARTITIONS_CHANGED_PER_TURN_MAX, QUERIED_PARTITIONS_MAX, QUERIES_PER_TURN_MAX,
     REQUESTS_PER_CONNECTION_MAX, REQUESTS_PER_TURN_MAX, TURN_REQUESTS_MAX, WAITING_PARTITIONS_MAX,
 };
-use crate::base::{Now, Ticks, WallMs};
-use crate::runtime::sim::SimDisk;
-use crate::runtime::{Actions, BlockPool, Boot, ConnectionId, Errand, Event, Machine};
-use crate::wire::batch::Codec;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::offset_for_leader_epoch_request::{
+use thalweg_base::{Now, Ticks, WallMs};
+use thalweg_runtime::sim::SimDisk;
+use thalweg_runtime::{Actions, BlockPool, Boot, ConnectionId, Errand, Event, Machine};
+use thalweg_wire::batch::Codec;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
@@ -29,7 +29,7 @@ struct TurnDriver {
     manual_jobs: bool,
     pool: BlockPool,
     now: Now,
-    actions: Actions<crate::shard::Message>,
+    actions: Actions<crate::Message>,
     /// The connection of each send.
     sent: Vec<u64>,
 }
@@ -84,7 +84,7 @@ impl TurnDriver {
         turns
     }
 
-    fn handle(&mut self, event: Event<crate::shard::Message>) {
+    fn handle(&mut self, event: Event<crate::Message>) {
         self.shard.handle(self.now, event, &mut self.actions);
     }
 

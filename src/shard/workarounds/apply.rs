@@ -11,14 +11,14 @@
 
 use super::Workaround;
 use super::disconnect::Activity;
-use crate::base::{NodeId, Span, Ticks};
-use crate::cluster::PartitionLocation;
-use crate::runtime::ConnectionId;
-use crate::shard::config::address::Endpoint;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::shard::timers::Timer;
-use crate::wire::messages::MetadataResponse;
+use crate::config::address::Endpoint;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use crate::timers::Timer;
+use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_cluster::PartitionLocation;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::messages::MetadataResponse;
 
 /// A node that does not answer a ping within this time may be busy, and is still named as leader.
 const METADATA_WAIT_MAX: Span = Span::millis(200);
@@ -28,7 +28,7 @@ const HIDE_LEADERS_FOR: Span = Span::millis(60);
 
 impl Shard {
     /// Schedules the disconnects for a node that is being fenced because it is silent.
-    pub(in crate::shard) fn schedule_disconnects(&mut self, silent: NodeId) {
+    pub(crate) fn schedule_disconnects(&mut self, silent: NodeId) {
         let Some(known) = self.metadata.known() else {
             return;
         };
@@ -46,7 +46,7 @@ impl Shard {
     }
 
     /// Closes the scheduled connections that are due. Runs once per turn.
-    pub(in crate::shard) fn disconnect_due_clients(&mut self) {
+    pub(crate) fn disconnect_due_clients(&mut self) {
         let (connections, now) = (&self.clients.connections, self.turn.now.ticks);
         let activity = |id| {
             let activity = connections.get(id).map(|it| Activity {
@@ -62,7 +62,7 @@ impl Shard {
 
     /// Closes the connection after the responses to its earlier requests, and drops this one.
     #[cold]
-    pub(in crate::shard) fn disconnect_at(&mut self, request: RequestContext) {
+    pub(crate) fn disconnect_at(&mut self, request: RequestContext) {
         let id = request.connection;
         if let (Some(client), Some(slot)) = (self.clients.connections.get_mut(id), request.slot) {
             client.slots.fill(slot, Vec::new());
@@ -80,11 +80,7 @@ impl Shard {
     }
 
     /// Returns whether a Metadata request that arrived at `received_at` must still wait.
-    pub(in crate::shard) fn must_metadata_wait(
-        &self,
-        id: ConnectionId,
-        received_at: Ticks,
-    ) -> bool {
+    pub(crate) fn must_metadata_wait(&self, id: ConnectionId, received_at: Ticks) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
@@ -101,13 +97,13 @@ impl Shard {
     }
 
     /// Returns whether `hides_leader_of` holds for some partitions.
-    pub(in crate::shard) fn hides_leaders(&self) -> bool {
+    pub(crate) fn hides_leaders(&self) -> bool {
         let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
         contacts.any(|(_, contact)| contact.has_died_within(HIDE_LEADERS_FOR, self.turn.now.ticks))
     }
 
     /// Whether the partition is reported without a leader, as its preferred leader has just died.
-    pub(in crate::shard) fn hides_leader_of(&self, place: PartitionLocation) -> bool {
+    pub(crate) fn hides_leader_of(&self, place: PartitionLocation) -> bool {
         let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
             return false;
         };
@@ -118,7 +114,7 @@ impl Shard {
 
     /// Notes a Metadata response, which makes a scheduled disconnect unnecessary. `is_producer`:
     /// the client needs one if the response lacks a leader because a node has just died.
-    pub(in crate::shard) fn note_metadata_response(
+    pub(crate) fn note_metadata_response(
         &mut self,
         id: ConnectionId,
         response: &MetadataResponse,
@@ -137,7 +133,7 @@ impl Shard {
     }
 
     /// `Workaround::OmitItselfIfLeftOut`. The last broker is never removed.
-    pub(in crate::shard) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
+    pub(crate) fn omit_itself_if_left_out(&self, brokers: &mut Vec<(i32, Endpoint)>) {
         let is_other = |(id, _): &(i32, Endpoint)| NodeId::of_broker(*id) != Some(self.config.node);
         if self.metadata.quorum.is_left_out() && brokers.iter().any(is_other) {
             brokers.retain(is_other);

@@ -16,8 +16,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{Span, Ticks};
-use crate::runtime::ConnectionId;
+use thalweg_base::{Span, Ticks};
+use thalweg_runtime::ConnectionId;
 
 /// The live node with the lowest id disconnects first, and the others this much later. By then most
 /// clients have asked one of the others, which then keeps their connection.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::config::ShareConfig;
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 pub type MemberId = Arc<str>;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
 const RECORDS: i64 = 120;

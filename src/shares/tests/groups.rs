@@ -4,9 +4,9 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::*;
-use crate::base::limits::GROUP_BATCH_BYTES;
-use crate::base::{Now, ShardId, Span, WallMs};
-use crate::shares::request::{GroupState, HeartbeatResult, ShareHeartbeat};
+use crate::request::{GroupState, HeartbeatResult, ShareHeartbeat};
+use thalweg_base::limits::GROUP_BATCH_BYTES;
+use thalweg_base::{Now, ShardId, Span, WallMs};
 
 const TOPIC: Uuid = Uuid::from_u128(7);
 

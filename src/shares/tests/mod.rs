@@ -7,7 +7,7 @@ mod throttling;
 
 use super::partition::{NotHeld, SavedRun};
 use super::*;
-use crate::base::Ticks;
+use thalweg_base::Ticks;
 
 const LOCK: Ticks = Ticks(100);
 

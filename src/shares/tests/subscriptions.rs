@@ -6,9 +6,9 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::*;
-use crate::base::random::Random;
-use crate::shares::members::Members;
-use crate::shares::request::{Assignment, JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeat};
+use crate::members::Members;
+use crate::request::{Assignment, JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeat};
+use thalweg_base::random::Random;
 
 const TOPICS: [&str; 5] = ["a", "b", "c", "d", "e"];
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 /// A consumer that releases everything it got if a bad record is among it, and accepts otherwise.
 struct Consumer {

@@ -6,7 +6,7 @@ mod timeouts;
 use super::request::InitProducerId;
 use super::transaction::State;
 use super::*;
-use crate::base::{Now, ShardId, Span, Ticks, WallMs};
+use thalweg_base::{Now, ShardId, Span, Ticks, WallMs};
 
 const START: WallMs = WallMs(1_000_000);
 

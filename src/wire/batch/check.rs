@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::base::limits::BATCH_BYTES_MAX;
+use thalweg_base::limits::BATCH_BYTES_MAX;
 
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, batch_crc};
 

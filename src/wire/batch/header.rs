@@ -3,8 +3,8 @@
 use bytes::BufMut;
 
 use super::check::BatchError;
-use crate::base::crc;
-use crate::wire::cursor::{Cursor, ReadError};
+use crate::cursor::{Cursor, ReadError};
+use thalweg_base::crc;
 
 /// The size of the batch header, which is also the minimum batch size.
 pub const BATCH_HEADER_BYTES: usize = 61;

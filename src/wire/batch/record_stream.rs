@@ -6,7 +6,7 @@ use std::io::BufRead;
 use super::check::{BatchError, CheckedBatch};
 use super::decompress::{self, Stream};
 use super::walk::{Flaw, NULL, Tally, decode_length, unzigzag};
-use crate::wire::cursor::Cursor;
+use crate::cursor::Cursor;
 
 /// The longest varint.
 const NUMBER_BYTES_MAX: usize = 10;

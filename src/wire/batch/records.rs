@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::check::BatchError;
 use super::decompress::{self, Stream};
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, TimestampType};
-use crate::wire::cursor::{Cursor, ReadError};
+use crate::cursor::{Cursor, ReadError};
 
 /// A decoded record. Its fields are slices of the batch, or of a copy if the batch is compressed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -193,7 +193,7 @@ fn an_oversized_zstd_window_is_rejected_before_it_is_filled() {
 
 #[test]
 fn broken_compressed_records_are_an_error_and_never_a_panic() {
-    let mut random = crate::base::random::Random::with_seed(11);
+    let mut random = thalweg_base::random::Random::with_seed(11);
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new().codec(codec);
         for index in 0..50u8 {

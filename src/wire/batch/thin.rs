@@ -10,7 +10,7 @@ use super::builder::{pack, put_varlong, seal};
 use super::check::BatchError;
 use super::header::{BatchHeader, CODEC_MASK, TimestampType};
 use super::views::{RecordView, look_at_records, view};
-use crate::wire::cursor::Cursor;
+use crate::cursor::Cursor;
 
 /// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]

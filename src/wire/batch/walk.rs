@@ -9,7 +9,7 @@ use super::check::{BatchError, CheckedBatch};
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec};
 use super::record_stream::RecordStream;
 use super::uniform::Pattern;
-use crate::wire::cursor::Cursor;
+use crate::cursor::Cursor;
 
 /// The zigzag encoding of the null length, -1.
 pub(super) const NULL: u64 = 1;

@@ -3,8 +3,8 @@ use bytes::Bytes;
 use super::walk::{Flaw, Walk, Wanted};
 use super::{BATCH_HEADER_BYTES, BatchBuilder, CheckedBatch, Codec, NewRecord, check_produced};
 use super::{Record, records};
-use crate::base::random::Random;
-use crate::wire::cursor::Cursor;
+use crate::cursor::Cursor;
+use thalweg_base::random::Random;
 
 const BYTES_MAX: usize = 8 << 20;
 /// A timestamp range that avoids overflow, which `records` rejects.

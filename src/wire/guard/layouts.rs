@@ -6,7 +6,7 @@
 //! these layouts.
 
 use super::shape::*;
-use crate::wire::ApiKey;
+use crate::ApiKey;
 
 pub(super) fn of(key: ApiKey) -> Option<&'static Shape> {
     Some(match key {

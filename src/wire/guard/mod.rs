@@ -12,9 +12,9 @@ mod shape;
 
 use super::cursor::{Cursor, ReadError};
 use super::versions::Api;
-use crate::base::limits;
 pub use sample::sample;
 use shape::{Element, Field, Kind, Shape};
+use thalweg_base::limits;
 
 /// The maximum total number of array elements and tagged fields in one request.
 pub const ELEMENTS_MAX: u32 = limits::DECODED_ELEMENTS_MAX;

@@ -2,8 +2,8 @@
 
 use super::layouts;
 use super::shape::{Element, Field, Kind, Shape};
-use crate::base::random::Random;
-use crate::wire::versions::Api;
+use crate::versions::Api;
+use thalweg_base::random::Random;
 
 /// Sample characters of one to four UTF-8 bytes.
 const LETTERS: [&str; 6] = ["a", "Z", "7", "é", "→", "𝄞"];

@@ -1,5 +1,5 @@
 use super::*;
-use crate::wire::{ApiKey, versions};
+use crate::{ApiKey, versions};
 
 const METADATA_OLD: i16 = 1;
 const METADATA_FLEXIBLE: i16 = 9;

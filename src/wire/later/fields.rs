@@ -6,9 +6,9 @@
 use bytes::{BufMut, BytesMut};
 use uuid::Uuid;
 
-use crate::wire::ApiKey;
-use crate::wire::cursor::Cursor;
-use crate::wire::guard::{self, GuardError};
+use crate::ApiKey;
+use crate::cursor::Cursor;
+use crate::guard::{self, GuardError};
 
 /// One field of a struct, as the newer version has it.
 #[derive(Clone, Copy, Debug)]

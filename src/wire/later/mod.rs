@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn random_bytes_never_panic_and_grow_at_most_threefold() {
-        let mut random = crate::base::random::Random::with_seed(1);
+        let mut random = thalweg_base::random::Random::with_seed(1);
         let all = (0..128).flat_map(|key| (0..32).map(move |version| (key, version)));
         for (key, version) in all.filter(|(key, at)| is_served(*key, *at)) {
             for _ in 0..2_000 {

@@ -105,10 +105,10 @@ impl Client {
 
     /// Returns the first offset at or after a timestamp, using ListOffsets.
     pub fn offset_at(&self, partition: i32, stamp: i64) -> Offset {
-        let mut asked = TopicPartitionList::new();
-        let added = asked.add_partition_offset(&self.topic, partition, Offset::Offset(stamp));
+        let mut requested = TopicPartitionList::new();
+        let added = requested.add_partition_offset(&self.topic, partition, Offset::Offset(stamp));
         added.expect("a valid time");
-        let answer = self.consumer().offsets_for_times(asked, DEADLINE);
+        let answer = self.consumer().offsets_for_times(requested, DEADLINE);
         answer.expect("ListOffsets").elements()[0].offset()
     }
 

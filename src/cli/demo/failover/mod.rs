@@ -18,12 +18,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::base::ByteCount;
-use crate::cli::arguments::{Broker, Demo, Output, Topic};
-use crate::cli::retry::RetryPolicy;
-use crate::cli::{Failure, hint, print_line, program, topic};
-use crate::runtime::probe;
-use crate::runtime::real::Stopper;
+use crate::arguments::{Broker, Demo, Output, Topic};
+use crate::retry::RetryPolicy;
+use crate::{Failure, hint, print_line, program, topic};
+use thalweg_base::ByteCount;
+use thalweg_runtime::probe;
+use thalweg_runtime::real::Stopper;
 
 use super::report::Report;
 use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free};

@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::cli::Failure;
-use crate::cli::client::{Client, address_of, text};
-use crate::cli::demo::Printer;
-use crate::cli::demo::broker::{BrokerOutput, BrokerProcess};
-use crate::cli::retry::with_retries;
-use crate::runtime::probe;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::metadata_response::MetadataResponseTopic;
-use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use crate::Failure;
+use crate::client::{Client, address_of, text};
+use crate::demo::Printer;
+use crate::demo::broker::{BrokerOutput, BrokerProcess};
+use crate::retry::with_retries;
+use thalweg_runtime::probe;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 
 use super::TOPIC;
 

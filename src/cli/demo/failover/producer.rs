@@ -5,12 +5,12 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 
-use crate::cli::Failure;
-use crate::cli::client::{NEWEST, text};
-use crate::wire::ErrorCode;
-use crate::wire::batch::{BatchBuilder, NewRecord};
-use crate::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
+use crate::Failure;
+use crate::client::{NEWEST, text};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 
 use super::TOPIC;
 use super::pace::Ack;

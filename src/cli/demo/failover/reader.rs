@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::base::limits::BATCH_BYTES_MAX;
-use crate::cli::Failure;
-use crate::cli::client::text;
-use crate::wire::batch::{BatchHeader, records};
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::{BrokerId, FetchRequest, TopicName};
+use crate::Failure;
+use crate::client::text;
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_wire::batch::{BatchHeader, records};
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::{BrokerId, FetchRequest, TopicName};
 
 use super::TOPIC;
 use super::pace::Ack;

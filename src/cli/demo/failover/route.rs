@@ -3,9 +3,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cli::Failure;
-use crate::cli::client::{Client, check};
-use crate::wire::ErrorCode;
+use crate::Failure;
+use crate::client::{Client, check};
+use thalweg_wire::ErrorCode;
 
 use super::nodes;
 

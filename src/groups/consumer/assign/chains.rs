@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use uuid::Uuid;
 
-use crate::groups::topics::Partitions;
+use crate::topics::Partitions;
 
 /// The maximum number of members and subscriptions visited per assignment. Limits how long a very
 /// large group blocks its shard; the next assignment continues from the result.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::{Subscriber, subscribers_by_topic};
-use crate::groups::topics::Partitions;
+use crate::topics::Partitions;
 
 pub fn assign(members: &[Subscriber<'_>], counts: &BTreeMap<Uuid, u32>) -> Vec<Partitions> {
     let mut assignments = vec![Partitions::new(); members.len()];

@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 const TOPICS: [Uuid; 3] = [Uuid::from_u128(1), Uuid::from_u128(2), Uuid::from_u128(3)];
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use uuid::Uuid;
 
 use super::{Subscriber, chains, subscribers_by_topic};
-use crate::groups::topics::Partitions;
+use crate::topics::Partitions;
 
 /// The maximum number of balancing rounds over all topics. Homogeneous subscriptions need one or
 /// two; every round improves the balance.
@@ -140,7 +140,7 @@ fn balance_topic(
             .get(&topic)
             .is_some_and(|rest| rest.is_empty())
         {
-            drop(assignments[from].remove(&topic))
+            assignments[from].remove(&topic);
         } else {
             givers.push((max - 1, from))
         }

@@ -16,7 +16,7 @@ use std::os::fd::RawFd;
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
 use super::{Completion, REAP_MAX, Tag, Transfer, TransferKind, ZeroCopySent};
-use crate::runtime::system::{self, Errno};
+use crate::system::{self, Errno};
 
 /// Entries per submission; more wait in `backlog`.
 const RING_ENTRIES: u32 = 256;
@@ -58,7 +58,7 @@ impl Tag {
     }
 }
 
-pub(in crate::runtime::real) struct KernelRing {
+pub(in crate::real) struct KernelRing {
     ring: IoUring,
     /// Entries that found the submission queue full.
     backlog: VecDeque<squeue::Entry>,
@@ -69,7 +69,7 @@ pub(in crate::runtime::real) struct KernelRing {
 impl KernelRing {
     /// Creates the ring on the thread that will use it. With a single issuer the kernel avoids
     /// locks, and runs completions on entry instead of interrupting the thread.
-    pub(in crate::runtime::real) fn new() -> Result<Self, Errno> {
+    pub(in crate::real) fn new() -> Result<Self, Errno> {
         let builder = || {
             let mut builder = IoUring::builder();
             builder.setup_clamp().setup_cqsize(RING_ENTRIES * 16);

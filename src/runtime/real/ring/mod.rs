@@ -14,8 +14,8 @@ use io_uring::types;
 use self::kernel::KernelRing;
 use self::threads::ThreadRing;
 use super::error::RunError;
-use crate::base::{Span, Ticks};
-use crate::runtime::system::{self, Errno};
+use crate::system::{self, Errno};
+use thalweg_base::{Span, Ticks};
 
 /// The operation that a completion belongs to, with an id chosen by its submitter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

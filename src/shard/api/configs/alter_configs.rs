@@ -4,22 +4,22 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::alteration::{Alterable, edits, replacement};
-use crate::admin::loggers::{LoggerEdit, logger_edits};
-use crate::admin::{AdminError, ResourceKind};
-use crate::base::Quoted;
-use crate::cluster::{Command, Metadata};
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::alter_configs_response::AlterConfigsResourceResponse;
-use crate::wire::messages::incremental_alter_configs_response as edited;
-use crate::wire::messages::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_admin::alteration::{Alterable, edits, replacement};
+use thalweg_admin::loggers::{LoggerEdit, logger_edits};
+use thalweg_admin::{AdminError, ResourceKind};
+use thalweg_base::Quoted;
+use thalweg_cluster::{Command, Metadata};
+use thalweg_wire::messages::alter_configs_response::AlterConfigsResourceResponse;
+use thalweg_wire::messages::incremental_alter_configs_response as edited;
+use thalweg_wire::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use crate::wire::{ApiKey, ErrorCode, StrBytes, reply};
+use thalweg_wire::{ApiKey, ErrorCode, StrBytes, reply};
 
 /// An alteration that waits for the controller.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ enum Alteration {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn alter_configs(
+    pub(in crate::api) fn alter_configs(
         &mut self,
         context: RequestContext,
         request: AlterConfigsRequest,
@@ -67,7 +67,7 @@ impl Shard {
         self.alter(context, alterations, request.validate_only);
     }
 
-    pub(in crate::shard::api) fn incremental_alter_configs(
+    pub(in crate::api) fn incremental_alter_configs(
         &mut self,
         context: RequestContext,
         request: IncrementalAlterConfigsRequest,
@@ -180,11 +180,7 @@ impl Shard {
     }
 
     /// Responds once the controller has decided and all shards have applied the config changes.
-    pub(in crate::shard) fn configs_altered(
-        &mut self,
-        mut call: AlterConfigsCall,
-        outcomes: &[Outcome],
-    ) {
+    pub(crate) fn configs_altered(&mut self, mut call: AlterConfigsCall, outcomes: &[Outcome]) {
         for (index, outcome) in call.proposed.iter().zip(outcomes) {
             let error = outcome.as_ref().err().map(ApiError::from);
             call.results[*index].error = error;

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use crate::admin::client_metrics::describe_client_metrics;
-use crate::admin::description::{Synonym, describe_broker, describe_cluster, describe_topic};
-use crate::admin::group_config::GroupValues;
-use crate::admin::{Described, ResourceKind};
-use crate::base::limits::DESCRIBED_RESOURCES_MAX;
-use crate::cluster::{Refusal, check_topic_name};
-use crate::log::{ConfigKind, Overrides};
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::text_of;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::describe_configs_request::DescribeConfigsResource;
-use crate::wire::messages::describe_configs_response::{
+use crate::api::error::ApiError;
+use crate::api::fields::text_of;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_admin::client_metrics::describe_client_metrics;
+use thalweg_admin::description::{Synonym, describe_broker, describe_cluster, describe_topic};
+use thalweg_admin::group_config::GroupValues;
+use thalweg_admin::{Described, ResourceKind};
+use thalweg_base::limits::DESCRIBED_RESOURCES_MAX;
+use thalweg_cluster::{Refusal, check_topic_name};
+use thalweg_log::{ConfigKind, Overrides};
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// The first version whose response has config types and documentation.
 const TYPES_SINCE: i16 = 3;
@@ -32,7 +32,7 @@ struct ResponseOptions {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_configs(
+    pub(in crate::api) fn describe_configs(
         &mut self,
         context: RequestContext,
         request: DescribeConfigsRequest,

@@ -1,19 +1,19 @@
 //! ListConfigResources 0-1 (KIP-1142): which resources have configurations. Version 0 asks for
 //! subscriptions to client metrics only, of which there are none.
 
-use crate::admin::ResourceKind;
-use crate::cluster::Metadata;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::list_config_resources_response::ConfigResource;
-use crate::wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_admin::ResourceKind;
+use thalweg_cluster::Metadata;
+use thalweg_wire::messages::list_config_resources_response::ConfigResource;
+use thalweg_wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// The first version whose request has resource types.
 const KINDS_SINCE: i16 = 1;
 
 impl Shard {
-    pub(in crate::shard::api) fn list_config_resources(
+    pub(in crate::api) fn list_config_resources(
         &mut self,
         context: RequestContext,
         request: ListConfigResourcesRequest,

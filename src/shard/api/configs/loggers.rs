@@ -1,10 +1,10 @@
 //! BROKER_LOGGER resources (KIP-412): the log levels of the process. Any shard can describe and
 //! change them.
 
-use crate::admin::loggers::LoggerEdit;
-use crate::shard::machine::Shard;
-use crate::wire::StrBytes;
-use crate::wire::messages::describe_configs_response::DescribeConfigsResourceResult;
+use crate::machine::Shard;
+use thalweg_admin::loggers::LoggerEdit;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 /// `DescribeConfigsResponse.ConfigSource`: the only source of log levels.
 const DYNAMIC_BROKER_LOGGER: i8 = 6;
@@ -37,8 +37,10 @@ impl Shard {
         });
         for LoggerEdit { name, level } in edits {
             match level {
-                Some(level) => tracing::warn!("the log level of {name} is now {}", level.name()),
-                None => tracing::warn!("the log level of {name} is now that of its parent"),
+                Some(level) => {
+                    thalweg_base::warn!("the log level of {name} is now {}", level.name())
+                }
+                None => thalweg_base::warn!("the log level of {name} is now that of its parent"),
             }
         }
     }

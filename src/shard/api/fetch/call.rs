@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
-use crate::base::{IdMap, ShardId, Ticks};
-use crate::cluster::Uuid;
-use crate::journal::StreamId;
-use crate::log::Isolation;
-use crate::shard::api::error::ApiError;
-use crate::shard::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
-use crate::wire::messages::TopicName;
+use crate::api::error::ApiError;
+use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
+use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
+use thalweg_base::{IdMap, ShardId, Ticks};
+use thalweg_cluster::Uuid;
+use thalweg_journal::StreamId;
+use thalweg_log::Isolation;
+use thalweg_wire::messages::TopicName;
 
 use super::sessions::{Session, SessionId, SessionTopic};
 use super::slab::PartId;

@@ -6,21 +6,21 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::{
+use crate::api::calls::Call;
+use crate::api::fields::leader_epoch;
+use crate::machine::Shard;
+use crate::message::{FetchPart, Message, PartIndex, RequestContext};
+use crate::timers::Token;
+use thalweg_base::limits::{
     FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK, TOPIC_NAME_BYTES_MAX,
 };
-use crate::base::{ByteCount, ShardId};
-use crate::cluster::Uuid;
-use crate::journal::StreamId;
-use crate::log::{FetchParams, Offset};
-use crate::shard::api::calls::Call;
-use crate::shard::api::fields::leader_epoch;
-use crate::shard::machine::Shard;
-use crate::shard::message::{FetchPart, Message, PartIndex, RequestContext};
-use crate::shard::timers::Token;
-use crate::wire::messages::fetch_request::FetchPartition;
-use crate::wire::messages::{FetchRequest, TopicName};
-use crate::wire::{ErrorCode, StrBytes};
+use thalweg_base::{ByteCount, ShardId};
+use thalweg_cluster::Uuid;
+use thalweg_journal::StreamId;
+use thalweg_log::{FetchParams, Offset};
+use thalweg_wire::messages::fetch_request::FetchPartition;
+use thalweg_wire::messages::{FetchRequest, TopicName};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::call::{FetchCall, Part, SessionCursor};
 use super::sessions::{Position, Session, SessionId, SessionTopic};
@@ -322,12 +322,7 @@ impl Shard {
     }
 
     /// Handles an owner's notification that streams watched by a fetch session have changed.
-    pub(in crate::shard) fn session_changed(
-        &mut self,
-        from: ShardId,
-        session: i32,
-        streams: Vec<StreamId>,
-    ) {
+    pub(crate) fn session_changed(&mut self, from: ShardId, session: i32, streams: Vec<StreamId>) {
         let id = SessionId(session);
         let Some(session) = self.requests.sessions.get_mut(id) else {
             return;
@@ -364,7 +359,7 @@ pub(super) fn position_of(partition: &FetchPartition) -> Position {
     }
 }
 
-pub(super) fn read_request(position: Position, isolation: crate::log::Isolation) -> FetchParams {
+pub(super) fn read_request(position: Position, isolation: thalweg_log::Isolation) -> FetchParams {
     FetchParams {
         from: Offset(position.offset),
         // Unlike ListOffsets, Kafka's Fetch treats any negative epoch as absent.

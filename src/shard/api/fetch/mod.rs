@@ -16,26 +16,26 @@ mod unread;
 
 use std::collections::BTreeMap;
 
-use crate::base::limits::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::api::fields::isolation;
+use crate::api::queries::PARTS_PER_REQUEST;
+use crate::connection::Connection;
+use crate::machine::Shard;
+use crate::message::{FetchedPart, Message, PartIndex, RequestContext, ShardFetch, Wait};
+use crate::timers::{Timer, Token};
+use thalweg_base::limits::{
     FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK,
     WAITING_PARTITIONS_MAX,
 };
-use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::cluster::{PartitionLocation, Topic};
-use crate::log::LogError;
-use crate::runtime::ConnectionId;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::isolation;
-use crate::shard::api::queries::PARTS_PER_REQUEST;
-use crate::shard::connection::Connection;
-use crate::shard::machine::Shard;
-use crate::shard::message::{FetchedPart, Message, PartIndex, RequestContext, ShardFetch, Wait};
-use crate::shard::timers::{Timer, Token};
-use crate::wire::batch::Codec;
-use crate::wire::codes::DEBUGGING_REPLICA_ID;
-use crate::wire::messages::FetchRequest;
-use crate::wire::{ErrorCode, fetch_reply};
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_cluster::{PartitionLocation, Topic};
+use thalweg_log::LogError;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::batch::Codec;
+use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
+use thalweg_wire::messages::FetchRequest;
+use thalweg_wire::{ErrorCode, fetch_reply};
 
 pub use call::FetchCall;
 use call::FetchTotals;
@@ -212,7 +212,7 @@ impl Shard {
     }
 
     /// Handles the read results that an owning shard returns for a fetch.
-    pub(in crate::shard) fn on_fetched(
+    pub(crate) fn on_fetched(
         &mut self,
         from: ShardId,
         token: Token,
@@ -278,7 +278,7 @@ impl Shard {
     }
 
     /// Reads again from an owning shard that has reported new records for a delayed fetch.
-    pub(in crate::shard) fn on_fetch_woken(&mut self, from: ShardId, token: Token) {
+    pub(crate) fn on_fetch_woken(&mut self, from: ShardId, token: Token) {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return self.share_partitions.on_log_advanced(token, &mut self.turn);
         };
@@ -303,7 +303,7 @@ impl Shard {
     }
 
     /// Handles a fetch's timer: completes the fetch at its deadline, or else rearms the timer.
-    pub(in crate::shard) fn fetch_deadline(&mut self, token: Token) {
+    pub(crate) fn fetch_deadline(&mut self, token: Token) {
         match self.requests.calls.get_mut(token) {
             Some(Call::Fetch(call)) if call.deadline > self.turn.now.ticks => {
                 let deadline = call.deadline;
@@ -315,13 +315,13 @@ impl Shard {
     }
 
     /// Completes all delayed fetches at shutdown.
-    pub(in crate::shard) fn end_waiting_fetches(&mut self) {
+    pub(crate) fn end_waiting_fetches(&mut self) {
         self.end_waits(self.requests.calls.fetches());
     }
 
     /// Completes the delayed fetches of a connection that is closing or migrating. A fetch may wait
     /// for days, and would keep the socket open that long.
-    pub(in crate::shard) fn end_fetches_of(&mut self, client: ConnectionId) {
+    pub(crate) fn end_fetches_of(&mut self, client: ConnectionId) {
         if let Some(client) = self.clients.connections.get_mut(client) {
             let fetches = std::mem::take(&mut client.waiting_fetches);
             self.end_waits(fetches);

@@ -5,13 +5,13 @@ use std::vec;
 
 use bytes::Bytes;
 
-use crate::cluster::Uuid;
-use crate::log::{Aborted, Isolation};
-use crate::shard::api::error::ApiError;
-use crate::shard::message::{FetchedPart, RequestContext};
-use crate::wire::ErrorCode;
-use crate::wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, TopicReply};
-use crate::wire::messages::TopicName;
+use crate::api::error::ApiError;
+use crate::message::{FetchedPart, RequestContext};
+use thalweg_cluster::Uuid;
+use thalweg_log::{Aborted, Isolation};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, TopicReply};
+use thalweg_wire::messages::TopicName;
 
 use super::call::{FetchCall, Part, SessionCursor};
 use super::sessions::{PartitionSummary, Session, SessionId};

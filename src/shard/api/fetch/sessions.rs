@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::base::limits::{
+use crate::timers::Token;
+use thalweg_base::limits::{
     FETCH_SESSION_IDLE, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
 };
-use crate::base::{IdMap, ShardId, Ticks};
-use crate::cluster::Uuid;
-use crate::journal::StreamId;
-use crate::shard::timers::Token;
-use crate::wire::ErrorCode;
+use thalweg_base::{IdMap, ShardId, Ticks};
+use thalweg_cluster::Uuid;
+use thalweg_journal::StreamId;
+use thalweg_wire::ErrorCode;
 
 use super::slab::{PartId, Slab};
 

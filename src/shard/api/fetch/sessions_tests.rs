@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::Span;
+use thalweg_base::Span;
 
 const SECOND: Span = Span::seconds(1);
 

@@ -3,7 +3,7 @@
 //! A session of 70,000 partitions is far larger than the processor's caches. An index costs one
 //! cache miss at most, where a hash map costs a hash and two.
 
-use crate::base::ChunkedVec;
+use thalweg_base::ChunkedVec;
 
 /// The id of a partition within its session. An in-flight fetch may hold the id of a partition that
 /// a later request has removed; the generation keeps it from matching the slot's next value.

@@ -8,15 +8,15 @@
 
 use std::collections::VecDeque;
 
-use crate::base::ShardId;
-use crate::base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
-use crate::shard::api::calls::Call;
-use crate::shard::machine::Shard;
-use crate::shard::message::{FetchPart, PartIndex};
-use crate::shard::timers::Token;
-use crate::wire::messages::TopicName;
-use crate::wire::messages::fetch_request::FetchPartition;
-use crate::wire::{ErrorCode, StrBytes, fetch_reply};
+use crate::api::calls::Call;
+use crate::machine::Shard;
+use crate::message::{FetchPart, PartIndex};
+use crate::timers::Token;
+use thalweg_base::ShardId;
+use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
+use thalweg_wire::messages::TopicName;
+use thalweg_wire::messages::fetch_request::FetchPartition;
+use thalweg_wire::{ErrorCode, StrBytes, fetch_reply};
 
 use super::call::{FetchCall, Part};
 use super::incremental::{position_of, read_request};
@@ -42,7 +42,7 @@ impl LongFetches {
 
 impl Shard {
     /// Runs one slice of the next queued fetch.
-    pub(in crate::shard) fn continue_long_fetches(&mut self) {
+    pub(crate) fn continue_long_fetches(&mut self) {
         match self.requests.long.fetches.0.pop_front() {
             Some(LongFetch::Read(token)) => {
                 if let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) {

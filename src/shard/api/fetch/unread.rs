@@ -2,10 +2,10 @@
 
 use std::vec;
 
-use crate::base::limits::TOPIC_NAME_BYTES_MAX;
-use crate::cluster::Uuid;
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use crate::wire::messages::{FetchRequest, TopicName};
+use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
+use thalweg_cluster::Uuid;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use thalweg_wire::messages::{FetchRequest, TopicName};
 
 /// The unprocessed remainder of a Fetch request.
 #[derive(Debug, Default)]

@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::Quoted;
-use crate::cluster::Uuid;
-use crate::groups::request::{self, ConsumerHeartbeat, DescribedConsumer};
-use crate::groups::topics::Partitions;
-use crate::groups::{GroupError, GroupRequest, GroupResponse};
-use crate::runtime::ConnectionId;
-use crate::shard::api::fields::GROUP_OPERATIONS;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::consumer_group_describe_response as described;
-use crate::wire::messages::consumer_group_heartbeat_response as heartbeat;
-use crate::wire::messages::{
+use crate::api::fields::GROUP_OPERATIONS;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::Quoted;
+use thalweg_cluster::Uuid;
+use thalweg_groups::request::{self, ConsumerHeartbeat, DescribedConsumer};
+use thalweg_groups::topics::Partitions;
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::messages::consumer_group_describe_response as described;
+use thalweg_wire::messages::consumer_group_heartbeat_response as heartbeat;
+use thalweg_wire::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, TopicName,
 };
-use crate::wire::{ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
 
 use super::{Described, ReplyKind, code, owned, owned_or_null, text};
 
@@ -30,7 +30,7 @@ const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 impl Shard {
-    pub(in crate::shard::api) fn consumer_group_heartbeat(
+    pub(in crate::api) fn consumer_group_heartbeat(
         &mut self,
         context: RequestContext,
         request: ConsumerGroupHeartbeatRequest,
@@ -69,13 +69,13 @@ impl Shard {
     }
 
     /// Returns the client's address in the format of Java's InetAddress without a host name.
-    pub(in crate::shard::api) fn client_host(&self, id: ConnectionId) -> Arc<str> {
+    pub(in crate::api) fn client_host(&self, id: ConnectionId) -> Arc<str> {
         let connection = self.clients.connections.get(id);
         let peer = connection.map(|connection| connection.peer.ip().to_canonical());
         peer.map_or_else(String::new, |ip| format!("/{ip}")).into()
     }
 
-    pub(in crate::shard::api) fn consumer_group_describe(
+    pub(in crate::api) fn consumer_group_describe(
         &mut self,
         context: RequestContext,
         request: ConsumerGroupDescribeRequest,

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::Quoted;
-use crate::groups::request::{self, DescribedMember};
-use crate::groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
-use crate::shard::api::fields::GROUP_OPERATIONS;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::delete_groups_response::DeletableGroupResult;
-use crate::wire::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use crate::wire::messages::list_groups_response::ListedGroup;
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use crate::api::fields::GROUP_OPERATIONS;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::Quoted;
+use thalweg_groups::request::{self, DescribedMember};
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
+use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
+use thalweg_wire::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use thalweg_wire::messages::list_groups_response::ListedGroup;
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 use super::{Described, ReplyKind, code, code_of, owned, text};
 
@@ -24,13 +24,13 @@ const NOT_FOUND_SINCE: i16 = 6;
 
 /// The results of deleting the share groups of a DeleteGroups request.
 #[derive(Debug, Default)]
-pub(in crate::shard::api) struct Deleted {
+pub(in crate::api) struct Deleted {
     pub removed: Vec<Arc<str>>,
     pub failed: Vec<DeletableGroupResult>,
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_groups(
+    pub(in crate::api) fn describe_groups(
         &mut self,
         context: RequestContext,
         request: DescribeGroupsRequest,
@@ -42,7 +42,7 @@ impl Shard {
     }
 
     /// Sends ListGroups to every shard that leads a partition of `__consumer_offsets`.
-    pub(in crate::shard::api) fn list_groups(
+    pub(in crate::api) fn list_groups(
         &mut self,
         context: RequestContext,
         request: ListGroupsRequest,
@@ -58,7 +58,7 @@ impl Shard {
         self.send_group_requests(context, ReplyKind::List(shares), requests);
     }
 
-    pub(in crate::shard::api) fn delete_groups(
+    pub(in crate::api) fn delete_groups(
         &mut self,
         context: RequestContext,
         request: DeleteGroupsRequest,

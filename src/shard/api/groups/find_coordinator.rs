@@ -5,19 +5,19 @@
 //! Clients use a dedicated coordinator connection, which migrates to that shard on its first
 //! request.
 
-use crate::base::NodeId;
-use crate::cluster::{Command, Refusal};
-use crate::groups::OFFSETS_TOPIC;
-use crate::runtime::ConnectionId;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::shares::SHARES_TOPIC;
-use crate::txn::TRANSACTIONS_TOPIC;
-use crate::wire::messages::find_coordinator_response::Coordinator;
-use crate::wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_base::NodeId;
+use thalweg_cluster::{Command, Refusal};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_runtime::ConnectionId;
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
+use thalweg_wire::messages::find_coordinator_response::Coordinator;
+use thalweg_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// `key_type`: group id or transactional id.
 const GROUP: i8 = 0;
@@ -36,7 +36,7 @@ pub struct FindCoordinatorCall {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn find_coordinator(
+    pub(in crate::api) fn find_coordinator(
         &mut self,
         context: RequestContext,
         request: FindCoordinatorRequest,
@@ -77,7 +77,7 @@ impl Shard {
     }
 
     /// Completes FindCoordinator after the creation of the internal topic succeeded or failed.
-    pub(in crate::shard) fn coordinators_topic_created(
+    pub(crate) fn coordinators_topic_created(
         &mut self,
         call: FindCoordinatorCall,
         outcomes: &[Outcome],
@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// Builds the command that creates a coordinator's internal topic, with Kafka's configs.
-    pub(in crate::shard::api) fn internal_topic_creation(&mut self, topic: &str) -> Command {
+    pub(in crate::api) fn internal_topic_creation(&mut self, topic: &str) -> Command {
         let (compression, partitions) = match topic {
             TRANSACTIONS_TOPIC => ("uncompressed", self.config.transactions.partitions),
             SHARES_TOPIC => ("producer", self.config.shares.partitions),

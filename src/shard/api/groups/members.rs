@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 
-use crate::groups::request::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_groups::request::{
     JoinRequest, Joined, JoinedMember, Leaver, MemberRef, SyncRequest, Synced,
 };
-use crate::groups::{GroupError, GroupRequest, GroupResponse};
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::join_group_response::JoinGroupResponseMember;
-use crate::wire::messages::leave_group_response::MemberResponse;
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
+use thalweg_wire::messages::join_group_response::JoinGroupResponseMember;
+use thalweg_wire::messages::leave_group_response::MemberResponse;
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 use super::{ReplyKind, code, code_of, owned, owned_or_null, text};
 
@@ -30,7 +30,7 @@ const LEAVERS_SINCE: i16 = 3;
 pub(super) type Leavers = Vec<(StrBytes, Option<StrBytes>)>;
 
 impl Shard {
-    pub(in crate::shard::api) fn join_group(
+    pub(in crate::api) fn join_group(
         &mut self,
         context: RequestContext,
         request: JoinGroupRequest,
@@ -64,7 +64,7 @@ impl Shard {
         );
     }
 
-    pub(in crate::shard::api) fn sync_group(
+    pub(in crate::api) fn sync_group(
         &mut self,
         context: RequestContext,
         request: SyncGroupRequest,
@@ -101,11 +101,7 @@ impl Shard {
         );
     }
 
-    pub(in crate::shard::api) fn heartbeat(
-        &mut self,
-        context: RequestContext,
-        request: HeartbeatRequest,
-    ) {
+    pub(in crate::api) fn heartbeat(&mut self, context: RequestContext, request: HeartbeatRequest) {
         let routed = MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
@@ -119,7 +115,7 @@ impl Shard {
         );
     }
 
-    pub(in crate::shard::api) fn leave_group(
+    pub(in crate::api) fn leave_group(
         &mut self,
         context: RequestContext,
         request: LeaveGroupRequest,

@@ -3,7 +3,7 @@
 //!
 //! Each file converts wire requests to those of the `groups` module, and the results back.
 
-pub(in crate::shard::api) mod describe;
+pub(in crate::api) mod describe;
 pub mod find_coordinator;
 
 mod consumer_groups;
@@ -17,17 +17,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::{ShardId, is_planted};
-use crate::cluster::{PartitionLocation, Uuid};
-use crate::groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC, partition_of};
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, RequestContext};
-use crate::shard::timers::Token;
-use crate::wire::messages::delete_groups_response::DeletableGroupResult;
-use crate::wire::messages::list_groups_response::ListedGroup;
-use crate::wire::{ErrorCode, StrBytes, WireError};
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, RequestContext};
+use crate::timers::Token;
+use thalweg_base::{ShardId, is_planted};
+use thalweg_cluster::{PartitionLocation, Uuid};
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC, partition_of};
+use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
+use thalweg_wire::messages::list_groups_response::ListedGroup;
+use thalweg_wire::{ErrorCode, StrBytes, WireError};
 
 /// A group request that is waiting for coordinator responses.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct GroupCall {
 }
 
 /// The coordinator of a group: a shard, and its partition of `__consumer_offsets`.
-pub(in crate::shard) type Target = Result<(ShardId, u32), GroupError>;
+pub(crate) type Target = Result<(ShardId, u32), GroupError>;
 
 /// The groups to describe, and whether the reply has `authorized_operations`.
 #[derive(Debug)]
@@ -163,7 +163,7 @@ impl Shard {
     /// Passes a request to this shard's coordinator. A commit fails with a retriable error if this
     /// shard does not know one of its topics: offsets are stored by topic name, so a commit after a
     /// deletion would be inherited by a recreated topic.
-    pub(in crate::shard) fn on_group_request(
+    pub(crate) fn on_group_request(
         &mut self,
         (from, token, place): (ShardId, Token, PartIndex),
         partition: u32,
@@ -192,7 +192,7 @@ impl Shard {
     }
 
     /// Returns the shard and partition of an internal topic for `key`, if this node is its leader.
-    pub(in crate::shard) fn local_coordinator(&self, topic: &str, key: &str) -> Target {
+    pub(crate) fn local_coordinator(&self, topic: &str, key: &str) -> Target {
         let place = self.coordinator_partition(topic, key);
         let place = place.ok_or(GroupError::NotCoordinator)?;
         if self.metadata.is_leaderless(place.shard) {
@@ -209,7 +209,7 @@ impl Shard {
 
     /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
     /// yet.
-    pub(in crate::shard) fn coordinator_partition(
+    pub(crate) fn coordinator_partition(
         &self,
         topic: &str,
         key: &str,
@@ -220,7 +220,7 @@ impl Shard {
 
     /// Returns each local shard that has partitions of an internal topic, with one of its
     /// partitions.
-    pub(in crate::shard::api) fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
+    pub(in crate::api) fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
         let topic = self.metadata.known().and_then(|known| known.topic(topic));
         let places = topic.into_iter().flat_map(|topic| topic.partitions());
         // Another node may have more shards.
@@ -232,7 +232,7 @@ impl Shard {
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.
-    pub(in crate::shard) fn on_group_response(
+    pub(crate) fn on_group_response(
         &mut self,
         token: Token,
         place: PartIndex,

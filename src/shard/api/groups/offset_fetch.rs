@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::Metadata;
-use crate::groups::request::Fetched;
-use crate::groups::{GroupError, GroupRequest, GroupResponse};
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::offset_fetch_response::*;
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_cluster::Metadata;
+use thalweg_groups::request::Fetched;
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
+use thalweg_wire::messages::offset_fetch_response::*;
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
 use super::offsets::has_topic_ids;
 use super::{ReplyKind, code, code_of, owned, text};
@@ -39,7 +39,7 @@ pub(super) struct GroupFetch {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn offset_fetch(
+    pub(in crate::api) fn offset_fetch(
         &mut self,
         context: RequestContext,
         request: OffsetFetchRequest,

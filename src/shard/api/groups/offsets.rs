@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::{Topic, Uuid};
-use crate::groups::request::{CommitRequest, MemberRef, NewOffset, TxnProducer};
-use crate::groups::{GroupError, GroupRequest, GroupResponse};
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::offset_commit_response::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_cluster::{Topic, Uuid};
+use thalweg_groups::request::{CommitRequest, MemberRef, NewOffset, TxnProducer};
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
+use thalweg_wire::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use crate::wire::messages::offset_delete_response::{
+use thalweg_wire::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::wire::messages::txn_offset_commit_response::{
+use thalweg_wire::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
 use super::{ReplyKind, code, code_of, owned, owned_or_null};
 
@@ -46,7 +46,7 @@ struct PartitionCommit {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn offset_commit(
+    pub(in crate::api) fn offset_commit(
         &mut self,
         context: RequestContext,
         request: OffsetCommitRequest,
@@ -80,7 +80,7 @@ impl Shard {
         self.route_group_requests(context, ReplyKind::Commit(places), requests);
     }
 
-    pub(in crate::shard::api) fn txn_offset_commit(
+    pub(in crate::api) fn txn_offset_commit(
         &mut self,
         context: RequestContext,
         request: TxnOffsetCommitRequest,
@@ -145,7 +145,7 @@ impl Shard {
         (places, offsets)
     }
 
-    pub(in crate::shard::api) fn offset_delete(
+    pub(in crate::api) fn offset_delete(
         &mut self,
         context: RequestContext,
         request: OffsetDeleteRequest,

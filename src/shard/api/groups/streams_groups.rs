@@ -5,32 +5,32 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::Quoted;
-use crate::base::limits::SUBTOPOLOGIES_MAX;
-use crate::cluster::{INTERNAL_TOPICS, check_topic_name};
-use crate::groups::streams::request::{
+use crate::api::calls::Call;
+use crate::api::fields::GROUP_OPERATIONS;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::Quoted;
+use thalweg_base::limits::SUBTOPOLOGIES_MAX;
+use thalweg_cluster::{INTERNAL_TOPICS, check_topic_name};
+use thalweg_groups::streams::request::{
     DescribedMember, DescribedStreams, Endpoint, EndpointOf, Status, StreamsHeartbeat,
     StreamsHeartbeatResult, TaskSet,
 };
-use crate::groups::streams::topology::{
+use thalweg_groups::streams::topology::{
     Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology,
 };
-use crate::groups::{GroupError, GroupRequest, GroupResponse};
-use crate::shard::api::calls::Call;
-use crate::shard::api::fields::GROUP_OPERATIONS;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::TopicName;
-use crate::wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::streams::{
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
+use thalweg_wire::messages::TopicName;
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::streams::{
     self as wire, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
 };
-use crate::wire::{ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
 
 use super::{Described, ReplyKind, code, owned, owned_or_null, text};
 
 impl Shard {
-    pub(in crate::shard::api) fn streams_group_heartbeat(
+    pub(in crate::api) fn streams_group_heartbeat(
         &mut self,
         context: RequestContext,
         request: StreamsGroupHeartbeatRequest,
@@ -117,7 +117,7 @@ impl Shard {
         response
     }
 
-    pub(in crate::shard::api) fn streams_group_describe(
+    pub(in crate::api) fn streams_group_describe(
         &mut self,
         context: RequestContext,
         request: StreamsGroupDescribeRequest,

@@ -11,13 +11,13 @@ use std::vec;
 
 use bytes::Bytes;
 
-use crate::base::limits::METADATA_ENTRIES_PER_TURN_MAX;
-use crate::cluster::{Metadata, Topic};
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::WireError;
-use crate::wire::messages::metadata_response::MetadataResponseTopic;
-use crate::wire::metadata_reply::MetadataReply;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::limits::METADATA_ENTRIES_PER_TURN_MAX;
+use thalweg_cluster::{Metadata, Topic};
+use thalweg_wire::WireError;
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
+use thalweg_wire::metadata_reply::MetadataReply;
 
 use super::ResponseOptions;
 use super::cache::{ReplyKey, StateVersion, with_correlation_id};
@@ -122,7 +122,7 @@ impl Shard {
     }
 
     /// Encodes as much as one turn may: of one large reply, or of several small ones.
-    pub(in crate::shard) fn continue_full_replies(&mut self) {
+    pub(crate) fn continue_full_replies(&mut self) {
         let mut left = METADATA_ENTRIES_PER_TURN_MAX;
         while left > 0
             && let Some(mut first) = self.requests.long.full_replies.0.pop_front()

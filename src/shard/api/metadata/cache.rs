@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::base::NodeId;
-use crate::shard::config::address::Endpoint;
-use crate::wire::ReplyTo;
+use crate::config::address::Endpoint;
+use thalweg_base::NodeId;
+use thalweg_wire::ReplyTo;
 
 use super::ResponseOptions;
 

@@ -2,12 +2,12 @@
 //! in Kafka, every node responds from its local view, so the request works without a leader. Peers
 //! report their progress five times a second.
 
-use crate::base::NodeId;
-use crate::cluster::Metadata;
-use crate::runtime::ConnectionId;
-use crate::shard::machine::Shard;
-use crate::wire::StrBytes;
-use crate::wire::messages::describe_quorum_response::{
+use crate::machine::Shard;
+use thalweg_base::NodeId;
+use thalweg_cluster::Metadata;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState,
 };
 

@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::base::NodeId;
-use crate::shard::api::fields::CLUSTER_OPERATIONS;
-use crate::shard::config::awaited::{AWAITED_TAG, Awaited};
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
-use crate::wire::messages::describe_cluster_response::DescribeClusterBroker;
-use crate::wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::api::fields::CLUSTER_OPERATIONS;
+use crate::config::awaited::{AWAITED_TAG, Awaited};
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::NodeId;
+use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
+use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
+use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// `endpoint_type`: brokers, and the controllers that only a KRaft controller lists.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_cluster(
+    pub(in crate::api) fn describe_cluster(
         &mut self,
         context: RequestContext,
         request: DescribeClusterRequest,

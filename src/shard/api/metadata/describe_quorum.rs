@@ -1,14 +1,14 @@
 //! DescribeQuorum 0-2 (KIP-595, KIP-836), for a standalone node or a cluster.
 
-use crate::cluster::Metadata;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::describe_quorum_request::TopicData as RequestedTopic;
-use crate::wire::messages::describe_quorum_response::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_cluster::Metadata;
+use thalweg_wire::messages::describe_quorum_request::TopicData as RequestedTopic;
+use thalweg_wire::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use crate::wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -18,7 +18,7 @@ const MESSAGES_SINCE: i16 = 2;
 const TIMES_SINCE: i16 = 1;
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_quorum(
+    pub(in crate::api) fn describe_quorum(
         &mut self,
         context: RequestContext,
         request: DescribeQuorumRequest,

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::limits::DESCRIBED_PARTITIONS_MAX;
-use crate::cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::codes::UNCLEAN_CANDIDATE;
-use crate::wire::messages::describe_topic_partitions_request::{Cursor as From, TopicRequest};
-use crate::wire::messages::describe_topic_partitions_response::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::limits::DESCRIBED_PARTITIONS_MAX;
+use thalweg_cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
+use thalweg_wire::codes::UNCLEAN_CANDIDATE;
+use thalweg_wire::messages::describe_topic_partitions_request::{Cursor as From, TopicRequest};
+use thalweg_wire::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::wire::messages::{
+use thalweg_wire::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// All operations on a topic, as Kafka's bit field: without an authorizer every client may perform
 /// them.
 const ALL_OPERATIONS: i32 = 3576;
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_topic_partitions(
+    pub(in crate::api) fn describe_topic_partitions(
         &mut self,
         context: RequestContext,
         request: DescribeTopicPartitionsRequest,

@@ -1,10 +1,10 @@
 //! Metadata requests whose response waits until the leaders are certain
 //! (`Workaround::DelayLeaders`).
 
-use crate::base::Ticks;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::Ticks;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 use super::{CreationErrors, ResponseOptions};
 
@@ -38,7 +38,7 @@ impl Shard {
     }
 
     /// Answers the requests that need not wait any longer. Runs once per turn.
-    pub(in crate::shard) fn complete_held_metadata(&mut self) {
+    pub(crate) fn complete_held_metadata(&mut self) {
         for held in std::mem::take(&mut self.requests.held_metadata) {
             if self.must_metadata_wait(held.context.connection, held.received_at) {
                 self.requests.held_metadata.push(held);

@@ -12,27 +12,27 @@ pub mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
-use crate::cluster::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::api::fields::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
+use crate::config::address::Endpoint;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
+use thalweg_cluster::{
     Command, INTERNAL_TOPICS, Metadata, PartitionLocation, Refusal, Topic, Uuid, check_topic_name,
 };
-use crate::log::Overrides;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
-use crate::shard::config::address::Endpoint;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::metadata_response::{
+use thalweg_log::Overrides;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::wire::messages::{MetadataRequest, MetadataResponse, TopicName};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
-use crate::runtime::{ConnectionId, ListenerId};
-use crate::shard::workarounds::Workaround;
+use crate::workarounds::Workaround;
 use all::Entry;
+use thalweg_runtime::{ConnectionId, ListenerId};
 
 /// Version 0 has no controller, and its empty list means all topics.
 const CONTROLLER_SINCE: i16 = 1;
@@ -125,11 +125,7 @@ impl Shard {
     }
 
     /// Responds to a Metadata request after auto-creation has succeeded or failed.
-    pub(in crate::shard) fn topics_auto_created(
-        &mut self,
-        call: MetadataCall,
-        outcomes: &[Outcome],
-    ) {
+    pub(crate) fn topics_auto_created(&mut self, call: MetadataCall, outcomes: &[Outcome]) {
         let mut refused = CreationErrors::new();
         for (name, outcome) in call.created.iter().zip(outcomes) {
             match outcome {

@@ -1,12 +1,12 @@
 //! The brokers and replicas reported to clients, with one broker per node or one per shard.
 
-use crate::base::{NodeId, ShardId};
-use crate::cluster::{ListenerAddress, Metadata, PartitionLocation};
-use crate::runtime::{ConnectionId, ListenerId};
-use crate::shard::config::address::Endpoint;
-use crate::shard::config::layout::Ids;
-use crate::shard::machine::Shard;
-use crate::wire::StrBytes;
+use crate::config::address::Endpoint;
+use crate::config::layout::Ids;
+use crate::machine::Shard;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::{ListenerAddress, Metadata, PartitionLocation};
+use thalweg_runtime::{ConnectionId, ListenerId};
+use thalweg_wire::StrBytes;
 
 /// A partition's replicas, by broker id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl ReplicaView {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn replica_view(
+    pub(in crate::api) fn replica_view(
         &self,
         place: PartitionLocation,
         sees_shards: bool,
@@ -107,7 +107,7 @@ impl Shard {
     }
 
     /// Returns the live brokers with their endpoints on this client's listener.
-    pub(in crate::shard::api) fn brokers(
+    pub(in crate::api) fn brokers(
         &self,
         id: ConnectionId,
         sees_shards: bool,
@@ -128,7 +128,7 @@ impl Shard {
     }
 
     /// Returns the brokers of the cluster's nodes that are not live.
-    pub(in crate::shard::api) fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
+    pub(in crate::api) fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
         self.brokers_matching(id, false, |known, node| !known.is_live(node))
     }
 
@@ -153,11 +153,7 @@ impl Shard {
     }
 
     /// Returns a node's endpoint on this client's listener, or `None` if it lacks that listener.
-    pub(in crate::shard::api) fn endpoint_of(
-        &self,
-        id: ConnectionId,
-        node: NodeId,
-    ) -> Option<Endpoint> {
+    pub(in crate::api) fn endpoint_of(&self, id: ConnectionId, node: NodeId) -> Option<Endpoint> {
         if node == self.config.node {
             return Some(self.endpoint(id));
         }
@@ -183,7 +179,7 @@ impl Shard {
     }
 
     /// Returns the `broker.rack` of the node with this broker id.
-    pub(in crate::shard::api) fn rack_of(&self, broker: i32) -> Option<StrBytes> {
+    pub(in crate::api) fn rack_of(&self, broker: i32) -> Option<StrBytes> {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         let rack = match other.filter(|_| self.nodes.is_some()) {
             Some(node) => self.metadata.known()?.member(node)?.rack.as_deref(),

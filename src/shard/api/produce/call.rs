@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::vec;
 
-use crate::cluster::Uuid;
-use crate::log::Appended;
-use crate::shard::api::error::ApiError;
-use crate::shard::message::{AckWait, RequestContext};
-use crate::wire::ErrorCode;
-use crate::wire::messages::TopicName;
-use crate::wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::api::error::ApiError;
+use crate::message::{AckWait, RequestContext};
+use thalweg_cluster::Uuid;
+use thalweg_log::Appended;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::TopicName;
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
 /// A Produce that waits for the shards that own its partitions.
 #[derive(Debug)]

@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_MAX, CONVERTED_BYTES_PER_LOT_MAX};
-use crate::log::LogError;
-use crate::shard::api::calls::Call;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Conversions, OffloadResult, RequestContext};
-use crate::shard::timers::Token;
+use crate::api::calls::Call;
+use crate::machine::Shard;
+use crate::message::{Conversions, OffloadResult, RequestContext};
+use crate::timers::Token;
+use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_MAX, CONVERTED_BYTES_PER_LOT_MAX};
+use thalweg_log::LogError;
 
 use super::call::ProduceCall;
 use super::{Slice, batches_for};
@@ -70,7 +70,7 @@ impl Shard {
     }
 
     /// Forwards the batches that the worker thread has recompressed.
-    pub(in crate::shard::api) fn batches_converted(
+    pub(in crate::api) fn batches_converted(
         &mut self,
         context: RequestContext,
         mut converted: Conversions,

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::shard::connection::peer_frames::PeerFrameType;
+use crate::connection::peer_frames::PeerFrameType;
 
 /// The token (8 bytes) and the index (4) by which the sender identifies a forwarded batch.
 const REQUEST_ID_BYTES: usize = 12;

@@ -12,28 +12,28 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::base::limits::PRODUCE_BYTES_PER_TURN_MAX;
-use crate::base::{ShardId, Span};
-use crate::cluster::{PartitionLocation, Topic};
-use crate::log::{Appended, Conversion, LogError};
-use crate::runtime::ConnectionId;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{
     AckWait, Message, PartIndex, PartsByShard, ProducePart, RequestContext, TransactionOf,
     Verification,
 };
-use crate::shard::timers::Token;
-use crate::shard::workarounds::Workaround;
-use crate::wire::batch::{CheckedBatch, Codec, check_produced};
-use crate::wire::messages::produce_request::PartitionProduceData;
-use crate::wire::messages::produce_response::{
+use crate::timers::Token;
+use crate::workarounds::Workaround;
+use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
+use thalweg_base::{ShardId, Span};
+use thalweg_cluster::{PartitionLocation, Topic};
+use thalweg_log::{Appended, Conversion, LogError};
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::batch::{CheckedBatch, Codec, check_produced};
+use thalweg_wire::messages::produce_request::PartitionProduceData;
+use thalweg_wire::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
-use crate::wire::messages::{ProduceRequest, ProduceResponse};
-use crate::wire::produce_reply::{self, PartitionReply, TopicReply};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::messages::{ProduceRequest, ProduceResponse};
+use thalweg_wire::produce_reply::{self, PartitionReply, TopicReply};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 use call::{Part, ProduceCall, Unread};
 
@@ -66,11 +66,7 @@ struct Slice {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn produce(
-        &mut self,
-        mut context: RequestContext,
-        request: ProduceRequest,
-    ) {
+    pub(in crate::api) fn produce(&mut self, mut context: RequestContext, request: ProduceRequest) {
         let disconnects = &self.requests.disconnects;
         if request.acks == 0 {
             self.expect_no_reply(&mut context);
@@ -106,7 +102,7 @@ impl Shard {
     }
 
     /// Forwards the next slice of the next request.
-    pub(in crate::shard) fn continue_long_produces(&mut self) {
+    pub(crate) fn continue_long_produces(&mut self) {
         let Some(token) = self.requests.long.produces.0.pop_front() else {
             return;
         };
@@ -239,7 +235,7 @@ impl Shard {
     }
 
     /// Handles the append results that an owning shard returns.
-    pub(in crate::shard) fn on_produced(
+    pub(crate) fn on_produced(
         &mut self,
         token: Token,
         parts: Vec<(PartIndex, Result<Appended, LogError>)>,

@@ -3,17 +3,17 @@
 
 use bytes::Bytes;
 
-use crate::base::Span;
-use crate::cluster::Uuid;
-use crate::log::Offset;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{PartitionQuery, QueryResult, RequestContext};
-use crate::wire::messages::delete_records_response::{
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{PartitionQuery, QueryResult, RequestContext};
+use thalweg_base::Span;
+use thalweg_cluster::Uuid;
+use thalweg_log::Offset;
+use thalweg_wire::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
-use crate::wire::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
-use crate::wire::{ErrorCode, WireError, reply};
+use thalweg_wire::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
+use thalweg_wire::{ErrorCode, WireError, reply};
 
 use super::{QueryCall, QueryKind};
 
@@ -21,7 +21,7 @@ use super::{QueryCall, QueryKind};
 const HIGH_WATERMARK: i64 = -1;
 
 impl Shard {
-    pub(in crate::shard::api) fn delete_records(
+    pub(in crate::api) fn delete_records(
         &mut self,
         context: RequestContext,
         request: DeleteRecordsRequest,

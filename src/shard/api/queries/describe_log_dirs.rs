@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::limits::QUERIED_PARTITIONS_MAX;
-use crate::base::{ByteCount, ShardId};
-use crate::cluster::{Metadata, PartitionLocation, Topic};
-use crate::runtime::DiskSpace;
-use crate::shard::machine::Shard;
-use crate::shard::message::{PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext};
-use crate::wire::codes::LOG_END_OFFSET;
-use crate::wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use crate::wire::messages::describe_log_dirs_response::{
+use crate::machine::Shard;
+use crate::message::{PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext};
+use thalweg_base::limits::QUERIED_PARTITIONS_MAX;
+use thalweg_base::{ByteCount, ShardId};
+use thalweg_cluster::{Metadata, PartitionLocation, Topic};
+use thalweg_runtime::DiskSpace;
+use thalweg_wire::codes::LOG_END_OFFSET;
+use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use thalweg_wire::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use crate::wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 use super::{QueryCall, QueryKind};
 
@@ -24,7 +24,7 @@ const SIZES_SINCE: i16 = 4;
 const TAGS_SINCE: i16 = 2;
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_log_dirs(
+    pub(in crate::api) fn describe_log_dirs(
         &mut self,
         context: RequestContext,
         request: DescribeLogDirsRequest,

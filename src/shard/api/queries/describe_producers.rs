@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::cluster::{Refusal, check_topic_name};
-use crate::log::ProducerFacts;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{PartitionQuery, QueryResult, RequestContext};
-use crate::wire::messages::describe_producers_response::{
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{PartitionQuery, QueryResult, RequestContext};
+use thalweg_cluster::{Refusal, check_topic_name};
+use thalweg_log::ProducerFacts;
+use thalweg_wire::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
-use crate::wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use crate::wire::{ErrorCode, WireError, reply};
+use thalweg_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use thalweg_wire::{ErrorCode, WireError, reply};
 
 use super::{QueryCall, QueryKind};
 
@@ -21,7 +21,7 @@ use super::{QueryCall, QueryKind};
 const DUPLICATE_PARTITION: &str = "the request names this partition more than once";
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_producers(
+    pub(in crate::api) fn describe_producers(
         &mut self,
         context: RequestContext,
         request: DescribeProducersRequest,

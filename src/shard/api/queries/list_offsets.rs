@@ -6,19 +6,19 @@ use std::vec;
 
 use bytes::Bytes;
 
-use crate::base::limits::TOPIC_NAME_BYTES_MAX;
-use crate::log::{Isolation, OffsetSpec};
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{isolation, leader_epoch};
-use crate::shard::machine::Shard;
-use crate::shard::message::{ListOffsetsQuery, PartitionQuery, QueryResult, RequestContext};
-use crate::wire::codes::DEBUGGING_REPLICA_ID;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::list_offsets_response::{
+use crate::api::error::ApiError;
+use crate::api::fields::{isolation, leader_epoch};
+use crate::machine::Shard;
+use crate::message::{ListOffsetsQuery, PartitionQuery, QueryResult, RequestContext};
+use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
+use thalweg_log::{Isolation, OffsetSpec};
+use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use crate::wire::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
-use crate::wire::{ErrorCode, WireError, reply};
+use thalweg_wire::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
+use thalweg_wire::{ErrorCode, WireError, reply};
 
 use super::slices::QueryItem;
 use super::{QueryCall, QueryKind};
@@ -70,7 +70,7 @@ impl Iterator for RequestItems {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn list_offsets(
+    pub(in crate::api) fn list_offsets(
         &mut self,
         context: RequestContext,
         request: ListOffsetsRequest,

@@ -12,16 +12,16 @@ mod offset_for_leader_epoch;
 
 use std::collections::BTreeMap;
 
-use crate::base::{ShardId, Ticks};
-use crate::log::LogError;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{
     Message, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext, ShardQuery,
 };
-use crate::shard::timers::Token;
-use crate::wire::messages::TopicName;
+use crate::timers::Token;
+use thalweg_base::{ShardId, Ticks};
+use thalweg_log::LogError;
+use thalweg_wire::messages::TopicName;
 
 /// The number of partitions that cost as much CPU time as one small request.
 pub(super) const PARTS_PER_REQUEST: usize = 8;
@@ -184,7 +184,7 @@ impl Shard {
         query: Result<PartitionQuery, ApiError>,
         any_replica: bool,
     ) -> Result<(ShardId, QueryPart), ApiError> {
-        let topic = self.find_topic(name, crate::cluster::Uuid::nil())?;
+        let topic = self.find_topic(name, thalweg_cluster::Uuid::nil())?;
         let place = self.served_partition(topic, index, any_replica)?;
         let part = QueryPart {
             place: PartIndex(0),
@@ -220,7 +220,7 @@ impl Shard {
     }
 
     /// Handles an owning shard's query results, and responds once all owners have replied.
-    pub(in crate::shard) fn on_queried(
+    pub(crate) fn on_queried(
         &mut self,
         token: Token,
         parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,

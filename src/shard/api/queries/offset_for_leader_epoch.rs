@@ -4,21 +4,21 @@ use std::iter;
 
 use bytes::Bytes;
 
-use crate::log::LeaderEpoch;
-use crate::shard::api::fields::leader_epoch;
-use crate::shard::machine::Shard;
-use crate::shard::message::{PartitionQuery, QueryResult, RequestContext};
-use crate::wire::messages::offset_for_leader_epoch_response::{
+use crate::api::fields::leader_epoch;
+use crate::machine::Shard;
+use crate::message::{PartitionQuery, QueryResult, RequestContext};
+use thalweg_log::LeaderEpoch;
+use thalweg_wire::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
-use crate::wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use crate::wire::{WireError, reply};
+use thalweg_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use thalweg_wire::{WireError, reply};
 
 use super::slices::QueryItem;
 use super::{QueryCall, QueryKind};
 
 impl Shard {
-    pub(in crate::shard::api) fn offset_for_leader_epoch(
+    pub(in crate::api) fn offset_for_leader_epoch(
         &mut self,
         context: RequestContext,
         request: OffsetForLeaderEpochRequest,

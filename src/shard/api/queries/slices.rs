@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use crate::base::limits::ELEMENTS_PER_TURN_MAX;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::PartitionQuery;
-use crate::wire::messages::TopicName;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::PartitionQuery;
+use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
+use thalweg_wire::messages::TopicName;
 
 use super::QueryCall;
 
@@ -54,7 +54,7 @@ impl fmt::Debug for LongQueries {
 
 impl Shard {
     /// Looks up the partitions, then queries their owners.
-    pub(in crate::shard::api) fn start_query(
+    pub(in crate::api) fn start_query(
         &mut self,
         call: QueryCall,
         items: impl Iterator<Item = QueryItem> + Send + 'static,
@@ -67,7 +67,7 @@ impl Shard {
     }
 
     /// Reads the next slice of the next query.
-    pub(in crate::shard) fn continue_long_queries(&mut self) {
+    pub(crate) fn continue_long_queries(&mut self) {
         let Some(long) = self.requests.long.queries.0.pop_front() else {
             return;
         };

@@ -1,10 +1,10 @@
 //! Parsing of the acknowledgement batches in ShareFetch and ShareAcknowledge.
 
-use crate::base::Ticks;
-use crate::shard::api::error::ApiError;
-use crate::shares::{Ack, AckType};
-use crate::wire::ErrorCode;
-use crate::wire::shares::AcknowledgementBatch;
+use crate::api::error::ApiError;
+use thalweg_base::Ticks;
+use thalweg_shares::{Ack, AckType};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::shares::AcknowledgementBatch;
 
 /// Validates acknowledgement batches and merges them into ranges. A batch has one type, or one per
 /// offset. `renewed` is the new lock deadline, or `None` if the request does not allow renewals.

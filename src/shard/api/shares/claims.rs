@@ -3,15 +3,15 @@
 //!
 //! Older versions allowed a consumer group and a share group with the same id. Both keep working.
 
-use crate::base::Quoted;
-use crate::groups::{self, GroupError, OFFSETS_TOPIC};
-use crate::shard::api::calls::Call;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, RequestContext};
-use crate::shard::timers::Token;
-use crate::shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::api::calls::Call;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, RequestContext};
+use crate::timers::Token;
+use thalweg_base::Quoted;
+use thalweg_groups::{self as groups, GroupError, OFFSETS_TOPIC};
+use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 use super::groups::{Claim, ReplyKind, ShareGroupCall};
 
@@ -67,7 +67,7 @@ impl Shard {
     }
 
     /// Handles the group coordinator's response to a claim.
-    pub(in crate::shard::api) fn on_share_id_claimed(
+    pub(in crate::api) fn on_share_id_claimed(
         &mut self,
         token: Token,
         response: groups::GroupResponse,

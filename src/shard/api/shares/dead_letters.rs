@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::base::{Quoted, Span};
-use crate::cluster::{Command, PartitionLocation, Topic, Uuid, check_topic_name};
-use crate::journal::JournalError;
-use crate::log::LogError;
-use crate::shard::api::calls::Call;
-use crate::shard::machine::Shard;
-use crate::shard::message::{DeadLetterBatch, Message, PartIndex, ProducePart};
-use crate::shard::timers::Token;
-use crate::shares::{Cause, ShareError, ShareResponse};
-use crate::wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
+use crate::api::calls::Call;
+use crate::machine::Shard;
+use crate::message::{DeadLetterBatch, Message, PartIndex, ProducePart};
+use crate::timers::Token;
+use thalweg_base::{Quoted, Span};
+use thalweg_cluster::{Command, PartitionLocation, Topic, Uuid, check_topic_name};
+use thalweg_journal::JournalError;
+use thalweg_log::LogError;
+use thalweg_shares::{Cause, ShareError, ShareResponse};
+use thalweg_wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
 
 use super::links::DEAD_LETTERS;
 
@@ -46,7 +46,7 @@ enum DlqError {
 
 impl Shard {
     /// Writes dead letters and reports the result to the share partition manager.
-    pub(in crate::shard) fn write_dead_letters(&mut self, token: Token, letters: &DeadLetterBatch) {
+    pub(crate) fn write_dead_letters(&mut self, token: Token, letters: &DeadLetterBatch) {
         let result = match self.dlq_target(letters) {
             Ok(target) => {
                 let batch = self.dlq_batch(letters, target.bytes_max);
@@ -184,18 +184,14 @@ impl Shard {
     }
 
     /// Completes a dead-letter append. Returns false if `token` belongs to another operation.
-    pub(in crate::shard) fn on_dlq_appended(
-        &mut self,
-        token: Token,
-        result: Result<(), LogError>,
-    ) -> bool {
+    pub(crate) fn on_dlq_appended(&mut self, token: Token, result: Result<(), LogError>) -> bool {
         if !self.requests.share_links.letters.remove(&token) {
             return false;
         }
         let result = match result {
             Ok(()) => Ok(()),
             Err(error) if is_permanent(error) => {
-                tracing::warn!(?error, "dead letters are dropped: their topic rejects them");
+                thalweg_base::warn!(?error, "dead letters are dropped: their topic rejects them");
                 Ok(())
             }
             Err(_) => Err(ShareError::NotAvailable),
@@ -210,7 +206,7 @@ impl Shard {
         let throttle = warnings.entry(group.clone()).or_default();
         if throttle.allow(now, WARNING_INTERVAL) {
             let group = Quoted(group);
-            tracing::warn!("dead letters of share group {group} are dropped: {reason}");
+            thalweg_base::warn!("dead letters of share group {group} are dropped: {reason}");
         }
     }
 }

@@ -8,24 +8,22 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::base::{ByteCount, ShardId, Span, Ticks};
-use crate::cluster::Uuid;
-use crate::journal::StreamId;
-use crate::log::LeaderEpoch;
-use crate::runtime::ConnectionId;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::connection::share_sessions::{
-    FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession,
-};
-use crate::shard::machine::Shard;
-use crate::shard::message::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::connection::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession};
+use crate::machine::Shard;
+use crate::message::{
     AcquirePart, AcquireRequest, AcquiredPart, Message, PartIndex, RequestContext, ShareMessage,
 };
-use crate::shard::timers::Token;
-use crate::shares::Ack;
-use crate::wire::shares::{NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest};
-use crate::wire::{ApiKey, ErrorCode, StrBytes};
+use crate::timers::Token;
+use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_cluster::Uuid;
+use thalweg_journal::StreamId;
+use thalweg_log::LeaderEpoch;
+use thalweg_runtime::ConnectionId;
+use thalweg_shares::Ack;
+use thalweg_wire::shares::{NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest};
+use thalweg_wire::{ApiKey, ErrorCode, StrBytes};
 
 use super::acks::acks_of;
 
@@ -125,7 +123,7 @@ const RECORD_LIMIT_MODE: i8 = 1;
 type Acks = BTreeMap<(Uuid, i32), Result<Vec<Ack>, ApiError>>;
 
 impl Shard {
-    pub(in crate::shard::api) fn share_fetch(
+    pub(in crate::api) fn share_fetch(
         &mut self,
         context: RequestContext,
         request: ShareFetchRequest,
@@ -165,7 +163,7 @@ impl Shard {
         self.start_share_fetch(context, (member, epoch), partitions, acks, limits, deadline);
     }
 
-    pub(in crate::shard::api) fn share_acknowledge(
+    pub(in crate::api) fn share_acknowledge(
         &mut self,
         context: RequestContext,
         request: ShareAcknowledgeRequest,
@@ -380,7 +378,7 @@ impl Shard {
             ends: false,
         };
         let request = Box::new(request);
-        let message = ShareMessage::Lend {
+        let message = ShareMessage::Acquire {
             token,
             ask: request,
         };
@@ -388,7 +386,7 @@ impl Shard {
     }
 
     /// Handles an owner's response with acquired records and acknowledgement results.
-    pub(in crate::shard) fn on_records_acquired(
+    pub(crate) fn on_records_acquired(
         &mut self,
         from: ShardId,
         token: Token,
@@ -418,7 +416,7 @@ impl Shard {
     }
 
     /// Queries an owner again after it signalled that records may be available.
-    pub(in crate::shard) fn on_share_owner_woken(&mut self, from: ShardId, token: Token) {
+    pub(crate) fn on_share_owner_woken(&mut self, from: ShardId, token: Token) {
         if let Some(Call::Share(call)) = self.requests.calls.get_mut(token)
             && call.waiting.contains(&from)
         {
@@ -428,7 +426,7 @@ impl Shard {
     }
 
     /// Handles the fetch timer: completes the call at its deadline, or reschedules the timer.
-    pub(in crate::shard::api) fn share_deadline(&mut self, token: Token) {
+    pub(in crate::api) fn share_deadline(&mut self, token: Token) {
         match self.requests.calls.get_mut(token) {
             Some(Call::Share(call)) if call.deadline > self.turn.now.ticks => {
                 let deadline = call.deadline;
@@ -439,7 +437,7 @@ impl Shard {
     }
 
     /// Ends a ShareFetch's wait early, for example when its connection closes or migrates.
-    pub(in crate::shard::api) fn end_share_wait(&mut self, token: Token) {
+    pub(in crate::api) fn end_share_wait(&mut self, token: Token) {
         if let Some(Call::Share(call)) = self.requests.calls.get_mut(token) {
             call.deadline = call.deadline.min(self.turn.now.ticks);
             self.try_complete_share_call(token);
@@ -478,7 +476,7 @@ impl Shard {
 
     /// Ends the share sessions of a closed connection, so that other members get their records
     /// without waiting for the locks to expire.
-    pub(in crate::shard) fn end_share_sessions_of(&mut self, client: ConnectionId) {
+    pub(crate) fn end_share_sessions_of(&mut self, client: ConnectionId) {
         let client = self.clients.connections.get_mut(client);
         let sessions = client.map(|client| client.shares.take());
         for session in sessions.unwrap_or_default() {
@@ -522,7 +520,7 @@ impl Shard {
                 waits: false,
                 ends: true,
             });
-            let message = ShareMessage::Lend {
+            let message = ShareMessage::Acquire {
                 token,
                 ask: request,
             };

@@ -5,25 +5,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::base::Quoted;
-use crate::cluster::Uuid;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::GROUP_OPERATIONS;
-use crate::shard::machine::Shard;
-use crate::shard::message::{PartIndex, RequestContext};
-use crate::shard::timers::Token;
-use crate::shares::request::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::api::fields::GROUP_OPERATIONS;
+use crate::machine::Shard;
+use crate::message::{PartIndex, RequestContext};
+use crate::timers::Token;
+use thalweg_base::Quoted;
+use thalweg_cluster::Uuid;
+use thalweg_shares::request::{
     Described, DescribedMember, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeat,
 };
-use crate::shares::{SHARES_TOPIC, ShareError, ShareProgress, ShareRequest, ShareResponse};
-use crate::wire::messages::alter_share_group_offsets_response as altered;
-use crate::wire::messages::delete_share_group_offsets_response as deleted;
-use crate::wire::messages::share_group_describe_response as described;
-use crate::wire::messages::share_group_heartbeat_response as heartbeat;
-use crate::wire::messages::*;
-use crate::wire::shares::{DescribeShareGroupOffsetsResponse, GroupToDescribe};
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_shares::{SHARES_TOPIC, ShareError, ShareProgress, ShareRequest, ShareResponse};
+use thalweg_wire::messages::alter_share_group_offsets_response as altered;
+use thalweg_wire::messages::delete_share_group_offsets_response as deleted;
+use thalweg_wire::messages::share_group_describe_response as described;
+use thalweg_wire::messages::share_group_heartbeat_response as heartbeat;
+use thalweg_wire::messages::*;
+use thalweg_wire::shares::{DescribeShareGroupOffsetsResponse, GroupToDescribe};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 use super::text;
 
@@ -79,7 +79,7 @@ pub(super) struct PendingLag {
 type Altered = (TopicName, Uuid, Vec<(i32, Option<ApiError>)>);
 
 impl Shard {
-    pub(in crate::shard::api) fn share_group_heartbeat(
+    pub(in crate::api) fn share_group_heartbeat(
         &mut self,
         context: RequestContext,
         request: ShareGroupHeartbeatRequest,
@@ -120,7 +120,7 @@ impl Shard {
         }
     }
 
-    pub(in crate::shard::api) fn share_group_describe(
+    pub(in crate::api) fn share_group_describe(
         &mut self,
         context: RequestContext,
         request: ShareGroupDescribeRequest,
@@ -135,7 +135,7 @@ impl Shard {
         self.route_share_requests(context, kind, requests);
     }
 
-    pub(in crate::shard::api) fn alter_share_group_offsets(
+    pub(in crate::api) fn alter_share_group_offsets(
         &mut self,
         context: RequestContext,
         request: AlterShareGroupOffsetsRequest,
@@ -163,7 +163,7 @@ impl Shard {
         self.claim_share_group_id(context, ReplyKind::Alter(results), routed);
     }
 
-    pub(in crate::shard::api) fn delete_share_group_offsets(
+    pub(in crate::api) fn delete_share_group_offsets(
         &mut self,
         context: RequestContext,
         request: DeleteShareGroupOffsetsRequest,

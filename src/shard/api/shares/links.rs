@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::base::{LogThrottle, NodeId, ShardId};
-use crate::shard::api::calls::Call;
-use crate::shard::api::transactions::relay::with_token;
-use crate::shard::connection::peer_frames::PeerFrameType;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, ShareMessage};
-use crate::shard::timers::Token;
-use crate::shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse, request};
+use crate::api::calls::Call;
+use crate::api::transactions::relay::with_token;
+use crate::connection::peer_frames::PeerFrameType;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, ShareMessage};
+use crate::timers::Token;
+use thalweg_base::{LogThrottle, NodeId, ShardId};
+use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse, request};
 
 /// The frame types of a share coordinator request and its response.
 const REQUEST: u8 = PeerFrameType::ShareRequest as u8;
@@ -47,7 +47,7 @@ impl ShareLinks {
 
 impl Shard {
     /// Sends a request to the group's share coordinator. The result goes to `on_share_response`.
-    pub(in crate::shard) fn route_share_request(
+    pub(crate) fn route_share_request(
         &mut self,
         token: Token,
         place: PartIndex,
@@ -112,7 +112,7 @@ impl Shard {
     }
 
     /// Relays another shard's request from shard 0 to a node that lacks that shard.
-    pub(in crate::shard) fn relay_share_frame(
+    pub(crate) fn relay_share_frame(
         &mut self,
         (from, origin, place): (ShardId, Token, PartIndex),
         to: NodeId,
@@ -146,7 +146,7 @@ impl Shard {
     }
 
     /// Routes a response to its origin: a client call, another shard or node, or a share partition.
-    pub(in crate::shard) fn on_share_response(
+    pub(crate) fn on_share_response(
         &mut self,
         token: Token,
         place: PartIndex,
@@ -178,7 +178,7 @@ impl Shard {
     }
 
     /// Handles a peer's share request or response. Returns false if it is malformed.
-    pub(in crate::shard) fn on_share_frame(&mut self, from: NodeId, frame: &[u8]) -> bool {
+    pub(crate) fn on_share_frame(&mut self, from: NodeId, frame: &[u8]) -> bool {
         self.handle_share_frame(from, frame).is_some()
     }
 
@@ -234,7 +234,7 @@ impl Shard {
     }
 
     /// Fails the share requests in flight to a node whose link was lost.
-    pub(in crate::shard) fn share_link_lost(&mut self, to: NodeId) {
+    pub(crate) fn share_link_lost(&mut self, to: NodeId) {
         let links = &mut self.requests.share_links;
         links.received.retain(|_, (node, _)| *node != to);
         let lost = links.sent.extract_if(.., |_, (node, _)| *node == to);

@@ -1,15 +1,15 @@
 //! The share group step of ListGroups and DeleteGroups. Share coordinators are queried first, and
 //! their results are passed on with the request to the group coordinators.
 
-use crate::shard::api::error::ApiError;
-use crate::shard::api::groups::describe::Deleted;
-use crate::shard::machine::Shard;
-use crate::shard::message::{PartIndex, RequestContext};
-use crate::shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
-use crate::wire::messages::delete_groups_response::DeletableGroupResult;
-use crate::wire::messages::list_groups_response::ListedGroup;
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::api::error::ApiError;
+use crate::api::groups::describe::Deleted;
+use crate::machine::Shard;
+use crate::message::{PartIndex, RequestContext};
+use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
+use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
+use thalweg_wire::messages::list_groups_response::ListedGroup;
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 use super::groups::ReplyKind;
 use super::text;
@@ -19,7 +19,7 @@ const SHARE: &str = "share";
 
 impl Shard {
     /// Handles ListGroups, starting with every shard that coordinates share groups.
-    pub(in crate::shard::api) fn list_all_groups(
+    pub(in crate::api) fn list_all_groups(
         &mut self,
         context: RequestContext,
         request: ListGroupsRequest,
@@ -75,7 +75,7 @@ impl Shard {
         self.list_groups(context, request, entries);
     }
 
-    pub(in crate::shard::api) fn delete_all_groups(
+    pub(in crate::api) fn delete_all_groups(
         &mut self,
         context: RequestContext,
         request: DeleteGroupsRequest,

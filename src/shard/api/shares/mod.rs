@@ -15,11 +15,11 @@ mod responses;
 
 use std::collections::BTreeMap;
 
-use crate::cluster::Uuid;
-use crate::shard::api::error::ApiError;
-use crate::shard::message::AcquireError;
-use crate::shares::ShareError;
-use crate::wire::{ErrorCode, StrBytes};
+use crate::api::error::ApiError;
+use crate::message::AcquireError;
+use thalweg_cluster::Uuid;
+use thalweg_shares::ShareError;
+use thalweg_wire::{ErrorCode, StrBytes};
 
 impl From<ShareError> for ApiError {
     fn from(error: ShareError) -> Self {

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{NodeId, ShardId};
-use crate::cluster::{END_OFFSETS_VERSION, PartitionLocation, Uuid};
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, RequestContext, ShareMessage};
-use crate::shard::timers::Token;
-use crate::shares::{ShareError, ShareProgress, ShareRequest, ShareResponse, request};
-use crate::wire::reply;
-use crate::wire::shares::{
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, RequestContext, ShareMessage};
+use crate::timers::Token;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::{END_OFFSETS_VERSION, PartitionLocation, Uuid};
+use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse, request};
+use thalweg_wire::reply;
+use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets,
     GroupToDescribe, Lag, PartitionOffsets, TopicOffsets, TopicToDescribe,
 };
@@ -33,7 +33,7 @@ type GroupProgress = BTreeMap<request::TopicIdPartition, ShareProgress>;
 type Location = (Option<NodeId>, ShardId);
 
 impl Shard {
-    pub(in crate::shard::api) fn describe_share_group_offsets(
+    pub(in crate::api) fn describe_share_group_offsets(
         &mut self,
         context: RequestContext,
         request: DescribeShareGroupOffsetsRequest,

@@ -1,15 +1,15 @@
 //! Encoding of ShareFetch and ShareAcknowledge responses.
 
-use crate::base::Span;
-use crate::shard::api::error::ApiError;
-use crate::shard::connection::share_sessions::SessionError;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::wire::shares::{
+use crate::api::error::ApiError;
+use crate::connection::share_sessions::SessionError;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::Span;
+use thalweg_wire::shares::{
     AcknowledgedPartition, AcknowledgedTopic, AcquiredRecords, FetchedPartition, FetchedTopic,
     ShareAcknowledgeResponse, ShareFetchResponse,
 };
-use crate::wire::{ErrorCode, StrBytes, reply, share_fetch_reply};
+use thalweg_wire::{ErrorCode, StrBytes, reply, share_fetch_reply};
 
 use super::by_topic;
 use super::fetch::{Part, ShareCall};

@@ -1,18 +1,18 @@
 //! CreatePartitions 0-3: validated here, decided by the controller, answered when every shard has
 //! applied it.
 
-use crate::admin::growth::growth;
-use crate::base::Quoted;
-use crate::cluster::Command;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{Named, dedup_by_name};
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::create_partitions_response::CreatePartitionsTopicResult;
-use crate::wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use crate::wire::{ErrorCode, reply};
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::api::fields::{Named, dedup_by_name};
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_admin::growth::growth;
+use thalweg_base::Quoted;
+use thalweg_cluster::Command;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
+use thalweg_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use thalweg_wire::{ErrorCode, reply};
 
 /// A CreatePartitions that waits for the controller.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct CreatePartitionsCall {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn create_partitions(
+    pub(in crate::api) fn create_partitions(
         &mut self,
         context: RequestContext,
         request: CreatePartitionsRequest,
@@ -92,7 +92,7 @@ impl Shard {
     }
 
     /// Responds to CreatePartitions once the controller has decided and all shards have applied it.
-    pub(in crate::shard) fn partitions_created(
+    pub(crate) fn partitions_created(
         &mut self,
         mut call: CreatePartitionsCall,
         outcomes: &[Outcome],

@@ -1,22 +1,22 @@
 //! CreateTopics 2-7: validated here, decided by the controller, answered when every shard has
 //! applied it.
 
-use crate::admin::InForce;
-use crate::admin::creation::creation;
-use crate::admin::description::describe_topic;
-use crate::base::Quoted;
-use crate::base::limits::CREATED_TOPICS_MAX;
-use crate::cluster::{Change, ChangeKind, Command, Metadata, Refusal, Topic};
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{Named, dedup_by_name, text_of};
-use crate::shard::config::awaited::Awaited;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::create_topics_request::CreatableTopic;
-use crate::wire::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use crate::wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::api::fields::{Named, dedup_by_name, text_of};
+use crate::config::awaited::Awaited;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_admin::InForce;
+use thalweg_admin::creation::creation;
+use thalweg_admin::description::describe_topic;
+use thalweg_base::Quoted;
+use thalweg_base::limits::CREATED_TOPICS_MAX;
+use thalweg_cluster::{Change, ChangeKind, Command, Metadata, Refusal, Topic};
+use thalweg_wire::messages::create_topics_request::CreatableTopic;
+use thalweg_wire::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use thalweg_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// The first version whose response has partition count, replication factor and configs.
 const DETAILS_SINCE: i16 = 5;
@@ -31,7 +31,7 @@ pub struct CreateTopicsCall {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn create_topics(
+    pub(in crate::api) fn create_topics(
         &mut self,
         context: RequestContext,
         request: CreateTopicsRequest,
@@ -81,11 +81,7 @@ impl Shard {
     }
 
     /// Responds to CreateTopics once the controller has decided and all shards have applied it.
-    pub(in crate::shard) fn topics_created(
-        &mut self,
-        mut call: CreateTopicsCall,
-        outcomes: &[Outcome],
-    ) {
+    pub(crate) fn topics_created(&mut self, mut call: CreateTopicsCall, outcomes: &[Outcome]) {
         let version = call.context.to.version;
         for (place, outcome) in call.proposed.iter().zip(outcomes) {
             let result = &mut call.results[*place];
@@ -105,7 +101,7 @@ impl Shard {
 
     /// Builds the command that creates the topic, and predicts its outcome from this shard's
     /// metadata. The controller has the final decision.
-    pub(in crate::shard::api) fn create_topic_command(
+    pub(in crate::api) fn create_topic_command(
         &mut self,
         topic: &CreatableTopic,
     ) -> Result<(Command, ChangeKind), ApiError> {

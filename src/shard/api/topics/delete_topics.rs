@@ -1,16 +1,16 @@
 //! DeleteTopics 1-6: by name, and from version 6 on by id too.
 
-use crate::base::Quoted;
-use crate::cluster::{Command, Uuid};
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::api::fields::{Named, dedup_by_name};
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::delete_topics_request::DeleteTopicState;
-use crate::wire::messages::delete_topics_response::DeletableTopicResult;
-use crate::wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::api::fields::{Named, dedup_by_name};
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_base::Quoted;
+use thalweg_cluster::{Command, Uuid};
+use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
+use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
+use thalweg_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// The first version whose request has `topics` instead of `topic_names`.
 const IDS_SINCE: i16 = 6;
@@ -24,7 +24,7 @@ pub struct DeleteTopicsCall {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn delete_topics(
+    pub(in crate::api) fn delete_topics(
         &mut self,
         context: RequestContext,
         request: DeleteTopicsRequest,
@@ -76,11 +76,7 @@ impl Shard {
     }
 
     /// Responds to DeleteTopics once the controller has decided and all shards have applied it.
-    pub(in crate::shard) fn topics_deleted(
-        &mut self,
-        mut call: DeleteTopicsCall,
-        outcomes: &[Outcome],
-    ) {
+    pub(crate) fn topics_deleted(&mut self, mut call: DeleteTopicsCall, outcomes: &[Outcome]) {
         for (index, outcome) in call.proposed.iter().zip(outcomes) {
             if let Err(refusal) = outcome {
                 set_error(&mut call.results[*index], refusal.into());

@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_cluster::{
     Command, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION, ReplicaSet, Topic, Uuid,
 };
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use crate::wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// The `election_type` of a preferred leader election.
 const PREFERRED: i8 = 0;
@@ -32,7 +32,7 @@ pub struct ElectLeadersCall {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn elect_leaders(
+    pub(in crate::api) fn elect_leaders(
         &mut self,
         context: RequestContext,
         request: ElectLeadersRequest,
@@ -99,7 +99,7 @@ impl Shard {
 
     /// Responds to ElectLeaders once the controller has decided. A rejected preferred election
     /// means that the preferred replicas already lead or have left the ISR.
-    pub(in crate::shard) fn on_elect_leaders_decided(
+    pub(crate) fn on_elect_leaders_decided(
         &mut self,
         mut call: ElectLeadersCall,
         outcomes: &[Outcome],

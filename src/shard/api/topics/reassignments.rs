@@ -3,27 +3,27 @@
 
 use std::sync::Arc;
 
-use crate::base::limits::REASSIGNED_AT_ONCE_MAX;
-use crate::base::{NodeId, ShardId};
-use crate::cluster::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Outcome, RequestContext};
+use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::{
     Command, Metadata, PartitionLocation, Placement, Refusal, ReplicaSet, Replicas, Topic, Uuid,
 };
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Outcome, RequestContext};
-use crate::wire::messages::alter_partition_reassignments_request::ReassignablePartition;
-use crate::wire::messages::alter_partition_reassignments_response::{
+use thalweg_wire::messages::alter_partition_reassignments_request::ReassignablePartition;
+use thalweg_wire::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::wire::messages::list_partition_reassignments_response::{
+use thalweg_wire::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::wire::messages::{
+use thalweg_wire::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
-use crate::wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes, reply};
 
 /// The first version whose response echoes `allow_replication_factor_change`.
 const FACTOR_SINCE: i16 = 1;
@@ -56,7 +56,7 @@ impl PartitionRange {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn alter_partition_reassignments(
+    pub(in crate::api) fn alter_partition_reassignments(
         &mut self,
         context: RequestContext,
         request: AlterPartitionReassignmentsRequest,
@@ -135,11 +135,7 @@ impl Shard {
     }
 
     /// Responds to a reassignment that the controller has decided. The new replicas catch up later.
-    pub(in crate::shard) fn replicas_added(
-        &mut self,
-        mut call: ReassignCall,
-        outcomes: &[Outcome],
-    ) {
+    pub(crate) fn replicas_added(&mut self, mut call: ReassignCall, outcomes: &[Outcome]) {
         for (places, outcome) in call.proposed.iter().zip(outcomes) {
             let Err(refusal) = outcome else { continue };
             if *refusal == Refusal::Unchanged {
@@ -203,7 +199,7 @@ impl Shard {
         Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
     }
 
-    pub(in crate::shard::api) fn list_partition_reassignments(
+    pub(in crate::api) fn list_partition_reassignments(
         &mut self,
         context: RequestContext,
         request: ListPartitionReassignmentsRequest,

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{FENCED_SINCE, ReplyKind, code_of, owned};
-use crate::cluster::Uuid;
-use crate::shard::machine::Shard;
-use crate::shard::message::RequestContext;
-use crate::txn::{Producer, TxnRequest, TxnResponse};
-use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
-use crate::wire::messages::add_partitions_to_txn_response::{
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_cluster::Uuid;
+use thalweg_txn::{Producer, TxnRequest, TxnResponse};
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
+use thalweg_wire::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use crate::wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
-use crate::wire::{ErrorCode, ReplyTo, WireError, reply};
+use thalweg_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
+use thalweg_wire::{ErrorCode, ReplyTo, WireError, reply};
 
 const SEVERAL_SINCE: i16 = 4;
 
 /// One transaction of a request.
 #[derive(Debug)]
-pub(in crate::shard::api) struct Addition {
+pub(in crate::api) struct Addition {
     transaction: AddPartitionsToTxnTransaction,
     /// The error of each partition if one of them does not exist. None is added then.
     refused: Option<Vec<ErrorCode>>,
@@ -91,7 +91,7 @@ impl Addition {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn add_partitions_to_txn(
+    pub(in crate::api) fn add_partitions_to_txn(
         &mut self,
         context: RequestContext,
         request: AddPartitionsToTxnRequest,

@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::base::{NodeId, ShardId};
-use crate::cluster::{PartitionLocation, REPAIR_VERSION};
-use crate::journal::StreamId;
-use crate::log::{Appended, LogError};
-use crate::shard::connection::peer_frames::PeerFrameType;
-use crate::shard::coordinator::transactions::is_marker_done;
-use crate::shard::partitions::unverified::VerificationError;
-use crate::txn::{Producer, TRANSACTIONS_TOPIC, TxnError, TxnMarker, TxnRequest, TxnResponse};
-use crate::wire::batch::Marker;
+use crate::connection::peer_frames::PeerFrameType;
+use crate::coordinator::transactions::is_marker_done;
+use crate::partitions::unverified::VerificationError;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::{PartitionLocation, REPAIR_VERSION};
+use thalweg_journal::StreamId;
+use thalweg_log::{Appended, LogError};
+use thalweg_txn::{Producer, TRANSACTIONS_TOPIC, TxnError, TxnMarker, TxnRequest, TxnResponse};
+use thalweg_wire::batch::Marker;
 
-use crate::shard::api::produce::forwarded;
-use crate::shard::api::shares::links::ShareLinks;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, PeerReply, ProducePart};
-use crate::shard::timers::Token;
+use crate::api::produce::forwarded;
+use crate::api::shares::links::ShareLinks;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, PeerReply, ProducePart};
+use crate::timers::Token;
 
 /// The frame types of the requests and their responses.
 const WRITE_MARKER: u8 = PeerFrameType::WriteMarker as u8;
@@ -62,7 +62,7 @@ impl TxnLinks {
 
 impl Shard {
     /// Sends a transaction marker from this shard's coordinator to the partition's leader.
-    pub(in crate::shard) fn send_txn_marker(&mut self, token: Token, pending: &TxnMarker) {
+    pub(crate) fn send_txn_marker(&mut self, token: Token, pending: &TxnMarker) {
         let Some(known) = self.metadata.known() else {
             return;
         };
@@ -114,7 +114,7 @@ impl Shard {
     }
 
     /// Dispatches the append result of a broker-generated batch to the component that wrote it.
-    pub(in crate::shard) fn on_internal_append(
+    pub(crate) fn on_internal_append(
         &mut self,
         token: Token,
         parts: Vec<(PartIndex, Result<Appended, LogError>)>,
@@ -134,7 +134,7 @@ impl Shard {
 
     /// Sends a partition's verification request to the transaction coordinator (KIP-890). `newest`
     /// is the most recently created of the partitions in the request.
-    pub(in crate::shard) fn verify_txn_partition(
+    pub(crate) fn verify_txn_partition(
         &mut self,
         token: Token,
         request: TxnRequest,
@@ -183,7 +183,7 @@ impl Shard {
     }
 
     /// Passes a verification result to the local partition or the peer that requested it.
-    pub(in crate::shard) fn on_txn_verified(&mut self, token: Token, response: TxnResponse) {
+    pub(crate) fn on_txn_verified(&mut self, token: Token, response: TxnResponse) {
         let result = match response {
             TxnResponse::Done(Ok(())) => Ok(()),
             TxnResponse::Done(Err(TxnError::Fenced)) => Err(VerificationError::Fenced),
@@ -217,7 +217,7 @@ impl Shard {
     }
 
     /// Handles lost links and incoming coordinator frames. Disconnects a peer on a malformed frame.
-    pub(in crate::shard) fn on_coordinator_frames(
+    pub(crate) fn on_coordinator_frames(
         &mut self,
         lost: Vec<NodeId>,
         frames: Vec<(NodeId, Bytes)>,

@@ -4,21 +4,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::ShardId;
-use crate::cluster::{PartitionLocation, Uuid};
-use crate::log::{Appended, LogError};
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, ProducePart, RequestContext};
-use crate::shard::timers::Token;
-use crate::wire::batch::Marker;
-use crate::wire::messages::write_txn_markers_request::WritableTxnMarker;
-use crate::wire::messages::write_txn_markers_response::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, ProducePart, RequestContext};
+use crate::timers::Token;
+use thalweg_base::ShardId;
+use thalweg_cluster::{PartitionLocation, Uuid};
+use thalweg_log::{Appended, LogError};
+use thalweg_wire::batch::Marker;
+use thalweg_wire::messages::write_txn_markers_request::WritableTxnMarker;
+use thalweg_wire::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use crate::wire::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use crate::wire::{ErrorCode, reply};
+use thalweg_wire::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use thalweg_wire::{ErrorCode, reply};
 
 /// A request that waits until its markers are durable.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct MarkersCall {
 }
 
 impl Shard {
-    pub(in crate::shard::api) fn write_txn_markers(
+    pub(in crate::api) fn write_txn_markers(
         &mut self,
         context: RequestContext,
         request: WriteTxnMarkersRequest,
@@ -100,7 +100,7 @@ impl Shard {
     }
 
     /// Records one shard's append results, and replies once all shards have responded.
-    pub(in crate::shard::api) fn on_markers_written(
+    pub(in crate::api) fn on_markers_written(
         &mut self,
         token: Token,
         parts: Vec<(PartIndex, Result<Appended, LogError>)>,

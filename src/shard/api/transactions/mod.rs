@@ -15,22 +15,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use regex::Regex;
 
-use crate::base::ShardId;
-use crate::base::re2::{self, Alphabet};
-use crate::groups::{GroupError, OFFSETS_TOPIC};
-use crate::journal::StreamId;
-use crate::shard::api::calls::Call;
-use crate::shard::api::error::ApiError;
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PartIndex, RequestContext, TxnMessage};
-use crate::shard::timers::Token;
-use crate::txn::request::{Described, Filter, Listed};
-use crate::txn::{
+use crate::api::calls::Call;
+use crate::api::error::ApiError;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, RequestContext, TxnMessage};
+use crate::timers::Token;
+use thalweg_base::ShardId;
+use thalweg_base::re2::{self, Alphabet};
+use thalweg_groups::{GroupError, OFFSETS_TOPIC};
+use thalweg_journal::StreamId;
+use thalweg_txn::request::{Described, Filter, Listed};
+use thalweg_txn::{
     CLIENT_TAG, EpochPolicy, Producer, TRANSACTIONS_TOPIC, TxnError, TxnRequest, TxnResponse,
 };
-use crate::wire::messages::describe_transactions_response::{TopicData, TransactionState};
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::messages::describe_transactions_response::{TopicData, TransactionState};
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 /// The first version with PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH (KIP-588).
 const FENCED_SINCE: i16 = 2;
@@ -52,7 +52,7 @@ pub struct TransactionCall {
 
 /// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-pub(in crate::shard::api) enum ReplyKind {
+pub(in crate::api) enum ReplyKind {
     InitProducerId,
     Add(Vec<add_partitions::Addition>),
     AddOffsets,
@@ -65,7 +65,7 @@ pub(in crate::shard::api) enum ReplyKind {
 type Target = Result<(ShardId, u32), TxnError>;
 
 impl Shard {
-    pub(in crate::shard::api) fn add_offsets_to_txn(
+    pub(in crate::api) fn add_offsets_to_txn(
         &mut self,
         context: RequestContext,
         request: AddOffsetsToTxnRequest,
@@ -88,11 +88,7 @@ impl Shard {
         self.route_txn_requests(context, ReplyKind::AddOffsets, vec![routed]);
     }
 
-    pub(in crate::shard::api) fn end_txn(
-        &mut self,
-        context: RequestContext,
-        request: EndTxnRequest,
-    ) {
+    pub(in crate::api) fn end_txn(&mut self, context: RequestContext, request: EndTxnRequest) {
         let producer = Producer {
             id: request.producer_id.0,
             epoch: request.producer_epoch,
@@ -116,12 +112,12 @@ impl Shard {
     }
 
     /// Fails EndTxn with a retriable error because no new producer id is available.
-    pub(in crate::shard::api) fn refuse_end_txn(&mut self, context: RequestContext) {
+    pub(in crate::api) fn refuse_end_txn(&mut self, context: RequestContext) {
         let frame = end_txn_reply(context.to, None);
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    pub(in crate::shard::api) fn describe_transactions(
+    pub(in crate::api) fn describe_transactions(
         &mut self,
         context: RequestContext,
         request: DescribeTransactionsRequest,
@@ -133,13 +129,13 @@ impl Shard {
     }
 
     /// Sends ListTransactions to every shard that coordinates transactions.
-    pub(in crate::shard::api) fn list_transactions(
+    pub(in crate::api) fn list_transactions(
         &mut self,
         context: RequestContext,
         request: ListTransactionsRequest,
     ) {
         let state_of = |name: &StrBytes| {
-            let mut states = crate::txn::request::State::ALL.into_iter();
+            let mut states = thalweg_txn::request::State::ALL.into_iter();
             states.find(|state| state.name() == name.as_str())
         };
         let wanted = request.state_filters;
@@ -172,7 +168,7 @@ impl Shard {
     }
 
     /// Routes each request to the coordinator of its transactional id.
-    pub(in crate::shard::api) fn route_txn_requests(
+    pub(in crate::api) fn route_txn_requests(
         &mut self,
         context: RequestContext,
         kind: ReplyKind,
@@ -226,7 +222,7 @@ impl Shard {
     }
 
     /// Sends a request to the coordinator on `shard`. The result goes to `on_txn_response`.
-    pub(in crate::shard) fn send_to_txn_coordinator(
+    pub(crate) fn send_to_txn_coordinator(
         &mut self,
         (token, place): (Token, PartIndex),
         (shard, partition): (ShardId, u32),
@@ -246,7 +242,7 @@ impl Shard {
     /// Passes a request to this shard's coordinator. A partition missing from this shard's metadata
     /// is rejected with a retriable error, because `send_txn_marker` treats an unknown partition as
     /// deleted and writes no marker.
-    pub(in crate::shard) fn on_txn_request(
+    pub(crate) fn on_txn_request(
         &mut self,
         (from, token, place): (ShardId, Token, PartIndex),
         partition: u32,
@@ -291,12 +287,7 @@ impl Shard {
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.
-    pub(in crate::shard) fn on_txn_response(
-        &mut self,
-        token: Token,
-        place: PartIndex,
-        outcome: TxnResponse,
-    ) {
+    pub(crate) fn on_txn_response(&mut self, token: Token, place: PartIndex, outcome: TxnResponse) {
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
             return self.on_txn_verified(token, outcome);
         };

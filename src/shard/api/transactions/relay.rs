@@ -5,15 +5,15 @@
 
 use bytes::Bytes;
 
-use crate::base::{NodeId, ShardId};
-use crate::shard::machine::Shard;
-use crate::shard::message::{Message, PeerReply, TxnMessage};
-use crate::shard::partitions::unverified::VerificationError;
-use crate::shard::timers::Token;
+use crate::machine::Shard;
+use crate::message::{Message, PeerReply, TxnMessage};
+use crate::partitions::unverified::VerificationError;
+use crate::timers::Token;
+use thalweg_base::{NodeId, ShardId};
 
 impl Shard {
     /// Returns true if requests to `node` must go through shard 0, as that node lacks this shard.
-    pub(in crate::shard) fn needs_relay(&self, node: NodeId) -> bool {
+    pub(crate) fn needs_relay(&self, node: NodeId) -> bool {
         let mut nodes = self.metadata.known().into_iter().flat_map(|it| it.nodes());
         self.id != ShardId::ZERO
             && nodes.any(|(other, shards)| other == node && !shards.contains(&self.id))
@@ -37,12 +37,7 @@ impl Shard {
     }
 
     /// Relays another shard's request. Runs on shard 0.
-    pub(in crate::shard) fn relay_request(
-        &mut self,
-        origin: (ShardId, Token),
-        to: NodeId,
-        frame: &[u8],
-    ) {
+    pub(crate) fn relay_request(&mut self, origin: (ShardId, Token), to: NodeId, frame: &[u8]) {
         let token = self.turn.next_token();
         if let Some(nodes) = &mut self.nodes {
             nodes.txn_links.relayed.insert(token, origin);
@@ -51,7 +46,7 @@ impl Shard {
     }
 
     /// Passes the outcome of `send_request` to the originating coordinator, partition or shard.
-    pub(in crate::shard) fn on_txn_peer_reply(&mut self, token: Token, reply: PeerReply) {
+    pub(crate) fn on_txn_peer_reply(&mut self, token: Token, reply: PeerReply) {
         let turn = &mut self.turn;
         let links = self.nodes.as_mut().map(|nodes| &mut nodes.txn_links);
         if let Some((shard, token)) = links.and_then(|links| links.relayed.remove(&token)) {

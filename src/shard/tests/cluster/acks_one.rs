@@ -7,9 +7,9 @@ use super::clients::{ClientChannel, RequestState, assert_retriable};
 use super::replicas::{Record, panic_message};
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
-use crate::base::Span;
-use crate::base::random::Random;
-use crate::shard::tests::{batch_of, produce_of};
+use crate::tests::{batch_of, produce_of};
+use thalweg_base::Span;
+use thalweg_base::random::Random;
 
 const PREFIX: &str = "trusting ";
 /// The pause between two records.

@@ -15,10 +15,10 @@ use super::consumer_group::SimGroup;
 use super::replicas::panic_message;
 use super::transactions::{self, Reader, Transactor};
 use super::{Cluster, NODES};
-use crate::base::plant::plant;
-use crate::base::random::Random;
-use crate::base::{ByteCount, ShardId, Span};
-use crate::runtime::sim::DiskFaults;
+use thalweg_base::plant::plant;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, ShardId, Span};
+use thalweg_runtime::sim::DiskFaults;
 
 const TOPIC: &str = "a-topic";
 const PARTITIONS: i32 = 3;

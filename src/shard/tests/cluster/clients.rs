@@ -5,16 +5,16 @@ use std::fmt::Debug;
 use kafka_protocol::protocol::Request;
 
 use super::{ClientSocket, Cluster, Reply, SentRequest, after};
-use crate::base::random::Random;
-use crate::base::{Span, Ticks};
-use crate::shard::tests::{fetch_of, name, produce_of, text, values_in};
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::offset_commit_request::{
+use crate::tests::{fetch_of, name, produce_of, text, values_in};
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::*;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::*;
 
 /// The request timeout, after which a client closes its connection.
 const REPLY_WAIT: Span = Span::seconds(3);
@@ -60,7 +60,7 @@ impl ClientChannel {
         if let Some((in_flight, until)) = self.in_flight {
             return match cluster.reply::<R>(in_flight) {
                 Reply::Received(response) => {
-                    tracing::trace!(
+                    thalweg_base::trace!(
                         "{} ms: from {:?}: {response:?}",
                         now.0 / 1_000_000,
                         in_flight.end
@@ -93,7 +93,7 @@ impl ClientChannel {
             return RequestState::Failed;
         };
         let request = request();
-        tracing::trace!("{} ms: to {end:?}: {request:?}", now.0 / 1_000_000);
+        thalweg_base::trace!("{} ms: to {end:?}: {request:?}", now.0 / 1_000_000);
         let in_flight = cluster.send_on(end, &request, version);
         self.in_flight = Some((in_flight, after(cluster, REPLY_WAIT)));
         RequestState::Pending

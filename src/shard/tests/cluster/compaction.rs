@@ -4,14 +4,14 @@
 use bytes::Bytes;
 
 use super::{Cluster, NODES, create_topic_request};
-use crate::base::plant::plant;
-use crate::base::{ShardId, Span};
-use crate::runtime::sim::logged;
-use crate::shard::tests::configs::edit_of;
-use crate::shard::tests::{fetch_of, produce_of};
-use crate::wire::batch::{BatchBuilder, BatchHeader, NewRecord, records};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, ProduceResponse};
+use crate::tests::configs::edit_of;
+use crate::tests::{fetch_of, produce_of};
+use thalweg_base::plant::plant;
+use thalweg_base::{ShardId, Span};
+use thalweg_runtime::sim::logged;
+use thalweg_wire::batch::{BatchBuilder, BatchHeader, NewRecord, records};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, ProduceResponse};
 
 const TOPIC: &str = "latest";
 const KEYS: usize = 5;
@@ -395,7 +395,7 @@ fn metadata_does_not_name_a_leader_that_has_just_failed() {
     cluster.create_topic(0, TOPIC, 1);
     let leader = cluster.leads();
     let other = (leader + 1) % NODES;
-    let topic = MetadataRequestTopic::default().with_name(Some(crate::shard::tests::name(TOPIC)));
+    let topic = MetadataRequestTopic::default().with_name(Some(crate::tests::name(TOPIC)));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
     let reported_leader = |cluster: &mut Cluster| {
         let reply = cluster.call(other, &request, 9);

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Cluster;
 use super::clients::{ClientChannel, RequestState, assert_retriable};
-use crate::base::random::Random;
-use crate::base::{Span, Ticks};
-use crate::cluster::Uuid;
-use crate::shard::tests::{name, text};
-use crate::wire::ErrorCode;
-use crate::wire::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::wire::messages::offset_commit_request::{
+use crate::tests::{name, text};
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
+use thalweg_cluster::Uuid;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::*;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::*;
 
 const GROUP: &str = "owners";
 /// The `group.consumer.session.timeout.ms` after which a silent member loses its partitions.

@@ -4,14 +4,14 @@
 use super::Cluster;
 use super::placement::MIN_ISR;
 use super::scripted::{TOPIC, with_topic};
-use crate::admin::ResourceKind;
-use crate::base::Span;
-use crate::shard::tests::configs::describe_of;
-use crate::shard::tests::{create_topic_request, text};
-use crate::wire::ErrorCode;
-use crate::wire::messages::IncrementalAlterConfigsRequest;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::incremental_alter_configs_request::{
+use crate::tests::configs::describe_of;
+use crate::tests::{create_topic_request, text};
+use thalweg_admin::ResourceKind;
+use thalweg_base::Span;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::IncrementalAlterConfigsRequest;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 

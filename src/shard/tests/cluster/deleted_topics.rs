@@ -3,11 +3,11 @@
 use super::clients::Committer;
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::base::Span;
-use crate::base::random::Random;
-use crate::shard::tests::groups::commit_of;
-use crate::shard::tests::{name, text};
-use crate::wire::messages::{DeleteTopicsRequest, GroupId, OffsetFetchRequest};
+use crate::tests::groups::commit_of;
+use crate::tests::{name, text};
+use thalweg_base::Span;
+use thalweg_base::random::Random;
+use thalweg_wire::messages::{DeleteTopicsRequest, GroupId, OffsetFetchRequest};
 
 /// The shard of a connection may still know a topic that the coordinator's shard has deleted. A
 /// topic of the same name would inherit such an offset, and its consumers would skip records.

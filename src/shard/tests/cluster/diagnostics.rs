@@ -2,13 +2,13 @@
 
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, Reply};
-use crate::base::Span;
-use crate::journal::Index;
-use crate::runtime::sim::logged;
-use crate::shard::tests::{create_topic_request, text};
-use crate::shard::{AWAITED_TAG, Awaited, read_committed};
-use crate::wire::ErrorCode;
-use crate::wire::messages::*;
+use crate::tests::{create_topic_request, text};
+use crate::{AWAITED_TAG, Awaited, read_committed};
+use thalweg_base::Span;
+use thalweg_journal::Index;
+use thalweg_runtime::sim::logged;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::*;
 
 fn count(lines: &[String], text: &str) -> usize {
     lines.iter().filter(|line| line.contains(text)).count()

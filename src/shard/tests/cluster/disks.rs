@@ -4,13 +4,13 @@
 use super::clients::node_of;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, TIMEOUT};
-use crate::base::{ByteCount, NodeId, ShardId, Span};
-use crate::log::LeaderEpoch;
-use crate::runtime::sim::DiskFaults;
-use crate::shard::tests::{batch_of, fetch_of, produce_of, values_in};
-use crate::wire::ErrorCode;
-use crate::wire::codes::DISK_IN_TROUBLE;
-use crate::wire::messages::DescribeClusterRequest;
+use crate::tests::{batch_of, fetch_of, produce_of, values_in};
+use thalweg_base::{ByteCount, NodeId, ShardId, Span};
+use thalweg_log::LeaderEpoch;
+use thalweg_runtime::sim::DiskFaults;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::DISK_IN_TROUBLE;
+use thalweg_wire::messages::DescribeClusterRequest;
 
 /// A disk whose I/O takes half an hour on average.
 const HANGS: DiskFaults = DiskFaults {
@@ -278,10 +278,7 @@ fn a_node_whose_disk_fails_exits_and_others_lead() {
         cluster.produce("two");
         assert!(cluster.net.now().since(before) < Span::seconds(3));
         cluster.until("the process ends", |cluster| !cluster.is_up(victim));
-        assert_eq!(
-            cluster.exit_codes[&victim],
-            crate::shard::stop::EXIT_STORAGE
-        );
+        assert_eq!(cluster.exit_codes[&victim], crate::stop::EXIT_STORAGE);
         cluster.set_faults(victim, 0, DiskFaults::NONE);
         cluster.boot(victim);
         cluster.until_healthy();

@@ -4,15 +4,15 @@
 use super::Cluster;
 use super::placement::MIN_ISR;
 use super::repair::IN_BATCH;
-use crate::base::{NodeId, ShardId, Span};
-use crate::cluster::{Recovery, ReplicaSet};
-use crate::runtime::sim::SimDisk;
-use crate::shard::tests::admin_apis::deletion_of;
-use crate::shard::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, values_in};
-use crate::wire::ErrorCode;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
-use crate::wire::messages::{BrokerId, ElectLeadersRequest};
+use crate::tests::admin_apis::deletion_of;
+use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, values_in};
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::{Recovery, ReplicaSet};
+use thalweg_runtime::sim::SimDisk;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::{BrokerId, ElectLeadersRequest};
 
 const TOPIC: &str = "t";
 

@@ -4,13 +4,13 @@
 use super::clients::{Committer, Producer};
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::base::random::Random;
-use crate::base::{NodeId, ShardId, Span};
-use crate::cluster::QuorumLog;
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::metadata::controller::Controller;
-use crate::shard::tests::{create_topic_request, name};
-use crate::wire::messages::DeleteTopicsRequest;
+use crate::clients::listeners::ListenState;
+use crate::metadata::controller::Controller;
+use crate::tests::{create_topic_request, name};
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::QuorumLog;
+use thalweg_wire::messages::DeleteTopicsRequest;
 
 impl Cluster {
     /// Runs node 0 standalone for a while, then restarts it as the first of three.

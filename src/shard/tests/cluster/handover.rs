@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use super::{ClientSocket, Cluster, NODES, Reply, SentRequest};
-use crate::base::{NodeId, Span};
-use crate::shard::tests::{produce_of, text};
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::produce_response::PartitionProduceResponse;
-use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
+use crate::tests::{produce_of, text};
+use thalweg_base::{NodeId, Span};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::produce_response::PartitionProduceResponse;
+use thalweg_wire::messages::{ApiVersionsRequest, ProduceRequest};
 
 pub(super) fn identify(cluster: &mut Cluster, end: ClientSocket) {
     identify_as(cluster, end, "librdkafka");

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 
 use super::{ClientSocket, Cluster, NODES, PEER_PORT};
-use crate::base::limits::GREETING_BYTES_MAX;
-use crate::base::{NodeId, ShardId, Span};
-use crate::runtime::sim::logged;
-use crate::shard::connection::peer_frames::PeerFrameType;
-use crate::shard::peers::handshake::{Hello, is_proven, prove};
+use crate::connection::peer_frames::PeerFrameType;
+use crate::peers::handshake::{Hello, is_proven, prove};
+use thalweg_base::limits::GREETING_BYTES_MAX;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_runtime::sim::logged;
 
 impl Cluster {
     fn connect_as_peer(&mut self, node: usize) -> ClientSocket {

@@ -2,11 +2,11 @@
 
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, SPARE_MACHINE};
-use crate::base::plant::plant;
-use crate::base::{NodeId, ShardId, Span};
-use crate::runtime::sim::logged;
-use crate::shard::ShardError;
-use crate::shard::peers::claim::REFUSED_MAX;
+use crate::ShardError;
+use crate::peers::claim::REFUSED_MAX;
+use thalweg_base::plant::plant;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_runtime::sim::logged;
 
 impl Cluster {
     fn incarnation(&mut self, node: usize) -> Option<u64> {

@@ -1,17 +1,15 @@
 //! Tests of a leader that clients can reach but the other nodes cannot.
 
 use super::{Cluster, NODES, Reply, SentRequest};
-use crate::base::{NodeId, ShardId, Span};
-use crate::shard::tests::epochs::{epoch_end_in, epoch_end_request};
-use crate::shard::tests::{
-    batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in,
-};
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::codes::EMPTY;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{
+use crate::tests::epochs::{epoch_end_in, epoch_end_request};
+use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in};
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::codes::EMPTY;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
     ProduceRequest, ProduceResponse,
 };

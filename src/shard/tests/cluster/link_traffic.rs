@@ -3,13 +3,14 @@
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES, Reply, SentRequest};
-use crate::base::limits::{FRAME_BYTES_MAX_BUT_PRODUCE, LINK_FRAME_BYTES_MAX};
-use crate::base::plant::plant;
-use crate::base::scale::scale_down;
-use crate::base::{ByteCount, NodeId, ShardId, Span};
-use crate::runtime::sim::LinkSpeed;
-use crate::shard::tests::{batch_of, create_topic_request, produce_of};
-use crate::wire::messages::ProduceRequest;
+use crate::peers::fragments::LINK_FRAME_BYTES_MAX;
+use crate::tests::{batch_of, create_topic_request, produce_of};
+use thalweg_base::limits::FRAME_BYTES_MAX_BUT_PRODUCE;
+use thalweg_base::plant::plant;
+use thalweg_base::scale::scale_down;
+use thalweg_base::{ByteCount, NodeId, ShardId, Span};
+use thalweg_runtime::sim::LinkSpeed;
+use thalweg_wire::messages::ProduceRequest;
 
 fn set_links(cluster: &mut Cluster, speed: LinkSpeed) {
     for from in 0..NODES {

@@ -1,8 +1,8 @@
 //! Tests of how soon links come up, and that the health check catches bugs planted below them.
 
 use super::{Cluster, replicas};
-use crate::base::{NodeId, ShardId, Span};
-use crate::runtime::sim::Plant;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_runtime::sim::Plant;
 
 /// Restarts the node that dials both others. Returns the health check's failure message, if any.
 fn restart_failure(plant: Option<Plant>) -> Option<String> {

@@ -4,16 +4,16 @@
 use super::clients::Committer;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
-use crate::base::random::Random;
-use crate::base::{NodeId, ShardId, Span};
-use crate::cluster::{Metadata, Recovery};
-use crate::groups::OFFSETS_TOPIC;
-use crate::runtime::sim::Plant;
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::tests::{create_topic_request, fetch_of, name, values_in};
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{BrokerId, DeleteTopicsRequest, MetadataRequest};
+use crate::clients::listeners::ListenState;
+use crate::tests::{create_topic_request, fetch_of, name, values_in};
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::{Metadata, Recovery};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_runtime::sim::Plant;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{BrokerId, DeleteTopicsRequest, MetadataRequest};
 
 /// A byte position in a page's write group header. `IN_BATCH` is one in the batch after it.
 const IN_HEADER: u64 = 20;

@@ -2,12 +2,12 @@
 
 use super::clients::node_of;
 use super::{Cluster, Reply, SentRequest};
-use crate::base::Span;
-use crate::shard::tests::text;
-use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::wire::messages::*;
-use crate::wire::{ErrorCode, StrBytes};
+use crate::tests::text;
+use thalweg_base::Span;
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, StrBytes};
 
 const GROUP: &str = "a-group";
 

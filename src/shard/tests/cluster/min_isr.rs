@@ -2,19 +2,17 @@
 
 use super::placement::MIN_ISR;
 use super::{Cluster, NODES, Reply, TIMEOUT};
-use crate::admin::ResourceKind;
-use crate::base::Span;
-use crate::cluster::ReplicaSet;
-use crate::shard::tests::{
-    batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in,
-};
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::wire::messages::incremental_alter_configs_request::{
+use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in};
+use thalweg_admin::ResourceKind;
+use thalweg_base::Span;
+use thalweg_cluster::ReplicaSet;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::wire::messages::{
+use thalweg_wire::messages::{
     DeleteRecordsRequest, IncrementalAlterConfigsRequest, ProduceRequest, ProduceResponse,
 };
 

@@ -57,16 +57,16 @@ use bytes::Bytes;
 use kafka_protocol::protocol::Request as Message;
 
 use super::{config, create_topic_request};
-use crate::admin::replicas::replicate;
-use crate::admin::{BrokerConfig, BrokerKey};
-use crate::base::{NodeId, ShardId, Span, Ticks};
-use crate::cluster::{ListenerAddress, Metadata, PartitionLocation, Recovery, ReplicaSet};
-use crate::journal::Settings;
-use crate::runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::metadata::controller::Controller;
-use crate::shard::{Addresses, ClusterConfig, Peer, Shard, ShardError};
-use crate::wire::client;
+use crate::clients::listeners::ListenState;
+use crate::metadata::controller::Controller;
+use crate::{Addresses, ClusterConfig, Peer, Shard, ShardError};
+use thalweg_admin::replicas::replicate;
+use thalweg_admin::{BrokerConfig, BrokerKey};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::{ListenerAddress, Metadata, PartitionLocation, Recovery, ReplicaSet};
+use thalweg_journal::Settings;
+use thalweg_runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
+use thalweg_wire::client;
 
 /// The default cluster size; `Cluster::down_of` allows others.
 const NODES: usize = 3;
@@ -158,6 +158,7 @@ impl Cluster {
 
     /// Creates one node per entry of `shards`, with that many shards, without booting them.
     pub fn down_of(seed: u64, shards: &[u16]) -> Self {
+        thalweg_base::scale::mark_test_thread();
         let nodes = shards.len();
         if let Some(level) = std::env::var_os("THALWEG_SIM_LOG") {
             // DEBUG is the level of the spans that name the node and the simulated time.

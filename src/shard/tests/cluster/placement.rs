@@ -2,19 +2,19 @@
 
 use super::clients::{Committer, node_of};
 use super::{Cluster, NODES};
-use crate::base::NodeId;
-use crate::base::random::Random;
-use crate::cluster::ReplicaSet;
-use crate::groups::OFFSETS_TOPIC;
-use crate::shard::tests::transactions::{committed_values, id};
-use crate::shard::tests::{batch_of, create_topic_request, fetch_of, name, produce_of};
-use crate::txn::TRANSACTIONS_TOPIC;
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
-use crate::wire::messages::{
+use crate::tests::transactions::{committed_values, id};
+use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of};
+use thalweg_base::NodeId;
+use thalweg_base::random::Random;
+use thalweg_cluster::ReplicaSet;
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DescribeClusterRequest, ElectLeadersRequest,
     EndTxnRequest, InitProducerIdRequest, MetadataRequest,
 };

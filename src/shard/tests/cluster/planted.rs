@@ -5,22 +5,20 @@ use std::fmt::Debug;
 use super::placement::MIN_ISR;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, Reply};
-use crate::base::plant::plant;
-use crate::base::{NodeId, ShardId, Span};
-use crate::cluster::Recovery;
-use crate::journal::StreamId;
-use crate::runtime::sim::{DiskFaults, SimDisk};
-use crate::shard::tests::{
-    batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in,
-};
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::offset_commit_request::{
+use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in};
+use thalweg_base::plant::plant;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::Recovery;
+use thalweg_journal::StreamId;
+use thalweg_runtime::sim::{DiskFaults, SimDisk};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::*;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::*;
 
 /// Asserts that `scenario` returns `outcomes[0]` normally, and `outcomes[1]` with `bug` planted.
 #[track_caller]

@@ -2,15 +2,15 @@
 
 use super::clients::{Consumer, Producer};
 use super::{Cluster, NODES};
-use crate::base::Span;
-use crate::base::random::Random;
-use crate::shard::tests::{create_topic_request, name};
-use crate::wire::ErrorCode;
-use crate::wire::messages::alter_partition_reassignments_request::{
+use crate::tests::{create_topic_request, name};
+use thalweg_base::Span;
+use thalweg_base::random::Random;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::{
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
 };
 

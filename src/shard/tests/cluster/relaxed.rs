@@ -5,15 +5,15 @@ use super::Cluster;
 use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
 use super::placement::MIN_ISR;
 use super::replicas::panic_message;
-use crate::base::plant::plant;
-use crate::base::random::Random;
-use crate::base::scale::scale_down;
-use crate::base::{ShardId, Span};
-use crate::groups::OFFSETS_TOPIC;
-use crate::runtime::sim::DiskFaults;
-use crate::shard::tests::configs::{SET, TOPIC, edit_of};
-use crate::shard::tests::{batch_of, create_topic_request, fetch_of, produce_of, values_in};
-use crate::wire::messages::{BrokerId, DescribeTopicPartitionsRequest};
+use crate::tests::configs::{SET, TOPIC, edit_of};
+use crate::tests::{batch_of, create_topic_request, fetch_of, produce_of, values_in};
+use thalweg_base::plant::plant;
+use thalweg_base::random::Random;
+use thalweg_base::scale::scale_down;
+use thalweg_base::{ShardId, Span};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_runtime::sim::DiskFaults;
+use thalweg_wire::messages::{BrokerId, DescribeTopicPartitionsRequest};
 
 /// Starts a cluster whose two relaxed partitions each have the flushed record "old".
 fn start(seed: u64) -> Cluster {

@@ -6,15 +6,15 @@ use super::clients::Committer;
 use super::scripted::{TOPIC, with_topic};
 use super::transactions::{self, Transactor};
 use super::{Cluster, NODES};
-use crate::base::random::Random;
-use crate::base::{ReadingValue, ShardId, Span};
-use crate::groups::OFFSETS_TOPIC;
-use crate::journal::{Index, StreamId};
-use crate::runtime::Machine;
-use crate::runtime::sim::logged;
-use crate::shard::tests::configs::edit_of;
-use crate::shard::tests::{batch_of, create_topic_request, fetch_of, produce_of, values_in};
-use crate::wire::ErrorCode;
+use crate::tests::configs::edit_of;
+use crate::tests::{batch_of, create_topic_request, fetch_of, produce_of, values_in};
+use thalweg_base::random::Random;
+use thalweg_base::{ReadingValue, ShardId, Span};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_journal::{Index, StreamId};
+use thalweg_runtime::Machine;
+use thalweg_runtime::sim::logged;
+use thalweg_wire::ErrorCode;
 
 /// A byte position in a write group's header, where damage also loses the group's rows. `IN_BATCH`
 /// is one in its first batch.

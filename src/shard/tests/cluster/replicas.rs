@@ -9,17 +9,17 @@ use bytes::Bytes;
 use super::clients::Committer;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
-use crate::base::plant::plant;
-use crate::base::random::Random;
-use crate::base::{NodeId, Now, ShardId, Span};
-use crate::cluster::{Metadata, PartitionLocation};
-use crate::groups::OFFSETS_TOPIC;
-use crate::journal::{EntryHead, Index, Journal, Slice, Snapshots, StreamId};
-use crate::log::{History, Partitions, PartitionsSettings, ProducerFacts};
-use crate::runtime::Directory;
-use crate::runtime::block::BlockPool;
-use crate::shard::tests::{produce_of, values_in};
-use crate::wire::batch::{BatchBuilder, BatchHeader, Marker, records};
+use crate::tests::{produce_of, values_in};
+use thalweg_base::plant::plant;
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, Now, ShardId, Span};
+use thalweg_cluster::{Metadata, PartitionLocation};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_journal::{EntryHead, Index, Journal, Slice, Snapshots, StreamId};
+use thalweg_log::{History, Partitions, PartitionsSettings, ProducerFacts};
+use thalweg_runtime::Directory;
+use thalweg_runtime::block::BlockPool;
+use thalweg_wire::batch::{BatchBuilder, BatchHeader, Marker, records};
 
 /// A record as (offset, leader epoch, value).
 pub type Record = (i64, i32, Vec<u8>);

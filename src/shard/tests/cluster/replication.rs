@@ -2,16 +2,16 @@
 
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
-use crate::base::scale::scale_down;
-use crate::base::{NodeId, Span};
-use crate::replication::{FOLLOWER_RATE, LEADER_RATE};
-use crate::runtime::sim::LinkSpeed;
-use crate::shard::tests::configs::{self, SET, edit_of};
-use crate::shard::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, values_in};
-use crate::wire::ErrorCode;
-use crate::wire::messages::DeleteRecordsRequest;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use crate::tests::configs::{self, SET, edit_of};
+use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, values_in};
+use thalweg_base::scale::scale_down;
+use thalweg_base::{NodeId, Span};
+use thalweg_replication::{FOLLOWER_RATE, LEADER_RATE};
+use thalweg_runtime::sim::LinkSpeed;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::DeleteRecordsRequest;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 /// Commits two records with `min.insync.replicas=3`, kills node 2 and restarts the others. Returns
 /// the error code, high watermark and record count of a fetch.

@@ -2,15 +2,15 @@
 
 use super::clients::Committer;
 use super::{Cluster, NODES, Reply, SentRequest, TIMEOUT};
-use crate::base::limits::{JOURNAL_GROUPS_IN_FLIGHT, STAGED_BYTES_MAX};
-use crate::base::random::Random;
-use crate::base::{NodeId, ReadingValue, ShardId, Span};
-use crate::runtime::Machine;
-use crate::runtime::sim::{DiskFaults, SimDisk};
-use crate::shard::metadata::controller::Controller;
-use crate::shard::tests::{batch_of, create_topic_request, name, produce_of};
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::{DeleteTopicsRequest, ProduceRequest};
+use crate::metadata::controller::Controller;
+use crate::tests::{batch_of, create_topic_request, name, produce_of};
+use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, STAGED_BYTES_MAX};
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, ReadingValue, ShardId, Span};
+use thalweg_runtime::Machine;
+use thalweg_runtime::sim::{DiskFaults, SimDisk};
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::{DeleteTopicsRequest, ProduceRequest};
 
 pub const TOPIC: &str = "a-topic";
 

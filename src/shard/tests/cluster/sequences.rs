@@ -3,12 +3,12 @@
 use super::planted::{code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
 use super::{ClientSocket, Cluster, NODES, Reply};
-use crate::base::{ByteCount, ShardId, Span};
-use crate::runtime::sim::DiskFaults;
-use crate::shard::tests::{create_topic_request, produce_of, text};
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::{ApiVersionsRequest, ProduceRequest};
+use crate::tests::{create_topic_request, produce_of, text};
+use thalweg_base::{ByteCount, ShardId, Span};
+use thalweg_runtime::sim::DiskFaults;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::{ApiVersionsRequest, ProduceRequest};
 
 const OK: ErrorCode = ErrorCode::None;
 const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;

@@ -3,17 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::{ClientSocket, Cluster, NODES, Reply, TIMEOUT};
-use crate::base::Span;
-use crate::groups::partition_of;
-use crate::shard::tests::configs::{SET, edit_of};
-use crate::shard::tests::share_lag::{offsets_request, starts_and_lags};
-use crate::shard::tests::shares::{
-    ACCEPT, REJECT, Reader, fetched_partition, heartbeat_of, values_of,
-};
-use crate::shard::tests::{Message, batch_of, fetch_of, produce_of, values_in};
-use crate::shares::SHARES_TOPIC;
-use crate::wire::messages::ProduceRequest;
-use crate::wire::shares::ShareFetchRequest;
+use crate::tests::configs::{SET, edit_of};
+use crate::tests::share_lag::{offsets_request, starts_and_lags};
+use crate::tests::shares::{ACCEPT, REJECT, Reader, fetched_partition, heartbeat_of, values_of};
+use crate::tests::{Message, batch_of, fetch_of, produce_of, values_in};
+use thalweg_base::Span;
+use thalweg_groups::partition_of;
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_wire::messages::ProduceRequest;
+use thalweg_wire::shares::ShareFetchRequest;
 
 /// Sends a request on an existing connection. Returns `None` if it closes before the response.
 fn call<R: Message>(

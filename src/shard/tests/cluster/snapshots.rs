@@ -3,15 +3,15 @@
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::base::scale::scale_down;
-use crate::base::{ShardId, Span};
-use crate::groups::{OFFSETS_TOPIC, partition_of};
-use crate::runtime::sim::{DiskFaults, logged};
-use crate::shard::tests::configs::{BROKER, DELETE, SET, edit_of};
-use crate::shard::tests::consumer_groups::join_request;
-use crate::shard::tests::{fetch_of, name, text};
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::*;
+use crate::tests::configs::{BROKER, DELETE, SET, edit_of};
+use crate::tests::consumer_groups::join_request;
+use crate::tests::{fetch_of, name, text};
+use thalweg_base::scale::scale_down;
+use thalweg_base::{ShardId, Span};
+use thalweg_groups::{OFFSETS_TOPIC, partition_of};
+use thalweg_runtime::sim::{DiskFaults, logged};
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::*;
 
 /// `ResourceKind::Group` on the wire.
 const GROUP: i8 = 32;

@@ -5,12 +5,12 @@ use super::chance::{FULL, cluster_of};
 use super::planted::{check, code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
-use crate::base::Span;
-use crate::shard::tests::{create_topic_request, fetch_of, name};
-use crate::wire::ErrorCode;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{ListOffsetsRequest, MetadataRequest};
+use crate::tests::{create_topic_request, fetch_of, name};
+use thalweg_base::Span;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{ListOffsetsRequest, MetadataRequest};
 
 impl Cluster {
     /// Waits until the next node reports a leader other than `old`, and returns it.

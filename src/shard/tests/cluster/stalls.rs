@@ -7,10 +7,10 @@
 use super::chance::env_number;
 use super::steady::SteadyProducer;
 use super::{Cluster, NODES};
-use crate::base::random::Random;
-use crate::base::{NodeId, ShardId, Span, Ticks};
-use crate::runtime::sim::DiskFaults;
-use crate::shard::metadata::controller::Controller;
+use crate::metadata::controller::Controller;
+use thalweg_base::random::Random;
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_runtime::sim::DiskFaults;
 
 const TOPIC: &str = "a-topic";
 /// The number of partitions that are produced to: one led by each node.

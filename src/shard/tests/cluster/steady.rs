@@ -4,12 +4,12 @@
 
 use super::clients::node_of;
 use super::{ClientSocket, Cluster, NODES, Reply, SentRequest, after};
-use crate::base::random::Random;
-use crate::base::{Span, Ticks};
-use crate::shard::tests::{batch_of, name, produce_of};
-use crate::wire::ErrorCode;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse};
+use crate::tests::{batch_of, name, produce_of};
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse};
 
 /// The `retry.backoff.ms` of Java and librdkafka, also used between Metadata requests.
 const BACKOFF: Span = Span::millis(100);

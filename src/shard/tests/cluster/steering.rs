@@ -7,10 +7,10 @@ use kafka_protocol::protocol::Request;
 
 use super::handover::identify;
 use super::{ClientSocket, Cluster, NODES, Reply};
-use crate::base::Span;
-use crate::shard::tests::{batch_of, name, produce_of};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{MetadataRequest, MetadataResponse};
+use crate::tests::{batch_of, name, produce_of};
+use thalweg_base::Span;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
 
 const PARTITIONS: u32 = 6;
 

@@ -1,13 +1,13 @@
 //! Tests that a streams group keeps its members and tasks through a coordinator failover.
 
 use super::{Cluster, NODES};
-use crate::base::Span;
-use crate::groups::{OFFSETS_TOPIC, partition_of};
-use crate::shard::tests::streams::{count, heartbeat_request, join_request};
-use crate::shard::tests::text;
-use crate::wire::ErrorCode;
-use crate::wire::messages::FindCoordinatorRequest;
-use crate::wire::streams::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use crate::tests::streams::{count, heartbeat_request, join_request};
+use crate::tests::text;
+use thalweg_base::Span;
+use thalweg_groups::{OFFSETS_TOPIC, partition_of};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::FindCoordinatorRequest;
+use thalweg_wire::streams::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 
 /// Returns the group's coordinator according to any running node, if it is up.
 fn coordinator(cluster: &mut Cluster) -> Option<usize> {

@@ -4,15 +4,15 @@ use kafka_protocol::protocol::Request;
 
 use super::clients::node_of;
 use super::{Cluster, NODES, Reply};
-use crate::base::Span;
-use crate::groups::partition_of;
-use crate::shard::tests::transactional_offsets::commit_of;
-use crate::shard::tests::{name, text};
-use crate::wire::messages::offset_commit_request::{
+use crate::tests::transactional_offsets::commit_of;
+use crate::tests::{name, text};
+use thalweg_base::Span;
+use thalweg_groups::partition_of;
+use thalweg_wire::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::*;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::*;
 
 const TOPIC: &str = "a-topic";
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::clients::{ClientChannel, RequestState, assert_retriable, node_of};
 use super::{Cluster, NODES, after};
-use crate::base::Span;
-use crate::base::random::Random;
-use crate::shard::tests::transactions::committed_values;
-use crate::shard::tests::{create_topic_request, fetch_of, name, produce_of, text};
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::wire::messages::*;
+use crate::tests::transactions::committed_values;
+use crate::tests::{create_topic_request, fetch_of, name, produce_of, text};
+use thalweg_base::Span;
+use thalweg_base::random::Random;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use thalweg_wire::messages::*;
 
 pub const TOPIC: &str = "in-transactions";
 pub const PARTITIONS: i32 = 3;

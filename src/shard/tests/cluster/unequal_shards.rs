@@ -7,11 +7,11 @@ use super::clients::{Committer, Producer};
 use super::scripted::TOPIC;
 use super::transactions::{self, Transactor};
 use super::{Cluster, NODES};
-use crate::base::random::Random;
-use crate::base::{ShardId, Span};
-use crate::shard::tests::create_topic_request;
-use crate::wire::codes::SHARDS_NEEDED;
-use crate::wire::messages::{DescribeClusterRequest, ListGroupsRequest};
+use crate::tests::create_topic_request;
+use thalweg_base::random::Random;
+use thalweg_base::{ShardId, Span};
+use thalweg_wire::codes::SHARDS_NEEDED;
+use thalweg_wire::messages::{DescribeClusterRequest, ListGroupsRequest};
 
 const PARTITIONS: i32 = 6;
 

@@ -3,19 +3,21 @@
 
 use super::planted::code_of;
 use super::{Cluster, NODES, Reply};
-use crate::base::{NodeId, ShardId, Span};
-use crate::groups::partition_of;
-use crate::shard::tests::shares::heartbeat_of;
-use crate::shard::tests::transactions::committed_values;
-use crate::shard::tests::{create_topic_request, fetch_of, name, produce_of, text};
-use crate::shares::SHARES_TOPIC;
-use crate::txn::TRANSACTIONS_TOPIC;
-use crate::wire::ErrorCode;
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::wire::messages::create_topics_request::CreatableReplicaAssignment;
-use crate::wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use crate::wire::messages::*;
+use crate::tests::shares::heartbeat_of;
+use crate::tests::transactions::committed_values;
+use crate::tests::{create_topic_request, fetch_of, name, produce_of, text};
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_groups::partition_of;
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
+use thalweg_wire::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use thalweg_wire::messages::*;
 
 const TOPIC: &str = "t";
 /// The first version of Produce with which the leader adds the partition to the transaction.

@@ -2,11 +2,11 @@
 
 use super::handover::{identify, identify_as};
 use super::{ClientSocket, Cluster, NODES, Reply};
-use crate::base::{NodeId, Span};
-use crate::shard::tests::{batch_of, name, produce_of};
-use crate::wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
-use crate::wire::messages::{FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest};
+use crate::tests::{batch_of, name, produce_of};
+use thalweg_base::{NodeId, Span};
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest};
 
 /// Returns a cluster with one partition, its leader, and a client connected to another node.
 fn start(seed: u64) -> (Cluster, usize, ClientSocket) {

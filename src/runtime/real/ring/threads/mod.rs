@@ -14,12 +14,12 @@ use std::time::Duration;
 use self::readiness::Readiness;
 use self::workers::Workers;
 use super::{Completion, REAP_MAX, Tag, Transfer};
-use crate::base::Ticks;
-use crate::runtime::real::error::RunError;
-use crate::runtime::real::mesh::Doorbell;
-use crate::runtime::system::{self, Errno};
+use crate::real::error::RunError;
+use crate::real::mesh::Doorbell;
+use crate::system::{self, Errno};
+use thalweg_base::Ticks;
 
-pub(in crate::runtime::real) struct ThreadRing {
+pub(in crate::real) struct ThreadRing {
     readiness: Readiness,
     workers: Workers,
     /// The doorbell by which workers wake the core.
@@ -31,10 +31,7 @@ pub(in crate::runtime::real) struct ThreadRing {
 
 impl ThreadRing {
     /// Creates the ring. The caller must not be pinned, since the workers inherit its affinity.
-    pub(in crate::runtime::real) fn new(
-        core: usize,
-        bell: Arc<Doorbell>,
-    ) -> Result<Self, RunError> {
+    pub(in crate::real) fn new(core: usize, bell: Arc<Doorbell>) -> Result<Self, RunError> {
         Ok(Self {
             readiness: Readiness::new().map_err(RunError::refused("epoll_create"))?,
             workers: Workers::start(core, &bell)?,

@@ -10,7 +10,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
 use super::super::Tag;
-use crate::runtime::system::{self, Errno};
+use crate::system::{self, Errno};
 
 /// Maximum events per `epoll_wait`.
 const EVENTS_MAX: usize = 256;

@@ -9,9 +9,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
 use super::super::{Completion, Tag, Transfer, TransferKind};
-use crate::runtime::real::error::RunError;
-use crate::runtime::real::mesh::Doorbell;
-use crate::runtime::system::{self, Errno};
+use crate::real::error::RunError;
+use crate::real::mesh::Doorbell;
+use crate::system::{self, Errno};
 
 /// Disk threads per core. A journal has two write groups in flight.
 const WORKERS: usize = 6;

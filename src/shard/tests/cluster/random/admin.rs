@@ -10,14 +10,14 @@ use super::focus::Focus;
 use super::ledger::PartitionId;
 use super::scenario::pick;
 use super::sim::Sim;
-use crate::base::NodeId;
-use crate::cluster::MIN_ISR_KEY;
-use crate::shard::tests::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
-use crate::shard::tests::{create_topic_request, name};
-use crate::wire::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::wire::messages::delete_topics_request::DeleteTopicState;
-use crate::wire::messages::*;
+use crate::tests::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
+use crate::tests::{create_topic_request, name};
+use thalweg_base::NodeId;
+use thalweg_cluster::MIN_ISR_KEY;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
+use thalweg_wire::messages::*;
 
 /// The topic that groups read. It keeps its partitions and all of its records.
 pub const FIRST_TOPIC: &str = "t";

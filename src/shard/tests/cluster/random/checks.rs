@@ -10,11 +10,11 @@ use super::run::Run;
 use super::scenario::{DiskLoss, SCRUB_INTERVAL};
 use super::sim::Sim;
 use super::tombstones::Tombstones;
-use crate::base::Span;
-use crate::cluster::MIN_ISR_KEY;
-use crate::shard::tests::configs::{TOPIC, describe_of};
-use crate::shard::tests::{create_topic_request, name, text};
-use crate::wire::messages::*;
+use crate::tests::configs::{TOPIC, describe_of};
+use crate::tests::{create_topic_request, name, text};
+use thalweg_base::Span;
+use thalweg_cluster::MIN_ISR_KEY;
+use thalweg_wire::messages::*;
 
 /// After this time without new faults, every node that is down has been fenced.
 const SETTLING: Span = Span::seconds(7);
@@ -187,7 +187,7 @@ impl Run {
                 .cluster
                 .net
                 .world(*node)
-                .machine(crate::base::ShardId::ZERO);
+                .machine(thalweg_base::ShardId::ZERO);
             let leader = machine.and_then(|it| it.metadata.quorum.leader);
             leader.is_some_and(|leader| usize::from(leader.0) == *node)
         })?;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::super::clients::{ClientChannel, RequestState};
 use super::ledger::{PartitionId, RecordId, Transaction, record_in};
 use super::sim::{Leader, Sim};
-use crate::shard::tests::fetch_of;
-use crate::wire::batch::{BatchHeader, Marker, records};
-use crate::wire::messages::fetch_response::PartitionData;
+use crate::tests::fetch_of;
+use thalweg_wire::batch::{BatchHeader, Marker, records};
+use thalweg_wire::messages::fetch_response::PartitionData;
 
 pub const UNCOMMITTED_READ: &str = "an aborted or open transaction was read as committed";
 const OFFSET_OUT_OF_RANGE: i16 = 1;

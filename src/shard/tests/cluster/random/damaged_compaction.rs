@@ -5,8 +5,8 @@ use super::faults::restart;
 use super::run::Run;
 use super::scenario::{DiskLoss, pick};
 use super::tombstones::Tombstones;
-use crate::base::Span;
-use crate::base::limits::TICK_WAIT;
+use thalweg_base::Span;
+use thalweg_base::limits::TICK_WAIT;
 
 impl Run {
     pub fn damage_compaction(&mut self, node: usize) -> Option<()> {

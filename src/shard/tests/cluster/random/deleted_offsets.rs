@@ -5,11 +5,11 @@ use super::super::clients::{ClientChannel, RequestState};
 use super::admin::TEMPORARY_TOPIC;
 use super::ledger::PartitionId;
 use super::sim::Sim;
-use crate::cluster::Uuid;
-use crate::shard::tests::groups::commit_of;
-use crate::shard::tests::{name, text};
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::{GroupId, OffsetFetchRequest};
+use crate::tests::groups::commit_of;
+use crate::tests::{name, text};
+use thalweg_cluster::Uuid;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::{GroupId, OffsetFetchRequest};
 
 const GROUP: &str = "temporary-readers";
 

@@ -6,9 +6,9 @@ use super::super::chance::{FULL, HANGS};
 use super::ledger::{RecordId, label_of};
 use super::scenario::{DiskLoss, pairs, pick};
 use super::sim::Sim;
-use crate::base::{ShardId, Span};
-use crate::groups::OFFSETS_TOPIC;
-use crate::runtime::sim::{LinkSpeed, SimDisk};
+use thalweg_base::{ShardId, Span};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_runtime::sim::{LinkSpeed, SimDisk};
 
 pub struct Faults {
     /// Records of which one replica is damaged.
@@ -132,7 +132,7 @@ impl Faults {
         let Some(topic) = sim.metadata.topic(OFFSETS_TOPIC) else {
             return;
         };
-        let index = crate::groups::partition_of(super::run::GROUP, topic.partition_count());
+        let index = thalweg_groups::partition_of(super::run::GROUP, topic.partition_count());
         let set = topic.partition(index).and_then(|place| place.set);
         let set = set.and_then(|set| sim.metadata.set(set)).cloned();
         let Some(set) = set.filter(|set| set.has_full_isr() && self.damaged.insert(RecordId::MAX))
@@ -220,7 +220,7 @@ fn inject(sim: &mut Sim, kind: u64, node: usize, other: usize) {
     sim.event(event, detail);
 }
 
-fn slow_speed(random: &mut crate::base::random::Random) -> LinkSpeed {
+fn slow_speed(random: &mut thalweg_base::random::Random) -> LinkSpeed {
     LinkSpeed {
         delay: Span::millis(pick(random, &[0, 50, 300])),
         connection_delay_max: Span::millis(pick(random, &[0, 100, 400])),

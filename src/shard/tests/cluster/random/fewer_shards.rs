@@ -6,13 +6,13 @@ use kafka_protocol::protocol::Request;
 use super::faults::restart;
 use super::run::{GROUP, Run};
 use super::sim::Sim;
-use crate::base::Span;
-use crate::shard::tests::{fetch_of, name, text};
-use crate::wire::codes::DEBUGGING_REPLICA_ID;
-use crate::wire::messages::describe_producers_request::TopicRequest;
-use crate::wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::wire::messages::offset_for_leader_epoch_request::*;
-use crate::wire::messages::*;
+use crate::tests::{fetch_of, name, text};
+use thalweg_base::Span;
+use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
+use thalweg_wire::messages::describe_producers_request::TopicRequest;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::offset_for_leader_epoch_request::*;
+use thalweg_wire::messages::*;
 
 impl Run {
     pub fn return_with_fewer_shards(&mut self, node: usize) -> Option<()> {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::ledger::{PartitionId, RecordId, VALUE_PREFIX, record_in};
 use super::sim::Sim;
-use crate::base::ShardId;
+use thalweg_base::ShardId;
 
 pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
 

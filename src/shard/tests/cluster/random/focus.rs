@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::base::random::Random;
+use thalweg_base::random::Random;
 
 /// The inverse share of the seeds above `FOCUSED_SEEDS` that have a focus.
 const ONE_IN: u64 = 8;

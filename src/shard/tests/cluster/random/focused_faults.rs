@@ -6,10 +6,10 @@ use super::focus::Focus;
 use super::ledger::{Record, batch_of};
 use super::run::Run;
 use super::scenario::{pairs, pick};
-use crate::base::{NodeId, ShardId, Span};
-use crate::runtime::sim::LinkSpeed;
-use crate::shard::tests::produce_of;
-use crate::wire::batch::BatchBuilder;
+use crate::tests::produce_of;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_runtime::sim::LinkSpeed;
+use thalweg_wire::batch::BatchBuilder;
 
 impl Run {
     pub fn inject_focused_faults(&mut self, focus: Focus) -> Option<()> {

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use super::super::clients::{ClientChannel, RequestState};
 use super::ledger::PartitionId;
 use super::sim::{Leader, Sim};
-use crate::base::Span;
-use crate::shard::tests::shares::{ACCEPT, Reader, heartbeat_of};
-use crate::shard::tests::streams::{heartbeat_request, join_request};
-use crate::shard::tests::text;
-use crate::wire::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::wire::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::wire::messages::*;
-use crate::wire::streams::TaskIds;
+use crate::tests::shares::{ACCEPT, Reader, heartbeat_of};
+use crate::tests::streams::{heartbeat_request, join_request};
+use crate::tests::text;
+use thalweg_base::Span;
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::*;
+use thalweg_wire::streams::TaskIds;
 
 const HEARTBEAT_INTERVAL: Span = Span::millis(300);
 /// The error codes that make a member rejoin: illegal generation, unknown member, rebalance in

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::cluster::Uuid;
-use crate::wire::batch::{BatchBuilder, NewRecord};
+use thalweg_cluster::Uuid;
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
 /// The prefix of every record value. The record id follows as `DIGITS` decimal digits.
 pub const VALUE_PREFIX: &[u8] = b"<record ";

@@ -40,9 +40,9 @@ mod transactions;
 mod unclean;
 
 use super::chance::env_number;
-use crate::base::plant::plant;
-use crate::runtime::sim::Tally;
 use run::run;
+use thalweg_base::plant::plant;
+use thalweg_runtime::sim::Tally;
 
 /// Seeds that have found a bug, and the first ones with relaxed topics. They are added whenever
 /// `THALWEG_SIM_SEEDS` is set without `THALWEG_SIM_FIRST`.

@@ -5,8 +5,8 @@ use super::faults::restart;
 use super::focus::Focus;
 use super::run::Run;
 use super::scenario::{DiskLoss, pick};
-use crate::base::{NodeId, ShardId, Span};
-use crate::cluster::Metadata;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::Metadata;
 
 impl Run {
     /// Cuts the power of all nodes, or kills several in turn. Some lose their disks meanwhile, and

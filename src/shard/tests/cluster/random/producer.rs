@@ -6,8 +6,8 @@ use super::ledger::PartitionId;
 use super::scenario::HUGE_BATCH_BYTES;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
-use crate::base::{LogThrottle, Span};
-use crate::wire::messages::InitProducerIdRequest;
+use thalweg_base::{LogThrottle, Span};
+use thalweg_wire::messages::InitProducerIdRequest;
 
 pub const OUT_OF_ORDER: &str = "a correct producer got OUT_OF_ORDER_SEQUENCE_NUMBER";
 

@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use super::scenario::{DiskLoss, Relaxed, Scenario, pick};
 use super::sim::Sim;
-use crate::base::random::Random;
-use crate::cluster::Metadata;
+use thalweg_base::random::Random;
+use thalweg_cluster::Metadata;
 
 /// The seeds that always have relaxed topics. One in three of the higher seeds has them too.
 const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;

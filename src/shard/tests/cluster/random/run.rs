@@ -19,12 +19,12 @@ use super::sim::{Sim, is_logged};
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
 use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
-use crate::base::Span;
-use crate::base::random::Random;
-use crate::base::scale::scale_down;
-use crate::runtime::sim::{Tally, logged};
-use crate::shard::tests::text;
-use crate::wire::messages::FindCoordinatorRequest;
+use crate::tests::text;
+use thalweg_base::Span;
+use thalweg_base::random::Random;
+use thalweg_base::scale::scale_down;
+use thalweg_runtime::sim::{Tally, logged};
+use thalweg_wire::messages::FindCoordinatorRequest;
 
 /// The group whose offsets are committed without members.
 pub const GROUP: &str = "committers";

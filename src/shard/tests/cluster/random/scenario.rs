@@ -2,9 +2,9 @@
 
 use super::super::Cluster;
 use super::focus::Focus;
-use crate::base::random::Random;
-use crate::base::{ByteCount, Span};
-use crate::runtime::sim::LinkSpeed;
+use thalweg_base::random::Random;
+use thalweg_base::{ByteCount, Span};
+use thalweg_runtime::sim::LinkSpeed;
 
 /// A batch size above the 16 MiB that limit every request except Produce.
 pub const HUGE_BATCH_BYTES: usize = 17 << 20;

@@ -15,10 +15,10 @@ use super::super::sequences::java_versions;
 use super::super::{ClientSocket, Reply, SentRequest};
 use super::ledger::{PartitionId, Record, RecordId, batch_of};
 use super::sim::{Leader, Sim};
-use crate::base::{Span, Ticks};
-use crate::shard::tests::{produce_of, text};
-use crate::wire::batch::BatchBuilder;
-use crate::wire::messages::{ApiVersionsRequest, ProduceRequest, TransactionalId};
+use crate::tests::{produce_of, text};
+use thalweg_base::{Span, Ticks};
+use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::messages::{ApiVersionsRequest, ProduceRequest, TransactionalId};
 
 const IN_FLIGHT_MAX: usize = 5;
 const REQUEST_TIMEOUT: Span = Span::seconds(3);
@@ -207,7 +207,7 @@ impl Sender {
     }
 
     fn trace(&self, sim: &Sim, identity: Identity<'_>, sequence: i32, what: Arguments<'_>) {
-        tracing::trace!(
+        thalweg_base::trace!(
             "{} ms: batch {}/{}/{sequence} of {} on {:?}: {what}",
             sim.now().0 / 1_000_000,
             identity.id,

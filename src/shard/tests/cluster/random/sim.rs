@@ -7,15 +7,15 @@ use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
-use crate::base::random::Random;
-use crate::base::{ShardId, Span, Ticks};
-use crate::cluster::{Metadata, PartitionLocation, ReplicaSet, Uuid};
-use crate::log::LeaderEpoch;
-use crate::runtime::sim::Tally;
-use crate::shard::clients::listeners::ListenState;
-use crate::shard::tests::name;
-use crate::wire::messages::MetadataRequest;
-use crate::wire::messages::metadata_request::MetadataRequestTopic;
+use crate::clients::listeners::ListenState;
+use crate::tests::name;
+use thalweg_base::random::Random;
+use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_cluster::{Metadata, PartitionLocation, ReplicaSet, Uuid};
+use thalweg_log::LeaderEpoch;
+use thalweg_runtime::sim::Tally;
+use thalweg_wire::messages::MetadataRequest;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 /// The `Scenario::slowdown` while a run only waits for a timeout. That is most of its simulated
 /// time, so a full load then would dominate its CPU time.

@@ -7,14 +7,14 @@ use super::faults::restart;
 use super::run::{DAMAGE_BEGINS, GROUP, Run};
 use super::scenario::pairs;
 use super::sim::Sim;
-use crate::base::{NodeId, Span};
-use crate::groups::{OFFSETS_TOPIC, partition_of};
-use crate::runtime::sim::LinkSpeed;
-use crate::shard::tests::configs::{SET, TOPIC, edit_of};
-use crate::shard::tests::{name, text};
-use crate::wire::messages::offset_commit_request::*;
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::{ElectLeadersRequest, GroupId, OffsetFetchRequest};
+use crate::tests::configs::{SET, TOPIC, edit_of};
+use crate::tests::{name, text};
+use thalweg_base::{NodeId, Span};
+use thalweg_groups::{OFFSETS_TOPIC, partition_of};
+use thalweg_runtime::sim::LinkSpeed;
+use thalweg_wire::messages::offset_commit_request::*;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::{ElectLeadersRequest, GroupId, OffsetFetchRequest};
 
 /// A batch size of which five occupy a saturated link for two seconds.
 const BATCH_BYTES: usize = 40_000;
@@ -100,7 +100,7 @@ impl Run {
         let sim = &mut self.sim;
         let disk = sim.cluster.net.world(node).disk(place.shard);
         disk.rot_bytes(&LAST_OFFSET.to_be_bytes());
-        tracing::info!("{DAMAGE_BEGINS}");
+        thalweg_base::info!("{DAMAGE_BEGINS}");
         restart(sim, node);
         self.heal()?;
         let request = ElectLeadersRequest::default().with_topic_partitions(None);

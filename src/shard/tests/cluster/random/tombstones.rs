@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use super::super::clients::{ClientChannel, RequestState};
 use super::scenario::{TOMBSTONES_TOPIC, pick};
 use super::sim::Sim;
-use crate::cluster::PartitionLocation;
-use crate::shard::tests::{create_topic_request, produce_of};
-use crate::wire::batch::{BatchBuilder, NewRecord};
+use crate::tests::{create_topic_request, produce_of};
+use thalweg_cluster::PartitionLocation;
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
 pub const KEY_IS_BACK: &str = "a deleted key is back";
 

@@ -8,12 +8,12 @@ use super::admin::FIRST_TOPIC;
 use super::ledger::Transaction;
 use super::sender::Identity;
 use super::sim::Sim;
-use crate::shard::tests::{name, text};
-use crate::wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::wire::messages::txn_offset_commit_request::{
+use crate::tests::{name, text};
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use crate::wire::messages::*;
+use thalweg_wire::messages::*;
 
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 

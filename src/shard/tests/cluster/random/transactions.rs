@@ -8,10 +8,10 @@ use super::scenario::pick;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
 use super::transactional_offsets::TransactionalOffsets;
-use crate::base::{Span, Ticks};
-use crate::shard::tests::{name, text};
-use crate::wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::wire::messages::*;
+use crate::tests::{name, text};
+use thalweg_base::{Span, Ticks};
+use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use thalweg_wire::messages::*;
 
 const TIMEOUT_MS: i32 = 10_000;
 const CONCURRENT_TRANSACTIONS: i16 = 51;

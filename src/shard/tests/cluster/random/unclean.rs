@@ -5,13 +5,13 @@
 use super::super::clients::{ClientChannel, RequestState};
 use super::scenario::{DiskLoss, UNCLEAN_TOPIC};
 use super::sim::Sim;
-use crate::base::{Span, Ticks};
-use crate::cluster::{MIN_ISR_KEY, PartitionLocation};
-use crate::log::LeaderEpoch;
-use crate::shard::tests::admin_apis::deletion_of;
-use crate::shard::tests::{batch_of, create_topic_request, name, produce_of};
-use crate::wire::messages::ElectLeadersRequest;
-use crate::wire::messages::elect_leaders_request::TopicPartitions;
+use crate::tests::admin_apis::deletion_of;
+use crate::tests::{batch_of, create_topic_request, name, produce_of};
+use thalweg_base::{Span, Ticks};
+use thalweg_cluster::{MIN_ISR_KEY, PartitionLocation};
+use thalweg_log::LeaderEpoch;
+use thalweg_wire::messages::ElectLeadersRequest;
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
 
 /// An election whose request has timed out is assumed to happen within this time, or never.
 const ELECTION_DELAY_MAX: Span = Span::seconds(15);

@@ -1,15 +1,45 @@
 //! Parses and resolves `HOST:PORT` addresses, with IPv6 in brackets.
 
+pub mod overlap;
+
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 
-use crate::runtime::real::resolve;
+use crate::failure::Failure;
 
-use super::Failure;
-
-pub use crate::admin::HostPort;
+/// A parsed `HOST:PORT`. An IPv6 host is stored without brackets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostPort {
+    pub host: String,
+    pub port: u16,
+}
 
 impl HostPort {
+    /// Parses `HOST:PORT`. An IPv6 host must be in brackets.
+    ///
+    /// # Errors
+    /// A description of the syntax error.
+    pub fn read(text: &str) -> Result<Self, &'static str> {
+        if text.contains("://") || text.contains(',') {
+            return Err("one address is wanted here, without a name");
+        }
+        let (host, port) = text.rsplit_once(':').ok_or("no port")?;
+        let port = port.parse();
+        let port = port.map_err(|_| "the port is not a number below 65536")?;
+        let host = match host.strip_prefix('[') {
+            Some(rest) => rest.strip_suffix(']').ok_or("unclosed bracket")?,
+            None if host.contains(':') => return Err("IPv6 without brackets"),
+            None => host,
+        };
+        if host.is_empty() {
+            return Err("no host");
+        }
+        Ok(Self {
+            host: host.to_owned(),
+            port,
+        })
+    }
+
     /// Parses `HOST:PORT`. The error message names `flag`.
     pub fn parse(text: &str, flag: &str) -> Result<Self, Failure> {
         Self::read(text)
@@ -29,6 +59,21 @@ impl HostPort {
                 self.host
             ))
         })
+    }
+}
+
+/// Resolves a host to all of its addresses, IPv4 first.
+///
+/// # Errors
+/// The resolver's error, or `NotFound` if there is no address.
+pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.dedup();
+    if addresses.is_empty() {
+        Err(io::Error::new(io::ErrorKind::NotFound, "no address"))
+    } else {
+        Ok(addresses)
     }
 }
 

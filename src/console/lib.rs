@@ -25,8 +25,8 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 
-use crate::base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
-use crate::runtime::real::Stats;
+use thalweg_base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
+use thalweg_runtime::real::Stats;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The content type of the Prometheus text format.
@@ -60,7 +60,7 @@ fn spawn_server(
     thread.spawn(move || {
         let server = accept_loop(listener, stats, connections_max, wait);
         if let Err(error) = runtime.block_on(server) {
-            tracing::error!(
+            thalweg_base::error!(
                 %error,
                 "the HTTP server of metrics and health checks has stopped; restart the broker"
             );
@@ -157,7 +157,7 @@ mod tests {
     use std::net::TcpStream;
 
     use super::*;
-    use crate::base::ShardId;
+    use thalweg_base::ShardId;
 
     const LONG: Duration = Duration::from_secs(60);
 

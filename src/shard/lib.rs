@@ -65,6 +65,9 @@ mod stop;
 mod tick;
 mod workarounds;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod tests;
 
@@ -82,4 +85,8 @@ pub use partitions::committed::{Committed, read_committed};
 pub use peers::probe::{HandshakeProbe, ProbeResult};
 
 /// The Thalweg tagged field in DescribeTransactions that identifies a transaction's client.
-pub use crate::txn::CLIENT_TAG as TRANSACTION_CLIENT_TAG;
+pub use thalweg_txn::CLIENT_TAG as TRANSACTION_CLIENT_TAG;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: thalweg_runtime::counting::Counting = thalweg_runtime::counting::Counting;

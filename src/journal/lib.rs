@@ -69,6 +69,9 @@ mod recovery;
 
 mod cleaning;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod tests;
 
@@ -83,4 +86,8 @@ pub use requests::{
 };
 pub use rewritable::Reach;
 pub use tailing::{TailEntry, TailGroup};
-pub(crate) use write::buffer::CopyNumber;
+pub use write::buffer::CopyNumber;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: thalweg_runtime::counting::Counting = thalweg_runtime::counting::Counting;

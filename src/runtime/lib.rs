@@ -31,9 +31,12 @@ mod watched;
 
 pub mod sim;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod conformance;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod counting;
 
 pub use block::{Block, BlockPool};
@@ -46,3 +49,7 @@ pub use machine::{Boot, Machine};
 pub use prefault::{Prefaulter, Urgency};
 pub use system::{end_with_closed_pipe, keep_freed_memory};
 pub use watched::Watched;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: counting::Counting = counting::Counting;

@@ -2,27 +2,34 @@
 //!
 //! Knows: units, ids and id maps, metrics, limits, checksums, seeded random numbers, varints,
 //! quoting of user input, RE2 syntax, planted bugs.
-//! Must not know: I/O, async, Kafka.
+//! Must not know: I/O other than name resolution, async, Kafka.
 //! May use: nothing of ours. Used by: every module.
 //!
 //! Start reading at `limits`, which defines all limits of the program.
 
 pub mod limits;
 
+pub mod address;
 pub mod by_name;
 pub mod chunked;
 pub mod crc;
+pub mod failure;
 pub mod id;
+pub mod logging;
 pub mod map;
 pub mod plant;
 pub mod quote;
 pub mod random;
-pub(crate) mod re2;
+pub mod re2;
 pub mod reading;
-pub(crate) mod scale;
+mod renamed;
+pub mod scale;
 pub mod time;
 pub mod unit;
 pub mod varint;
+
+#[doc(hidden)]
+pub mod compat;
 
 pub use by_name::ByName;
 pub use chunked::ChunkedVec;

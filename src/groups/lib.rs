@@ -59,6 +59,9 @@ mod written;
 pub mod records;
 pub mod subscription;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod tests;
 

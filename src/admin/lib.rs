@@ -20,7 +20,6 @@ mod topic_defaults;
 
 pub mod in_force;
 pub mod listeners;
-mod overlap;
 
 pub mod client_metrics;
 pub mod description;
@@ -37,6 +36,9 @@ pub mod replicas;
 
 pub mod error;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod readme_tests;
 
@@ -49,7 +51,7 @@ pub use in_force::InForce;
 pub use listener_key::ListenerKey;
 pub use listeners::{HostPort, ListenAt};
 pub use loggers::{LogLevel, Loggers};
-pub use overlap::{covers, share_a_port};
 pub use placement::Site;
 pub use resource::ResourceKind;
+pub use thalweg_base::address::overlap::{covers, share_a_port};
 pub use topic_defaults::TOPIC_DEFAULTS;

@@ -23,11 +23,11 @@
 /// Evaluates to true if a test has planted one of these bugs, in this replicator or for its thread.
 macro_rules! planted {
     ($replicator:expr, $($plant:ident)|+) => {{
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         let is_planted = $(
-            $replicator.plant == Some(super::Plant::$plant) || crate::base::is_planted(stringify!($plant))
+            $replicator.plant == Some(super::Plant::$plant) || thalweg_base::is_planted(stringify!($plant))
         )||+;
-        #[cfg(not(test))]
+        #[cfg(not(any(test, feature = "testing")))]
         let is_planted = false;
         is_planted
     }};
@@ -51,7 +51,7 @@ mod sending;
 mod throttle;
 
 /// Planted bugs that the tests must detect.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
     /// Entries count as flushed on a follower once they were sent.
@@ -104,11 +104,14 @@ pub enum Plant {
     SkippedConfirmed,
 }
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod tests;
 
 pub use frame::Frame;
 pub use health::{Health, JournalSample};
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
-pub use replicator::{IsrChange, Replicator, Seat, ShardStorage, Wish};
+pub use replicator::{IsrChange, Replicator, ShardStorage};
 pub use throttle::{FOLLOWER_RATE, LEADER_RATE};

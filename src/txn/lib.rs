@@ -31,6 +31,9 @@ mod long_running;
 mod records;
 mod restore;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod tests;
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::listeners::HostPort;
+use super::HostPort;
 
 impl HostPort {
     /// Returns whether the host is a wildcard (`0.0.0.0`, `::` or empty), which cannot be

@@ -56,10 +56,13 @@ pub mod offset;
 pub mod settled;
 mod streams;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod history_tests;
-#[cfg(test)]
-pub(crate) mod test_world;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_world;
 
 pub use admit::RecordCheck;
 pub use compaction::{MapCapacity, Round, keys_in};
@@ -85,3 +88,7 @@ pub use retention_clock::{
 };
 pub use settled::{Decided, Settled};
 pub use transactions::Aborted;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: thalweg_runtime::counting::Counting = thalweg_runtime::counting::Counting;

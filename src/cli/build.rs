@@ -12,7 +12,7 @@ const SHOWN_DIGITS: usize = 10;
 
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");
-    println!("cargo::rerun-if-changed=src/build.rs");
+    println!("cargo::rerun-if-changed=build.rs");
     let given = std::env::var(COMMIT_VARIABLE)
         .ok()
         .filter(|commit| !commit.is_empty());
@@ -41,7 +41,7 @@ fn packaged() -> Option<String> {
 
 fn checked_out() -> Option<String> {
     // A copy of the source within another repository has no commit of its own.
-    git(&["ls-files", "--error-unmatch", "src/build.rs"])?;
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     // Cargo treats a missing file as changed, and would rerun this script on every build.
     if Path::new(&log).exists() {

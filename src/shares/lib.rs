@@ -24,6 +24,9 @@ mod assignment;
 mod members;
 mod records;
 
+#[doc(hidden)]
+pub mod compat;
+
 #[cfg(test)]
 mod tests;
 

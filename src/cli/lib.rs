@@ -27,7 +27,6 @@ mod flag_compat;
 mod foreign_files;
 pub mod group;
 pub mod inspect;
-pub mod listen;
 pub mod listeners;
 pub mod logs;
 pub mod manual;
@@ -49,112 +48,30 @@ pub mod topic;
 pub mod transaction;
 pub mod verify;
 
+#[doc(hidden)]
+pub mod compat;
+
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
-use crate::runtime::{end_with_closed_pipe, keep_freed_memory};
+use thalweg_runtime::{end_with_closed_pipe, keep_freed_memory};
 
 use arguments::{Cluster, Command, Consume};
 use durability::command_with_flag;
 
+pub use thalweg_base::failure::{EXIT_CODES, Failure};
+
 /// The version string, including the git commit if known.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
 
-const FAILED: u8 = 1;
-const USAGE: u8 = 2;
-const UNAVAILABLE: u8 = 69;
-const CANT_CREATE: u8 = 73;
-/// Exit code that `shard` uses after a disk failure (EX_IOERR).
-const DISK_FAILED: u8 = 74;
-const TRY_AGAIN: u8 = 75;
-const CONFIG: u8 = 78;
-
 /// Exit code after a broken pipe: 128 + SIGPIPE.
 const CLOSED_PIPE: u8 = 141;
-
-/// All exit codes and their meanings. Codes from 64 up follow sysexits.h.
-pub const EXIT_CODES: [(u8, &str); 8] = [
-    (0, "done"),
-    (FAILED, "failed"),
-    (USAGE, "wrong usage"),
-    (UNAVAILABLE, "the machine lacks something"),
-    (CANT_CREATE, "the data directory cannot be used"),
-    (DISK_FAILED, "the disk failed"),
-    (
-        TRY_AGAIN,
-        "a broker cannot be reached or is not ready: try again later",
-    ),
-    (CONFIG, "the configuration is wrong"),
-];
 
 /// Formats the exit codes for `--help`, one per line.
 fn exit_codes_help() -> String {
     let lines = EXIT_CODES.map(|(code, meaning)| format!("\n  {code:>2}  {meaning}"));
     format!("Exit codes:{}", lines.concat())
-}
-
-/// A command's error: a message for the user and an exit code.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Failure {
-    pub message: String,
-    pub code: u8,
-}
-
-impl Failure {
-    /// Creates a non-retriable failure.
-    pub fn failed(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: FAILED,
-        }
-    }
-
-    /// Creates a usage error, with the same exit code that clap uses.
-    pub fn usage(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: USAGE,
-        }
-    }
-
-    /// Creates a retriable failure (EX_TEMPFAIL): a broker is unreachable or sent a retriable
-    /// error.
-    pub fn try_again(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: TRY_AGAIN,
-        }
-    }
-
-    /// Returns true if the failure was created by `try_again`.
-    pub fn is_retriable(&self) -> bool {
-        self.code == TRY_AGAIN
-    }
-
-    /// Creates a failure for an unmet system requirement (EX_UNAVAILABLE).
-    pub fn unavailable(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: UNAVAILABLE,
-        }
-    }
-
-    /// Creates a failure for an invalid configuration (EX_CONFIG).
-    pub fn config(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: CONFIG,
-        }
-    }
-
-    /// Creates a failure for an unusable data directory (EX_CANTCREAT).
-    pub fn data_dir(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            code: CANT_CREATE,
-        }
-    }
 }
 
 /// Returns true if `stream` is a terminal and `NO_COLOR` is unset or empty (no-color.org).
@@ -271,7 +188,7 @@ mod tests {
             Failure::config,
         ];
         let mut used: Vec<u8> = kinds.iter().map(|kind| kind("").code).collect();
-        used.extend([0, DISK_FAILED]);
+        used.extend([0, thalweg_base::failure::DISK_FAILED]);
         used.sort_unstable();
 
         assert_eq!(used, EXIT_CODES.map(|(code, _)| code));

@@ -47,6 +47,9 @@ mod snapshot;
 #[cfg(test)]
 mod test_world;
 
+#[doc(hidden)]
+pub mod compat;
+
 pub use change::{Change, ChangeKind, TopicChange};
 pub use command::{BrokerScope, Command, Placement};
 pub use decide::{PRODUCER_IDS_PER_BLOCK, Refusal};
@@ -60,10 +63,14 @@ pub use ownership::MetadataOwner;
 pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-pub(crate) use replicate::RELAXED_VERSION;
+pub use replicate::RELAXED_VERSION;
 pub use replicate::{
     END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, METADATA_VERSION,
     REASSIGNMENT_VERSION, REPAIR_VERSION,
 };
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: thalweg_runtime::counting::Counting = thalweg_runtime::counting::Counting;

@@ -1,0 +1,54 @@
+//! This crate as `thalweg::base` exports it: all public items, and deprecated aliases for
+//! the released names of those that were renamed.
+
+#![allow(deprecated)]
+
+pub use crate::*;
+
+crate::renamed! {
+    type Spread = crate::SpanHistogram;
+    use Seldom = crate::LogThrottle;
+}
+
+pub mod limits {
+    pub use crate::limits::*;
+
+    crate::renamed! {
+        use FRAME_ROOM_CLASSES = crate::limits::FRAME_BUFFER_CLASSES;
+    }
+}
+
+pub mod reading {
+    pub use crate::reading::*;
+
+    crate::renamed! {
+        type Spread = crate::reading::SpanHistogram;
+        use SPREAD_BOUNDS = crate::reading::BUCKET_BOUNDS;
+    }
+}
+
+pub mod time {
+    pub use crate::time::*;
+
+    crate::renamed! {
+        use Seldom = crate::time::LogThrottle;
+    }
+}
+
+mod associated_items {
+    use crate::LogThrottle;
+    use crate::Span;
+    use crate::Ticks;
+
+    impl LogThrottle {
+        crate::renamed! {
+            fn may(self: &mut Self, a: Ticks, b: Span) -> bool = allow;
+        }
+    }
+
+    impl crate::failure::Failure {
+        crate::renamed! {
+            fn may_pass(self: &Self) -> bool = is_retriable;
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! This crate as `thalweg::cluster` exports it: all public items, and deprecated aliases for
+//! the released names of those that were renamed.
+
+#![allow(deprecated)]
+
+pub use crate::*;
+
+thalweg_base::renamed! {
+    type Letter = crate::QuorumMessage;
+    type NodeFacts = crate::Registration;
+    type PartitionPlace = crate::PartitionLocation;
+    use Belonging = crate::MetadataOwner;
+    use ENDS_LEVEL = crate::END_OFFSETS_VERSION;
+    use LEVEL = crate::METADATA_VERSION;
+    use MINIMUM = crate::MIN_ISR_KEY;
+    use MOVING_LEVEL = crate::REASSIGNMENT_VERSION;
+    use PASSING_LEVEL = crate::FORWARDING_VERSION;
+    use RENEWING_LEVEL = crate::EPOCH_BUMP_VERSION;
+}
+
+pub mod members {
+    pub use crate::members::*;
+
+    thalweg_base::renamed! {
+        type NodeFacts = crate::members::Registration;
+    }
+}
+
+pub mod quorum {
+    pub use crate::quorum::*;
+
+    thalweg_base::renamed! {
+        type Agreed = crate::quorum::CommittedEntry;
+        type Standing = crate::quorum::RaftLogSummary;
+        use Odd = crate::quorum::MessageError;
+    }
+}
+
+pub mod quorum_log {
+    pub use crate::quorum_log::*;
+
+    thalweg_base::renamed! {
+        type Letter = crate::quorum_log::QuorumMessage;
+    }
+}
+
+pub mod replicas {
+    pub use crate::replicas::*;
+
+    thalweg_base::renamed! {
+        use MINIMUM = crate::replicas::MIN_ISR_KEY;
+    }
+}
+
+pub mod topic {
+    pub use crate::topic::*;
+
+    thalweg_base::renamed! {
+        type PartitionPlace = crate::topic::PartitionLocation;
+    }
+}
+
+mod associated_items {
+    use crate::Command;
+    use crate::Metadata;
+    use crate::MetadataLog;
+    use crate::MetadataOwner;
+    use crate::QuorumLog;
+    use crate::QuorumMessage;
+    use crate::ReplicaSet;
+    use crate::quorum::MessageError;
+    use crate::quorum::Quorum;
+    use thalweg_base::NodeId;
+    use thalweg_base::ShardId;
+    use thalweg_base::WallMs;
+    use thalweg_journal::Journal;
+    use thalweg_journal::JournalError;
+
+    impl MessageError {
+        thalweg_base::renamed! {
+            const Parted: Self = Diverged;
+        }
+    }
+
+    impl Metadata {
+        thalweg_base::renamed! {
+            fn gone_since(self: &Self, a: NodeId) -> Option<WallMs> = fenced_since;
+            fn has_lone_data(self: &Self) -> bool = has_unreplicated_data;
+            fn is_there(self: &Self, a: NodeId) -> bool = is_live;
+            fn is_troubled(self: &Self, a: NodeId, b: ShardId) -> bool = is_storage_offline;
+            fn level(self: &Self) -> u16 = metadata_version;
+        }
+    }
+
+    impl MetadataOwner {
+        thalweg_base::renamed! {
+            const Own: Self = Standalone;
+            const Strayed: Self = Diverged;
+        }
+    }
+
+    impl Quorum {
+        thalweg_base::renamed! {
+            fn found(a: NodeId, b: u64) -> (Self, Vec<u8>) = bootstrap;
+            fn hear(self: &mut Self, a: NodeId, b: &[u8]) -> Result<(), MessageError> = on_message;
+            fn kept(self: &mut Self, a: u64) -> Vec<(NodeId, Vec<u8>)> = on_persisted;
+            fn reached(self: &Self, a: NodeId) -> Option<u64> = match_index;
+            fn tell_term(self: &mut Self, a: NodeId) = announce_term;
+            fn whole_record(self: &Self) -> Vec<u8> = checkpoint_record;
+        }
+    }
+
+    impl QuorumLog {
+        thalweg_base::renamed! {
+            fn decides(self: &Self) -> bool = is_active_controller;
+            fn decree(self: &mut Self, a: &Command) -> bool = propose_as_controller;
+            fn forget_place(self: &mut Self) = reset_raft_state;
+            fn found(
+                a: NodeId, b: MetadataLog, c: &str, d: &mut Journal, e: u64
+            ) -> Result<Self, JournalError> = bootstrap;
+            fn has_unasked(self: &Self) -> bool = has_unsent_commands;
+            fn hear(self: &mut Self, a: NodeId, b: &[u8]) -> Result<(), MessageError> = on_message;
+            fn letters(self: &mut Self) -> Vec<QuorumMessage> = take_messages;
+            fn reached(self: &Self, a: NodeId) -> Option<u64> = match_index;
+        }
+    }
+
+    impl ReplicaSet {
+        thalweg_base::renamed! {
+            fn has_minimum(self: &Self) -> bool = has_min_isr;
+            fn is_whole(self: &Self) -> bool = has_full_isr;
+            fn minimum(self: &Self) -> u16 = min_isr;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! This crate as `thalweg::shard` exports it: all public items, and deprecated aliases for
+//! the released names of those that were renamed.
+
+#![allow(deprecated)]
+
+pub use crate::*;
+
+thalweg_base::renamed! {
+    type Knock = crate::HandshakeProbe;
+    use Answer = crate::ProbeResult;
+}
+
+mod associated_items {
+    use crate::HandshakeProbe;
+    use crate::Message;
+    use crate::ProbeResult;
+    use crate::connection::client_library::Activity;
+    use crate::message::Observation;
+    use crate::message::ProducePart;
+    use crate::timers::Token;
+
+    impl Activity {
+        thalweg_base::renamed! {
+            const Administers: Self = Admin;
+            const AsksEveryBroker: Self = QueriesAllBrokers;
+            const Works: Self = Data;
+        }
+    }
+
+    impl HandshakeProbe {
+        thalweg_base::renamed! {
+            fn judge(self: &Self, a: &[u8], b: &[u8]) -> ProbeResult = verify;
+        }
+    }
+
+    impl Message {
+        thalweg_base::renamed! {
+            fn own_batches(a: Token, b: Vec<ProducePart>) -> Self = internal_produce;
+        }
+    }
+
+    impl Observation {
+        thalweg_base::renamed! {
+            const AsksEveryBroker: Self = QueriesAllBrokers;
+            const IsToldShards: Self = SeesShards;
+            const SaysItsName: Self = Identified;
+        }
+    }
+}
