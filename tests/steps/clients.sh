@@ -1,0 +1,178 @@
+# shellcheck shell=bash
+# Real Kafka clients against one broker.
+
+step steering      shared fast kcat,python,java,go,kafkajs 'clients are steered over 8 shards'
+step weekend       shared fast faketime,kcat  'retention resumes after two days of downtime'
+step kcat          shared fast kcat,python    'kcat produces and consumes 100,000 records'
+step confluent     shared fast python         'confluent-kafka: headers, timestamps, idempotence'
+step kept_data     shared fast python,zstd    'data directories of earlier versions are read whole'
+step groups        shared fast python,java,go 'members of both group protocols join, leave and die'
+step java          shared fast java           'the Java client: topics, produce, consume, groups'
+step apache        shared fast java           "Apache Kafka's tools, on one node and on three"
+step transactions  shared fast python,java    'committed records are read exactly once'
+step shares        shared fast java           'members of a share group divide a topic'
+step pythons       shared fast python         'kafka-python and aiokafka'
+step go_clients    shared fast go             'franz-go and Sarama, with overlapping rebalances'
+step kafkajs       shared fast kafkajs        'kafkajs, with overlapping groups'
+step missing       shared fast python         'unsupported requests fail at once and do not hang'
+step build_rdkafka idle   fast -              'the client of the step rdkafka is built'
+step rdkafka       last   fast -              'rdkafka for Rust produces and consumes'
+
+step_kcat() { on_both_cores tests/clients/kcat.sh {} "$CACHE/venv/bin/python"; }
+
+# The client's own topic must have records in the journal of each core. (The test with
+# confluent-kafka deletes its topic, and asks who leads it instead.)
+on_both_cores() {
+    local inspected=$SCRATCH/inspected
+    with_broker "$@" || return 1
+    "$TARGET/tests/thalweg" inspect "$SCRATCH/broker" >"$inspected" || return 1
+    awk '/^shard / { shard = $2 }
+        $2 ~ /^[^_(].*-[0-9]+$/ && $4 > 0 {
+            topic = $2
+            sub(/-[0-9]+$/, "", topic)
+            if (!found[topic, shard]++ && ++shards[topic] == 2) both = 1
+        }
+        END { exit !both }' "$inspected" && return
+    echo "no topic has records on both cores:" >&2
+    cat "$inspected" >&2
+    return 1
+}
+
+step_confluent() { with_broker "$CACHE/venv/bin/python" tests/clients/confluent.py {}; }
+
+step_kept_data() {
+    local kept=tests/fixtures python=$CACHE/venv/bin/python
+    kept_single $kept/format-1/{data.tar.zst,expected.json} &&
+        kept_single $kept/format-2/single.{tar.zst,json} &&
+        unpack_kept $kept/format-2/three.tar.zst &&
+        "$python" -B tests/nodes/kept_cluster.py "$TARGET/tests/thalweg" "$SCRATCH/data" \
+            "$python" tests/clients/kept_data.py {} $kept/format-2/three.json
+}
+
+unpack_kept() { rm -rf "$SCRATCH/data" && tar --zstd -xf "$1" -C "$SCRATCH"; }
+
+kept_single() { # the archive, and what a client must find in it
+    unpack_kept "$1" || return 1
+    # The groups' offsets grow old, too.
+    BROKER_DATA=$SCRATCH/data BROKER_OPTIONS='--override offsets.retention.minutes=1000000000' \
+        with_broker "$CACHE/venv/bin/python" tests/clients/kept_data.py {} "$2"
+}
+
+step_groups() {
+    local sooner='--override group.consumer.heartbeat.interval.ms=500'
+    sooner+=' --override group.consumer.session.timeout.ms=10000'
+    # shellcheck disable=SC2086 # several words
+    BROKER_OPTIONS="${BROKER_OPTIONS:-} $sooner" with_broker together {} $GROUP_TESTS
+}
+
+GROUP_TESTS='python_groups python_members java_members go_members'
+
+python_groups() { timeout -k 9 300 "$CACHE/venv/bin/python" tests/clients/groups.py "$1"; }
+
+python_members() { timeout -k 9 300 "$CACHE/venv/bin/python" tests/clients/consumer_groups.py "$1"; }
+
+java_members() { java_program Members "$1"; }
+
+go_members() { timeout -k 9 300 "$TARGET/tests/go/members" "$1"; }
+
+# The client is outside the workspace, because it compiles librdkafka.
+step_build_rdkafka() {
+    local client=(--manifest-path tests/rdkafka/Cargo.toml --locked -q --target-dir "$TARGET/rdkafka")
+    twice cargo build "${client[@]}" && cargo clippy "${client[@]}" -- -D warnings
+}
+
+step_rdkafka() { step_build_rdkafka && on_both_cores "$TARGET/rdkafka/debug/client-rdkafka" {}; }
+
+step_java() {
+    with_broker java_program Client {} topics configs produce consume places changes groups \
+        rebalance deletion
+}
+
+step_apache() {
+    with_broker java_program Tools {} topics described console performance offsets cluster \
+        verifiable-producer configs broker-configs loggers partitions records log-dirs latency \
+        groups consumer-performance verifiable-consumer deletion || return 1
+    echo 'with three nodes'
+    java_program Nodes "$TARGET/tests/thalweg" "$SCRATCH/nodes" && return
+    log_ends "$SCRATCH"/nodes/*.log
+    return 1
+}
+
+TRANSACTION_TESTS='python_transactions java_transactions'
+
+# shellcheck disable=SC2086 # several words
+step_transactions() { with_broker together {} $TRANSACTION_TESTS; }
+
+python_transactions() {
+    timeout -k 9 300 "$CACHE/venv/bin/python" tests/clients/transactions.py "$1"
+}
+
+java_transactions() { java_program Transactor "$1"; }
+
+step_shares() { with_broker java_shares {}; }
+
+java_shares() { java_program Sharer "$1"; }
+
+step_pythons() { with_broker pythons {} topics produce consume changes groups deletion; }
+
+pythons() {
+    timeout -k 9 300 "$CACHE/venv/bin/python" tests/clients/kafka_python.py "$@" &&
+        timeout -k 9 300 "$CACHE/venv/bin/python" tests/clients/aio.py "$@"
+}
+
+# Both wait more than they work.
+step_go_clients() { with_broker go_clients {} ; }
+
+go_clients() {
+    local franz status
+    timeout -k 9 300 "$TARGET/tests/go/franz" "$1" &
+    franz=$!
+    timeout -k 9 300 "$TARGET/tests/go/sarama" "$1"
+    status=$?
+    wait "$franz" || status=1
+    return $status
+}
+
+step_kafkajs() { with_broker kafkajs {}; }
+
+kafkajs() {
+    NODE_PATH=$CACHE/kafkajs/node_modules timeout -k 9 300 node tests/clients/kafkajs/client.js "$@"
+}
+
+step_weekend() { tests/clients/weekend.sh "$TARGET/tests/thalweg"; }
+
+# A broker for each client, so that its log speaks of no other.
+step_steering() {
+    local python=$CACHE/venv/bin/python status=0
+    local old="timeout -k 9 60 $python tests/clients/librdkafka.py {} kcat"
+    # shellcheck disable=SC2086 # several words
+    steered kcat one $old || status=1
+    steered kafkajs one kafkajs {} steady || status=1
+    # Who tells brokers apart by host and port is steered by ports.
+    # shellcheck disable=SC2086
+    BROKERS=8 steered kcat ports $old || status=1
+    steered kafkajs ports kafkajs {} steady || status=1
+    steered confluent ports timeout -k 9 60 "$python" tests/clients/librdkafka.py {} confluent ||
+        status=1
+    steered confluent each timeout -k 9 60 "$python" tests/clients/librdkafka.py {} confluent ||
+        status=1
+    steered java each java_program Client {} steady || status=1
+    steered franz-go each timeout -k 9 60 "$TARGET/tests/go/franz" {} steady || status=1
+    steered sarama one timeout -k 9 60 "$TARGET/tests/go/sarama" {} steady || status=1
+    steered aiokafka each timeout -k 9 60 "$python" tests/clients/aio.py {} steady || status=1
+    steered kafka-python each timeout -k 9 60 "$python" tests/clients/kafka_python.py {} steady ||
+        status=1
+    return $status
+}
+
+steered() { # client, `one` or `each` as it sees ids, or `ports`, command
+    local name=$1 sees=$2 options='--shards 8'
+    shift 2
+    [ "$sees" != ports ] || options+=' --listener-layout ports'
+    local log=info,thalweg::shard::clients::connections=debug
+    log+=,thalweg::shard::clients::migration=debug,thalweg::shard::stop=debug
+    RUST_LOG=$log BROKER_OPTIONS=$options with_broker "$@" || return 1
+    "$CACHE/venv/bin/python" tests/clients/steering.py "$name" "$sees" "$SCRATCH/broker.log"
+}
+
+step_missing() { with_broker "$CACHE/venv/bin/python" tests/clients/missing.py {}; }

@@ -1,0 +1,117 @@
+# shellcheck shell=bash
+# Kills and power cuts of one broker under load, by tests/rig.
+
+step no_uring     shared slow kcat,python,java,go 'clients, kills and power cuts without io_uring'
+step kills        shared slow - 'kill -9 on the volatile disk loses no acknowledged record'
+step plain_kills  shared slow - 'kill -9 on plain files loses no acknowledged record'
+step restart      alone  slow - 'after kill -9, many partitions are served again within 10 s'
+step rig_trial    alone  slow - 'the power rig keeps flushed writes and loses the others'
+step power_cuts   alone  slow - 'power cuts lose no acknowledged record'
+step relaxed      alone  slow - 'kill -9 loses no record of a relaxed topic, on both drivers'
+step plug         alone  slow - 'pull-the-plug reports no loss, except with a planted bug'
+step ledger       alone  slow - 'with one request in flight, each acknowledgement has a flush'
+step kills_bite   alone  slow - 'kills on the volatile disk catch both planted bugs'
+step cuts_bite    alone  slow - 'power cuts catch both planted bugs'
+step ledger_bites alone  slow - 'the flush ledger catches both planted bugs'
+
+step_kills() {
+    rig thalweg-faults kills --count "$KILLS" --cores 2,1,3,2 --faults volatile-disk
+}
+
+step_plain_kills() { rig thalweg kills --count "$PLAIN_KILLS" --cores 2,3,1; }
+
+step_restart() {
+    "$TARGET/tests/rig" restart --folder "$SCRATCH/restart" --partitions "$RESTART_PARTITIONS" \
+        -- "$TARGET/tests/thalweg" "${SERVE[@]}"
+}
+
+step_rig_trial() { power || return; "$TARGET/tests/rig" self-test "$SCRATCH/self-test"; }
+
+step_power_cuts() { power || return; rig thalweg power-cuts --count "$POWER_CUTS"; }
+
+step_relaxed() {
+    local driver BROKER_OPTIONS
+    for driver in auto threads; do
+        BROKER_OPTIONS="--driver $driver --override log.flush.interval.messages=1000000"
+        rig thalweg kills --count "$PLAIN_KILLS" --cores 2,3,1 || return 1
+    done
+}
+
+step_plug() {
+    power || return
+    plug thalweg || return 1
+    echo "planted: no-flush"
+    if THALWEG_FAULTS=plant=no-flush plug thalweg-faults; then
+        echo "a broker that never flushes lost nothing?"
+        return 1
+    fi
+}
+
+# With slow flushes, too: an acknowledgement that comes a little early would show then.
+step_ledger() {
+    power || return
+    rig thalweg flush-ledger --count "$LEDGER_BATCHES" &&
+        rig thalweg-faults flush-ledger --count "$LEDGER_BATCHES" --faults flush-delay-ms=5
+}
+
+# The conformance suite and the quick start run on it among the tests of cargo.
+step_no_uring() {
+    local status=0 client BROKER_OPTIONS='--driver threads'
+    for client in kcat confluent groups java pythons go_clients; do
+        echo "without io_uring: $client"
+        "step_$client" || status=1
+    done
+    rig thalweg-faults kills --count 10 --cores 2,1,3,2 --faults volatile-disk || status=1
+    if power; then
+        rig thalweg power-cuts --count 3 || status=1
+        rig thalweg flush-ledger --count 100 || status=1
+        PLANTED_STRIKES=10 LEDGER_BATCHES=100 planted no-flush flush-ledger || status=1
+    fi
+    return $status
+}
+
+step_kills_bite() {
+    planted ack-before-flush kills volatile-disk && planted no-flush kills volatile-disk
+}
+
+step_cuts_bite() {
+    power || return
+    planted ack-before-flush power-cuts flush-delay-ms=5 && planted no-flush power-cuts
+}
+
+step_ledger_bites() {
+    power || return
+    # Delayed, so that a flush which comes after the acknowledgement cannot pass for one before it.
+    planted ack-before-flush flush-ledger flush-delay-ms=5 && planted no-flush flush-ledger
+}
+
+rig() { # which broker, what, options
+    local broker=$TARGET/tests/$1 what=$2
+    shift 2
+    # Ended from outside, the rig takes everything that it started with it.
+    # shellcheck disable=SC2086 # several words
+    "$TARGET/tests/rig" "$what" --folder "$SCRATCH/rig" --seed "$SEED" "$@" \
+        -- "$broker" "${SERVE[@]}" ${BROKER_OPTIONS:-}
+}
+
+plug() { # which broker
+    "$TARGET/tests/loadgen" pull-the-plug --cuts 2 --seconds 0.5 --seed "$SEED" --must-keep thalweg \
+        --scratch "$SCRATCH/plug" \
+        -- "$TARGET/tests/$1" "${SERVE[@]}"
+}
+
+# A broker with this bug must be caught; one that is not fails the step, and so the whole run.
+planted() { # bug, what, more faults
+    local count=$PLANTED_STRIKES
+    [ "$2" = flush-ledger ] && count=$LEDGER_BATCHES
+    echo "planted: $1"
+    rig thalweg-faults "$2" --count "$count" --expect-caught --faults "${3:+$3,}plant=$1"
+}
+
+# The rig replaces the names in braces.
+SERVE=(serve --data-dir '{dir}' --listen '{address}' --cores '{cores}')
+
+power() {
+    is_root && [ -w /dev/fuse ] && [ -w /dev/loop-control ] && return
+    skip 'power cuts need root, /dev/fuse and /dev/loop-control'
+}

@@ -1,0 +1,78 @@
+# shellcheck shell=bash
+# Applications that are built on Kafka, while they and the brokers are killed.
+
+step connect      shared fast java                 'Kafka Connect copies a file through a topic'
+step distributed  shared fast python,java          'distributed Connect writes each line once'
+step streams      shared fast java                 'Kafka Streams adds each number once'
+step debezium     shared fast python,java,postgres 'Debezium reads each PostgreSQL change once'
+step registry     shared fast python,java          'a schema registry finds its schemas again'
+step applications alone  fast root,python,java,postgres 'these four survive kills of three nodes'
+
+step_connect() { with_broker tests/clients/connect.sh {} "$TOOL_JARS"; }
+
+# Of the applications and their broker each is killed, the broker once: each time, the members of
+# groups have their whole timeout again.
+# shellcheck disable=SC2046 # several words
+step_distributed() { BROKER_LIVES=12 with_broker $(distributed); }
+
+step_streams() { BROKER_LIVES=12 with_broker java_streams {}; }
+
+java_streams() { java_program Streams "$1" classic; }
+
+# shellcheck disable=SC2046
+step_debezium() { BROKER_LIVES=12 with_broker $(debezium); }
+
+step_registry() {
+    local java
+    java=$(java_21) || return
+    # shellcheck disable=SC2046
+    BROKER_LIVES=12 with_broker $(registry "$java")
+}
+
+copiers() { # address
+    local command
+    command=$(distributed)
+    ${command//\{\}/$1}
+}
+
+# Each is a command in which {} becomes the address.
+distributed() { echo "$APPLICATION tests/clients/distributed.py {} $TOOL_JARS"; }
+
+debezium() { echo "$APPLICATION tests/clients/debezium.py {} $TOOL_JARS $APPLICATIONS/plugins"; }
+
+registry() { echo "$APPLICATION tests/clients/registry.py {} $APPLICATIONS/registry $1"; }
+
+APPLICATION="timeout -k 9 300 $CACHE/venv/bin/python -B"
+
+# As many at a time as two cores can serve; Streams by both protocols.
+step_applications() {
+    local java adder
+    java=$(java_21) || return
+    adder="timeout -k 9 300 java -Xmx256m -XX:TieredStopAtLevel=1"
+    adder+=" -cp $TARGET/tests/java:$TOOL_JARS/*:$APPLICATIONS/* Streams {}"
+    outlive "$(distributed)" "$(debezium)" "$(registry "$java")" &&
+        outlive "$adder classic" "$adder streams"
+}
+
+outlive() { # commands: three nodes are killed under them, which forget what they have not flushed
+    local sooner='--override group.streams.heartbeat.interval.ms=500'
+    sooner+=' --override group.streams.session.timeout.ms=6000'
+    sooner+=' --override group.streams.initial.rebalance.delay.ms=500'
+    rm -rf "$SCRATCH/outlived" && mkdir "$SCRATCH/outlived" || return 1
+    # shellcheck disable=SC2086 # several words
+    "$CACHE/venv/bin/python" -B tests/nodes/applications.py $sooner "$SCRATCH/outlived" \
+        "$TARGET/tests/thalweg-faults" "$@" && return
+    log_ends "$SCRATCH"/outlived/*.log
+    return 1
+}
+
+java_21() { # the registry needs it, and Debian 12 has 17
+    local own=$CACHE/java-21/bin/java
+    if java --version 2>/dev/null | awk 'NR == 1 { exit !(int($2) >= 21) }'; then
+        own=java
+    elif [ ! -x "$own" ]; then
+        have micromamba || skip 'needs Java 21, or micromamba to install it' || return
+        twice micromamba create -y -q -p "$CACHE/java-21" -c conda-forge 'openjdk>=21' >&2 || return 1
+    fi
+    echo "$own"
+}

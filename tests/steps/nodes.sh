@@ -1,0 +1,87 @@
+# shellcheck shell=bash
+# Clusters of real processes, under faults and upgrades.
+
+step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
+step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
+step build_released idle  slow root   'the broker of the last release is built'
+step upgrade        last  slow root,python,java,go 'a rolling upgrade and downgrade lose nothing'
+
+# Its brokers forget what they have not flushed: each kill is a power cut, too. Writers of
+# transactions meet the faults by which they lose their coordinator, or are lost themselves; the
+# others they pass as well, but take minutes.
+step_cluster() {
+    local broker=$TARGET/tests/thalweg-faults
+    "$CACHE/venv/bin/python" -B -m doctest tests/nodes/clients.py &&
+        try_nodes 1800 "$broker" plain &&
+        try_nodes 300 "$broker" plain --shards 2 --only killed,frozen,wiped,rolled &&
+        try_nodes 300 "$TARGET/tests/thalweg" plain --shards 2 --only killed,frozen,rolled \
+            --override listener.layout=auto --override log.flush.interval.messages=1000000 &&
+        try_nodes 300 "$broker" transactions --only killed,orphaned,all_powerless &&
+        try_relayed_nodes "$broker"
+}
+
+try_relayed_nodes() { # the broker
+    mkdir "$SCRATCH/relayed" || return 1
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/relayed.py "$1" "$SCRATCH/relayed" &&
+        return
+    log_ends "$SCRATCH"/relayed/*.log
+    return 1
+}
+
+step_storm() {
+    mkdir "$SCRATCH/storm" || return 1
+    timeout -k 9 $((STORM_SECONDS + 400)) "$CACHE/venv/bin/python" -B tests/nodes/storm.py \
+        "$TARGET/tests/thalweg" "$SCRATCH/storm" --seconds "$STORM_SECONDS" --seed "$SEED" && return
+    log_ends "$SCRATCH"/storm/*.log
+    return 1
+}
+
+step_upgrade() {
+    step_build_released || return
+    try_nodes 300 "$TARGET/tests/thalweg" "$UPGRADED_CLIENTS" --earlier "$RELEASED_BROKER"
+}
+
+released_commit() {
+    git rev-parse -q --verify "$RELEASED^{commit}" || skip "needs commit $RELEASED in git's history"
+}
+
+step_build_released() {
+    RELEASED_BROKER=$CACHE/thalweg-$(released_commit) || return
+    [ -x "$RELEASED_BROKER" ] || build_released "$RELEASED_BROKER"
+}
+
+# Not optimised: that takes a fraction of the time, and the trial asks little of a broker.
+build_released() { # where the program goes
+    local source=$SCRATCH/released
+    mkdir "$source" && git archive "$RELEASED" | tar -x -C "$source" || return 1
+    twice cargo build -q --locked --bin thalweg --manifest-path "$source/Cargo.toml" \
+        --target-dir "$source/target" --config 'profile.dev.package."*".opt-level=0' \
+        --config profile.dev.debug=false --config profile.dev.incremental=false || return 1
+    cp "$source/target/debug/thalweg" "$1.part" && mv "$1.part" "$1" && rm -rf "$source"
+}
+
+# The most seconds that it may take, the broker, what its clients write (`plain` records,
+# `transactions` or `both`), and options of the trial.
+try_nodes() {
+    local seconds=$1 broker=$2 what=$3
+    local python=$CACHE/venv/bin/python java="java -Xmx256m -XX:TieredStopAtLevel=1"
+    local go=$TARGET/tests/go writers=()
+    java+=" -cp $TARGET/tests/java:$TOOL_JARS/*"
+    shift 3
+    if [ "$what" != transactions ]; then
+        writers=("franz-go=$go/writer" "java=$java Writer")
+    fi
+    if [ "$what" != plain ]; then
+        set -- "$@" \
+            --transactions "librdkafka-txn=$python tests/clients/transaction_writer.py" \
+            --transactions "franz-go-txn=$go/transaction_writer franz-go" \
+            --transactions "sarama-txn=$go/transaction_writer sarama" \
+            --transactions "java-txn=$java TransactionWriter"
+    fi
+    rm -rf "$SCRATCH/cluster" && mkdir "$SCRATCH/cluster" || return 1
+    timeout -k 9 "$seconds" "$python" -B tests/nodes/trial.py --others "$OTHER_PARTITIONS" "$@" \
+        "$SCRATCH/cluster" "$broker" "$python tests/clients/reader.py" \
+        "librdkafka=$python tests/clients/writer.py" "${writers[@]}" && return
+    log_ends "$SCRATCH"/cluster/*/node*.log
+    return 1
+}

@@ -1,0 +1,67 @@
+# shellcheck shell=bash
+# Crates, packages and the container image.
+
+step testcontainers shared fast root,python,java,go,kafkajs "Testcontainers' modules start the image"
+step installed      shared fast root,python,zstd,rpmbuild 'packages install, start, upgrade and purge'
+step crates         shared fast - 'the crates can be packaged, without broken links'
+step container      shared slow - 'the documented Docker commands build, run and stop the image'
+
+# Each module's container, and a client in its language.
+step_testcontainers() {
+    local status=0 parts='topics produce consume' pythons="timeout -k 9 300 $CACHE/venv/bin/python"
+    # shellcheck disable=SC2086 # several words
+    {
+        contained java timeout -k 9 300 java -Xmx256m -XX:TieredStopAtLevel=1 \
+            -cp "$TARGET/tests/java:$TOOL_JARS/*" Client {} $parts || status=1
+        contained go timeout -k 9 300 "$TARGET/tests/go/franz" {} $parts || status=1
+        contained python $pythons tests/clients/kafka_python.py {} $parts || status=1
+        contained python_kraft $pythons tests/clients/aio.py {} $parts || status=1
+        contained node env "NODE_PATH=$CACHE/kafkajs/node_modules" \
+            timeout -k 9 300 node tests/clients/kafkajs/client.js {} $parts || status=1
+    }
+    return $status
+}
+
+contained() { # module, client
+    local module=$1
+    shift
+    echo "as the module for $module"
+    tests/installed/testcontainers.sh "$module" "$SCRATCH/container-$module" \
+        "$TARGET/tests/thalweg" "$@"
+}
+
+step_crates() {
+    local crate
+    # Whether they build is seen in the workspace.
+    cargo package -q --no-verify --allow-dirty -p 'thalweg*' -p loadgen || return 1
+    for crate in thalweg loadgen; do
+        # shellcheck disable=SC2012 # the newest of plain names
+        crate=$(ls -t "$TARGET/package/$crate"-[0-9]*.crate | head -n 1)
+        tar -xOzf "$crate" --wildcards '*.md' >"$SCRATCH/pages" || return 1
+        if grep -n '](' "$SCRATCH/pages" | grep -v '](\(https:\|#\)'; then
+            echo "these links lead out of $crate"
+            return 1
+        fi
+    done
+}
+
+# The packages are made of the programs that clients are tried on.
+step_installed() {
+    local built=$SCRATCH/packages kept=tests/fixtures/format-1
+    PROGRAMS=$TARGET/tests tuning/packages/build "$built" || return 1
+    tests/installed/rpm.sh "$SCRATCH/other-machine" "$built"/*.rpm || return 1
+    tests/installed/package.sh "$SCRATCH/machine" "$built"/*.deb $kept/data.tar.zst \
+        "$CACHE/venv/bin/python" tests/clients/kept_data.py {} $kept/expected.json
+}
+
+# By docker, or by what CONTAINER_ENGINE names (podman); CONTAINER_BUILD_OPTIONS are for its `build`.
+step_container() {
+    local said=$SCRATCH/container.log
+    build_tested || return
+    tested readme the_image_is_built --nocapture >"$said" 2>&1
+    local status=$?
+    cat "$said"
+    [ "$status" = 0 ] || return "$status"
+    grep -q '^SKIPPED ' "$said" || return 0
+    skip "$(sed -n 's/^SKIPPED [^:]*: //p' "$said")"
+}

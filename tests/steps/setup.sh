@@ -1,0 +1,181 @@
+# shellcheck shell=bash
+# Installs tools and clients, and builds what the other groups run.
+
+step tools    first fast - 'a C compiler, rustfmt, clippy and the crates are installed'
+step packages first fast - 'the tools and clients that the tests call are installed'
+step build    first fast - 'the tests, the broker as users get it, and the clients are built'
+
+is_root() { [ "$(id -u)" = 0 ]; }
+
+have() { command -v "$1" >/dev/null 2>&1 || [ -x "/usr/sbin/$1" ] || [ -x "/sbin/$1" ]; }
+
+is_available() { # a need of a step
+    case $1 in
+        root) is_root ;;
+        python) "$CACHE/venv/bin/python" -c \
+            'import confluent_kafka.schema_registry.avro, kafka, aiokafka' 2>/dev/null ;;
+        java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
+        kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
+        postgres) compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
+        *) have "$1" ;;
+    esac
+}
+
+step_tools() {
+    install make gcc || return 1
+    cargo fmt --version >/dev/null 2>&1 || twice rustup component add rustfmt || return 1
+    cargo clippy --version >/dev/null 2>&1 || twice rustup component add clippy || return 1
+    twice cargo fetch --locked
+}
+
+step_packages() {
+    local venv=()
+    has_venv || venv=(ensurepip:python3-venv)
+    install kcat shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm "${venv[@]}" \
+        javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
+        return 1
+    install_postgres || [ $? = "$SKIP" ] || return 1
+    mkdir -p "$CACHE" &&
+        together '' install_python install_java install_kafkajs install_go
+}
+
+install() { # commands, each with `:PACKAGE` if that has another name
+    local wanted=() tool
+    for tool in "$@"; do
+        have "${tool%%:*}" || wanted+=("${tool##*:}")
+    done
+    [ ${#wanted[@]} -gt 0 ] || return 0
+    is_root || skip "needs root for: apt-get install ${wanted[*]}" || return
+    twice apt-get -q update
+    twice env DEBIAN_FRONTEND=noninteractive \
+        apt-get -q -y install --no-install-recommends "${wanted[@]}"
+}
+
+has_venv() { /usr/bin/python3 -c 'import ensurepip' 2>/dev/null; }
+
+install_python() {
+    has_venv || return 0
+    if ! is_available python; then
+        /usr/bin/python3 -m venv --clear "$CACHE/venv" || return 1
+        twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[avro,schemaregistry]>=2.6' \
+            'kafka-python>=2.2' 'aiokafka>=0.12' || return 1
+    fi
+    [ -x "$CACHE/venv/bin/ruff" ] || twice "$CACHE/venv/bin/pip" install -q 'ruff==0.17.*'
+}
+
+install_java() {
+    have javac && have mvn || return 0
+    if [ ! -d "$TOOL_JARS" ]; then
+        maven_copy tests/clients/java/pom.xml "$TOOL_JARS.part" || return 1
+        javac -cp "$TOOL_JARS.part/*" -d "$SCRATCH/moved" tests/clients/java/moved/*.java &&
+            jar cf "$TOOL_JARS.part/moved.jar" -C "$SCRATCH/moved" . || return 1
+        mv "$TOOL_JARS.part" "$TOOL_JARS" || return 1
+    fi
+    if [ ! -d "$APPLICATIONS" ]; then
+        maven_copy tests/clients/java/applications.xml "$APPLICATIONS.part" || return 1
+        mkdir -p "$APPLICATIONS.part"/{plugins,registry} || return 1
+        tar -xzf "$APPLICATIONS.part"/debezium-*.tar.gz -C "$APPLICATIONS.part/plugins" || return 1
+        tar -xzf "$APPLICATIONS.part"/apicurio-*.tar.gz -C "$APPLICATIONS.part/registry" || return 1
+        rm "$APPLICATIONS.part"/*.tar.gz
+        mv "$APPLICATIONS.part" "$APPLICATIONS" || return 1
+    fi
+}
+
+# kafkajs has no dependencies, so its exact version is all that there is to lock.
+install_kafkajs() {
+    have npm && ! is_available kafkajs || return 0
+    rm -rf "$CACHE/kafkajs" "$CACHE/kafkajs.part"
+    mkdir "$CACHE/kafkajs.part" &&
+        cp tests/clients/kafkajs/package.json "$CACHE/kafkajs.part/" &&
+        twice npm install --prefix "$CACHE/kafkajs.part" --no-audit --no-fund --no-package-lock &&
+        mv "$CACHE/kafkajs.part" "$CACHE/kafkajs"
+}
+
+# Go's clients need its newest version, and a distribution has an older one. That gets the newest as
+# it gets any module, but before 1.21 it would not unpack it by itself.
+GO_VERSION=1.26.8
+
+install_go() {
+    local to=$CACHE/go-$GO_VERSION system=linux-amd64 from file
+    have go || return 0
+    [ "$(uname -m)" != aarch64 ] || system=linux-arm64
+    if [ ! -d "$to" ] && ! is_at_least go1.26.0 "$(go env GOVERSION)"; then
+        from=golang.org/toolchain@v0.0.1-go$GO_VERSION.$system
+        twice go_tool mod download "$from" && rm -rf "$to.part" || return 1
+        cp -r "$CACHE/go/modules/$from" "$to.part" && chmod -R u+w "$to.part" || return 1
+        chmod -R a+x "$to.part/bin" "$to.part/pkg/tool" || return 1
+        for file in src src/cmd; do
+            mv "$to.part/$file/_go.mod" "$to.part/$file/go.mod" || return 1
+        done
+        mv "$to.part" "$to" || return 1
+    fi
+    (cd tests/clients/go && twice go_tool mod download)
+}
+
+# Go's modules in the cache, at the versions of go.sum, by the Go that is there.
+go_tool() {
+    GOTOOLCHAIN=local GOFLAGS='-modcacherw -buildvcs=false' GOMODCACHE=$CACHE/go/modules \
+        GOCACHE=$CACHE/go/build PATH=$CACHE/go-$GO_VERSION/bin:$PATH go "$@"
+}
+
+is_at_least() { printf '%s\n' "$@" | sort -VC; } # the version, what is there
+
+maven_copy() { # what a pom depends on, to a folder
+    twice mvn -q -B -C -f "$1" dependency:copy-dependencies -DincludeScope=runtime \
+        -DoutputDirectory="$2"
+}
+
+# Debian would also make and start a server that nobody asked for.
+install_postgres() {
+    local settings=/etc/postgresql-common/createcluster.d/thalweg-tests.conf status
+    ! is_available postgres || return 0
+    if is_root; then
+        mkdir -p "${settings%/*}" && echo 'create_main_cluster = false' >"$settings" || return 1
+    fi
+    install initdb:postgresql
+    status=$?
+    rm -f "$settings"
+    return $status
+}
+
+# An install step depends on the network; one more try, and its own message if that fails too.
+twice() { "$@" || { echo "once more: $*"; sleep 5; "$@"; }; }
+
+# Cargo rebuilds a dependency for each set of features, so every step selects the same packages.
+# TESTED has the volatile disk and the planted bugs. TRIED is the broker as users get it.
+TESTED=(--locked --profile sim --workspace --features thalweg/faults)
+TRIED=(--locked -q --profile trial -p thalweg -p loadgen --bench instructions)
+# A panic names its line without debug information, and incremental state slows a first build.
+export CARGO_PROFILE_SIM_DEBUG=${CARGO_PROFILE_SIM_DEBUG:-false}
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+
+build_tested() { cargo build "${TESTED[@]}" -q --bins --tests; }
+
+tested() { # the name of a test program, and its arguments
+    local program
+    program=$(cargo test "${TESTED[@]}" --bins --tests --no-run 2>&1 |
+        sed -n "s|^ *Executable .* (\(.*/$1-[^/]*\))\$|\1|p")
+    [ -n "$program" ] || { echo "cargo has no test $1"; return 1; }
+    "$program" "${@:2}"
+}
+
+# The builds run side by side, because each leaves a core idle at times. The programs are copied,
+# because a build by hand would replace them during the run.
+step_build() {
+    mkdir -p "$TARGET/tests/java" &&
+        together '' build_tried build_tested build_clients &&
+        cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET"/sim/{differential,rig} "$TARGET/tests/" &&
+        cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-faults" || return 1
+    ! is_available java || twice "$TARGET/tests/loadgen" kafka fetch
+}
+
+# The build must not depend on the user's protoc.
+build_tried() { PROTOC=/bin/false cargo build "${TRIED[@]}" --bin thalweg --bin loadgen; }
+
+build_clients() {
+    ! is_available java || javac -cp "$TOOL_JARS/*:$APPLICATIONS/*" -d "$TARGET/tests/java" \
+        tests/clients/java/*.java || return 1
+    ! have go || (cd tests/clients/go && go_tool build -o "$TARGET/tests/go/" ./franz ./sarama \
+        ./writer ./transaction_writer ./members)
+}
