@@ -189,7 +189,7 @@ pub enum ShareMessage {
     /// Acknowledges and acquires records for a share group member on the owning shard.
     Acquire {
         token: Token,
-        ask: Box<AcquireRequest>,
+        request: Box<AcquireRequest>,
     },
     /// The response to `Acquire`. If `waits` is set, `Woken` follows when records may be available,
     /// unless `Unwatch` comes first.
@@ -202,39 +202,39 @@ pub enum ShareMessage {
     Woken { token: Token },
     /// Cancels a waiting `Acquire` on the owning shard.
     Unwatch { token: Token },
-    /// Routes a request to its share coordinator. A shard sends this to itself; `Answer` follows.
-    Seek {
+    /// Routes a request to its share coordinator. A shard sends this to itself; `Response` follows.
+    Route {
         token: Token,
         place: PartIndex,
-        ask: Box<shares::ShareRequest>,
+        request: Box<shares::ShareRequest>,
     },
     /// A request to the coordinator of this `__share_group_state` partition.
-    Ask {
+    Request {
         token: Token,
         place: PartIndex,
         partition: u32,
-        ask: Box<shares::ShareRequest>,
+        request: Box<shares::ShareRequest>,
     },
     /// The response to a share group request.
-    Answer {
+    Response {
         token: Token,
         place: PartIndex,
-        answer: Box<shares::ShareResponse>,
+        response: Box<shares::ShareResponse>,
     },
     /// Requests partition end offsets from the owning shard. A stream is `None` for a partition
-    /// that the shard does not own. `Answer` follows.
-    Ends {
+    /// that the shard does not own. `Response` follows.
+    EndOffsets {
         token: Token,
         place: PartIndex,
         streams: Vec<Option<StreamId>>,
     },
-    /// Routes dead letters to their partition leader. A shard sends this to itself; `Answer`
+    /// Routes dead letters to their partition leader. A shard sends this to itself; `Response`
     /// follows.
     WriteDeadLetters {
         token: Token,
         letters: Box<DeadLetterBatch>,
     },
-    /// Relays a request through shard 0 to a node that lacks the sender's shard. `Answer` follows.
+    /// Relays a request through shard 0 to a node that lacks the sender's shard. `Response` follows.
     Relay {
         token: Token,
         place: PartIndex,

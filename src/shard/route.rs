@@ -94,10 +94,7 @@ impl Shard {
     fn deliver_share_message(&mut self, from: ShardId, message: ShareMessage) {
         let (owner, turn) = (&self.owner, &mut self.turn);
         match message {
-            ShareMessage::Acquire {
-                token,
-                ask: request,
-            } => {
+            ShareMessage::Acquire { token, request } => {
                 self.share_partitions
                     .on_request((from, token), *request, owner, turn);
             }
@@ -108,27 +105,27 @@ impl Shard {
             } => self.on_records_acquired(from, token, parts, waits),
             ShareMessage::Woken { token } => self.on_share_owner_woken(from, token),
             ShareMessage::Unwatch { token } => self.share_partitions.unwatch((from, token), turn),
-            ShareMessage::Seek {
+            ShareMessage::Route {
                 token,
                 place,
-                ask: request,
+                request,
             } => self.route_share_request(token, place, *request),
-            ShareMessage::Ask {
+            ShareMessage::Request {
                 token,
                 place,
                 partition,
-                ask: request,
+                request,
             } => {
                 let (origin, known) = ((from, token, place), self.metadata.known());
                 self.shares
                     .on_request(origin, partition, *request, known, turn);
             }
-            ShareMessage::Answer {
+            ShareMessage::Response {
                 token,
                 place,
-                answer: response,
+                response,
             } => self.on_share_response(token, place, *response),
-            ShareMessage::Ends {
+            ShareMessage::EndOffsets {
                 token,
                 place,
                 streams,
@@ -136,10 +133,10 @@ impl Shard {
                 let ends = streams.into_iter();
                 let ends = ends.map(|stream| stream.and_then(|stream| owner.end_of(stream)));
                 let response = Box::new(ShareResponse::Ends(ends.collect()));
-                let message = ShareMessage::Answer {
+                let message = ShareMessage::Response {
                     token,
                     place,
-                    answer: response,
+                    response,
                 };
                 turn.send(from, Message::Share(message));
             }
@@ -158,26 +155,26 @@ impl Shard {
 
     fn deliver_txn_message(&mut self, from: ShardId, message: TxnMessage) {
         match message {
-            TxnMessage::Ask {
+            TxnMessage::Request {
                 token,
                 place,
                 partition,
-                ask: request,
+                request,
                 newest,
             } => self.on_txn_request((from, token, place), partition, *request, newest),
-            TxnMessage::Answer {
+            TxnMessage::Response {
                 token,
                 place,
-                answer: response,
+                response,
             } => self.on_txn_response(token, place, *response),
             TxnMessage::Verify {
                 token,
-                ask: request,
+                request,
                 newest,
             } => self.verify_txn_partition(token, *request, newest),
             TxnMessage::Relay { token, to, frame } => self.relay_request((from, token), to, &frame),
             TxnMessage::Relayed { token, reply } => self.on_txn_peer_reply(token, reply),
-            TxnMessage::Mark { token, mark } => self.send_txn_marker(token, &mark),
+            TxnMessage::WriteMarker { token, marker } => self.send_txn_marker(token, &marker),
         }
     }
 }

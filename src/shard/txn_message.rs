@@ -15,31 +15,31 @@ use super::timers::Token;
 #[derive(Debug)]
 pub enum TxnMessage {
     /// A request to the transaction coordinator of this `__transaction_state` partition.
-    Ask {
+    Request {
         token: Token,
         place: PartIndex,
         partition: u32,
-        ask: Box<txn::TxnRequest>,
+        request: Box<txn::TxnRequest>,
         /// The most recently created partition in the request, if a partition leader sent it.
         newest: Option<StreamId>,
     },
     /// The coordinator's response.
-    Answer {
+    Response {
         token: Token,
         place: PartIndex,
-        answer: Box<txn::TxnResponse>,
+        response: Box<txn::TxnResponse>,
     },
     /// Routes a partition leader's verification request to the coordinator. A shard sends this to
-    /// itself; `Answer` follows.
+    /// itself; `Response` follows.
     Verify {
         token: Token,
-        ask: Box<txn::TxnRequest>,
+        request: Box<txn::TxnRequest>,
         newest: StreamId,
     },
     /// Routes a transaction marker to its partition leader. A shard sends this to itself.
-    Mark {
+    WriteMarker {
         token: Token,
-        mark: Box<txn::TxnMarker>,
+        marker: Box<txn::TxnMarker>,
     },
     /// Relays a request through shard 0 to a node that lacks the sender's shard.
     Relay {

@@ -74,10 +74,10 @@ impl ShareCoordinator {
             self.write(write, turn);
         }
         for (caller, response) in effects.answers {
-            let message = ShareMessage::Answer {
+            let message = ShareMessage::Response {
                 token: Token(caller.token),
                 place: PartIndex(caller.part),
-                answer: Box::new(response),
+                response: Box::new(response),
             };
             turn.send(caller.shard, Message::Share(message));
         }

@@ -102,15 +102,18 @@ impl TransactionCoordinator {
                 self.markers.insert(token, marker);
                 turn.send(
                     turn.shard_id,
-                    Message::Txn(TxnMessage::Mark { token, mark: sent }),
+                    Message::Txn(TxnMessage::WriteMarker {
+                        token,
+                        marker: sent,
+                    }),
                 );
             }
         }
         for (caller, response) in effects.answers {
-            let message = TxnMessage::Answer {
+            let message = TxnMessage::Response {
                 token: Token(caller.token),
                 place: PartIndex(caller.part),
-                answer: Box::new(response),
+                response: Box::new(response),
             };
             turn.send(caller.shard, Message::Txn(message));
         }

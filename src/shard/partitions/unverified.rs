@@ -170,7 +170,7 @@ impl Owner {
             turn.shard_id,
             Message::Txn(TxnMessage::Verify {
                 token,
-                ask: request,
+                request,
                 newest,
             }),
         );

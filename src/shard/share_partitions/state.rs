@@ -229,10 +229,10 @@ impl SharePartitionManager {
             let token = turn.next_token();
             state.in_flight = Some(token);
             self.requests.insert(token, key.clone());
-            let message = ShareMessage::Seek {
+            let message = ShareMessage::Route {
                 token,
                 place: part_index(0),
-                ask: Box::new(request),
+                request: Box::new(request),
             };
             turn.send(turn.shard_id, Message::Share(message));
         }

@@ -378,10 +378,7 @@ impl Shard {
             ends: false,
         };
         let request = Box::new(request);
-        let message = ShareMessage::Acquire {
-            token,
-            ask: request,
-        };
+        let message = ShareMessage::Acquire { token, request };
         self.turn.send(owner, Message::Share(message));
     }
 
@@ -520,10 +517,7 @@ impl Shard {
                 waits: false,
                 ends: true,
             });
-            let message = ShareMessage::Acquire {
-                token,
-                ask: request,
-            };
+            let message = ShareMessage::Acquire { token, request };
             self.turn.send(owner, Message::Share(message));
         }
     }

@@ -136,11 +136,11 @@ impl Shard {
             let response = request.refused(ShareError::NotAvailable);
             return self.on_share_response(token, place, response);
         }
-        let message = ShareMessage::Ask {
+        let message = ShareMessage::Request {
             token,
             place,
             partition,
-            ask: Box::new(request),
+            request: Box::new(request),
         };
         self.turn.send(shard, Message::Share(message));
     }
@@ -156,10 +156,10 @@ impl Shard {
             return self.on_share_group_response(token, place, response);
         }
         if let Some((shard, token)) = self.requests.share_links.relayed.remove(&token) {
-            let message = ShareMessage::Answer {
+            let message = ShareMessage::Response {
                 token,
                 place,
-                answer: Box::new(response),
+                response: Box::new(response),
             };
             return self.turn.send(shard, Message::Share(message));
         }

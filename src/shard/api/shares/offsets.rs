@@ -222,7 +222,7 @@ impl Shard {
         };
         let streams = homes.into_iter();
         let streams = streams.map(|home| Some(home.filter(|home| home.shard == shard)?.stream));
-        let message = ShareMessage::Ends {
+        let message = ShareMessage::EndOffsets {
             token,
             place,
             streams: streams.collect(),

@@ -229,11 +229,11 @@ impl Shard {
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
-        let message = TxnMessage::Ask {
+        let message = TxnMessage::Request {
             token,
             place,
             partition,
-            ask: Box::new(routed),
+            request: Box::new(routed),
             newest,
         };
         self.turn.send(shard, Message::Txn(message));
@@ -261,10 +261,10 @@ impl Shard {
                 &mut self.turn,
             );
         }
-        let message = TxnMessage::Answer {
+        let message = TxnMessage::Response {
             token,
             place,
-            answer: Box::new(routed.refused(TxnError::Concurrent)),
+            response: Box::new(routed.refused(TxnError::Concurrent)),
         };
         self.turn.send(from, Message::Txn(message));
     }
