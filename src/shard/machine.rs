@@ -299,14 +299,19 @@ impl Shard {
                 Timer::ConnectionQuota => self.clients.connection_quota_timer(&mut self.turn),
                 Timer::Memory => self.clients.check_memory(&mut self.turn),
                 Timer::Groups => self.coordinator.wake(&mut self.turn),
-                Timer::GroupLoad => {
-                    let known = self.metadata.known();
-                    self.coordinator.load(&self.owner, known, &mut self.turn);
-                }
+                Timer::GroupLoad => (self.coordinator).load_groups(
+                    &self.owner,
+                    self.metadata.known(),
+                    &mut self.turn,
+                ),
                 Timer::Transactions => self.transactions.wake(&mut self.turn),
-                Timer::TransactionLoad => self.transactions.load(&self.owner, &mut self.turn),
+                Timer::TransactionLoad => {
+                    (self.transactions).load(&self.owner, self.metadata.known(), &mut self.turn)
+                }
                 Timer::ShareGroups => self.shares.wake(&mut self.turn),
-                Timer::ShareLoad => self.shares.load(&self.owner, &mut self.turn),
+                Timer::ShareLoad => {
+                    (self.shares).load(&self.owner, self.metadata.known(), &mut self.turn)
+                }
                 Timer::ShareLocks => self.share_partitions.wake(&self.owner, &mut self.turn),
                 Timer::Tick => self.tick(),
                 Timer::Peers => self.peers_timer(),

@@ -241,7 +241,7 @@ impl Shard {
                 } else if *topic.name == *SHARES_TOPIC {
                     self.shares.open(topic, first, &mut self.turn);
                     // The new topic is empty, so load it now rather than make members wait.
-                    self.shares.load(&self.owner, &mut self.turn);
+                    (self.shares).load(&self.owner, self.metadata.known(), &mut self.turn);
                 }
             }
             TopicChange::Deleted => {
@@ -282,8 +282,8 @@ impl Shard {
             .map(|config| ((config.consumer, config.streams), config.share))
             .unzip();
         let rules = share.as_ref().map(|config| config.rules);
-        self.coordinator.groups.configure(group, members);
-        self.shares.groups.configure(group, rules);
+        self.coordinator.state.groups.configure(group, members);
+        self.shares.state.configure(group, rules);
         self.share_partitions
             .configure(group, share, &mut self.turn);
     }

@@ -1,54 +1,45 @@
 //! The group coordinator of a shard: performs the writes and sends the replies that `groups`
 //! decides.
-//!
-//! A partition of `__consumer_offsets` is loaded when the shard first gets it (`loading`). Its
-//! records are appended like a producer's, so they become durable in order.
 
 use crate::message::{Message, PartIndex, TransactionOf, Verification};
+use crate::partitions::Owner;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_base::random::Random;
-use thalweg_base::{IdMap, ShardId, WallMs};
-use thalweg_cluster::Topic;
+use thalweg_base::{Now, ShardId, Ticks, WallMs};
+use thalweg_cluster::{Metadata, Topic};
 use thalweg_groups::{
-    Caller, Effects, GroupConfig, GroupError, GroupRequest, Groups, OFFSETS_TOPIC, Write, WriteId,
+    Caller, Effects, GroupConfig, GroupError, GroupRequest, Groups, OFFSETS_TOPIC, WriteId,
 };
 use thalweg_journal::JournalError;
-use thalweg_log::LogError;
-use thalweg_wire::batch::BatchBuilder;
+use thalweg_log::{Decided, LogError};
 
-use super::alarm::Alarm;
-use super::loader::Loader;
-use super::{append, log_event};
+use super::loader::{LogEntry, Undecodable};
+use super::runtime::{Coordinator, StateMachine};
 
 /// The groups of this shard, and the partitions that store them.
+pub type GroupCoordinator = Coordinator<GroupState>;
+
+/// The classic, consumer and streams groups.
 #[derive(Debug)]
-pub struct GroupCoordinator {
+pub struct GroupState {
     pub groups: Groups,
-    /// The partitions of `__consumer_offsets` on this shard.
-    pub(super) log: Loader,
-    /// Records that are being appended.
-    writes: IdMap<Token, WriteId>,
-    alarm: Alarm,
     /// Whether `groups` has the initial topic list, after which it gets only changes.
-    pub(super) knows_topics: bool,
+    knows_topics: bool,
 }
 
 impl GroupCoordinator {
     pub fn new(config: GroupConfig, random: Random) -> Self {
-        Self {
+        Self::with_state(GroupState {
             groups: Groups::new(config, random),
-            log: Loader::new(OFFSETS_TOPIC, Timer::GroupLoad),
-            writes: IdMap::default(),
-            alarm: Alarm::new(Timer::Groups),
             knows_topics: false,
-        }
+        })
     }
 
     /// Records a new or expanded topic. Subscribers are reassigned on their next heartbeat.
     pub fn topic_changed(&mut self, topic: &Topic) {
         let count = topic.partition_count();
-        self.groups.topics.put(&topic.name, topic.id, count);
+        self.state.groups.topics.put(&topic.name, topic.id, count);
     }
 
     /// Handles a request from any shard for a group coordinated here.
@@ -64,19 +55,114 @@ impl GroupCoordinator {
             token: token.0,
             part: place.0,
         };
-        let mut effects = Effects::default();
-        let groups = &mut self.groups;
-        groups.handle(caller, partition, request, turn.now, &mut effects);
-        self.perform(effects, turn);
+        self.run(turn, |state, now, out| {
+            state.groups.handle(caller, partition, request, now, out)
+        });
     }
 
-    /// Performs what `groups` decided: appends records and sends replies.
-    pub(super) fn perform(&mut self, effects: Effects, turn: &mut Turn) {
-        for rebalanced in effects.rebalanced {
-            log_event(rebalanced);
+    /// Continues loading. The first call also gives the groups the list of topics.
+    pub fn load_groups(&mut self, owner: &Owner, known: Option<&Metadata>, turn: &mut Turn) {
+        if let Some(known) = known
+            && !std::mem::replace(&mut self.state.knows_topics, true)
+        {
+            known.topics().for_each(|topic| self.topic_changed(topic));
         }
+        self.load(owner, known, turn);
+    }
+
+    /// Commits or aborts pending offsets on a transaction marker. Ignores markers from before the
+    /// end of loading, which are reported again after a restart or leader change and must not
+    /// affect the producer's later offsets.
+    pub fn on_txn_marker(&mut self, decided: Decided) {
+        let partition = self.log.appended_since(decided.stream, decided.marker);
+        if let Some(partition) = partition {
+            (self.state.groups).complete_txn(partition, decided.producer, decided.commits);
+        }
+    }
+
+    /// Expires committed offsets. Called periodically.
+    pub fn tick(&mut self, wall: WallMs, turn: &mut Turn) {
+        self.run(turn, |state, now, out| state.groups.tick(wall, now, out));
+    }
+
+    /// Deletes the committed offsets of a deleted topic.
+    pub fn delete_offsets_of(&mut self, topic: &str, turn: &mut Turn) {
+        self.state.groups.topics.remove(topic);
+        self.run(turn, |state, now, out| {
+            state.groups.topic_deleted(topic, now, out)
+        });
+    }
+
+    /// Fails the requests that are waiting for a rebalance, at shutdown.
+    pub fn end_waits(&mut self, turn: &mut Turn) {
+        self.run(turn, |state, now, out| state.groups.stop(now, out));
+    }
+}
+
+impl StateMachine for GroupState {
+    const TOPIC: &str = OFFSETS_TOPIC;
+    const LOAD_TIMER: Timer = Timer::GroupLoad;
+    const WAKE_TIMER: Timer = Timer::Groups;
+    type Effects = Effects;
+
+    fn open(&mut self, partition: u32) {
+        self.groups.open(partition);
+    }
+
+    fn replay(&mut self, partition: u32, entry: LogEntry, now: Now) -> Result<(), Undecodable> {
+        match entry {
+            LogEntry::Record {
+                transaction,
+                key,
+                value,
+            } => {
+                let is_decoded = self.groups.replay(partition, &key, value, transaction, now);
+                is_decoded.then_some(()).ok_or(Undecodable)
+            }
+            LogEntry::Marker(marker) => {
+                (self.groups).complete_txn(partition, marker.producer_id, marker.commits);
+                Ok(())
+            }
+        }
+    }
+
+    fn loaded(&mut self, partition: u32, known: Option<&Metadata>, now: Now, out: &mut Effects) {
+        let is_topic = |name: &str| known.is_some_and(|known| known.topic(name).is_some());
+        self.groups.loaded(partition, &is_topic, now, out);
+    }
+
+    fn close(&mut self, partition: u32, now: Now, out: &mut Effects) {
+        self.groups.close(partition, now, out);
+    }
+
+    fn written(&mut self, id: u64, result: Result<(), LogError>, now: Now, out: &mut Effects) {
+        let result = result.map_err(write_error);
+        self.groups.written(WriteId(id), result, now, out);
+    }
+
+    fn wake(&mut self, now: Now, out: &mut Effects) {
+        self.groups.wake(now, out);
+    }
+
+    fn wake_at(&self) -> Option<Ticks> {
+        self.groups.wake_at()
+    }
+
+    fn perform(coordinator: &mut Coordinator<Self>, effects: Effects, turn: &mut Turn) {
+        effects.rebalanced.into_iter().for_each(super::log_event);
         for write in effects.writes {
-            self.write(write, turn);
+            // Verify the transaction: offsets appended after its marker would stay pending forever.
+            let transaction = write.held_by.map(|producer| {
+                let unverified = TransactionOf {
+                    id: producer.id,
+                    place: (OFFSETS_TOPIC.into(), write.partition as i32),
+                    joins: producer.joins,
+                    verification: Verification::Needed,
+                };
+                (producer.producer, producer.epoch, unverified)
+            });
+            let records = write.records.into_iter().map(|it| (it.key, it.value));
+            coordinator.append(write.id.0, write.partition, records, transaction, turn);
         }
         for (caller, response) in effects.answers {
             let message = Message::Grouped {
@@ -86,86 +172,7 @@ impl GroupCoordinator {
             };
             turn.send(caller.shard, message);
         }
-        self.alarm.set(self.groups.wake_at(), turn);
-    }
-
-    fn write(&mut self, write: Write, turn: &mut Turn) {
-        let records = write.records.iter();
-        let records = records.map(|record| (&record.key, record.value.as_ref()));
-        let builder = match &write.held_by {
-            Some(producer) => BatchBuilder::new()
-                .producer(producer.producer, producer.epoch, -1)
-                .transactional(),
-            None => BatchBuilder::new(),
-        };
-        // Verify the transaction: offsets appended after its marker would stay pending forever.
-        let unverified = write.held_by.as_ref().map(|producer| TransactionOf {
-            id: producer.id.clone(),
-            place: (OFFSETS_TOPIC.into(), write.partition as i32),
-            joins: producer.joins,
-            verification: Verification::Needed,
-        });
-        let stream = self.log.streams.get(&write.partition).copied();
-        match stream.and_then(|stream| append(stream, builder, records, unverified, turn)) {
-            Some(token) => {
-                self.writes.insert(token, write.id);
-            }
-            None => self.on_written(write.id, Err(GroupError::NotCoordinator), turn),
-        }
-    }
-
-    /// Completes an append of group records. Returns false if `token` belongs to another operation.
-    pub fn on_appended(
-        &mut self,
-        token: Token,
-        result: Result<(), LogError>,
-        turn: &mut Turn,
-    ) -> bool {
-        let Some(write) = self.writes.remove(&token) else {
-            return false;
-        };
-        self.on_written(write, result.map_err(write_error), turn);
-        true
-    }
-
-    fn on_written(&mut self, write: WriteId, result: Result<(), GroupError>, turn: &mut Turn) {
-        let mut effects = Effects::default();
-        let groups = &mut self.groups;
-        groups.written(write, result, turn.now, &mut effects);
-        self.perform(effects, turn);
-    }
-
-    /// Runs expired sessions and rebalance timeouts.
-    pub fn wake(&mut self, turn: &mut Turn) {
-        if !self.alarm.take_due(turn.now.ticks) {
-            return;
-        }
-        let mut effects = Effects::default();
-        self.groups.wake(turn.now, &mut effects);
-        self.perform(effects, turn);
-    }
-
-    /// Expires committed offsets. Called periodically.
-    pub fn tick(&mut self, wall: WallMs, turn: &mut Turn) {
-        let mut effects = Effects::default();
-        self.groups.tick(wall, turn.now, &mut effects);
-        self.perform(effects, turn);
-    }
-
-    /// Deletes the committed offsets of a deleted topic.
-    pub fn delete_offsets_of(&mut self, topic: &str, turn: &mut Turn) {
-        self.groups.topics.remove(topic);
-        let mut effects = Effects::default();
-        let groups = &mut self.groups;
-        groups.topic_deleted(topic, turn.now, &mut effects);
-        self.perform(effects, turn);
-    }
-
-    /// Fails the requests that are waiting for a rebalance, at shutdown.
-    pub fn end_waits(&mut self, turn: &mut Turn) {
-        let mut effects = Effects::default();
-        self.groups.stop(turn.now, &mut effects);
-        self.perform(effects, turn);
+        coordinator.set_alarm(turn);
     }
 }
 

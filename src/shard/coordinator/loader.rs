@@ -66,6 +66,9 @@ pub enum LogEntry {
     Marker(Marker),
 }
 
+/// A log entry that this version cannot decode. Loading skips it with a warning.
+pub struct Undecodable;
+
 impl Loader {
     pub fn new(topic: &'static str, timer: Timer) -> Self {
         Self {
@@ -269,14 +272,18 @@ impl Loader {
         slice
     }
 
-    /// Passes each entry of a slice to `apply`, which returns false if it cannot decode the entry.
-    pub fn replay(&mut self, slice: &Slice, mut apply: impl FnMut(LogEntry) -> bool) {
+    /// Passes each entry of a slice to `apply`.
+    pub fn replay(
+        &self,
+        slice: &Slice,
+        mut apply: impl FnMut(LogEntry) -> Result<(), Undecodable>,
+    ) {
         let mut unread = 0_u32;
         for batch in &slice.part.batches {
             let header = BatchHeader::parse(&batch.payload).ok();
             if header.is_some_and(|header| header.is_control()) {
-                let marker = Marker::read(&batch.payload);
-                unread += u32::from(!marker.is_some_and(|marker| apply(LogEntry::Marker(marker))));
+                let marker = Marker::read(&batch.payload).map(LogEntry::Marker);
+                unread += u32::from(marker.is_none_or(|marker| apply(marker).is_err()));
                 continue;
             }
             let header = header.filter(|header| header.is_transactional());
@@ -293,11 +300,12 @@ impl Loader {
                 if record.offset < slice.from.0 {
                     continue;
                 }
-                unread += u32::from(!apply(LogEntry::Record {
+                let entry = LogEntry::Record {
                     transaction,
                     key: record.key.unwrap_or_default(),
                     value: record.value,
-                }));
+                };
+                unread += u32::from(apply(entry).is_err());
             }
         }
         if unread > 0 {

@@ -123,9 +123,13 @@ impl Shard {
         let outcome = first.map_or(Err(LogError::UnknownPartition), |(_, it)| it);
         let result = outcome.map(|_| ());
         let turn = &mut self.turn;
-        if !self.coordinator.on_appended(token, result, turn)
-            && !self.transactions.on_appended(token, result, turn)
-            && !self.shares.on_appended(token, result, turn)
+        if self.coordinator.awaits(token) {
+            self.coordinator.on_appended(token, result, turn);
+        } else if self.transactions.awaits(token) {
+            self.transactions.on_appended(token, result, turn);
+        } else if self.shares.awaits(token) {
+            self.shares.on_appended(token, result, turn);
+        } else if !(self.transactions).on_marker_result(token, is_marker_done(result), turn)
             && !self.on_dlq_appended(token, result)
         {
             self.respond_to_peer(token, MARKER_WRITTEN, u8::from(is_marker_done(result)));
