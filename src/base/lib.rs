@@ -5,9 +5,11 @@
 //! Must not know: I/O other than name resolution, async, Kafka.
 //! May use: nothing of ours. Used by: every module.
 //!
-//! Start reading at `limits`, which defines all limits of the program.
+//! Start reading at `limits`, which defines all limits of the program. `liveness` has the timeouts
+//! of failure detection.
 
 pub mod limits;
+pub mod liveness;
 
 pub mod address;
 pub mod by_name;

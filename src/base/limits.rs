@@ -3,7 +3,7 @@
 //!
 //! The order is: journal files and writes, journal cache and index, damaged data; frames and
 //! requests, turns, fetches, connections; links between nodes; topics and producers; consumer
-//! groups; the process.
+//! groups; the process. The timeouts of failure detection are in `liveness`.
 
 use super::time::Span;
 use super::unit::ByteCount;
@@ -407,10 +407,6 @@ const _: () = assert!(
     (PARTITIONS_PER_NODE_MAX as usize + GROUPS_CONFIGURED_MAX) * (TOPIC_NAME_BYTES_MAX + (3 << 10))
         <= LINK_MESSAGE_BYTES_MAX.as_usize()
 );
-
-/// A follower leaves the ISR if it has not acknowledged records after this time, not counting the
-/// time that they and the acknowledgement spend on a slow link.
-pub const FOLLOWER_TIMEOUT: Span = Span::millis(1_500);
 
 // --------------------------------------------------------------------------- topics and producers
 

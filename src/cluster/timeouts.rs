@@ -7,15 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::command::Command;
 use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
+use thalweg_base::liveness::{FENCING_DELAY_MAX, REPORTS_WAIT, REPORTS_WAIT_MAX};
 use thalweg_base::{Span, Ticks};
 
-/// Fencing waits at most this long for nodes whose state is undecided.
-const FENCING_DELAY_MAX: Span = Span::seconds(2);
-/// An election waits for log reports from the rest of the ELR until no node has returned for this
-/// long. After a power cut, machines start one by one.
-const REPORTS_WAIT: Span = Span::seconds(5);
-/// The maximum wait for log reports, so that a crash-looping node cannot block an election.
-const REPORTS_WAIT_MAX: Span = Span::seconds(20);
 /// The interval between scans for unused sets. A set is deleted when two consecutive scans find it,
 /// which spares a set that was just prepared for a topic.
 const SWEEP_INTERVAL: Span = Span::seconds(30);

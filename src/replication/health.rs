@@ -3,12 +3,10 @@
 //! A fault is reported immediately. A recovery is reported only after a fault-free period, which
 //! doubles after each premature recovery, to prevent flapping.
 
+use thalweg_base::liveness::STALLED_TICKS_MAX;
 use thalweg_base::{Span, Ticks};
 use thalweg_journal::{Journal, Sequence};
 
-/// Ticks without write progress, about 1.5 s, after which a disk counts as hung. Counting ticks
-/// instead of time keeps a process pause from looking like a disk failure.
-const STALLED_TICKS_MAX: u32 = 30;
 /// The fault-free time before storage is back online. It doubles after each premature recovery.
 const RECOVERY_WAIT_MIN: Span = Span::seconds(1);
 const RECOVERY_WAIT_MAX: Span = Span::seconds(60);

@@ -7,15 +7,11 @@ use std::sync::Arc;
 use super::frame::Frame;
 use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
-use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
+use thalweg_base::liveness::{ISOLATION_MAX, LINK_LOST_MAX};
+use thalweg_base::{NodeId, Now, Ticks, is_planted};
 use thalweg_cluster::SetId;
 use thalweg_journal::CopyNumber;
 use thalweg_log::SetNumber;
-
-/// A follower whose link has been down for this long is removed from the ISR.
-const LINK_LOST_MAX: Span = Span::millis(100);
-/// A leader that has reached no follower for this long resigns in favor of another replica.
-const ISOLATION_MAX: Span = Span::seconds(3);
 
 impl Replicator {
     /// Advances the high watermark of each set that this shard leads, and proposes to expand the

@@ -7,7 +7,7 @@ use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
 use super::throttle::Window;
-use thalweg_base::limits::FOLLOWER_TIMEOUT;
+use thalweg_base::liveness::FOLLOWER_TIMEOUT;
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_journal::{CopyNumber, Sequence, StreamId};

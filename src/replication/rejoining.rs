@@ -5,11 +5,9 @@
 //! the high watermark waits for a follower that keeps pace with it, as in Kafka's
 //! `Partition.maybeIncrementLeaderHW`.
 
-use thalweg_base::{Span, Ticks};
+use thalweg_base::liveness::LAG_MAX;
+use thalweg_base::Ticks;
 use thalweg_journal::Sequence;
-
-/// A follower keeps pace if it is at most this far behind. The high watermark waits no longer.
-const LAG_MAX: Span = Span::seconds(1);
 
 /// A follower outside the ISR that is sent every new write group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +46,7 @@ impl Rejoining {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use thalweg_base::Span;
 
     /// Returns the seconds, of ten, in which a follower is awaited. One group is committed every
     /// 100 ms, and `reached` gives the follower's group for the committed one.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use thalweg_admin::replicas::PlacementContext;
+use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
@@ -41,14 +42,10 @@ use super::peers::{LinkEvent, Peers};
 use super::stop::{ControlledShutdown, EXIT_STORAGE};
 use super::timers::Timer;
 
-/// The average interval between checks of links, peer timeouts and replicas.
-const TICK: Span = Span::millis(50);
 /// The frame type of a Raft message.
 const RAFT: u8 = PeerFrameType::Raft as u8;
 /// The frame type that announces that the sender now has the cluster's metadata.
 pub(super) const JOINED: u8 = PeerFrameType::Joined as u8;
-/// The interval at which a fenced but running node retries its registration.
-const REJOIN_INTERVAL: Span = Span::seconds(1);
 
 /// The additional state of a shard in cluster mode.
 pub struct ClusterState {
@@ -325,7 +322,7 @@ impl Shard {
             return nodes.peers.dial(now);
         }
         // Jitter prevents two nodes from repeatedly starting elections at the same time.
-        nodes.tick_at = now + Span(TICK.0 / 2 + self.turn.random.below(TICK.0));
+        nodes.tick_at = now + Span(PEER_TICK.0 / 2 + self.turn.random.below(PEER_TICK.0));
         self.turn.timers.set(nodes.tick_at, Timer::Peers);
         let known = self.metadata.known();
         let version = known.map_or(0, Metadata::version);

@@ -11,13 +11,13 @@ use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::partitions::Owner;
 use crate::share_partitions::SharePartitionManager;
+use thalweg_base::liveness::PAUSE_MAX;
 use thalweg_base::{Now, Reading, ShardId, Ticks};
 use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
 use super::message::{Message, MigratingPeer};
-use super::peers::heartbeat::SLEEP_MAX;
 use super::stop::Lifecycle;
 use super::timers::Timer;
 use super::turn::Turn;
@@ -54,7 +54,7 @@ impl Machine for Shard {
     type Message = Message;
 
     fn handle(&mut self, now: Now, event: Event<Message>, actions: &mut Actions<Message>) {
-        if self.nodes.is_some() && now.ticks.since(self.turn.now.ticks) >= SLEEP_MAX {
+        if self.nodes.is_some() && now.ticks.since(self.turn.now.ticks) >= PAUSE_MAX {
             self.owner.on_process_paused(now.ticks);
         }
         self.turn.now = now;

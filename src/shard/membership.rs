@@ -7,6 +7,7 @@ use thalweg_cluster::Membership;
 use super::clients::listeners::ListenState;
 use super::config::awaited::Awaited;
 use super::machine::Shard;
+use super::peers::contact::Contact;
 use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 
 /// The minimum interval between errors about an incomplete `--peers`.
@@ -74,9 +75,7 @@ impl Shard {
         missing.retain(|one| !known.nodes().any(|(node, _)| node.0 == one.node));
         missing
     }
-}
 
-impl Shard {
     /// Prepares client failover for a membership change that is about to be applied.
     pub(super) fn prepare_client_failover(&mut self, change: &Membership) {
         let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
@@ -89,7 +88,12 @@ impl Shard {
             nodes.peers.on_rejoined(node, self.turn.now.ticks);
         }
         let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
-        if is_lost && nodes.peers.fell_silent(node) {
+        if is_lost
+            && nodes
+                .peers
+                .contact(node)
+                .is_some_and(Contact::failed_silently)
+        {
             self.schedule_disconnects(node);
         }
     }

@@ -30,11 +30,7 @@ use super::message::Message;
 use super::metadata::controller::Controller;
 use super::metadata::quorum_status::QuorumStatus;
 use super::peers::Peers;
-
-/// A node without a link is fenced after this time.
-const LOST_MAX: Span = Span::millis(300);
-/// A node with a silent link is fenced after this time.
-const SILENCE_MAX: Span = Span::millis(1_500);
+use super::peers::contact::Liveness;
 
 impl Shard {
     /// Founds or joins a quorum if necessary, and ticks it. A node founds one if it has standalone
@@ -350,7 +346,7 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
             }
             continue;
         }
-        let is_alive = is_linked && now.since(contact.last_received) < SILENCE_MAX;
+        let is_alive = contact.has_session(now);
         let reached = quorum.match_index(node);
         seen.push(Follower {
             node,
@@ -397,22 +393,10 @@ fn fences(
         let Some(member) = unfenced(node) else {
             continue;
         };
-        // A node that has never connected to this process may still be starting.
-        let since = if contact.process == 0 {
-            leads_since
-        } else {
-            contact.last_received
-        };
-        let silence = now.since(since);
-        let is_gone = match contact.link {
-            Some(_) => contact.has_replaced(member.process, now) || silence >= SILENCE_MAX,
-            None => contact.has_lost(member.process) || silence >= LOST_MAX,
-        };
-        if is_gone {
-            all.push((node, member.process));
-        } else {
-            let is_linked = contact.link.is_some() && contact.process == member.process;
-            is_undecided |= !is_linked || contact.is_silent(now);
+        match contact.liveness(member.process, leads_since, now) {
+            Liveness::Alive => {}
+            Liveness::Undecided => is_undecided = true,
+            Liveness::Failed => all.push((node, member.process)),
         }
     }
     let must_wait = is_undecided && !all.is_empty();

@@ -30,12 +30,10 @@ pub(super) use self::storage::split_record;
 use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
+use thalweg_base::liveness::{ELECTION_TICKS, HEARTBEAT_TICKS};
 use thalweg_base::scale::scaled;
 use thalweg_base::{NodeId, is_planted};
 
-/// The heartbeat interval and the election timeout, in ticks.
-const HEARTBEAT_TICKS: usize = 2;
-const ELECTION_TICKS: usize = 12;
 /// After the leader is known to have exited, a node runs this many pre-vote rounds with each tick
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
 const FAST_ATTEMPTS: u8 = 4;

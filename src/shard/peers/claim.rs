@@ -9,17 +9,13 @@ use bytes::Bytes;
 
 use super::connection::Stage;
 use super::handshake::Hello;
-use super::{LINK_SILENCE_MAX, LinkEvent, Peers};
+use super::{LinkEvent, Peers};
 use crate::connection::peer_frames::PeerFrameType;
+use thalweg_base::liveness::{LINK_SILENCE_MAX, REJECTED_MAX, REJECTION_GAP};
 use thalweg_base::plant::is_planted;
-use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Ticks};
 use thalweg_runtime::ConnectionId;
 
-/// A process that is rejected for this long exits. A restarted node is rejected for at most
-/// `LINK_SILENCE_MAX`.
-pub const REFUSED_MAX: Span = Span::seconds(5);
-/// The gap between rejections after which the `REFUSED_MAX` timer restarts.
-const REFUSED_PAUSE: Span = Span::seconds(1);
 /// The frame type that rejects a duplicate process. Older versions treat it as malformed and
 /// redial.
 pub(super) const DUPLICATE_NODE: u8 = PeerFrameType::DuplicateNode as u8;
@@ -83,7 +79,7 @@ pub struct DuplicateRejection {
 impl DuplicateRejection {
     /// Returns whether the rejections have lasted so long that this process must exit.
     pub fn is_final(&self) -> bool {
-        self.last.since(self.first) >= REFUSED_MAX
+        self.last.since(self.first) >= REJECTED_MAX
     }
 }
 
@@ -122,7 +118,7 @@ impl Peers {
 
     /// Handles a peer's rejection of this process as a duplicate.
     pub(super) fn on_rejected(&mut self, by: NodeId, now: Ticks) {
-        let before = self.refused.filter(|it| now.since(it.last) < REFUSED_PAUSE);
+        let before = self.refused.filter(|it| now.since(it.last) < REJECTION_GAP);
         let first = before.map_or(now, |it| it.first);
         let last = now;
         self.refused = Some(DuplicateRejection { first, last, by });
@@ -157,6 +153,7 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use thalweg_base::Span;
 
     #[test]
     fn a_second_process_is_accepted_once_the_first_has_exited_or_is_silent() {

@@ -1,9 +1,24 @@
-//! The link and liveness state of a peer.
+//! The failure detector: decides whether a peer is alive, suspected or to be fenced. Its timeouts
+//! are in `base::liveness`.
 
+use thalweg_base::liveness::{
+    DISCONNECTED_TIMEOUT, INCARNATION_WAIT, REDIAL_WAIT_MAX, SESSION_TIMEOUT, SUSPECT_SILENCE,
+    SUSPECT_WINDOW,
+};
 use thalweg_base::{LogThrottle, ShardId, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
 use super::claim::Claim;
+
+/// The controller's view of a registered incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    Alive,
+    /// The incarnation is silent or disconnected, but has not timed out.
+    Undecided,
+    /// The incarnation has exited, was replaced or has timed out, and must be fenced.
+    Failed,
+}
 
 /// The link, incarnation and liveness of one peer.
 #[derive(Debug)]
@@ -47,16 +62,9 @@ pub struct Contact {
 /// shard, at least one dial in `n + 1` reaches it or a higher one, so the odds of an error are one
 /// in nine million.
 const MISSES_PER_SHARD_MAX: u32 = 16;
-/// The time within which a live peer dials a node that has just started.
-const COPY_WAIT: Span = Span::millis(300);
-/// How long a peer is suspected after its link closes. By then it has reconnected or been replaced
-/// as leader.
-const SUSPECT_WINDOW: Span = Span::seconds(1);
-/// The silence after which clients are no longer sent to a peer: three 200 ms heartbeat intervals.
-const SUSPECT_SILENCE: Span = Span::millis(600);
 
 impl Contact {
-    pub(super) fn new(dial_wait: Span) -> Self {
+    pub(super) fn new() -> Self {
         Self {
             link: None,
             process: 0,
@@ -74,7 +82,7 @@ impl Contact {
             warned: LogThrottle::default(),
             is_dialled: false,
             dial_at: Ticks(0),
-            dial_wait,
+            dial_wait: REDIAL_WAIT_MAX,
             misses: 0,
         }
     }
@@ -116,15 +124,64 @@ impl Contact {
     }
 
     /// Returns whether the linked incarnation has replaced the registered `process`. A node that
-    /// has just started waits `COPY_WAIT`, in case a duplicate connected before the original.
-    pub fn has_replaced(&self, process: u64, now: Ticks) -> bool {
-        let is_sure = self.is_restart || now.since(self.first_seen) >= COPY_WAIT;
+    /// has just started waits `INCARNATION_WAIT`, in case a duplicate connected first.
+    fn has_replaced(&self, process: u64, now: Ticks) -> bool {
+        let is_sure = self.is_restart || now.since(self.first_seen) >= INCARNATION_WAIT;
         self.link.is_some() && self.process != process && is_sure
     }
 
-    /// Returns whether a probe has shown that `process` has exited.
-    pub fn has_lost(&self, process: u64) -> bool {
-        self.link.is_none() && self.has_ended && !self.claim.is_of(process)
+    /// Judges the registered incarnation `process`, for a controller active since `leads_since`.
+    pub fn liveness(&self, process: u64, leads_since: Ticks, now: Ticks) -> Liveness {
+        // A node that has never connected to this process may still be starting.
+        let since = if self.process == 0 {
+            leads_since
+        } else {
+            self.last_received
+        };
+        let (has_exited, timeout) = match self.link {
+            Some(_) => (self.has_replaced(process, now), SESSION_TIMEOUT),
+            None => (
+                self.has_ended && !self.claim.is_of(process),
+                DISCONNECTED_TIMEOUT,
+            ),
+        };
+        if has_exited || now.since(since) >= timeout {
+            Liveness::Failed
+        } else if self.link.is_none() || self.process != process || self.is_silent(now) {
+            Liveness::Undecided
+        } else {
+            Liveness::Alive
+        }
+    }
+
+    /// Returns whether the peer has a link on which bytes arrived within the session timeout.
+    pub fn has_session(&self, now: Ticks) -> bool {
+        self.link.is_some() && now.since(self.last_received) < SESSION_TIMEOUT
+    }
+
+    /// Returns whether the peer answered a ping sent after `since` and within the session timeout.
+    pub(super) fn has_responded(&self, since: Ticks, now: Ticks) -> bool {
+        self.alive_at > since && now.since(self.alive_at) < SESSION_TIMEOUT
+    }
+
+    /// Returns when the peer was last known to be alive. For older versions, which ignore pings,
+    /// this is the last receive.
+    pub(super) fn last_alive(&self) -> Ticks {
+        match self.alive_at {
+            Ticks(0) => self.last_received,
+            alive_at => alive_at,
+        }
+    }
+
+    /// Returns whether the peer is connected but has no metadata, so that it cannot vote.
+    pub(super) fn is_empty(&self) -> bool {
+        self.link.is_some() && !self.has_quorum
+    }
+
+    /// Returns whether a peer that is being fenced fell silent, as opposed to closing its link.
+    pub fn failed_silently(&self) -> bool {
+        // A silent node's link may stay open, so that the node learns that it was fenced.
+        self.link.is_some() || self.fell_silent
     }
 
     /// Returns whether the link closed within the last `SUSPECT_WINDOW`.

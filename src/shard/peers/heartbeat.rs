@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
+use super::Peers;
 use super::connection::Role;
-use super::{LINK_SILENCE_MAX, Peers};
 use crate::connection::peer_frames::PeerFrameType;
-use thalweg_base::limits::FOLLOWER_TIMEOUT;
+use thalweg_base::liveness::{FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
@@ -15,14 +15,11 @@ pub(super) const HEARTBEAT: u8 = PeerFrameType::Heartbeat as u8;
 /// and the response echoes it.
 const PING: u8 = 0;
 const PING_RESPONSE: u8 = 1;
-const HEARTBEAT_INTERVAL: Span = Span::millis(200);
-/// A process that did nothing for this long cannot tell which peers were silent meanwhile.
-pub const SLEEP_MAX: Span = Span::millis(500);
 
 impl Peers {
     /// Ends links of which a connection is silent, and sends heartbeats when they are due.
     pub(super) fn tick_heartbeats(&mut self, now: Ticks) {
-        if now.since(self.ticked) >= SLEEP_MAX {
+        if now.since(self.ticked) >= PAUSE_MAX {
             self.contacts.values_mut().for_each(|it| it.on_resume(now));
             self.connections
                 .values_mut()

@@ -8,26 +8,8 @@
 
 use super::Peers;
 use super::contact::Contact;
-use thalweg_base::{NodeId, Span, Ticks};
-
-/// The equivalent of `broker.session.timeout.ms`; matches the controller's `SILENCE_MAX`.
-const SESSION_TIMEOUT: Span = Span::millis(1_500);
-
-impl Contact {
-    /// Returns whether the peer is connected but has no metadata, so that it cannot vote.
-    fn is_empty(&self) -> bool {
-        self.link.is_some() && !self.has_quorum
-    }
-
-    /// Returns when the peer was last known to be alive. For older versions, which ignore pings,
-    /// this is the last receive.
-    fn last_alive(&self) -> Ticks {
-        match self.alive_at {
-            Ticks(0) => self.last_received,
-            alive_at => alive_at,
-        }
-    }
-}
+use thalweg_base::liveness::SESSION_TIMEOUT;
+use thalweg_base::{NodeId, Ticks};
 
 impl Peers {
     /// Returns the connected nodes that do not have the cluster's metadata.
@@ -41,10 +23,9 @@ impl Peers {
     /// after a pause or while catching up. Called once per tick.
     pub fn is_current(&mut self, voters: &[NodeId], now: Ticks) -> bool {
         let linked = || self.contacts().filter(|(_, it)| it.link.is_some());
-        let is_fresh =
-            |alive_at| alive_at > self.resumed_at && now.since(alive_at) < SESSION_TIMEOUT;
         // A node that is still starting names no version, and may know of a newer one.
-        let responsive = linked().filter(|(_, it)| is_fresh(it.alive_at) && it.version > 0);
+        let responsive =
+            linked().filter(|(_, it)| it.has_responded(self.resumed_at, now) && it.version > 0);
         let responsive = responsive.map(|(node, _)| node).chain([self.local_node]);
         let is_majority =
             responsive.filter(|node| voters.contains(node)).count() * 2 > voters.len();

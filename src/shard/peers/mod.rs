@@ -24,12 +24,11 @@ pub mod events;
 pub(crate) mod fragments;
 mod greeting;
 pub mod handshake;
-pub mod heartbeat;
+mod heartbeat;
 mod majority;
 mod migration;
 pub mod probe;
 mod round_trips;
-mod silence;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -43,6 +42,7 @@ use crate::connection::peer_frames::is_control;
 use crate::message::Message;
 use crate::timers::Timer;
 use crate::turn::Turn;
+use thalweg_base::liveness::{HANDSHAKE_TIMEOUT, REDIAL_WAIT_MAX, REDIAL_WAIT_MIN};
 use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
 use thalweg_runtime::event::Receive;
 use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
@@ -56,14 +56,6 @@ use handshake::{Purpose, invalid_hello_reason};
 use heartbeat::HEARTBEAT;
 use migration::Migrations;
 
-/// The maximum redial backoff. After a lost link it doubles from `REDIAL_WAIT_MIN`: a refused dial
-/// proves that the process has exited, but its kernel may still accept the first few.
-const REDIAL_WAIT: Span = Span::millis(100);
-const REDIAL_WAIT_MIN: Span = Span::millis(5);
-/// The handshake timeout, which also applies to establishing a link's records connection.
-const HANDSHAKE_TIMEOUT: Span = Span::seconds(2);
-/// A link is closed and dialled again if one of its connections is silent for this long.
-const LINK_SILENCE_MAX: Span = Span::seconds(2);
 const WARNING_INTERVAL: Span = Span::seconds(60);
 
 /// An event on a peer link.
@@ -123,9 +115,7 @@ impl Peers {
         Self {
             local_node,
             shard,
-            contacts: others
-                .map(|peer| (peer.node, Contact::new(REDIAL_WAIT)))
-                .collect(),
+            contacts: others.map(|peer| (peer.node, Contact::new())).collect(),
             config,
             pool,
             cluster: String::new(),
@@ -250,7 +240,7 @@ impl Peers {
             return;
         };
         contact.dial_at = now + contact.dial_wait;
-        contact.dial_wait = Span(contact.dial_wait.0 * 2).min(REDIAL_WAIT);
+        contact.dial_wait = Span(contact.dial_wait.0 * 2).min(REDIAL_WAIT_MAX);
         turn.timers.set(contact.dial_at, Timer::Peers);
         if outcome.is_ok() {
             self.dial_failures.connected(node);
@@ -495,6 +485,21 @@ impl Peers {
         self.dial(now);
     }
 
+    /// Dials a node immediately when the metadata shows that it has rejoined, since it will soon
+    /// lead again.
+    pub fn on_rejoined(&mut self, node: NodeId, now: Ticks) {
+        if let Some(contact) = self.contacts.get_mut(&node) {
+            contact.dial_at = now;
+        }
+        self.dial(now);
+    }
+
+    /// Returns the nodes that are suspected to have failed.
+    pub fn suspected(&self, now: Ticks) -> Vec<NodeId> {
+        let suspects = self.contacts().filter(|(_, it)| it.is_suspected(now));
+        suspects.map(|(node, _)| node).collect()
+    }
+
     /// Handles the driver's report that a connection is closed.
     pub fn closed(&mut self, id: ConnectionId) {
         // If this side ended it, it is forgotten already, and the node may have been dialled again.
@@ -517,7 +522,7 @@ impl Peers {
                 if let Some(contact) = contact.filter(|contact| contact.link == Some(id)) {
                     contact.link = None;
                     // A link that ends at once, again and again, keeps its backoff.
-                    if self.ticked.since(connection.since) >= REDIAL_WAIT {
+                    if self.ticked.since(connection.since) >= REDIAL_WAIT_MAX {
                         contact.dial_wait = REDIAL_WAIT_MIN;
                     }
                     self.events.push(LinkEvent::Disconnected(*node));

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use thalweg_base::limits::FOLLOWER_TIMEOUT;
+use thalweg_base::liveness::FOLLOWER_TIMEOUT;
 use thalweg_base::{Span, Ticks};
 
 /// The recent pings of one connection.

@@ -3,7 +3,7 @@
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, SPARE_MACHINE};
 use crate::ShardError;
-use crate::peers::claim::REFUSED_MAX;
+use thalweg_base::liveness::REJECTED_MAX;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_runtime::sim::logged;
@@ -109,7 +109,7 @@ fn survives_its_copy(node: usize) -> bool {
     cluster.may_exit.push(SPARE_MACHINE);
     let original = cluster.incarnation(node);
     cluster.start_copy(node);
-    for step in 0..2 * REFUSED_MAX.0 / Span::millis(50).0 {
+    for step in 0..2 * REJECTED_MAX.0 / Span::millis(50).0 {
         if step % 16 == 7 {
             // After a link reset, the copy may be the first to dial.
             let other = (node + 1 + step as usize / 16 % 2) % NODES;
@@ -147,7 +147,7 @@ fn a_copy_that_runs_beside_its_node_is_logged() {
 
     let lines = logged(|| {
         cluster.start_copy(0);
-        cluster.advance(REFUSED_MAX);
+        cluster.advance(REJECTED_MAX);
     });
 
     let is_reported = |line: &String| line.contains("rejected a second process with this node id");
@@ -169,7 +169,7 @@ fn a_restarted_peer_does_not_mistake_the_copy_for_the_node() {
         cluster.until_healthy();
 
         assert_eq!(cluster.incarnation(0), original);
-        cluster.advance(Span(2 * REFUSED_MAX.0));
+        cluster.advance(Span(2 * REJECTED_MAX.0));
         assert!(
             cluster.exit_codes.contains_key(&SPARE_MACHINE),
             "the copy still tries"
