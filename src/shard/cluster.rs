@@ -6,8 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use thalweg_admin::replicas::PlacementContext;
 use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
@@ -19,22 +17,20 @@ use thalweg_cluster::{
 };
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_journal::Journal;
-use thalweg_replication::{
-    FOLLOWER_RATE, Frame, IsrChange, LEADER_RATE, Repairer, Replicator, ShardStorage,
-};
+use thalweg_replication::{FOLLOWER_RATE, IsrChange, LEADER_RATE, Repairer, Replicator};
 use thalweg_runtime::{Actions, BlockPool};
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
 use super::api::calls::Call;
-use super::api::transactions::links::{TxnLinks, is_coordinator_frame};
 use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
 use super::config::cluster::ClusterConfig;
-use super::connection::peer_frames::PeerFrameType;
-use super::health::{REPAIR, StorageStatus};
+use super::health::StorageStatus;
 use super::machine::Shard;
 use super::message::{Message, Outcome};
+use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
+use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::peers::awaited::StartupWaitLog;
 use super::peers::claim::DuplicateRejection;
 use super::peers::events::MembershipLog;
@@ -42,17 +38,12 @@ use super::peers::{LinkEvent, Peers};
 use super::stop::{ControlledShutdown, EXIT_STORAGE};
 use super::timers::Timer;
 
-/// The frame type of a Raft message.
-const RAFT: u8 = PeerFrameType::Raft as u8;
-/// The frame type that announces that the sender now has the cluster's metadata.
-pub(super) const JOINED: u8 = PeerFrameType::Joined as u8;
-
 /// The additional state of a shard in cluster mode.
 pub struct ClusterState {
     pub peers: Peers,
     pub replicator: Replicator,
     pub(super) repairer: Repairer,
-    pub(super) txn_links: TxnLinks,
+    pub(super) pending: PendingRequests,
     pub(super) storage: StorageStatus,
     /// Whether the registration was rejected and must be retried.
     must_register: bool,
@@ -99,7 +90,7 @@ impl ClusterState {
             peers: Peers::new(config.node, shard, cluster, pool),
             replicator,
             repairer: Repairer::default(),
-            txn_links: TxnLinks::default(),
+            pending: PendingRequests::default(),
             storage: StorageStatus::default(),
             must_register: false,
             leaving: None,
@@ -119,10 +110,21 @@ impl ClusterState {
         self.early_clients.end_turn(actions);
     }
 
+    fn link_began(&mut self, node: NodeId, journal: &Journal, now: Now) {
+        self.peers_changed = true;
+        self.membership_log.link_began(node);
+        self.replicator.link_began(node, journal, now);
+        if self.peers.has_quorum {
+            // This node may have received the metadata after it sent its hello.
+            self.peers.send_to(node, PeerMessage::Joined, now.ticks);
+        }
+    }
+
     /// Handles a closed link. `has_left` is true if the peer was in a controlled shutdown.
     fn link_ended(&mut self, node: NodeId, has_left: bool, journal: &Journal, now: Now) {
         self.replicator.link_ended(node, journal, now);
         self.peers.lost(node, has_left, now.ticks);
+        self.membership_log.link_ended(node, now.ticks);
     }
 }
 
@@ -193,14 +195,16 @@ impl Shard {
 
     pub(super) fn registration(&self, config: &ClusterConfig) -> Command {
         let peer = config.peer(self.config.node);
+        let report = self.nodes.as_ref().map(|nodes| nodes.storage.report());
+        let (offline_shards, free_space) = report.unwrap_or_default();
         let facts = Arc::new(Registration {
             process: config.process,
             state: NodeState::Live,
             listeners: self.registered_listeners(config),
             peer: peer.map_or_else(String::new, |peer| format!("{}:{}", peer.host, peer.port)),
             journals: config.journals.clone(),
-            troubled: self.offline_shards(),
-            room: self.min_free_space(),
+            troubled: offline_shards,
+            room: free_space,
             level: METADATA_VERSION,
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
@@ -333,10 +337,10 @@ impl Shard {
         nodes.early_clients.tick(now);
         self.owner.expire_requests(now, &mut self.turn.outbox);
         nodes.replicator.tick(self.turn.now);
-        self.check_storage();
-        let Some(nodes) = &mut self.nodes else {
-            return;
-        };
+        let (journal, turn) = (&self.owner.journal, &mut self.turn);
+        nodes
+            .storage
+            .check(self.id, journal, &nodes.replicator, turn);
         if std::mem::take(&mut nodes.must_register) {
             let config = nodes.peers.config().clone();
             self.register_in_cluster(&config);
@@ -360,59 +364,96 @@ impl Shard {
             return;
         };
         let events = std::mem::take(&mut nodes.peers.events);
-        let has_events = !events.is_empty();
-        let (mut requests, mut lost) = (Vec::new(), Vec::new());
+        if events.is_empty() {
+            return;
+        }
+        // Requests and responses are handled last, once the state of all links is up to date.
+        let (mut failed, mut deferred) = (Vec::new(), Vec::new());
         for event in events {
-            if let LinkEvent::Frame(_, frame) = &event
-                && frame.first() == Some(&RAFT)
-                && let Some(controller) = self.controller.as_mut()
-                && controller.is_undecided()
-                && !controller.was_standalone()
-            {
-                // A quorum leader is admitting this node.
-                let seed = self.turn.random.next_u64();
-                controller.join_quorum(self.config.node, &self.owner.journal, seed);
-            }
-            let quorum = self.controller.as_mut().and_then(|it| it.quorum());
-            nodes.peers_changed |=
-                matches!(event, LinkEvent::Connected(_) | LinkEvent::ProcessExited);
+            let Some(nodes) = &mut self.nodes else {
+                return;
+            };
             match event {
                 LinkEvent::Connected(node) => {
-                    nodes.membership_log.link_began(node);
-                    nodes.replicator.link_began(node, &self.owner.journal, now);
-                    if nodes.peers.has_quorum {
-                        // This node may have received the metadata after it sent its hello.
-                        let joined = vec![Bytes::from_static(&[JOINED])];
-                        nodes.peers.send_to(node, joined, now.ticks);
-                    }
-                    if let Some(quorum) = quorum {
+                    nodes.link_began(node, &self.owner.journal, now);
+                    if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
                         quorum.link_began(node);
                     }
                 }
                 LinkEvent::Disconnected(node) => {
                     let has_left = self.metadata.known().is_some_and(|it| it.is_leaving(node));
                     nodes.link_ended(node, has_left, &self.owner.journal, now);
-                    lost.push(node);
-                    nodes.membership_log.link_ended(node, now.ticks);
+                    failed.extend(nodes.pending.on_link_lost(node));
                 }
-                LinkEvent::ProcessExited => {}
-                LinkEvent::Frame(node, frame) if is_coordinator_frame(&frame) => {
-                    requests.push((node, frame))
-                }
-                LinkEvent::Frame(node, frame) if frame.first() == Some(&JOINED) => {
-                    nodes.peers.has_joined(node);
-                }
-                LinkEvent::Frame(node, frame) => {
-                    let storage = self.owner.storage();
-                    if !nodes.on_peer_frame(node, &frame, quorum, storage, now) {
-                        nodes.peers.disconnect(node);
+                LinkEvent::ProcessExited => nodes.peers_changed = true,
+                LinkEvent::Frame(node, frame) => match PeerMessage::decode(&frame) {
+                    Ok(message @ (PeerMessage::Request(..) | PeerMessage::Response(..))) => {
+                        deferred.push((node, message))
                     }
-                }
+                    Ok(message) => self.on_peer_message(node, message),
+                    Err(MalformedFrame) => nodes.peers.disconnect(node),
+                },
             }
         }
-        self.on_coordinator_frames(lost, requests);
-        if has_events {
-            self.admit_voters();
+        for (id, refusal) in failed {
+            self.complete_request(id, refusal);
+        }
+        for (node, message) in deferred {
+            self.on_peer_message(node, message);
+        }
+        self.admit_voters();
+    }
+
+    /// Dispatches a message from another node. Closes the link if the message is invalid.
+    fn on_peer_message(&mut self, from: NodeId, message: PeerMessage) {
+        let now = self.turn.now;
+        let Some(nodes) = self.nodes.as_deref_mut() else {
+            return;
+        };
+        let (peers, pending) = (&mut nodes.peers, &mut nodes.pending);
+        match message {
+            PeerMessage::Replication(frame) => {
+                let mut storage = self.owner.storage();
+                if !nodes.replicator.on_frame(from, frame, &mut storage, now) {
+                    peers.disconnect(from);
+                }
+            }
+            PeerMessage::Repair(pieces) => {
+                if !nodes.repairer.on_frame(from, &pieces[0]) {
+                    peers.disconnect(from);
+                }
+            }
+            PeerMessage::Raft(message) => {
+                let Some(controller) = &mut self.controller else {
+                    return;
+                };
+                if controller.is_undecided() && !controller.was_standalone() {
+                    // A quorum leader is admitting this node.
+                    let seed = self.turn.random.next_u64();
+                    controller.join_quorum(self.config.node, &self.owner.journal, seed);
+                }
+                if let Some(quorum) = controller.quorum()
+                    && let Err(error) = quorum.on_message(from, &message)
+                {
+                    on_raft_error(error, from, quorum, peers, now);
+                }
+            }
+            PeerMessage::Joined => peers.has_joined(from),
+            PeerMessage::Request((token, part), request) => {
+                let local = self.turn.next_token();
+                pending.on_received(local, Requester::Peer(from, token));
+                self.on_peer_request((local, part), request);
+            }
+            PeerMessage::Response(id, response) => {
+                if let Some(response) = pending.accept(from, id, response) {
+                    self.complete_request(id, response);
+                }
+            }
+            PeerMessage::ForwardedBatch(id) => {
+                peers.send_to(from, PeerMessage::BatchRejected(id), now.ticks)
+            }
+            // This version forwards no batches.
+            PeerMessage::BatchRejected(_) => peers.disconnect(from),
         }
     }
 
@@ -431,12 +472,13 @@ impl Shard {
             nodes.peers.disconnect(node);
         }
         for (node, frame) in nodes.replicator.frames() {
-            nodes.peers.send_to(node, frame.encode(), now.ticks);
+            let message = PeerMessage::Replication(frame);
+            nodes.peers.send_to(node, message, now.ticks);
         }
         if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
             for (node, message) in quorum.take_messages() {
-                let pieces = vec![Bytes::from_static(&[RAFT]), message.into()];
-                nodes.peers.send_to(node, pieces, now.ticks);
+                let message = PeerMessage::Raft(message.into());
+                nodes.peers.send_to(node, message, now.ticks);
             }
         }
         for (set, error) in nodes.replicator.errors() {
@@ -516,41 +558,14 @@ impl Shard {
     }
 }
 
-impl ClusterState {
-    /// Dispatches a Raft, repair or replication frame. Returns false if the link must be closed.
-    fn on_peer_frame(
-        &mut self,
-        node: NodeId,
-        frame: &Bytes,
-        quorum: Option<&mut QuorumLog>,
-        mut storage: ShardStorage<'_>,
-        now: Now,
-    ) -> bool {
-        match (frame.first(), quorum) {
-            (Some(&RAFT), Some(quorum)) => {
-                on_raft_message(&frame[1..], node, quorum, &mut self.peers, now)
-            }
-            // This node has not joined a quorum yet.
-            (Some(&RAFT), None) => true,
-            (Some(&REPAIR), _) => self.repairer.on_frame(node, &frame.slice(1..)),
-            _ => Frame::decode(frame)
-                .is_some_and(|frame| self.replicator.on_frame(node, frame, &mut storage, now)),
-        }
-    }
-}
-
-/// Passes a Raft message to the quorum. Returns false if the link must be closed, because the
-/// message is malformed, the logs have diverged, or this node has lost metadata.
-fn on_raft_message(
-    message: &[u8],
+/// Logs why the quorum rejected a Raft message, and closes the link.
+fn on_raft_error(
+    error: MessageError,
     from: NodeId,
     quorum: &mut QuorumLog,
     peers: &mut Peers,
     now: Now,
-) -> bool {
-    let Err(error) = quorum.on_message(from, message) else {
-        return true;
-    };
+) {
     match error {
         MessageError::Malformed => thalweg_base::error!(?from, "malformed Raft message"),
         MessageError::Diverged if peers.may_warn(from, now.ticks) => thalweg_base::error!(
@@ -570,5 +585,5 @@ fn on_raft_message(
             peers.forget_cluster();
         }
     }
-    false
+    peers.disconnect(from);
 }

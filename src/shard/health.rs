@@ -4,20 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use crate::api::calls::Call;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_cluster::{METADATA_VERSION, NodeState};
-use thalweg_replication::{Health, JournalSample, RepairContext};
+use thalweg_journal::Journal;
+use thalweg_replication::{Health, JournalSample, RepairContext, Replicator};
 
-use super::connection::peer_frames::PeerFrameType;
 use super::machine::Shard;
 use super::message::Message;
 use super::partitions::damage::report_repairs;
-
-/// The frame type of a repair message.
-pub(super) const REPAIR: u8 = PeerFrameType::Repair as u8;
+use super::peer_protocol::codec::PeerMessage;
+use super::turn::Turn;
 
 /// The retry interval for a storage report that has not reached the metadata.
 const REPORT_RETRY: Span = Span::seconds(1);
@@ -53,6 +50,51 @@ fn should_report(before: Option<u8>, now: Option<u8>) -> bool {
     now < before || now > before + 1
 }
 
+impl StorageStatus {
+    /// Checks the journal's health and free space, and reports changes to shard 0. Runs on each
+    /// peer tick.
+    pub(super) fn check(
+        &mut self,
+        shard: ShardId,
+        journal: &Journal,
+        replicator: &Replicator,
+        turn: &mut Turn,
+    ) {
+        let free_space = journal.disk_space().map(|space| steps_of(space.usable));
+        if let Some(free_space) =
+            free_space.filter(|free_space| should_report(self.free_space, *free_space))
+        {
+            self.free_space = free_space;
+            turn.send(ShardId::ZERO, Message::Room(free_space));
+        }
+        let sample = JournalSample::of(journal, replicator.is_behind(journal.written()));
+        let before = self.health.fault();
+        self.health.tick(sample, turn.now.ticks);
+        let after = self.health.fault();
+        match after {
+            _ if before == after => return,
+            Some(ailment) => thalweg_base::error!(
+                %shard,
+                ?ailment,
+                "this shard's storage is offline: its partitions move to leaders with healthy \
+                 disks"
+            ),
+            None => thalweg_base::info!(
+                %shard,
+                "this shard's storage is back online: its replicas are catching up"
+            ),
+        }
+        let is_offline = after.is_some();
+        turn.send(ShardId::ZERO, Message::Troubled { is_so: is_offline });
+    }
+
+    /// Returns this node's offline shards, and the free space of its fullest disk if it is low.
+    pub(super) fn report(&self) -> StorageReport {
+        let offline = self.offline.iter().copied().collect();
+        (offline, self.shard_space.values().min().copied())
+    }
+}
+
 impl Shard {
     /// Advances local repairs and serves other replicas' repair requests, once per turn.
     pub(super) fn repair(&mut self) {
@@ -74,47 +116,11 @@ impl Shard {
             }
             None => nodes.repairer.decline_requests(),
         }
-        for (node, mut pieces) in nodes.repairer.take_frames() {
-            pieces.insert(0, Bytes::from_static(&[REPAIR]));
-            nodes.peers.send_to(node, pieces, now.ticks);
+        for (node, pieces) in nodes.repairer.take_frames() {
+            nodes
+                .peers
+                .send_to(node, PeerMessage::Repair(pieces), now.ticks);
         }
-    }
-
-    /// Checks the journal's health and free space, and reports changes to shard 0. Runs on each
-    /// peer tick.
-    pub(super) fn check_storage(&mut self) {
-        let now = self.turn.now.ticks;
-        let Some(nodes) = &mut self.nodes else {
-            return;
-        };
-        let journal = &self.owner.journal;
-        let free_space = journal.disk_space().map(|space| steps_of(space.usable));
-        if let Some(free_space) =
-            free_space.filter(|free_space| should_report(nodes.storage.free_space, *free_space))
-        {
-            nodes.storage.free_space = free_space;
-            self.turn.send(ShardId::ZERO, Message::Room(free_space));
-        }
-        let pulse = JournalSample::of(journal, nodes.replicator.is_behind(journal.written()));
-        let before = nodes.storage.health.fault();
-        nodes.storage.health.tick(pulse, now);
-        let after = nodes.storage.health.fault();
-        match after {
-            _ if before == after => return,
-            Some(ailment) => thalweg_base::error!(
-                shard = %self.id,
-                ?ailment,
-                "this shard's storage is offline: its partitions move to leaders with healthy \
-                 disks"
-            ),
-            None => thalweg_base::info!(
-                shard = %self.id,
-                "this shard's storage is back online: its replicas are catching up"
-            ),
-        }
-        let is_offline = after.is_some();
-        self.turn
-            .send(ShardId::ZERO, Message::Troubled { is_so: is_offline });
     }
 
     /// Records on shard 0 that a shard's storage went offline or recovered.
@@ -139,30 +145,14 @@ impl Shard {
         }
     }
 
-    /// Returns the free space of this node's fullest disk, if it is low.
-    pub(super) fn min_free_space(&self) -> Option<u8> {
-        let nodes = self.nodes.iter();
-        nodes
-            .flat_map(|nodes| nodes.storage.shard_space.values())
-            .min()
-            .copied()
-    }
-
-    /// Returns the shards of this node whose storage is offline.
-    pub(super) fn offline_shards(&self) -> Vec<ShardId> {
-        let nodes = self.nodes.iter();
-        let all = nodes.flat_map(|nodes| &nodes.storage.offline);
-        all.copied().collect()
-    }
-
     /// Re-registers this node until the metadata has its current offline shards, free space,
     /// listeners and supported metadata version. Runs on shard 0.
     pub(super) fn update_registration(&mut self) {
         let now = self.turn.now.ticks;
-        let report = (self.offline_shards(), self.min_free_space());
-        let Some(config) = self.nodes.as_ref().map(|it| it.peers.config().clone()) else {
+        let Some(nodes) = &self.nodes else {
             return;
         };
+        let (report, config) = (nodes.storage.report(), nodes.peers.config().clone());
         let known = self.metadata.known();
         let member = known.and_then(|known| known.member(self.config.node));
         let member = member.map(|member| {

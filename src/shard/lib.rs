@@ -23,7 +23,7 @@
 //! Invariant: a reply is sent only after the journal has flushed what it acknowledges (or written
 //! it, for topics with relaxed `flush.messages`). For a replicated partition and acks=all, this
 //! holds for every replica in the ISR. Start reading at `machine`, then `route`, then `api`. Peer
-//! traffic enters through `cluster`.
+//! traffic is defined in `peer_protocol` and enters through `cluster`.
 
 pub mod machine;
 
@@ -40,6 +40,7 @@ mod connection;
 
 mod clients;
 
+mod peer_protocol;
 mod peers;
 
 mod partitions;

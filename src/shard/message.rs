@@ -16,6 +16,7 @@ use crate::connection::client_library::Library;
 use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
+use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use thalweg_base::{ByteCount, NodeId, ShardId, Ticks};
 use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid};
 use thalweg_groups::{GroupRequest, GroupResponse};
@@ -30,7 +31,7 @@ use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
 
 use super::timers::Token;
-pub use super::txn_message::{PeerReply, TransactionOf, TxnMessage, Verification};
+pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
 /// The index of a partition among all partitions of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -182,6 +183,14 @@ pub enum Message {
     Txn(TxnMessage),
     /// A share group message.
     Share(ShareMessage),
+    /// A request that shard 0 relays to a node that lacks the sender's shard, or its response.
+    Relay((Token, PartIndex), Box<RelayMessage>),
+}
+
+#[derive(Debug)]
+pub enum RelayMessage {
+    Request(NodeId, PeerRequest),
+    Response(PeerResponse),
 }
 
 #[derive(Debug)]
@@ -233,15 +242,6 @@ pub enum ShareMessage {
     WriteDeadLetters {
         token: Token,
         letters: Box<DeadLetterBatch>,
-    },
-    /// Relays a request through shard 0 to a node that lacks the sender's shard. `Response` follows.
-    Relay {
-        token: Token,
-        place: PartIndex,
-        to: NodeId,
-        frame: Bytes,
-        /// The response to use if the node is unreachable.
-        refusal: Box<shares::ShareResponse>,
     },
 }
 

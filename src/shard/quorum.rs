@@ -10,8 +10,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use thalweg_admin::InForce;
 use thalweg_admin::replicas::{PlacementContext, count};
 use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
@@ -24,7 +22,7 @@ use thalweg_cluster::{
 };
 use thalweg_log::Overrides;
 
-use super::cluster::{ClusterState, JOINED};
+use super::cluster::ClusterState;
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::controller::Controller;
@@ -66,12 +64,8 @@ impl Shard {
         if let Some(quorum) = controller.quorum() {
             let cluster = quorum.metadata().cluster_id();
             // Metadata without quorum entries comes from an interrupted snapshot transfer.
-            let is_in = !cluster.is_empty() && quorum.last() > 0;
-            if is_in && nodes.peers.cluster != cluster {
-                nodes.peers.cluster = cluster.to_owned();
-                nodes.peers.has_quorum = true;
-                let now = self.turn.now.ticks;
-                nodes.peers.send_to_all(&Bytes::from_static(&[JOINED]), now);
+            if !cluster.is_empty() && quorum.last() > 0 {
+                nodes.peers.join_cluster(cluster, self.turn.now.ticks);
             }
             quorum.tick();
         }
@@ -104,10 +98,7 @@ impl Shard {
             return false;
         };
         let known = quorum.metadata();
-        let can_lead = |node: &NodeId| {
-            let contact = nodes.peers.contact(*node);
-            known.is_live(*node) && contact.is_some_and(|it| it.link.is_some())
-        };
+        let can_lead = |node: &NodeId| known.is_live(*node) && nodes.peers.is_linked(*node);
         let voters = quorum.voters().voters.iter().copied().filter(can_lead);
         let successor = voters.max_by_key(|node| (quorum.match_index(*node), Reverse(*node)));
         if let Some(successor) = successor {

@@ -47,7 +47,6 @@ impl Shard {
             Message::Compacted(worked) => self.owner.compacted(*worked),
             Message::Migrate(migrating) => self.clients.connection_migrated(*migrating),
             Message::MigratePeer(peer) => self.peer_migrated(*peer),
-
             Message::Produce {
                 token,
                 connection: client,
@@ -55,10 +54,7 @@ impl Shard {
                 wait,
             } => (self.owner).produce((from, client), token, parts, wait, turn),
             Message::Produced { token, parts } => self.on_produced(token, parts),
-            Message::Fetch {
-                token,
-                ask: request,
-            } => self.owner.fetch(from, token, request, &mut turn.outbox),
+            Message::Fetch { token, ask } => self.owner.fetch(from, token, ask, &mut turn.outbox),
             Message::Fetched {
                 token,
                 parts,
@@ -68,11 +64,7 @@ impl Shard {
             Message::Unwatch { token } => self.owner.unwatch(from, token),
             Message::Changed { session, streams } => self.session_changed(from, session, streams),
             Message::EndWatch { session, stream } => self.owner.end_watch(from, session, stream),
-
-            Message::Query {
-                token,
-                ask: request,
-            } => self.owner.query((from, token), request, turn),
+            Message::Query { token, ask } => self.owner.query((from, token), ask, turn),
             Message::Queried { token, parts } => self.on_queried(token, parts),
             Message::Group {
                 token,
@@ -86,6 +78,7 @@ impl Shard {
                 place,
                 answer: response,
             } => self.on_group_response(token, place, *response),
+            Message::Relay(id, message) => self.on_relay(from, id, *message),
             Message::Txn(message) => self.deliver_txn_message(from, message),
             Message::Share(message) => self.deliver_share_message(from, message),
         }
@@ -143,13 +136,6 @@ impl Shard {
             ShareMessage::WriteDeadLetters { token, letters } => {
                 self.write_dead_letters(token, &letters)
             }
-            ShareMessage::Relay {
-                token,
-                place,
-                to,
-                frame,
-                refusal,
-            } => self.relay_share_frame((from, token, place), to, &frame, *refusal),
         }
     }
 
@@ -172,8 +158,6 @@ impl Shard {
                 request,
                 newest,
             } => self.verify_txn_partition(token, *request, newest),
-            TxnMessage::Relay { token, to, frame } => self.relay_request((from, token), to, &frame),
-            TxnMessage::Relayed { token, reply } => self.on_txn_peer_reply(token, reply),
             TxnMessage::WriteMarker { token, marker } => self.send_txn_marker(token, &marker),
         }
     }

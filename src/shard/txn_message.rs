@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use thalweg_base::NodeId;
 use thalweg_journal::StreamId;
 use thalweg_log::LeaderEpoch;
 use thalweg_txn as txn;
@@ -41,26 +38,6 @@ pub enum TxnMessage {
         token: Token,
         marker: Box<txn::TxnMarker>,
     },
-    /// Relays a request through shard 0 to a node that lacks the sender's shard.
-    Relay {
-        token: Token,
-        to: NodeId,
-        frame: Bytes,
-    },
-    /// The response to `Relay`.
-    Relayed { token: Token, reply: PeerReply },
-}
-
-/// The outcome of a request to another node.
-#[derive(Clone, Copy, Debug)]
-pub enum PeerReply {
-    Marked {
-        is_done: bool,
-    },
-    /// The verification result, encoded by `Doubt::encode`.
-    Verified(u8),
-    /// There was no link, or it was lost before the response.
-    Unreachable,
 }
 
 /// The information that a transaction coordinator needs to verify a batch.

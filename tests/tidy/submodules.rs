@@ -42,7 +42,8 @@ const LAYERED: &[Layered] = &[
         submodules: &[
             ("config", ""),
             ("connection", "config"),
-            ("peers", "config connection message turn"),
+            ("peer_protocol", "message"),
+            ("peers", "config connection peer_protocol message turn"),
             ("workarounds", "config connection message machine"),
             ("clients", "config connection workarounds message turn"),
             ("partitions", "message turn"),
@@ -56,7 +57,7 @@ const LAYERED: &[Layered] = &[
             (
                 "api",
                 "config connection workarounds message turn clients partitions metadata \
-                 coordinator machine",
+                 coordinator peer_protocol machine",
             ),
         ],
     },

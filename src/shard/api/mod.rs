@@ -33,6 +33,7 @@ mod long_work;
 mod metadata;
 mod metrics;
 mod offload;
+mod peer_requests;
 pub mod produce;
 mod queries;
 mod quotas;

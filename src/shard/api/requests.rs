@@ -13,7 +13,7 @@ use super::metadata::held::HeldMetadata;
 use super::metrics::RequestMetrics;
 use super::produce::call::ProduceCall;
 use super::produce::conversions::WaitingConversions;
-use super::shares::links::ShareLinks;
+use super::shares::dead_letters::DeadLetterWrites;
 
 #[derive(Debug)]
 pub struct Requests {
@@ -32,8 +32,7 @@ pub struct Requests {
     pub held_metadata: Vec<HeldMetadata>,
     /// Connections that are closed so that their clients send a Metadata request.
     pub disconnects: Disconnects,
-    /// In-flight share group requests between nodes.
-    pub share_links: ShareLinks,
+    pub dead_letters: DeadLetterWrites,
     pub producer_ids: ProducerIds,
     pub metadata_cache: MetadataCache,
     pub metrics: RequestMetrics,
@@ -51,7 +50,7 @@ impl Requests {
             refusals: Vec::new(),
             held_metadata: Vec::new(),
             disconnects: Disconnects::default(),
-            share_links: ShareLinks::default(),
+            dead_letters: DeadLetterWrites::default(),
             producer_ids: ProducerIds::default(),
             metadata_cache: MetadataCache::default(),
             metrics: RequestMetrics::default(),

@@ -9,7 +9,6 @@
 
 pub mod client_library;
 pub mod inbound;
-pub mod peer_frames;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;

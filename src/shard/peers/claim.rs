@@ -10,15 +10,11 @@ use bytes::Bytes;
 use super::connection::Stage;
 use super::handshake::Hello;
 use super::{LinkEvent, Peers};
-use crate::connection::peer_frames::PeerFrameType;
+use crate::peer_protocol::kind::DUPLICATE_NODE;
 use thalweg_base::liveness::{LINK_SILENCE_MAX, REJECTED_MAX, REJECTION_GAP};
 use thalweg_base::plant::is_planted;
 use thalweg_base::{NodeId, Ticks};
 use thalweg_runtime::ConnectionId;
-
-/// The frame type that rejects a duplicate process. Older versions treat it as malformed and
-/// redial.
-pub(super) const DUPLICATE_NODE: u8 = PeerFrameType::DuplicateNode as u8;
 
 /// A peer's current incarnation, used to reject a second process with the same node id.
 #[derive(Debug, Default)]

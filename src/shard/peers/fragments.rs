@@ -1,10 +1,11 @@
 //! Frames above `LINK_FRAME_BYTES_MAX`, such as a snapshot of very large metadata, travel as
-//! consecutive fragments. A fragment is `First::Fragment`, a byte that is 1 in the last fragment
+//! consecutive fragments. A fragment is `kind::FRAGMENT`, a byte that is 1 in the last fragment
 //! and 0 in the others, and the next bytes of the frame.
 
 use bytes::Bytes;
 
-use crate::connection::peer_frames::PeerFrameType;
+use crate::peer_protocol::codec::MalformedFrame;
+use crate::peer_protocol::kind::FRAGMENT;
 use thalweg_base::limits::LINK_MESSAGE_BYTES_MAX;
 use thalweg_base::{ByteCount, limits};
 
@@ -15,7 +16,6 @@ pub const LINK_FRAME_BYTES_MAX: ByteCount = if cfg!(test) {
     limits::LINK_FRAME_BYTES_MAX
 };
 
-pub(super) const FRAGMENT: u8 = PeerFrameType::Fragment as u8;
 const HEADER_BYTES: usize = 2;
 
 /// Splits a frame into fragments of at most `bytes_max` bytes, without copying.
@@ -38,22 +38,19 @@ pub(super) fn split(frame: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {
     fragments
 }
 
-/// A fragment without a valid header, or one that makes its frame exceed the limit.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct MalformedFragment;
-
 /// The fragments that have arrived of one frame.
 #[derive(Debug, Default)]
 pub(super) struct Reassembly(Vec<u8>);
 
 impl Reassembly {
-    /// Adds a fragment, and returns the frame if that was its last one.
-    pub fn add(&mut self, fragment: &[u8]) -> Result<Option<Bytes>, MalformedFragment> {
+    /// Adds a fragment, and returns the frame if that was its last one. Fails if the header is
+    /// invalid or the frame exceeds the limit.
+    pub fn add(&mut self, fragment: &[u8]) -> Result<Option<Bytes>, MalformedFrame> {
         let Some((&[FRAGMENT, last @ (0 | 1)], bytes)) = fragment.split_first_chunk() else {
-            return Err(MalformedFragment);
+            return Err(MalformedFrame);
         };
         if self.0.len() + bytes.len() > LINK_MESSAGE_BYTES_MAX.as_usize() {
-            return Err(MalformedFragment);
+            return Err(MalformedFrame);
         }
         self.0.extend_from_slice(bytes);
         Ok((last == 1).then(|| std::mem::take(&mut self.0).into()))
@@ -85,7 +82,7 @@ mod tests {
     #[test]
     fn a_fragment_without_a_valid_header_is_malformed() {
         for fragment in [&[FRAGMENT][..], &[FRAGMENT, 2, 7], &[1, 1, 7]] {
-            assert_eq!(Reassembly::default().add(fragment), Err(MalformedFragment));
+            assert_eq!(Reassembly::default().add(fragment), Err(MalformedFrame));
         }
     }
 }

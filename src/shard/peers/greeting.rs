@@ -250,7 +250,7 @@ impl Peers {
         };
         self.set_stage(id, Stage::Up(remote.from));
         for frame in frames {
-            self.send_to(remote.from, frame, now);
+            self.send_frame(remote.from, frame, now);
         }
     }
 }

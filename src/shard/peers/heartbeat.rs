@@ -4,13 +4,11 @@ use bytes::Bytes;
 
 use super::Peers;
 use super::connection::Role;
-use crate::connection::peer_frames::PeerFrameType;
+use crate::peer_protocol::kind::HEARTBEAT;
 use thalweg_base::liveness::{FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
-/// A heartbeat, sent on every connection. The version of the sender's metadata follows.
-pub(super) const HEARTBEAT: u8 = PeerFrameType::Heartbeat as u8;
 /// The optional suffix of a heartbeat, followed by a timestamp. A ping carries the sender's time,
 /// and the response echoes it.
 const PING: u8 = 0;
@@ -79,7 +77,7 @@ impl Peers {
     /// is cut off from the quorum leader thus learns that it is behind.
     pub fn note_version(&mut self, version: u64, now: Ticks) {
         if std::mem::replace(&mut self.version, version) != version && self.shard == ShardId::ZERO {
-            self.send_to_all(&self.heartbeat().into(), now);
+            self.send_to_all(&[self.heartbeat().into()], now);
         }
     }
 
@@ -100,7 +98,7 @@ impl Peers {
     /// Pings every peer. Each response sets `Contact::alive_at` to `now`.
     pub fn ping_all(&mut self, now: Ticks) {
         let ping = self.ping(PING, &now.0.to_be_bytes());
-        self.send_to_all(&ping, now);
+        self.send_to_all(&[ping], now);
     }
 
     /// Handles a heartbeat without its first byte. One from a records connection may be older than

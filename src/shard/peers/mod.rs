@@ -2,7 +2,7 @@
 //!
 //! Knows: dialling, the handshake, frames, the last contact with each node.
 //! Must not know: what a frame means, clients, `Shard`.
-//! May use: `config`, `connection`, `message`, `turn`, `timers`.
+//! May use: `config`, `connection`, `peer_protocol`, `message`, `turn`, `timers`.
 //!
 //! The node with the lower id dials. The other dials only after a link is lost, to probe whether
 //! the process is still running.
@@ -38,8 +38,9 @@ use bytes::Bytes;
 
 use crate::config::cluster::ClusterConfig;
 use crate::connection::inbound::NextFrame;
-use crate::connection::peer_frames::is_control;
 use crate::message::Message;
+use crate::peer_protocol::codec::PeerMessage;
+use crate::peer_protocol::kind::{DUPLICATE_NODE, FRAGMENT, HEARTBEAT, is_control};
 use crate::timers::Timer;
 use crate::turn::Turn;
 use thalweg_base::liveness::{HANDSHAKE_TIMEOUT, REDIAL_WAIT_MAX, REDIAL_WAIT_MIN};
@@ -47,13 +48,11 @@ use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
 use thalweg_runtime::event::Receive;
 use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
 
-use claim::{DUPLICATE_NODE, DuplicateRejection};
+use claim::DuplicateRejection;
 use connection::{PeerConnection, Role, Stage};
 use contact::Contact;
 use dial_failures::DialFailures;
-use fragments::FRAGMENT;
 use handshake::{Purpose, invalid_hello_reason};
-use heartbeat::HEARTBEAT;
 use migration::Migrations;
 
 const WARNING_INTERVAL: Span = Span::seconds(60);
@@ -156,6 +155,10 @@ impl Peers {
     /// Returns a peer's state, or `None` for an unknown node or this one.
     pub fn contact(&self, node: NodeId) -> Option<&Contact> {
         self.contacts.get(&node)
+    }
+
+    pub fn is_linked(&self, node: NodeId) -> bool {
+        self.contact(node).is_some_and(|it| it.link.is_some())
     }
 
     /// Returns whether `port` is the port for peer connections.
@@ -403,16 +406,31 @@ impl Peers {
         }
     }
 
-    pub fn send_to_all(&mut self, frame: &Bytes, now: Ticks) {
+    /// Records that this node has the metadata of `cluster`, and announces it if that is new.
+    pub fn join_cluster(&mut self, cluster: &str, now: Ticks) {
+        if self.cluster != cluster {
+            self.cluster = cluster.to_owned();
+            self.has_quorum = true;
+            self.send_to_all(&PeerMessage::Joined.encode(), now);
+        }
+    }
+
+    /// Sends a message to a node, if there is a link.
+    #[inline]
+    pub fn send_to(&mut self, node: NodeId, message: PeerMessage, now: Ticks) {
+        self.send_frame(node, message.encode(), now);
+    }
+
+    fn send_to_all(&mut self, frame: &[Bytes], now: Ticks) {
         let nodes: Vec<NodeId> = self.contacts.keys().copied().collect();
         for node in nodes {
-            self.send_to(node, vec![frame.clone()], now);
+            self.send_frame(node, frame.to_vec(), now);
         }
     }
 
     /// Sends a frame of any size to a node, if there is a link. Control frames (`is_control`) keep
     /// their order among themselves, and so do all other frames.
-    pub fn send_to(&mut self, node: NodeId, pieces: Vec<Bytes>, now: Ticks) {
+    fn send_frame(&mut self, node: NodeId, pieces: Vec<Bytes>, now: Ticks) {
         let Some(link) = self.contacts.get(&node).and_then(|contact| contact.link) else {
             return;
         };

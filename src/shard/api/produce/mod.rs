@@ -6,7 +6,6 @@
 
 pub mod call;
 pub mod conversions;
-pub mod forwarded;
 
 use std::collections::VecDeque;
 

@@ -4,22 +4,22 @@
 //! letters are dropped with a warning in the same cases as in Kafka. Failed writes are retried
 //! until they succeed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::machine::Shard;
 use crate::message::{DeadLetterBatch, Message, PartIndex, ProducePart};
+use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
-use thalweg_base::{Quoted, Span};
+use thalweg_base::{LogThrottle, Quoted, Span};
 use thalweg_cluster::{Command, PartitionLocation, Topic, Uuid, check_topic_name};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
 use thalweg_shares::{Cause, ShareError, ShareResponse};
 use thalweg_wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
-
-use super::links::DEAD_LETTERS;
 
 /// The topic config that allows a topic to receive dead letters.
 const DLQ_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -28,6 +28,15 @@ const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
 /// The minimum interval between warnings about one group's dropped dead letters.
 const WARNING_INTERVAL: Span = Span::seconds(60);
+
+/// The state of one shard's dead-letter writes.
+#[derive(Debug, Default)]
+pub struct DeadLetterWrites {
+    /// The appends in flight to partitions that this node leads.
+    appending: BTreeSet<Token>,
+    /// The per-group throttle for warnings about dropped dead letters.
+    warnings: BTreeMap<Arc<str>, LogThrottle>,
+}
 
 /// The dead-letter partition and its maximum batch size.
 struct DlqTarget {
@@ -136,20 +145,20 @@ impl Shard {
         if self.metadata.is_led_here(target.place) {
             return self.append_dlq_batch(token, target.place, batch);
         }
-        let known = self.metadata.known();
-        let leader = known.and_then(|known| known.leader_of(target.place));
-        let mut frame = vec![DEAD_LETTERS];
-        frame.put_u64(token.0);
-        frame.put_u32(0);
-        frame.put_u128(target.topic.as_u128());
-        frame.put_u32(target.place.partition);
-        frame.put_slice(&batch);
-        let refusal = ShareResponse::Done(Err(ShareError::NotAvailable));
-        let leader = leader.map(|(leader, _)| leader);
-        self.send_share_frame(leader, (token, PartIndex(0)), Some(frame.into()), refusal);
+        let request = PeerRequest::DeadLetters {
+            topic: target.topic,
+            partition: target.place.partition,
+            batch,
+        };
+        self.send_to_leader(target.place, (token, PartIndex(0)), request);
     }
 
-    fn append_dlq_batch(&mut self, token: Token, place: PartitionLocation, batch: Bytes) {
+    pub(crate) fn append_dlq_batch(
+        &mut self,
+        token: Token,
+        place: PartitionLocation,
+        batch: Bytes,
+    ) {
         let Ok(batch) = CheckedBatch::of_broker(batch) else {
             let refused = ShareResponse::Done(Err(ShareError::NotAvailable));
             return self.on_share_response(token, PartIndex(0), refused);
@@ -160,32 +169,14 @@ impl Shard {
             batch,
             unverified: None,
         };
-        self.requests.share_links.letters.insert(token);
+        self.requests.dead_letters.appending.insert(token);
         let message = Message::internal_produce(token, vec![part]);
         self.turn.send(place.shard, message);
     }
 
-    /// Appends a dead-letter batch from a peer. Returns `None` if the frame body is malformed.
-    pub(super) fn on_peer_dlq_batch(&mut self, token: Token, mut frame: &[u8]) -> Option<()> {
-        let topic = Uuid::from_u128(frame.try_get_u128().ok()?);
-        let partition = frame.try_get_u32().ok()?;
-        let known = self.metadata.known();
-        let topic = known.and_then(|known| known.topic_by_id(topic));
-        let place = topic.and_then(|topic| topic.partition(partition));
-        match place.filter(|place| self.metadata.is_led_here(*place)) {
-            Some(place) => self.append_dlq_batch(token, place, Bytes::copy_from_slice(frame)),
-            // The two nodes' metadata disagree about the leader.
-            None => {
-                let refused = ShareResponse::Done(Err(ShareError::NotAvailable));
-                self.on_share_response(token, PartIndex(0), refused);
-            }
-        }
-        Some(())
-    }
-
     /// Completes a dead-letter append. Returns false if `token` belongs to another operation.
     pub(crate) fn on_dlq_appended(&mut self, token: Token, result: Result<(), LogError>) -> bool {
-        if !self.requests.share_links.letters.remove(&token) {
+        if !self.requests.dead_letters.appending.remove(&token) {
             return false;
         }
         let result = match result {
@@ -202,7 +193,7 @@ impl Shard {
 
     fn warn_dlq_dropped(&mut self, group: &Arc<str>, reason: &str) {
         let now = self.turn.now.ticks;
-        let warnings = &mut self.requests.share_links.warnings;
+        let warnings = &mut self.requests.dead_letters.warnings;
         let throttle = warnings.entry(group.clone()).or_default();
         if throttle.allow(now, WARNING_INTERVAL) {
             let group = Quoted(group);

@@ -217,7 +217,7 @@ impl Shard {
         token
     }
 
-    pub(super) fn on_share_group_response(
+    pub(crate) fn on_share_group_response(
         &mut self,
         token: Token,
         place: PartIndex,

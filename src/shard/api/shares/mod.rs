@@ -2,13 +2,13 @@
 //! ShareAcknowledge. `groups`, `offsets` and `listing` handle membership and administration,
 //! `dead_letters` writes the dead-letter topic, and `links` routes to remote coordinators.
 
+pub mod dead_letters;
 pub mod fetch;
 pub mod groups;
-pub mod links;
 
 mod acks;
 mod claims;
-mod dead_letters;
+mod links;
 mod listing;
 mod offsets;
 mod responses;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext, ShareMessage};
+use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{END_OFFSETS_VERSION, PartitionLocation, Uuid};
@@ -21,7 +22,6 @@ use thalweg_wire::shares::{
 
 use super::by_topic;
 use super::groups::{PendingLag, ReplyKind};
-use super::links::{END_OFFSETS, encode};
 
 /// The first version that reports the lag.
 const LAGS_SINCE: i16 = 1;
@@ -198,16 +198,14 @@ impl Shard {
         let known = self.metadata.known();
         let is_supported =
             known.is_some_and(|known| known.metadata_version() >= END_OFFSETS_VERSION);
-        let frame = if is_supported {
-            encode(END_OFFSETS, at.0, at.1, &places)
-        } else {
-            None
-        };
-        self.send_share_frame(Some(leader), at, frame, ShareResponse::Ends(Vec::new()));
+        if !is_supported {
+            return self.on_share_response(at.0, at.1, ShareResponse::Ends(Vec::new()));
+        }
+        self.send_to_peer(leader, at, PeerRequest::EndOffsets(places.to_vec()));
     }
 
     /// Requests end offsets from a local shard. The result goes to `on_share_response`.
-    pub(super) fn query_local_end_offsets(
+    pub(crate) fn query_local_end_offsets(
         &mut self,
         (token, place): (Token, PartIndex),
         places: &[request::TopicIdPartition],

@@ -5,9 +5,8 @@
 //! Transaction markers are written by `Shard::write_txn_marker` in `links`.
 
 mod add_partitions;
-pub mod links;
+mod links;
 pub mod markers;
-pub mod relay;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

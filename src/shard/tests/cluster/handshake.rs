@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::{ClientSocket, Cluster, NODES, PEER_PORT};
-use crate::connection::peer_frames::PeerFrameType;
+use crate::peer_protocol::kind::{FRAGMENT, HEARTBEAT, RAFT};
 use crate::peers::handshake::{Hello, is_proven, prove};
 use thalweg_base::limits::GREETING_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, Span};
@@ -171,15 +171,9 @@ fn a_node_of_the_last_release_gets_heartbeats_and_replication_on_its_one_connect
 
     let frames = std::iter::from_fn(|| cluster.take_frame(end));
     let kinds: Vec<u8> = frames.map(|frame| frame[0]).collect();
-    assert!(
-        kinds.contains(&(PeerFrameType::Heartbeat as u8)),
-        "{kinds:?}"
-    );
-    assert!(kinds.iter().any(|kind| *kind < PeerFrameType::Raft as u8));
-    assert!(
-        !kinds.contains(&(PeerFrameType::Fragment as u8)),
-        "{kinds:?}"
-    );
+    assert!(kinds.contains(&HEARTBEAT), "{kinds:?}");
+    assert!(kinds.iter().any(|kind| *kind < RAFT));
+    assert!(!kinds.contains(&FRAGMENT), "{kinds:?}");
 }
 
 #[test]

@@ -1,0 +1,162 @@
+//! Sends requests to other nodes, handles theirs, and routes each response to its requester.
+//!
+//! A shard has links only to the shards of its own number. If the other node has fewer shards, the
+//! request is relayed by shard 0, which every node has.
+
+use super::calls::Call;
+use crate::machine::Shard;
+use crate::message::{Message, RelayMessage};
+use crate::partitions::unverified::VerificationError;
+use crate::peer_protocol::codec::{PeerMessage, RequestId};
+use crate::peer_protocol::pending::Requester;
+use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::PartitionLocation;
+use thalweg_shares::{SHARES_TOPIC, ShareError, ShareResponse};
+use thalweg_txn::TRANSACTIONS_TOPIC;
+
+impl Shard {
+    /// Sends a request to the node that leads a partition. `complete_request` always follows.
+    pub(super) fn send_to_leader(
+        &mut self,
+        of: PartitionLocation,
+        id: RequestId,
+        request: PeerRequest,
+    ) {
+        match self.metadata.known().and_then(|known| known.leader_of(of)) {
+            Some((leader, _)) => self.send_to_peer(leader, id, request),
+            None => self.complete_request(id, refusal_of(&request)),
+        }
+    }
+
+    /// Sends a request to another node. `complete_request` always follows.
+    pub(super) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
+        let lacks_shard = self.metadata.known().is_some_and(|known| {
+            let mut nodes = known.nodes();
+            nodes.any(|(node, shards)| node == to && !shards.contains(&self.id))
+        });
+        if self.id != ShardId::ZERO && lacks_shard {
+            let message = Box::new(RelayMessage::Request(to, request));
+            return self.turn.send(ShardId::ZERO, Message::Relay(id, message));
+        }
+        let (refusal, now) = (refusal_of(&request), self.turn.now.ticks);
+        let Some(nodes) = self.nodes.as_mut().filter(|it| it.peers.is_linked(to)) else {
+            return self.complete_request(id, refusal);
+        };
+        nodes.pending.on_sent(id, to, refusal);
+        nodes
+            .peers
+            .send_to(to, PeerMessage::Request(id, request), now);
+    }
+
+    /// Relays another shard's request on shard 0, or takes the response from there.
+    pub(crate) fn on_relay(&mut self, from: ShardId, id: RequestId, message: RelayMessage) {
+        match message {
+            RelayMessage::Request(to, request) => {
+                let token = self.turn.next_token();
+                if let Some(nodes) = &mut self.nodes {
+                    nodes
+                        .pending
+                        .on_received(token, Requester::Relayed(from, id.0));
+                }
+                self.send_to_peer(to, (token, id.1), request);
+            }
+            RelayMessage::Response(response) => self.complete_request(id, response),
+        }
+    }
+
+    /// Passes a peer's request, under its local id, to the partition or coordinator that it names.
+    pub(crate) fn on_peer_request(&mut self, id: RequestId, request: PeerRequest) {
+        let (known, refusal) = (self.metadata.known(), refusal_of(&request));
+        let is_led = |at: &PartitionLocation| self.metadata.is_led_here(*at);
+        match request {
+            PeerRequest::WriteMarker {
+                topic,
+                partition,
+                marker,
+            } => {
+                let at = known.and_then(|known| known.partition(&topic, partition));
+                if let Some(at) = at.filter(is_led) {
+                    return self.write_txn_marker(id.0, at, marker);
+                }
+            }
+            PeerRequest::Verify { request, newest } => {
+                let key = request.id().map_or("", |id| id);
+                if let Ok(coordinator) = self.local_coordinator(TRANSACTIONS_TOPIC, key) {
+                    return self.send_to_txn_coordinator(id, coordinator, request, newest);
+                }
+            }
+            PeerRequest::Share(request) => {
+                let key = request.group().map_or("", |group| group);
+                if let Some(at) = self.coordinator_partition(SHARES_TOPIC, key).filter(is_led) {
+                    return self.send_to_share_coordinator(id, (at.shard, at.partition), request);
+                }
+            }
+            PeerRequest::DeadLetters {
+                topic,
+                partition,
+                batch,
+            } => {
+                let at = known.and_then(|known| known.topic_by_id(topic)?.partition(partition));
+                if let Some(at) = at.filter(is_led) {
+                    return self.append_dlq_batch(id.0, at, batch);
+                }
+            }
+            PeerRequest::EndOffsets(of) => return self.query_local_end_offsets(id, &of),
+        }
+        // The two nodes' metadata disagree about the leader.
+        self.complete_request(id, refusal);
+    }
+
+    /// Routes a response to its requester: another node, another shard, or a part of this shard.
+    /// A response that nothing waits for is dropped.
+    pub(crate) fn complete_request(&mut self, (token, part): RequestId, response: PeerResponse) {
+        let turn = &mut self.turn;
+        if let Some(nodes) = &mut self.nodes
+            && let Some(requester) = nodes.pending.take_requester(token)
+        {
+            return match requester {
+                Requester::Peer(node, token) => {
+                    let message = PeerMessage::Response((token, part), response);
+                    nodes.peers.send_to(node, message, turn.now.ticks)
+                }
+                Requester::Relayed(shard, token) => {
+                    let message = Box::new(RelayMessage::Response(response));
+                    turn.send(shard, Message::Relay((token, part), message))
+                }
+            };
+        }
+        match response {
+            PeerResponse::MarkerWritten { is_done } => {
+                self.transactions.on_marker_result(token, is_done, turn);
+            }
+            PeerResponse::Verified(code) => {
+                let result = VerificationError::decode(code);
+                self.owner.verified(token, result, turn);
+            }
+            PeerResponse::Share(response) => {
+                if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
+                    return self.on_share_group_response(token, part, response);
+                }
+                self.share_partitions
+                    .on_response(token, response, &self.owner, turn);
+            }
+        }
+    }
+}
+
+/// Returns the response for a request that does not reach the leader.
+fn refusal_of(request: &PeerRequest) -> PeerResponse {
+    let unavailable = ShareError::NotAvailable;
+    match request {
+        PeerRequest::WriteMarker { .. } => PeerResponse::MarkerWritten { is_done: false },
+        PeerRequest::Verify { .. } => PeerResponse::Verified(VerificationError::encode(Err(
+            VerificationError::Unavailable,
+        ))),
+        PeerRequest::Share(request) => PeerResponse::Share(request.refused(unavailable)),
+        PeerRequest::DeadLetters { .. } => {
+            PeerResponse::Share(ShareResponse::Done(Err(unavailable)))
+        }
+        PeerRequest::EndOffsets(_) => PeerResponse::Share(ShareResponse::Ends(Vec::new())),
+    }
+}

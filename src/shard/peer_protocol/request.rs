@@ -1,0 +1,48 @@
+//! The requests that transactions and share groups send to other nodes, and their responses.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use thalweg_cluster::Uuid;
+use thalweg_journal::StreamId;
+use thalweg_shares::request::TopicIdPartition;
+use thalweg_shares::{ShareRequest, ShareResponse};
+use thalweg_txn::TxnRequest;
+use thalweg_wire::batch::Marker;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerRequest {
+    /// To a partition leader: appends a transaction marker (Kafka's WriteTxnMarkers).
+    WriteMarker {
+        topic: Arc<str>,
+        partition: u32,
+        marker: Marker,
+    },
+    /// To a transaction coordinator: a `TxnRequest::Verify` or `TxnRequest::Add` (KIP-890).
+    /// `newest` is the most recently created of its partitions, from `REPAIR_VERSION` on.
+    Verify {
+        request: TxnRequest,
+        newest: Option<StreamId>,
+    },
+    /// To a share coordinator.
+    Share(ShareRequest),
+    /// To a partition leader: appends a batch to a dead-letter topic (KIP-1191).
+    DeadLetters {
+        topic: Uuid,
+        partition: u32,
+        batch: Bytes,
+    },
+    /// To a partition leader: returns the end offsets of partitions of one shard.
+    EndOffsets(Vec<TopicIdPartition>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerResponse {
+    /// The response to `WriteMarker`. The coordinator sends the marker again unless `is_done`.
+    MarkerWritten { is_done: bool },
+    /// The response to `Verify`, encoded by `VerificationError::encode`.
+    Verified(u8),
+    /// The response to `Share`, `DeadLetters` and `EndOffsets`.
+    Share(ShareResponse),
+}

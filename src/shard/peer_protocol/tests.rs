@@ -1,0 +1,148 @@
+//! Pins the bytes between nodes, on which rolling upgrades depend.
+
+use bytes::Bytes;
+
+use super::codec::{MalformedFrame, PeerMessage, RequestId};
+use super::kind;
+use super::pending::{PendingRequests, Requester};
+use super::request::{PeerRequest, PeerResponse};
+use crate::message::PartIndex;
+use crate::timers::Token;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::{SetId, Uuid};
+use thalweg_journal::{Sequence, StreamId};
+use thalweg_log::LeaderEpoch;
+use thalweg_replication::Frame;
+use thalweg_shares::{ShareRequest, ShareResponse};
+use thalweg_txn::{Producer, TxnRequest};
+use thalweg_wire::batch::Marker;
+
+const TXN_ID: RequestId = (Token(5), PartIndex(0));
+const SHARE_ID: RequestId = (Token(5), PartIndex(3));
+const TOKEN: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 5];
+const THREE: &[u8] = &[0, 0, 0, 3];
+const PRODUCER: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 9, 0, 2];
+
+/// Checks both directions, and that the frame is malformed if it is cut to less than `length_min`.
+#[track_caller]
+fn check(message: PeerMessage, pieces: &[&[u8]], length_min: usize) {
+    let frame = Bytes::from(pieces.concat());
+    assert_eq!(message.clone().encode().concat(), frame);
+    assert_eq!(PeerMessage::decode(&frame), Ok(message));
+    for length in 0..length_min {
+        let decoded = PeerMessage::decode(&frame.slice(..length));
+        assert_eq!(decoded, Err(MalformedFrame), "{length}");
+    }
+}
+
+#[test]
+fn transaction_frames_keep_their_bytes() {
+    let marker = Marker {
+        producer_id: 9,
+        producer_epoch: 2,
+        commits: true,
+        coordinator_epoch: 7,
+    };
+    let write = PeerRequest::WriteMarker {
+        topic: "topic".into(),
+        partition: 3,
+        marker,
+    };
+    let bytes = [&[67], TOKEN, PRODUCER, &[1, 0, 0, 0, 7], THREE, b"topic"];
+    check(PeerMessage::Request(TXN_ID, write), &bytes, 28);
+
+    let producer = Producer { id: 9, epoch: 2 };
+    let message =
+        |request, newest| PeerMessage::Request(TXN_ID, PeerRequest::Verify { request, newest });
+    let verify = TxnRequest::Verify {
+        id: "tx".into(),
+        producer,
+        place: ("topic".into(), 3),
+    };
+    let bytes = [&[69], TOKEN, PRODUCER, THREE, b"\0\0\0\x02txtopic"];
+    check(message(verify, None), &bytes, 29);
+
+    let add = TxnRequest::Add {
+        id: "tx".into(),
+        producer,
+        places: vec![("topic".into(), 3), ("b".into(), 0)],
+    };
+    let body = b"\0\0\0\x02tx\0\0\0\x03\0\0\0\x05topic\0\0\0\0\0\0\0\x01b";
+    let inner = [&[71], TOKEN, PRODUCER, body].concat();
+    check(message(add.clone(), None), &[&inner], 25);
+    let mut outer = [&[88], TOKEN, &40_u64.to_be_bytes(), &inner].concat();
+    let add_at = message(add, Some(StreamId(40)));
+    check(add_at.clone(), &[&outer], 42);
+    // The inner token is ignored.
+    outer[25] += 1;
+    assert_eq!(PeerMessage::decode(&outer.into()), Ok(add_at));
+
+    let response = |response| PeerMessage::Response(TXN_ID, response);
+    let written = response(PeerResponse::MarkerWritten { is_done: true });
+    check(written, &[&[68], TOKEN, &[1]], 10);
+    let verified = response(PeerResponse::Verified(3));
+    check(verified, &[&[70], TOKEN, &[3]], 10);
+}
+
+#[test]
+fn share_frames_keep_their_bytes() {
+    let request = |request| PeerMessage::Request(SHARE_ID, request);
+    let describe = PeerRequest::Share(ShareRequest::Describe { group: "g".into() });
+    let json = br#"{"Describe":{"group":"g"}}"#;
+    check(request(describe), &[&[96], TOKEN, THREE, json], 39);
+
+    let done = PeerMessage::Response(SHARE_ID, PeerResponse::Share(ShareResponse::Done(Ok(()))));
+    check(done, &[&[97], TOKEN, THREE, br#"{"Done":{"Ok":null}}"#], 33);
+
+    let append = PeerRequest::DeadLetters {
+        topic: Uuid::from_u128(7),
+        partition: 3,
+        batch: "batch".into(),
+    };
+    let bytes = [&[98], TOKEN, THREE, &7_u128.to_be_bytes(), THREE, b"batch"];
+    check(request(append), &bytes, 33);
+
+    let offsets = PeerRequest::EndOffsets(Vec::new());
+    check(request(offsets), &[&[99], TOKEN, THREE, b"[]"], 15);
+}
+
+#[test]
+fn other_frames_keep_their_kinds() {
+    let (set, epoch, group) = (SetId(0), LeaderEpoch(0), Sequence(0));
+    let committed = PeerMessage::Replication(Frame::Committed { set, epoch, group });
+    check(committed, &[&[7], &[0; 16]], 17);
+    check(PeerMessage::Raft("body".into()), &[&[64], b"body"], 1);
+    check(PeerMessage::Joined, &[&[65]], 1);
+    check(PeerMessage::Repair(vec!["a".into()]), &[&[80], b"a"], 1);
+    let link_kinds = [kind::HEARTBEAT, kind::DUPLICATE_NODE, kind::FRAGMENT];
+    assert_eq!(link_kinds, [66, 72, 73]);
+}
+
+#[test]
+fn a_forwarded_batch_is_answered_with_its_request_id_and_no_offsets() {
+    let frame = [&[112], TOKEN, THREE, b"topic id, partition and records"].concat();
+    let batch = PeerMessage::ForwardedBatch(SHARE_ID);
+    let rejected = PeerMessage::BatchRejected(SHARE_ID);
+
+    assert_eq!(PeerMessage::decode(&frame.into()), Ok(batch.clone()));
+    check(batch, &[&[112], TOKEN, THREE], 13);
+    check(rejected, &[&[113], TOKEN, THREE], 13);
+}
+
+#[test]
+fn a_lost_link_fails_its_requests_once_and_keeps_the_way_back_to_a_relayed_shard() {
+    let (node, refusal) = (NodeId(2), || PeerResponse::Verified(1));
+    let shard = Requester::Relayed(ShardId(1), Token(9));
+    let mut pending = PendingRequests::default();
+    pending.on_received(TXN_ID.0, shard);
+    pending.on_sent(TXN_ID, node, refusal());
+    pending.on_received(Token(6), Requester::Peer(node, Token(9)));
+
+    assert_eq!(pending.accept(NodeId(3), TXN_ID, refusal()), None);
+    assert_eq!(pending.on_link_lost(NodeId(3)), []);
+    assert_eq!(pending.on_link_lost(node), [(TXN_ID, refusal())]);
+
+    assert_eq!(pending.accept(node, TXN_ID, refusal()), None);
+    assert_eq!(pending.take_requester(TXN_ID.0), Some(shard));
+    assert_eq!(pending.take_requester(Token(6)), None);
+}
