@@ -10,19 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::election::Candidates;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_log::LeaderEpoch;
+pub use thalweg_log::SetId;
 
 /// The config key that determines `SetKind::min_in_sync`.
 pub const MIN_ISR_KEY: &str = "min.insync.replicas";
 
 /// The shard of a tombstone. No node has it.
 const NO_SHARD: ShardId = ShardId(u16::MAX);
-
-/// The id of a replica set. Ids are never reused.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(transparent)]
-pub struct SetId(pub u32);
 
 /// The properties that topics must have in common to share a replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use super::config::TopicConfig;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use super::retention_clock::RetentionTime;
 use thalweg_base::WallMs;
 use thalweg_journal::{Journal, Reach, StreamId};
@@ -182,7 +182,7 @@ impl Partitions {
         journal: &Journal,
         stream: StreamId,
         time: RetentionTime,
-        has_full_isr: &dyn Fn(SetNumber) -> bool,
+        has_full_isr: &dyn Fn(SetId) -> bool,
         capacity: MapCapacity,
     ) -> Option<Task> {
         let (compacted, partition) = (self.compacted.get(&stream)?, self.find(stream)?);
@@ -237,7 +237,7 @@ impl Partitions {
     }
 
     /// Records that this replica has caught up from one that may have removed any tombstone.
-    pub fn filled(&mut self, set: SetNumber) {
+    pub fn filled(&mut self, set: SetId) {
         for partition in self.slots.iter().flatten() {
             if partition.set() == Some(set)
                 && let Some(compacted) = self.compacted.get_mut(&partition.stream)

@@ -93,7 +93,7 @@ fn a_resync_that_a_restart_has_interrupted_is_repeated_even_for_an_identical_cop
     repair(&mut log, value);
     log.world.flush();
     log.restart(&[]);
-    log.world.partitions.enter_set(P, SetNumber(1));
+    log.world.partitions.enter_set(P, SetId(1));
 
     assert!(forgotten(&log.world) >= before);
     assert!(needs_resync(&mut log.world, true));

@@ -7,7 +7,7 @@ use super::compaction::{MapCapacity, Round, Task};
 use super::key_reads::{KeyRead, KeyReads};
 use super::offset::Offset;
 use super::partitions::Partitions;
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use super::retention_clock::RetentionTime;
 use thalweg_base::limits::COMPACTION_SEGMENT_WAIT;
 use thalweg_base::{Span, Ticks};
@@ -146,7 +146,7 @@ impl Compactor {
         partitions: &mut Partitions,
         journal: &mut Journal,
         time: RetentionTime,
-        has_full_isr: &dyn Fn(SetNumber) -> bool,
+        has_full_isr: &dyn Fn(SetId) -> bool,
         capacity: MapCapacity,
     ) {
         if self.active.is_some() {

@@ -12,12 +12,14 @@ thalweg_base::renamed! {
     type Room = crate::MapCapacity;
     type Witnesses = crate::ClockEvidence;
     use ClockNews = crate::ClockEvent;
+    use SetNumber = crate::SetId;
 }
 
 pub mod replicated {
     pub use crate::replicated::*;
 
     thalweg_base::renamed! {
+        use SetNumber = crate::SetId;
         use may_pass = crate::replicated::is_retriable;
     }
 }

@@ -15,7 +15,7 @@ use super::error::LogError;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
-use super::replicated::{History, SetNumber};
+use super::replicated::{History, SetId};
 use super::resync::{CompactionState, Resync};
 use thalweg_base::{NodeId, Position, Ticks};
 use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
@@ -186,7 +186,7 @@ impl Damage {
     /// Returns whether another node leads the partition, or it is replicated and incomplete. `led`
     /// holds the replica sets that this node leads.
     #[inline]
-    pub fn refuses_writes(&self, partition: &Partition, led: &BTreeSet<SetNumber>) -> bool {
+    pub fn refuses_writes(&self, partition: &Partition, led: &BTreeSet<SetId>) -> bool {
         let is_incomplete = || partition.set().is_some() && self.is_incomplete(partition.stream);
         partition.is_led_elsewhere(led) || is_incomplete()
     }
@@ -485,7 +485,7 @@ impl Partitions {
     }
 
     /// Returns the histories of a replica set's partitions, excluding lost tails.
-    pub fn stored_histories(&self, set: SetNumber) -> Vec<History> {
+    pub fn stored_histories(&self, set: SetId) -> Vec<History> {
         let all = self.histories(set).into_iter();
         all.map(|history| self.without_lost_tail(history)).collect()
     }
@@ -505,7 +505,7 @@ impl Partitions {
     pub fn truncate_lost_tails(
         &mut self,
         journal: &mut Journal,
-        set: SetNumber,
+        set: SetId,
     ) -> Result<(), LogError> {
         let streams = self.damage.lost_tails.keys().copied();
         let streams: Vec<StreamId> = streams.filter(|it| self.set_of(*it) == Some(set)).collect();

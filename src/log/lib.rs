@@ -81,7 +81,7 @@ pub use producers::FirstSequence;
 pub use read::{
     FetchParams, Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadPlan, RecordSearch, SearchPlan,
 };
-pub use replicated::{Followed, History, SetNumber};
+pub use replicated::{Followed, History, SetId};
 pub use resync::CompactionState;
 pub use retention_clock::{
     ClockEvent, ClockEvidence, ProducerEvidence, RetentionClock, RetentionTime, TimestampSampler,

@@ -9,7 +9,7 @@ use super::epochs::Epochs;
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::{CachedBatch, FirstSequence, ProducerBatch, Producers};
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use super::retention_arrivals::Arrivals;
 use super::settled::Decided;
 use super::transactions::Transactions;
@@ -62,16 +62,16 @@ pub(super) enum Verdict {
 impl Partition {
     /// Returns whether another node is the leader. `led` holds the replica sets that this node
     /// leads.
-    pub fn is_led_elsewhere(&self, led: &BTreeSet<SetNumber>) -> bool {
+    pub fn is_led_elsewhere(&self, led: &BTreeSet<SetId>) -> bool {
         self.set().is_some_and(|set| !led.contains(&set))
     }
 
     /// Returns the replica set, or `None` if the partition is unreplicated.
-    pub fn set(&self) -> Option<SetNumber> {
-        (self.set != NO_SET).then_some(SetNumber(self.set))
+    pub fn set(&self) -> Option<SetId> {
+        (self.set != NO_SET).then_some(SetId(self.set))
     }
 
-    pub fn enter(&mut self, set: SetNumber) {
+    pub fn enter(&mut self, set: SetId) {
         self.set = set.0;
     }
 
@@ -189,7 +189,7 @@ impl Partition {
 
     /// Returns how long a batch may stay unflushed (`TopicConfig::flush_within`). A replicated
     /// partition may defer flushes only if its set is in `relaxed`.
-    pub fn flush_within(&self, unflushed: u64, relaxed: &BTreeSet<SetNumber>) -> Option<Span> {
+    pub fn flush_within(&self, unflushed: u64, relaxed: &BTreeSet<SetId>) -> Option<Span> {
         let within = self.config.flush_within(unflushed);
         within.filter(|_| self.set().is_none_or(|set| relaxed.contains(&set)))
     }
@@ -199,7 +199,7 @@ impl Partition {
         &self,
         stamped: &'a Stamped,
         batch: &'a CheckedBatch,
-        relaxed: &BTreeSet<SetNumber>,
+        relaxed: &BTreeSet<SetId>,
     ) -> Entry<'a> {
         let unflushed = u64::from(self.unflushed) + batch.header.count as u64;
         let flush_within = self.flush_within(unflushed, relaxed);

@@ -12,7 +12,7 @@ use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
 use super::producers::{CachedBatch, FirstSequence, ProducerCount};
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use super::settled::Settled;
 use super::streams::StreamMap;
 use super::waiters::Waiters;
@@ -115,13 +115,13 @@ pub struct Partitions {
     /// Whether the latest metadata changes may be lost to damage.
     pub(super) metadata_cut_short: bool,
     /// Replica sets that this node leads.
-    pub(super) led: BTreeSet<SetNumber>,
+    pub(super) led: BTreeSet<SetId>,
     /// Replica sets whose ISR is below `min.insync.replicas`, so that nothing is committed.
-    pub(super) under_min_isr: BTreeSet<SetNumber>,
+    pub(super) under_min_isr: BTreeSet<SetId>,
     /// Replica sets that have replicas on other nodes.
-    pub(super) shared: BTreeSet<SetNumber>,
+    pub(super) shared: BTreeSet<SetId>,
     /// Replica sets in which records may be committed before they are flushed.
-    pub(super) relaxed: BTreeSet<SetNumber>,
+    pub(super) relaxed: BTreeSet<SetId>,
     /// Data that this disk has lost and that is not yet repaired.
     pub(super) damage: Damage,
     /// High watermarks from the last clean stop, until their partitions have entered their sets.

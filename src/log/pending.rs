@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::offset::{AckToken, Offset};
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use thalweg_journal::{CopyNumber, Sequence, StreamId};
 
 /// A change that takes effect once its group is durable.
@@ -69,7 +69,7 @@ impl SetQueue {
 /// A request that is acknowledged once its change is durable on the leader alone (acks=1).
 #[derive(Clone, Copy, Debug)]
 struct LeaderAck {
-    set: SetNumber,
+    set: SetId,
     change: Pending,
     token: AckToken,
 }
@@ -85,7 +85,7 @@ pub(super) struct PendingQueue {
     /// Changes that wait for their write buffer copy or the write, whichever comes first.
     copied: VecDeque<Pending>,
     /// Changes that wait for replication, by replica set.
-    sets: BTreeMap<SetNumber, SetQueue>,
+    sets: BTreeMap<SetId, SetQueue>,
     /// False only if nothing in `sets` is due. It saves a scan of them in every turn.
     may_be_due: bool,
     /// The acks=1 requests that wait for a local flush (index 0) or a write buffer copy (index 1).
@@ -98,7 +98,7 @@ pub(super) struct PendingQueue {
 
 impl PendingQueue {
     /// Queues a change made as the leader of a partition, which may belong to a replica set.
-    pub fn push_of(&mut self, set: Option<SetNumber>, pending: Pending, relaxed: bool) {
+    pub fn push_of(&mut self, set: Option<SetId>, pending: Pending, relaxed: bool) {
         let Some(set) = set else {
             return self.push(pending, relaxed);
         };
@@ -110,7 +110,7 @@ impl PendingQueue {
     }
 
     /// Queues a change that waits for replication in `set`.
-    pub fn push_to_set(&mut self, set: SetNumber, mut pending: Pending) {
+    pub fn push_to_set(&mut self, set: SetId, mut pending: Pending) {
         let queue = self.sets.entry(set).or_default();
         if queue.waiting.len() >= MERGED_MIN.max(2 * queue.merged) {
             queue.merge();
@@ -126,7 +126,7 @@ impl PendingQueue {
 
     /// Makes `token`, which belongs to the set's last change, wait only for the local `group`
     /// (acks=1).
-    pub fn ack_on_leader(&mut self, set: SetNumber, token: AckToken, group: Sequence) {
+    pub fn ack_on_leader(&mut self, set: SetId, token: AckToken, group: Sequence) {
         let queue = self.sets.get_mut(&set);
         let last = queue.and_then(|queue| queue.waiting.back_mut());
         if let Some(last) = last.filter(|last| last.token == Some(token)) {
@@ -152,21 +152,21 @@ impl PendingQueue {
     }
 
     /// Marks the set's changes as committed up to this write group.
-    pub fn commit(&mut self, set: SetNumber, up_to: Sequence) {
+    pub fn commit(&mut self, set: SetId, up_to: Sequence) {
         let queue = self.sets.entry(set).or_default();
         queue.committed = queue.committed.max(up_to);
         self.may_be_due |= !queue.waiting.is_empty();
     }
 
     /// Marks the set's changes as committed up to this write buffer copy.
-    pub fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
+    pub fn commit_copies(&mut self, set: SetId, up_to: CopyNumber) {
         let queue = self.sets.entry(set).or_default();
         queue.committed_copy = up_to;
         self.may_be_due |= !queue.waiting.is_empty();
     }
 
     /// Moves the stream's pending changes to another replica set.
-    pub fn change_set(&mut self, stream: StreamId, from: SetNumber, to: SetNumber) {
+    pub fn change_set(&mut self, stream: StreamId, from: SetId, to: SetId) {
         let queue = self.sets.entry(from).or_default();
         let (moved, others) = std::mem::take(&mut queue.waiting)
             .into_iter()
@@ -186,13 +186,13 @@ impl PendingQueue {
     }
 
     /// Returns the tokens that wait for replication in `set`.
-    pub fn waiting_in(&self, set: SetNumber) -> impl Iterator<Item = AckToken> {
+    pub fn waiting_in(&self, set: SetId) -> impl Iterator<Item = AckToken> {
         let waiting = self.sets.get(&set).map(|set| set.waiting.iter());
         waiting.into_iter().flatten().filter_map(|it| it.token)
     }
 
     /// Clamps the stream's pending changes to `end` after a truncation.
-    pub fn truncate(&mut self, set: SetNumber, stream: StreamId, end: Offset) {
+    pub fn truncate(&mut self, set: SetId, stream: StreamId, end: Offset) {
         let queue = self.sets.entry(set).or_default();
         let changes = queue.waiting.iter_mut().filter(|it| it.stream == stream);
         changes.for_each(|pending| pending.end = pending.end.min(end));
@@ -200,7 +200,7 @@ impl PendingQueue {
 
     /// Rebases the set's pending changes onto `group` of a new leader's journal. Returns the
     /// waiting tokens, which must not be acknowledged.
-    pub fn on_new_leader(&mut self, set: SetNumber, group: Sequence) -> Vec<AckToken> {
+    pub fn on_new_leader(&mut self, set: SetId, group: Sequence) -> Vec<AckToken> {
         let mut refused = Vec::new();
         for queue in &mut self.leader_acks {
             refused.extend(queue.iter().filter(|it| it.set == set).map(|it| it.token));
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn acks_1_waits_for_the_leaders_flush_and_acks_all_for_the_replica_set() {
-        let (mut queue, set) = (PendingQueue::default(), SetNumber(1));
+        let (mut queue, set) = (PendingQueue::default(), SetId(1));
         let flushed = |queue: &mut PendingQueue, group: u64| {
             let mut out = Vec::new();
             queue.take_leader_acks(Sequence(group), CopyNumber(0), &mut out);
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn changes_without_a_waiting_client_are_merged_per_partition() {
-        let (mut queue, set) = (PendingQueue::default(), SetNumber(1));
+        let (mut queue, set) = (PendingQueue::default(), SetId(1));
         let count = 3 * MERGED_MIN as u64;
         for group in 1..=count {
             let token = (group == 5).then_some(AckToken(5));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::replicated::SetNumber;
+use crate::replicated::SetId;
 use crate::test_world::{P, World, batch, config, fetch_from};
 use thalweg_journal::Sequence;
 use thalweg_wire::batch::{BatchBuilder, BatchHeader, Codec, check_produced};
@@ -97,7 +97,7 @@ fn the_ends_of_a_partition_are_listed() {
 #[test]
 fn a_new_leader_lists_no_end_offset_until_it_knows_the_high_watermark() {
     let mut world = world();
-    let set = SetNumber(1);
+    let set = SetId(1);
     world.partitions.enter_set(P, set);
     let tokens = world
         .partitions
@@ -260,7 +260,7 @@ fn a_search_in_an_unparsable_batch_returns_its_first_offset() {
 #[test]
 fn a_new_leader_reports_no_false_truncation_while_its_high_watermark_lags() {
     let mut world = world();
-    let set = SetNumber(1);
+    let set = SetId(1);
     world.partitions.enter_set(P, set);
 
     world

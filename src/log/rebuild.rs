@@ -11,7 +11,7 @@ use super::epochs::Epochs;
 use super::error::LogError;
 use super::offset::Offset;
 use super::partitions::{Partitions, partition_at};
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use thalweg_journal::{Journal, Slice, StreamId};
 
 impl Partitions {
@@ -34,7 +34,7 @@ impl Partitions {
 
     /// Returns whether a partition of the set is incomplete. Its leader epochs may be wrong, so
     /// followers must not truncate by them.
-    pub fn has_incomplete(&self, set: SetNumber) -> bool {
+    pub fn has_incomplete(&self, set: SetId) -> bool {
         let damage = &self.damage;
         let mut streams = damage.lost_tails.keys().chain(damage.rebuilds.keys());
         streams.any(|stream| self.set_of(*stream) == Some(set))

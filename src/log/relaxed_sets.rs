@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::partitions::Partitions;
-use super::replicated::SetNumber;
+use super::replicated::SetId;
 use thalweg_journal::{CopyNumber, Sequence};
 
 impl Partitions {
-    pub fn set_relaxed_sets(&mut self, sets: BTreeSet<SetNumber>) {
+    pub fn set_relaxed_sets(&mut self, sets: BTreeSet<SetId>) {
         self.relaxed = sets;
     }
 
-    pub fn is_relaxed(&self, set: SetNumber) -> bool {
+    pub fn is_relaxed(&self, set: SetId) -> bool {
         self.relaxed.contains(&set)
     }
 
@@ -26,7 +26,7 @@ impl Partitions {
     }
 
     /// Marks the set's batches as committed up to this write buffer copy.
-    pub fn commit_copies(&mut self, set: SetNumber, up_to: CopyNumber) {
+    pub fn commit_copies(&mut self, set: SetId, up_to: CopyNumber) {
         self.pending.commit_copies(set, up_to);
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::error::LogError;
 use super::offset::{AckToken, LeaderEpoch, Offset};
 use super::partition::Partition;
@@ -11,9 +13,12 @@ use super::pending::Pending;
 use thalweg_base::{Now, is_planted};
 use thalweg_journal::{Entry, EntryHead, Journal, JournalError, Sequence, StreamId};
 
-/// The number of a replica set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SetNumber(pub u32);
+/// The id of a replica set. Ids are never reused.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
+pub struct SetId(pub u32);
 
 /// A replica's offset range and leader epochs for one partition, used in log reconciliation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +91,7 @@ impl Partitions {
 
     /// Assigns the partition to a replica set. Records above its saved high watermark are not known
     /// to be replicated, so they stay hidden until `commit_set`.
-    pub fn enter_set(&mut self, stream: StreamId, set: SetNumber) {
+    pub fn enter_set(&mut self, stream: StreamId, set: SetId) {
         let lost_from = self.lost_tail(stream);
         let saved = self.saved_high_watermarks.remove(&stream);
         let Some(partition) = self.find_mut(stream) else {
@@ -110,7 +115,7 @@ impl Partitions {
     /// Moves an active partition to another replica set. That set's ISR has all committed records,
     /// so they stay visible. Changes that waited for the old set now wait for the new one; those
     /// that wait only for the local disk are unaffected.
-    pub fn change_set(&mut self, stream: StreamId, set: SetNumber) {
+    pub fn change_set(&mut self, stream: StreamId, set: SetId) {
         let Some(partition) = self.find_mut(stream) else {
             return;
         };
@@ -126,14 +131,14 @@ impl Partitions {
 
     /// Planted bug: changes the set but leaves pending changes waiting for the old one.
     #[cfg(any(test, feature = "testing"))]
-    pub fn change_set_alone(&mut self, stream: StreamId, set: SetNumber) {
+    pub fn change_set_alone(&mut self, stream: StreamId, set: SetId) {
         if let Some(partition) = self.find_mut(stream) {
             partition.enter(set);
         }
     }
 
     /// Planted bug: truncates to the local high watermark, as if later records were uncommitted.
-    pub fn cut_unshown(&mut self, journal: &mut Journal, set: SetNumber) {
+    pub fn cut_unshown(&mut self, journal: &mut Journal, set: SetId) {
         for history in self.histories(set) {
             let high_watermark = self
                 .find(history.stream)
@@ -143,13 +148,13 @@ impl Partitions {
         }
     }
 
-    pub fn set_of(&self, stream: StreamId) -> Option<SetNumber> {
+    pub fn set_of(&self, stream: StreamId) -> Option<SetId> {
         self.find(stream)?.set()
     }
 
     /// Sets whether this node leads the replica set. Only leaders accept appends: a request still
     /// in flight at a leader change would otherwise take the new leader's offsets.
-    pub fn lead_set(&mut self, set: SetNumber, leads: bool) {
+    pub fn lead_set(&mut self, set: SetId, leads: bool) {
         if leads {
             self.led.insert(set)
         } else {
@@ -159,7 +164,7 @@ impl Partitions {
 
     /// Records whether the set's ISR is below its minimum, and whether it has replicas on other
     /// nodes.
-    pub fn note_replicas(&mut self, set: SetNumber, is_under_min_isr: bool, is_shared: bool) {
+    pub fn note_replicas(&mut self, set: SetId, is_under_min_isr: bool, is_shared: bool) {
         for (all, is_in) in [
             (&mut self.under_min_isr, is_under_min_isr),
             (&mut self.shared, is_shared),
@@ -211,7 +216,7 @@ impl Partitions {
 
     /// Commits the set up to this group of the leader's journal. The next `settle` advances the
     /// high watermarks.
-    pub fn commit_set(&mut self, set: SetNumber, up_to: Sequence) {
+    pub fn commit_set(&mut self, set: SetId, up_to: Sequence) {
         self.pending.commit(set, up_to);
     }
 
@@ -220,7 +225,7 @@ impl Partitions {
     /// leader.
     pub fn begin_set_epoch(
         &mut self,
-        set: SetNumber,
+        set: SetId,
         epoch: LeaderEpoch,
         group: Sequence,
     ) -> Vec<AckToken> {
@@ -235,7 +240,7 @@ impl Partitions {
     }
 
     /// Returns the offset range and leader epochs of each partition in the set.
-    pub fn histories(&self, set: SetNumber) -> Vec<History> {
+    pub fn histories(&self, set: SetId) -> Vec<History> {
         let all = self.slots.iter().flatten();
         let members = all.filter(|partition| partition.set() == Some(set));
         let history = |partition: &super::partition::Partition| History {
@@ -468,7 +473,7 @@ mod tests {
 
     #[test]
     fn a_produce_pending_at_a_leader_change_fails_and_is_never_acknowledged() {
-        let set = SetNumber(1);
+        let set = SetId(1);
         let mut world = World::with(&[]);
         world.partitions.enter_set(P, set);
         world.partitions.lead_set(set, true);
@@ -542,8 +547,8 @@ mod tests {
     fn a_replica_that_skips_deleted_records_does_not_block_the_last_stable_offset() {
         for restarts in [false, true] {
             let mut world = World::with(&[]);
-            world.partitions.enter_set(P, SetNumber(1));
-            world.partitions.lead_set(SetNumber(1), true);
+            world.partitions.enter_set(P, SetId(1));
+            world.partitions.lead_set(SetId(1), true);
             world.append(&transactional(5, 7)).expect("appended");
 
             let (partitions, journal) = (&mut world.partitions, &mut world.journal);
@@ -556,9 +561,7 @@ mod tests {
             }
             world.append(&batch(&[8])).expect("appended");
             world.flush();
-            world
-                .partitions
-                .commit_set(SetNumber(1), Sequence(u64::MAX));
+            world.partitions.commit_set(SetId(1), Sequence(u64::MAX));
             world.settle();
 
             let partition = world.partitions.find(P).expect("it is there");
@@ -573,8 +576,8 @@ mod tests {
     #[test]
     fn a_replicated_record_is_flushed_at_once_unless_its_set_is_relaxed() {
         let mut world = World::with(&[("flush.messages", "1000000")]);
-        world.partitions.enter_set(P, SetNumber(1));
-        world.partitions.lead_set(SetNumber(1), true);
+        world.partitions.enter_set(P, SetId(1));
+        world.partitions.lead_set(SetId(1), true);
 
         world.append(&batch(&[1])).expect("it leads");
         (0..5).for_each(|_| world.step());

@@ -319,7 +319,7 @@ fn only_retention_and_delete_records_advance_the_log_start_past_lost_records() {
 /// A follower's clock and segments may differ, so the leader decides what is deleted.
 #[test]
 fn only_the_leader_applies_retention() {
-    let set = crate::SetNumber(1);
+    let set = crate::SetId(1);
     let mut world = filled(&[("retention.ms", "1000")], 20);
     world.partitions.enter_set(P, set);
     let end = thalweg_journal::Sequence(u64::MAX);

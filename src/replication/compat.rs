@@ -13,16 +13,59 @@ pub use self::replicator::{Seat, Wish};
 
 pub mod replicator {
     pub use crate::replicator::*;
+    use thalweg_base::NodeId;
+    use thalweg_log::{LeaderEpoch, SetId};
 
     thalweg_base::renamed! {
         use Seat = ShardStorage;
-        use Wish = IsrChange;
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "replaced by `IsrChange`"]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[rustfmt::skip]
+    pub enum Wish {
+        Enter { set: SetId, version: u32, node: NodeId },
+        Leave { set: SetId, version: u32, node: NodeId, has_lost: bool },
+        Distrust { set: SetId, epoch: LeaderEpoch },
+        Resign { set: SetId, epoch: LeaderEpoch, to: NodeId },
+    }
+
+    #[rustfmt::skip]
+    impl Replicator {
+        #[doc(hidden)]
+        #[deprecated = "replaced by `take_isr_changes`"]
+        pub fn wishes(&mut self) -> Vec<Wish> {
+            let convert = |change| match change {
+                IsrChange::Expand { set, version, node } => Wish::Enter { set, version, node },
+                IsrChange::Shrink { set, version, node, has_lost } => {
+                    Wish::Leave { set, version, node, has_lost }
+                }
+                IsrChange::Distrust { set, epoch, .. } => Wish::Distrust { set, epoch },
+                IsrChange::Resign { set, epoch, to } => Wish::Resign { set, epoch, to },
+            };
+            self.take_isr_changes().into_iter().map(convert).collect()
+        }
+
+        #[doc(hidden)]
+        #[deprecated = "replaced by `on_isr_change_rejected`"]
+        pub fn refused(&mut self, wish: Wish) {
+            self.on_isr_change_rejected(match wish {
+                Wish::Enter { set, version, node } => IsrChange::Expand { set, version, node },
+                Wish::Leave { set, version, node, has_lost } => {
+                    IsrChange::Shrink { set, version, node, has_lost }
+                }
+                Wish::Distrust { set, epoch } => {
+                    IsrChange::Distrust { set, epoch, is_committed: true }
+                }
+                Wish::Resign { set, epoch, to } => IsrChange::Resign { set, epoch, to },
+            });
+        }
     }
 }
 
 mod associated_items {
     use super::Seat;
-    use super::Wish;
     use crate::Frame;
     use crate::Health;
     use crate::Replicator;
@@ -41,7 +84,6 @@ mod associated_items {
             fn hear(
                 self: &mut Self, a: NodeId, b: Frame, c: &mut Seat<'_>, d: Now
             ) -> bool = on_frame;
-            fn wishes(self: &mut Self) -> Vec<Wish> = take_isr_changes;
         }
     }
 }

@@ -10,7 +10,7 @@ use super::replicator::{Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Now};
 use thalweg_cluster::SetId;
 use thalweg_journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
-use thalweg_log::{Followed, LeaderEpoch, LogError, SetNumber};
+use thalweg_log::{Followed, LeaderEpoch, LogError};
 
 /// The receive state of a link: unhandled frames and pending acknowledgements.
 #[derive(Debug, Default)]
@@ -144,7 +144,7 @@ impl Replicator {
                         .follow(storage.journal, &entry, entries.group, now)?;
                 if subject
                     .1
-                    .is_some_and(|(set, _)| storage.partitions.is_relaxed(SetNumber(set.0)))
+                    .is_some_and(|(set, _)| storage.partitions.is_relaxed(set))
                 {
                     let is_taken = followed == Followed::Taken;
                     copy = copy.and(storage.journal.last_copy()).filter(|_| is_taken);
@@ -182,7 +182,7 @@ impl Replicator {
         refused: &mut BTreeSet<SetEpoch>,
         write: impl FnOnce(&mut ShardStorage<'_>) -> Result<bool, LogError>,
     ) -> Result<(), FrameError> {
-        let set = storage.partitions.set_of(stream).map(|set| SetId(set.0));
+        let set = storage.partitions.set_of(stream);
         let followed = set.and_then(|set| Some((set, self.follows(from, set)?)));
         if let Some(local) = followed.filter(|local| named.is_none_or(|named| named == *local)) {
             let is_stored = match write(storage) {

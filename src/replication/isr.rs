@@ -11,7 +11,6 @@ use thalweg_base::liveness::{ISOLATION_MAX, LINK_LOST_MAX};
 use thalweg_base::{NodeId, Now, Ticks, is_planted};
 use thalweg_cluster::SetId;
 use thalweg_journal::CopyNumber;
-use thalweg_log::SetNumber;
 
 impl Replicator {
     /// Advances the high watermark of each set that this shard leads, and proposes to expand the
@@ -45,9 +44,7 @@ impl Replicator {
                 }
             }
             if state.maybe_advance_high_watermark(flushed) {
-                storage
-                    .partitions
-                    .commit_set(SetNumber(id.0), state.high_watermark);
+                storage.partitions.commit_set(*id, state.high_watermark);
             }
             if state.set.is_relaxed {
                 let followers = state.awaited_followers();
@@ -57,9 +54,7 @@ impl Replicator {
                     .stored_copy()
                     .min(storage.partitions.last_led_copy());
                 if state.commit_copies(copies.fold(local, CopyNumber::min)) {
-                    storage
-                        .partitions
-                        .commit_copies(SetNumber(id.0), state.committed_copy);
+                    storage.partitions.commit_copies(*id, state.committed_copy);
                 }
             }
             let may_join = |node: &&NodeId| {
@@ -74,27 +69,28 @@ impl Replicator {
                     state.pending_isr.insert(node);
                 }
                 let set = *id;
-                self.proposals.push(IsrChange::Enter { set, version, node });
+                self.proposals
+                    .push(IsrChange::Expand { set, version, node });
             }
         }
     }
 
     /// Handles the controller's rejection of an ISR change. `tick` retries it if it is still
     /// needed.
-    pub fn refused(&mut self, change: IsrChange) {
-        let (IsrChange::Enter { set, .. }
-        | IsrChange::Leave { set, .. }
+    pub fn on_isr_change_rejected(&mut self, change: IsrChange) {
+        let (IsrChange::Expand { set, .. }
+        | IsrChange::Shrink { set, .. }
         | IsrChange::Distrust { set, .. }
         | IsrChange::Resign { set, .. }) = change;
         let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
         match change {
-            IsrChange::Enter { version, node, .. } if version == state.set.version => {
+            IsrChange::Expand { version, node, .. } if version == state.set.version => {
                 state.is_refused = true;
                 state.pending_isr.remove(&node);
             }
-            IsrChange::Leave { version, .. } if version == state.set.version => {
+            IsrChange::Shrink { version, .. } if version == state.set.version => {
                 state.is_refused = true
             }
             IsrChange::Resign { epoch, .. } if epoch == state.set.epoch => state.is_refused = true,

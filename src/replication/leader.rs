@@ -83,7 +83,7 @@ impl LeaderState {
 
     /// Returns the proposal to remove a replica from the ISR, or None while another is pending.
     pub fn propose_isr_shrink(&mut self, node: NodeId) -> Option<IsrChange> {
-        Some(IsrChange::Leave {
+        Some(IsrChange::Shrink {
             set: self.set.id,
             version: self.begin_proposal()?,
             node,

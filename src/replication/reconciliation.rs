@@ -11,7 +11,7 @@ use thalweg_base::NodeId;
 use thalweg_base::scale::scaled;
 use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::{Sequence, StreamId};
-use thalweg_log::{History, LeaderEpoch, Offset, SetNumber};
+use thalweg_log::{History, LeaderEpoch, Offset};
 
 impl Replicator {
     /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
@@ -39,9 +39,8 @@ impl Replicator {
             .roles
             .extract_if(.., |set, _| metadata.set(*set).is_none())
         {
-            let number = SetNumber(set.0);
-            storage.partitions.lead_set(number, false);
-            storage.partitions.note_replicas(number, false, false);
+            storage.partitions.lead_set(set, false);
+            storage.partitions.note_replicas(set, false, false);
             for link in self.links.values_mut() {
                 link.sending.sets.remove(&set);
             }
@@ -77,7 +76,7 @@ impl Replicator {
             return Ok(());
         }
         (*is_aligned, *is_compared) = (false, true);
-        let all = storage.partitions.stored_histories(SetNumber(set.0));
+        let all = storage.partitions.stored_histories(set);
         let mut parts: Vec<Vec<History>> = all
             .chunks(scaled(HISTORIES_MAX, 2))
             .map(<[_]>::to_vec)
@@ -125,7 +124,7 @@ impl Replicator {
         if !is_last {
             return;
         }
-        if storage.partitions.has_incomplete(SetNumber(set.0)) {
+        if storage.partitions.has_incomplete(set) {
             // The follower may have records that this log has lost. Reconcile again after the
             // repair.
             link.sending.sets.remove(&set);
@@ -135,7 +134,7 @@ impl Replicator {
             .drain(..)
             .map(|one| (one.stream, one))
             .collect();
-        let local = storage.partitions.histories(SetNumber(set.0));
+        let local = storage.partitions.histories(set);
         if version > Some(self.version) && local.iter().any(|it| !remote.contains_key(&it.stream)) {
             // The follower knows that a partition was deleted or has left the set. It has lost
             // nothing, so reconcile again later.
@@ -259,11 +258,7 @@ impl Replicator {
             }) if *leader == Some(from) && *local == epoch => *is_electable,
             _ => return Ok(()),
         };
-        let number = SetNumber(set.0);
-        if let Err(error) = storage
-            .partitions
-            .truncate_lost_tails(storage.journal, number)
-        {
+        if let Err(error) = storage.partitions.truncate_lost_tails(storage.journal, set) {
             self.on_log_error(set, error)?;
             self.refuse(from, (set, epoch));
             return Ok(());
@@ -281,7 +276,7 @@ impl Replicator {
         }
         let truncates = !planted!(self, NothingCut);
         for (stream, start, end) in ends.iter().filter(|_| truncates) {
-            if storage.partitions.set_of(*stream) != Some(SetNumber(set.0)) {
+            if storage.partitions.set_of(*stream) != Some(set) {
                 // The partition was deleted or has left the set, and the leader does not know that
                 // yet.
                 continue;
@@ -300,9 +295,7 @@ impl Replicator {
         if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
             *is_aligned = true;
         }
-        let waited = storage
-            .partitions
-            .begin_set_epoch(SetNumber(set.0), epoch, group);
+        let waited = storage.partitions.begin_set_epoch(set, epoch, group);
         assert!(waited.is_empty(), "producers wait for a follower");
         Ok(())
     }

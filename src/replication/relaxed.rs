@@ -16,7 +16,6 @@ use super::replicator::{Link, Replicator, ShardStorage};
 use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::SetId;
 use thalweg_journal::{CopyNumber, Journal, Sequence};
-use thalweg_log::SetNumber;
 
 /// The leader's view of one follower's write buffer.
 #[derive(Debug, Default)]
@@ -105,6 +104,6 @@ impl StagedFrame {
 impl Entries {
     pub(super) fn has_relaxed_set(&self, storage: &ShardStorage<'_>) -> bool {
         let mut sets = self.sets.iter();
-        sets.any(|run| storage.partitions.is_relaxed(SetNumber(run.set.0)))
+        sets.any(|run| storage.partitions.is_relaxed(run.set))
     }
 }

@@ -11,7 +11,7 @@ use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId};
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
-use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions, SetNumber};
+use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions};
 
 /// The first token for this module's journal reads. Other modules count from 1.
 pub const FIRST_READ: u64 = 1 << 63;
@@ -27,13 +27,13 @@ pub struct ShardStorage<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrChange {
     /// Expands the ISR by a replica that has all committed records.
-    Enter {
+    Expand {
         set: SetId,
         version: u32,
         node: NodeId,
     },
     /// Shrinks the ISR. A leader that names itself resigns.
-    Leave {
+    Shrink {
         set: SetId,
         version: u32,
         node: NodeId,
@@ -237,7 +237,7 @@ impl Replicator {
         let relaxed = metadata.sets().filter(|set| set.is_relaxed && may_relax);
         storage
             .partitions
-            .set_relaxed_sets(relaxed.map(|set| SetNumber(set.id.0)).collect());
+            .set_relaxed_sets(relaxed.map(|set| set.id).collect());
         let mut refused = Vec::new();
         for set in metadata.sets() {
             if set.shard == self.shard && set.nodes.contains(&self.local_node) {
@@ -247,10 +247,9 @@ impl Replicator {
                     state.has_partitions = metadata.set_load(set.id) > 0;
                 }
                 let (is_under_min_isr, is_shared) = (!set.has_min_isr(), set.nodes.len() > 1);
-                let number = SetNumber(set.id.0);
                 storage
                     .partitions
-                    .note_replicas(number, is_under_min_isr, is_shared);
+                    .note_replicas(set.id, is_under_min_isr, is_shared);
             }
         }
         refused
@@ -292,12 +291,11 @@ impl Replicator {
         // A follower's high watermark does not advance before log reconciliation.
         let newest = storage.journal.newest_staged();
         let group = if leads { newest } else { Sequence(u64::MAX) };
-        let number = SetNumber(set.id.0);
         if !leads && is_planted("truncation by HW") {
-            storage.partitions.cut_unshown(storage.journal, number);
+            storage.partitions.cut_unshown(storage.journal, set.id);
         }
-        storage.partitions.lead_set(number, leads);
-        refused.extend(storage.partitions.begin_set_epoch(number, set.epoch, group));
+        storage.partitions.lead_set(set.id, leads);
+        refused.extend(storage.partitions.begin_set_epoch(set.id, set.epoch, group));
         for link in self.links.values_mut() {
             link.sending.sets.remove(&set.id);
         }
@@ -483,7 +481,7 @@ impl Replicator {
             }
             Frame::Committed { set, epoch, group } => {
                 if self.follows(from, *set) == Some(*epoch) {
-                    storage.partitions.commit_set(SetNumber(set.0), *group);
+                    storage.partitions.commit_set(*set, *group);
                 }
                 Ok(())
             }

@@ -89,7 +89,7 @@ impl Replicator {
         };
         // The set and its epoch, if the follower is sent the partition's new entries.
         let set_of = |stream: StreamId| {
-            let set = SetId(storage.partitions.set_of(stream)?.0);
+            let set = storage.partitions.set_of(stream)?;
             let is_sent = match sending.sets.get(&set)? {
                 Phase::Live(_) => true,
                 Phase::Filling(behind) => !behind.contains_key(&stream),

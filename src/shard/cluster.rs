@@ -497,7 +497,7 @@ impl Shard {
 
     fn propose_isr_change(&mut self, change: IsrChange) {
         let command = match change {
-            IsrChange::Enter { set, version, node } => {
+            IsrChange::Expand { set, version, node } => {
                 // Names the incarnation that caught up. The node may since have restarted with
                 // another disk.
                 let linked = self.nodes.as_ref().and_then(|it| it.peers.contact(node));
@@ -508,7 +508,7 @@ impl Shard {
                     process: linked.map_or(0, |contact| contact.process),
                 }
             }
-            IsrChange::Leave {
+            IsrChange::Shrink {
                 set,
                 version,
                 node,
@@ -553,7 +553,7 @@ impl Shard {
             .as_mut()
             .filter(|_| outcomes.iter().any(Result::is_err))
         {
-            nodes.replicator.refused(change);
+            nodes.replicator.on_isr_change_rejected(change);
         }
     }
 }

@@ -13,7 +13,7 @@ use thalweg_cluster::{
     Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_VERSION, Refusal,
 };
 use thalweg_groups::OFFSETS_TOPIC;
-use thalweg_log::{LeaderEpoch, LogError, SetNumber};
+use thalweg_log::{LeaderEpoch, LogError};
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
@@ -293,7 +293,7 @@ impl Shard {
         let all = metadata.topics().flat_map(|topic| topic.partitions());
         for place in all.filter(|place| place.shard == self.id) {
             if let Some(set) = place.set {
-                owner.partitions.enter_set(place.stream, SetNumber(set.0));
+                owner.partitions.enter_set(place.stream, set);
             }
         }
         true

@@ -6,7 +6,7 @@ use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::{ByteCount, Span, WallMs};
 use thalweg_cluster::{Command, Metadata, SetId};
 use thalweg_journal::ScrubSettings;
-use thalweg_log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime, SetNumber};
+use thalweg_log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime};
 
 use super::machine::Shard;
 use super::partitions::damage::report_scrub;
@@ -93,8 +93,8 @@ impl Shard {
         let known = self.metadata.known();
         self.owner.report_compaction(known, self.turn.now.ticks);
         if let Some(clock) = self.owner.retention {
-            let has_all = |set: SetNumber| {
-                let set = known.and_then(|known| known.set(SetId(set.0)));
+            let has_all = |set: SetId| {
+                let set = known.and_then(|known| known.set(set));
                 set.is_some_and(|set| set.has_full_isr())
             };
             let time = clock.read(self.turn.now);

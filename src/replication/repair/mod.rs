@@ -27,7 +27,7 @@ pub use report::RepairEvent;
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
 use thalweg_base::NodeId;
 use thalweg_cluster::{ReplicaSet, SetId};
-use thalweg_log::{LeaderEpoch, SetNumber};
+use thalweg_log::LeaderEpoch;
 
 impl Replicator {
     /// Notifies the log when this replica has caught up with a set and rejoined its ISR.
@@ -36,7 +36,7 @@ impl Replicator {
         if matches!(before, Some(Role::Follows { has_all: false, .. }))
             && set.may_lead(self.local_node)
         {
-            storage.partitions.filled(SetNumber(set.id.0));
+            storage.partitions.filled(set.id);
         }
     }
 

@@ -90,7 +90,7 @@ pub struct Repairer {
 impl Context<'_> {
     pub(super) fn set_of(&self, stream: StreamId) -> Option<&ReplicaSet> {
         let set = self.partitions.set_of(stream)?;
-        self.metadata.set(SetId(set.0)).map(|set| &**set)
+        self.metadata.set(set).map(|set| &**set)
     }
 
     /// Returns the other replicas of the partition.

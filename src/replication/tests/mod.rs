@@ -18,12 +18,12 @@ use super::*;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::{
-    Command, Findings, Metadata, NodeState, Placement, Refusal, Registration, Replicas, SetId,
-    SetKind, Uuid,
+    Command, Findings, Metadata, NodeState, Placement, Refusal, Registration, Replicas, SetKind,
+    Uuid,
 };
 use thalweg_journal::StreamId;
 use thalweg_log::test_world::{CheckedBatch, World, batch, config};
-use thalweg_log::{Overrides, PartitionFacts, SetNumber};
+use thalweg_log::{Overrides, PartitionFacts};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const KIND: SetKind = SetKind {
@@ -343,13 +343,13 @@ impl Cluster {
 
     fn propose_isr_change(&mut self, index: usize, change: IsrChange) {
         let command = match change {
-            IsrChange::Enter { set, version, node } => Command::EnterInSync {
+            IsrChange::Expand { set, version, node } => Command::EnterInSync {
                 set,
                 version,
                 node,
                 process: self.handshakes[&(self.nodes[index].id, node)],
             },
-            IsrChange::Leave {
+            IsrChange::Shrink {
                 set,
                 version,
                 node,
@@ -368,7 +368,7 @@ impl Cluster {
         };
         if self.decide(&command).is_err() {
             let replicator = self.nodes[index].replicator.as_mut();
-            replicator.expect("it is up").refused(change);
+            replicator.expect("it is up").on_isr_change_rejected(change);
         }
     }
 
@@ -415,9 +415,7 @@ impl Cluster {
         let node = &self.nodes[index];
         let set = node.world.partitions.set_of(stream);
         let replicator = node.replicator.as_ref();
-        set.is_some_and(|set| {
-            replicator.is_some_and(|replicator| replicator.can_commit(SetId(set.0)))
-        })
+        set.is_some_and(|set| replicator.is_some_and(|replicator| replicator.can_commit(set)))
     }
 
     /// Appends a batch and tracks its acknowledgement. `record` is its timestamp, which serves as
@@ -569,7 +567,7 @@ impl Node {
                     .map_or_else(Default::default, |it| it.1);
                 let partitions = &mut self.world.partitions;
                 partitions.create(location.stream, epoch, config(&[]));
-                match location.set.map(|set| SetNumber(set.0)) {
+                match location.set {
                     Some(set) if begins => partitions.enter_set(location.stream, set),
                     Some(set) if forgets => partitions.change_set_alone(location.stream, set),
                     Some(set) => partitions.change_set(location.stream, set),

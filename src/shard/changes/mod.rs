@@ -27,7 +27,7 @@ use thalweg_cluster::{
 };
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_journal::JournalError;
-use thalweg_log::{LogError, SetNumber};
+use thalweg_log::LogError;
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
@@ -162,7 +162,7 @@ impl Shard {
                     owner.partitions.create(stream, epoch, config.clone());
                     owner.created_at = Some(self.turn.now.ticks);
                     if let Some(set) = place.set {
-                        owner.partitions.enter_set(stream, SetNumber(set.0));
+                        owner.partitions.enter_set(stream, set);
                     }
                     owner.journal.create_stream(stream, &owner.partitions);
                 }
@@ -192,7 +192,7 @@ impl Shard {
                 owner.partitions.create(stream, set.epoch, config.clone());
                 owner.journal.create_stream(stream, &owner.partitions);
             }
-            owner.partitions.change_set(stream, SetNumber(set.id.0));
+            owner.partitions.change_set(stream, set.id);
         }
     }
 

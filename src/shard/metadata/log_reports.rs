@@ -8,7 +8,7 @@ use super::start_position::StartPosition;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
 use thalweg_journal::{Journal, Sequence};
-use thalweg_log::{Partitions, SetNumber};
+use thalweg_log::Partitions;
 
 /// The minimum interval between reports of the flushed position. Reports follow metadata changes,
 /// which occur at least once a minute. An ISR shrink triggers one immediately, because fewer
@@ -72,7 +72,7 @@ impl LogReports {
         };
         let sets: Vec<&ReplicaSet> = known.sets().map(|set| &**set).filter(is_local).collect();
         let report = |set: &ReplicaSet| {
-            let logs = partitions.stored_histories(SetNumber(set.id.0));
+            let logs = partitions.stored_histories(set.id);
             let (epoch, end) = (set.epoch, LogEnd::of(known.set_load(set.id), &logs));
             let set = set.id;
             LogReport { set, epoch, end }

@@ -4,7 +4,7 @@ use crate::message::Message;
 use crate::turn::Turn;
 use thalweg_base::{ByteCount, Ticks};
 use thalweg_cluster::Metadata;
-use thalweg_log::{MapCapacity, RetentionTime, SetNumber, Worked};
+use thalweg_log::{MapCapacity, RetentionTime, SetId, Worked};
 use thalweg_runtime::Errand;
 
 use super::Owner;
@@ -21,7 +21,7 @@ impl Owner {
     pub fn start_compaction(
         &mut self,
         time: RetentionTime,
-        has_full_isr: &dyn Fn(SetNumber) -> bool,
+        has_full_isr: &dyn Fn(SetId) -> bool,
         memory: ByteCount,
     ) {
         let (partitions, journal) = (&mut self.partitions, &mut self.journal);
