@@ -22,9 +22,9 @@ use thalweg_log::{ConfigError, LeaderEpoch, Overrides, TopicConfig};
 /// The size of a producer id block (Kafka's `ProducerIdsBlock`).
 pub const PRODUCER_IDS_PER_BLOCK: u32 = 1_000;
 
-/// Producer ids skipped after damage to the log. It exceeds the number allocated between two
-/// changes of another kind, which occur every minute.
-const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
+/// Producer ids skipped after damage to the log or loss of the quorum. It exceeds the number
+/// allocated between two changes of another kind, which occur every minute.
+pub(super) const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
 
 /// The reason why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,9 +16,10 @@ use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
 use super::min_isr::TOPICS_MOVED_MAX;
+use super::reassignment::moved;
 use super::replicas::ReplicaSet;
 use super::replicate::RELAXED_VERSION;
-use super::topic::{PartitionLocation, Topic};
+use super::topic::Topic;
 use thalweg_base::is_planted;
 use thalweg_log::{Overrides, TopicConfig};
 
@@ -72,31 +73,21 @@ impl Metadata {
     pub(super) fn apply_durability(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.require_topic(id)?);
         let is_relaxed = self.is_topic_relaxed(&topic);
-        let mut sets = Vec::new();
-        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
-        for place in &mut places {
-            // An eligible replica may have lost its tail, and a flushed set would elect it.
-            if let Some(before) = place.set.and_then(|set| self.set(set))
-                && before.is_relaxed != is_relaxed
+        let sets = self.move_partitions(&mut topic, |before| {
+            let moves = before.is_relaxed != is_relaxed
                 && before.leader.is_some()
-                && (is_relaxed
-                    || before.eligible.is_empty()
-                    || is_planted("eligible replicas move"))
-            {
-                let wanted = ReplicaSet {
-                    is_relaxed,
-                    ..ReplicaSet::clone(before)
-                };
-                place.set = Some(self.target_set(wanted, &mut sets));
-            }
-        }
-        if sets.is_empty() {
-            return Err(Refusal::Unchanged);
-        }
-        topic.reassign(&places);
-        Ok(ChangeKind::Moved {
-            topic: Arc::new(topic),
-            sets: sets.into(),
-        })
+                && (is_relaxed || may_become_flushed(before));
+            moves.then(|| ReplicaSet {
+                is_relaxed,
+                ..before.clone()
+            })
+        });
+        moved(topic, sets)
     }
+}
+
+/// Returns true if a relaxed set's ELR is empty. An ELR member may have lost its tail, and a
+/// flushed set would elect it.
+fn may_become_flushed(set: &ReplicaSet) -> bool {
+    set.eligible.is_empty() || is_planted("eligible replicas move")
 }

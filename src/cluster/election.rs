@@ -27,6 +27,7 @@ use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::{Membership, NodeState};
 use super::metadata::Metadata;
+use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::REPAIR_VERSION;
 use super::topic::{PartitionLocation, Topic};
@@ -338,14 +339,8 @@ impl Metadata {
             set.install_leader(leader, self.next_epoch());
             places[*partition as usize].set = Some(self.target_set(set, &mut sets));
         }
-        if sets.is_empty() {
-            return Err(Refusal::Unchanged);
-        }
         topic.reassign(&places);
-        Ok(ChangeKind::Moved {
-            topic: Arc::new(topic),
-            sets: sets.into(),
-        })
+        moved(topic, sets)
     }
 }
 

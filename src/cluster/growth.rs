@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::metadata::Metadata;
 use super::quorum::{Change, Voters};
-use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
 /// How long learners must be up before promotion. It outlasts a process that fails at startup.
 pub const STEADY: Span = Span::seconds(15);
@@ -59,9 +59,6 @@ impl Metadata {
 pub struct Growth {
     /// Each learner's incarnation id, and the time at which it first caught up.
     since: BTreeMap<NodeId, (u64, Ticks)>,
-    /// Planted bug: learners are promoted one by one, without waiting.
-    #[cfg(any(test, feature = "testing"))]
-    pub promotes_early: std::cell::Cell<bool>,
 }
 
 impl Growth {
@@ -77,11 +74,6 @@ impl Growth {
         if let Some([_, last]) = voters.joining {
             return Some(Change::Voter(last));
         }
-        #[cfg(any(test, feature = "testing"))]
-        if self.promotes_early.get() {
-            let mut all = seen.iter().filter(|it| voters.learners.contains(&it.node));
-            return all.find(|it| it.has_all).map(|it| Change::Voter(it.node));
-        }
         let learners = seen.iter().filter(|it| voters.learners.contains(&it.node));
         let (mut ready, mut since) = (Vec::new(), BTreeMap::new());
         for learner in learners {
@@ -96,7 +88,7 @@ impl Growth {
             }
         }
         self.since = since;
-        if voters.voters.len().is_multiple_of(2) {
+        if voters.voters.len().is_multiple_of(2) || is_planted("learner promoted alone") {
             // With an even number of voters, one more voter tolerates one more failure.
             return ready.first().map(|(node, _)| Change::Voter(*node));
         }

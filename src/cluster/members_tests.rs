@@ -379,10 +379,7 @@ fn the_leader_is_always_in_the_isr_and_no_epoch_has_two_leaders() {
                 let Some(leader) = set.leader else { continue };
                 assert!(set.is_in_sync(leader), "seed {seed}: {set:?}");
                 let first = *epoch_leaders.entry((set.id, set.epoch)).or_insert(leader);
-                assert_eq!(
-                    first, leader,
-                    "seed {seed}: two leaders in one epoch: {set:?}"
-                );
+                assert_eq!(first, leader, "seed {seed}: two leaders: {set:?}");
             }
         }
     }

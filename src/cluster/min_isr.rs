@@ -12,6 +12,7 @@ use super::change::ChangeKind;
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::reassignment::moved;
 use super::replicas::{MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_VERSION;
 use super::topic::Topic;
@@ -63,13 +64,7 @@ impl Metadata {
             return Err(Refusal::Unchanged);
         }
         let sets = self.change_min_isr(&mut topic, |set| self.broker_min_isr(set, configured))?;
-        if sets.is_empty() {
-            return Err(Refusal::Unchanged);
-        }
-        Ok(ChangeKind::Moved {
-            topic: Arc::new(topic),
-            sets: sets.into(),
-        })
+        moved(topic, sets)
     }
 
     /// Returns the broker-level min ISR for a set. Kafka uses the leader's value; this uses the

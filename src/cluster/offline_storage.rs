@@ -48,7 +48,7 @@ impl Metadata {
             }
             _ => ReplicaState::Absent,
         };
-        let epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(1));
+        let epoch = self.next_epoch();
         let mut change = Membership::clone(change);
         for set in &mut change.sets {
             let shard = set.shard;

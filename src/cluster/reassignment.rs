@@ -39,15 +39,9 @@ impl Metadata {
             }
             places.push(place);
         }
-        if sets.is_empty() {
-            return Err(Refusal::Unchanged);
-        }
         let mut topic = Topic::clone(topic);
         topic.reassign(&places);
-        Ok(ChangeKind::Moved {
-            topic: Arc::new(topic),
-            sets: sets.into(),
-        })
+        moved(topic, sets)
     }
 
     /// Moves the partitions of a topic to sets with another `min.insync.replicas`, which `minimum`
@@ -57,26 +51,37 @@ impl Metadata {
         topic: &mut Topic,
         minimum: impl Fn(&ReplicaSet) -> u16,
     ) -> Result<Vec<ReplicaSet>, Refusal> {
-        let mut sets = Vec::new();
-        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
-        for place in &mut places {
-            let Some(before) = place.set.and_then(|set| self.set(set)) else {
-                continue;
-            };
+        let sets = self.move_partitions(topic, |before| {
             let kind = SetKind {
                 min_in_sync: before.clamped(minimum(before)),
                 ..before.kind.clone()
             };
-            if before.kind != kind {
-                let wanted = widened(ReplicaSet::clone(before), &before.nodes, &kind);
+            (before.kind != kind).then(|| widened(before.clone(), &before.nodes, &kind))
+        });
+        if !sets.is_empty() {
+            self.require_metadata_version(REASSIGNMENT_VERSION)?;
+        }
+        Ok(sets)
+    }
+
+    /// Moves each replicated partition for whose set `wanted` returns a new state. Returns the sets
+    /// that they move to.
+    pub(super) fn move_partitions(
+        &self,
+        topic: &mut Topic,
+        wanted: impl Fn(&ReplicaSet) -> Option<ReplicaSet>,
+    ) -> Vec<ReplicaSet> {
+        let mut sets = Vec::new();
+        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
+        for place in &mut places {
+            if let Some(wanted) = place.set.and_then(|set| wanted(self.set(set)?)) {
                 place.set = Some(self.target_set(wanted, &mut sets));
             }
         }
         if !sets.is_empty() {
-            self.require_metadata_version(REASSIGNMENT_VERSION)?;
             topic.reassign(&places);
         }
-        Ok(sets)
+        sets
     }
 
     /// Returns a partition's replica set, or a synthetic set of the founding node if it has none.
@@ -181,6 +186,17 @@ impl Metadata {
         });
         id
     }
+}
+
+/// Returns the change for a topic whose partitions have moved to `sets`, unless there are none.
+pub(super) fn moved(topic: Topic, sets: Vec<ReplicaSet>) -> Result<ChangeKind, Refusal> {
+    if sets.is_empty() {
+        return Err(Refusal::Unchanged);
+    }
+    Ok(ChangeKind::Moved {
+        topic: Arc::new(topic),
+        sets: sets.into(),
+    })
 }
 
 /// Returns `before` with additional replicas, or with another kind.

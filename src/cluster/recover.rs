@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
+use super::decide::PRODUCER_IDS_SKIPPED;
 use super::election::{Candidates, FlushMark};
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
@@ -21,7 +22,6 @@ use thalweg_log::{LeaderEpoch, Overrides};
 
 /// Leader epochs skipped to exceed any that lost nodes assigned. Clients ignore a lower epoch.
 const EPOCHS_SKIPPED: i32 = 1 << 20;
-const PRODUCER_IDS_SKIPPED: u32 = 1 << 30;
 /// Stream ids skipped in a recovery. Other shards may have written partitions that shard 0 had not
 /// yet persisted in the metadata, and they fail to open with an unassigned stream id.
 const STREAMS_SKIPPED: u64 = 1 << 30;

@@ -15,7 +15,6 @@ use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
 use super::topic::Topic;
 use thalweg_base::ShardId;
-use thalweg_log::LeaderEpoch;
 
 /// The highest metadata version that this release supports, like Kafka's `metadata.version`.
 ///
@@ -104,7 +103,7 @@ impl Metadata {
     /// Shrinks the ISR of the topic's sets to their leaders, in a new epoch. The followers must
     /// catch up on the newly replicated partitions before they rejoin.
     pub(super) fn reset_isr_to_leader(&mut self, topic: &Topic) {
-        self.highest_epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(1));
+        self.highest_epoch = self.next_epoch();
         for id in topic.runs.iter().flat_map(|run| &run.sets) {
             if let Some(set) = self.members.sets.get_mut(id)
                 && set.epoch < self.highest_epoch

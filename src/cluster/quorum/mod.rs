@@ -12,6 +12,7 @@ mod codec;
 mod longest;
 mod retention;
 mod storage;
+mod validation;
 mod vote_guard;
 mod voters;
 
@@ -41,8 +42,6 @@ const FAST_TICK: usize = 4;
 /// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
-/// The highest accepted term or index: far above any real value, and far below an overflow.
-const NUMBER_MAX: u64 = 1 << 60;
 
 /// Maps a node id to a Raft id. The `raft` crate reserves 0, which is a valid node id in Kafka.
 fn raft_id(node: NodeId) -> u64 {
@@ -372,56 +371,6 @@ impl Quorum {
         Ok(())
     }
 
-    /// Rejects messages that no correct node sends, because the crate would panic on them.
-    fn check(&self, message: &Message) -> Result<(), MessageError> {
-        let log = &self.node.raft.raft_log;
-        let numbers = [
-            message.term,
-            message.log_term,
-            message.index,
-            message.commit,
-        ];
-        if message.term == 0 || numbers.iter().any(|number| *number > NUMBER_MAX) {
-            return Err(MessageError::Malformed);
-        }
-        // Raft does not act on messages from an older term.
-        if message.term < self.term() {
-            return Ok(());
-        }
-        let follows = |(position, entry): (usize, &Entry)| {
-            entry.index == message.index + 1 + position as u64 && entry.term <= message.term
-        };
-        match message.get_msg_type() {
-            MessageType::MsgAppend => {
-                let is_contiguous = message.entries.iter().enumerate().all(follows);
-                let differs = |entry: &Entry| {
-                    let is_committed = entry.index <= log.committed;
-                    let known = log.term(entry.index);
-                    is_committed && known.is_ok_and(|term| term != 0 && term != entry.term)
-                };
-                match message.entries.iter().any(differs) {
-                    _ if !is_contiguous => Err(MessageError::Malformed),
-                    true => Err(MessageError::Diverged),
-                    false => Ok(()),
-                }
-            }
-            MessageType::MsgHeartbeat if message.commit > log.last_index() => {
-                Err(MessageError::Lost)
-            }
-            MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
-                if self.leads() && message.index.max(message.commit) > log.last_index() =>
-            {
-                Err(MessageError::Diverged)
-            }
-            MessageType::MsgSnapshot => {
-                let header = message.get_snapshot().get_metadata();
-                let is_valid = header.index > 0 && !header.get_conf_state().voters.is_empty();
-                is_valid.then_some(()).ok_or(MessageError::Malformed)
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Returns the next batch of work to persist, send and apply, if there is any.
     pub fn step(&mut self) -> Option<Step> {
         if !self.node.has_ready() {
@@ -434,11 +383,7 @@ impl Quorum {
             ..Step::default()
         };
         let mut later = ready.take_persisted_messages();
-        if is_planted("vote not flushed") {
-            let is_vote = |it: &mut Message| it.msg_type == MessageType::MsgRequestVoteResponse;
-            let votes: Vec<Message> = later.extract_if(.., is_vote).collect();
-            step.messages.extend(encoded(&votes));
-        }
+        step.messages.extend(planted_early_votes(&mut later));
         let entries = ready.take_entries();
         let must_sync = ready.must_sync();
         let store = self.node.mut_store();
@@ -579,6 +524,14 @@ impl Quorum {
         snapshot.data = data.into();
         store.snapshot = Some(snapshot);
     }
+}
+
+/// Removes and returns the votes that a planted bug sends before their flush.
+fn planted_early_votes(held: &mut Vec<Message>) -> Messages {
+    let is_early = |it: &mut Message| {
+        is_planted("vote not flushed") && it.msg_type == MessageType::MsgRequestVoteResponse
+    };
+    encoded(&Vec::from_iter(held.extract_if(.., is_early)))
 }
 
 fn to_committed(entry: &Entry) -> CommittedEntry {

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 
 /// Simulated Raft nodes whose disks keep flushed data, on a network that drops and delays messages.
@@ -311,7 +312,7 @@ fn committed_entries_survive_crashes_partitions_and_message_loss() {
     (0..60).for_each(|seed| run_seed(seed, false));
 }
 
-/// Plants both bugs together. `quorum_log_tests` plants them separately.
+/// Plants both bugs together. `quorum_log::tests` plants them separately.
 #[test]
 fn counting_unflushed_votes_and_entries_is_detected() {
     let is_caught = |seed| std::panic::catch_unwind(|| run_seed(seed, true)).is_err();
@@ -381,7 +382,7 @@ fn run_seed(seed: u64, counts_unflushed: bool) {
 
 /// Makes a node lose its vote in a power cut. The elected leader is then isolated, and the third
 /// node campaigns in the same term.
-fn forget_a_vote(seed: u64, is_trusted: bool) {
+fn forget_a_vote(seed: u64, bug: Option<&'static str>) {
     let mut world = World::new(seed);
     world.until(|world| world.nodes.values().all(|node| node.writing.is_empty()));
     let former = world.leader().expect("there is one");
@@ -403,7 +404,7 @@ fn forget_a_vote(seed: u64, is_trusted: bool) {
     world.cut.clear();
     world.isolate(leader);
     world.start(forgetful);
-    world.quorum(forgetful).vote_guard.is_trusted = is_trusted;
+    let _planted = bug.map(plant);
     let since = world.time;
     world.until(|world| leads(world, &[leader]).is_some());
     assert!(world.time - since < 1_000, "{} moments", world.time - since);
@@ -417,9 +418,10 @@ fn forget_a_vote(seed: u64, is_trusted: bool) {
 
 #[test]
 fn a_node_that_loses_its_vote_does_not_vote_twice() {
-    (0..40).for_each(|seed| forget_a_vote(seed, false));
+    (0..40).for_each(|seed| forget_a_vote(seed, None));
 
-    let is_caught = |seed| std::panic::catch_unwind(|| forget_a_vote(seed, true)).is_err();
+    let bug = Some("stored vote trusted");
+    let is_caught = |seed| std::panic::catch_unwind(|| forget_a_vote(seed, bug)).is_err();
     assert!((0..40).any(is_caught), "the planted bug was not detected");
 }
 

@@ -26,9 +26,6 @@ pub struct VoteGuard {
     unreported: BTreeSet<NodeId>,
     /// Outgoing messages that do not come from the `raft` crate.
     pub unsent: Messages,
-    /// Planted bug: the persisted vote is trusted.
-    #[cfg(test)]
-    pub is_trusted: bool,
 }
 
 impl VoteGuard {
@@ -48,11 +45,9 @@ impl VoteGuard {
 
     /// Returns the highest term in which a vote may have been lost.
     fn last_unsafe_term(&self, voters: &Voters) -> u64 {
-        #[cfg(test)]
-        if self.is_trusted {
-            return 0;
-        }
-        if voters.all().any(|node| self.unreported.contains(&node)) {
+        if is_planted("stored vote trusted") {
+            0
+        } else if voters.all().any(|node| self.unreported.contains(&node)) {
             self.term + TERMS_FORGOTTEN_MAX
         } else {
             self.term

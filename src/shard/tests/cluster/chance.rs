@@ -1,6 +1,6 @@
 //! Seeded random faults on three nodes with clients. With an odd seed each node has two shards.
 //!
-//! `cargo test --features faults --lib shard::tests::cluster::chance` runs a few seeds.
+//! `cargo test --profile sim -p thalweg-shard cluster::chance` runs a few seeds.
 //!
 //! - `THALWEG_SIM_SEEDS=500` sets the number of seeds.
 //! - `THALWEG_SIM_FIRST=500` sets the first seed.

@@ -7,6 +7,7 @@ use super::{Cluster, NODES};
 use crate::clients::listeners::ListenState;
 use crate::metadata::controller::Controller;
 use crate::tests::{create_topic_request, name};
+use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::QuorumLog;
@@ -61,15 +62,8 @@ impl Cluster {
 }
 
 /// Runs node 1 for three seconds and kills it. Returns whether node 0 can still commit metadata.
-fn add_and_kill_a_node(cluster: &mut Cluster, promotes_early: bool) -> bool {
+fn add_and_kill_a_node(cluster: &mut Cluster) -> bool {
     cluster.until_ready();
-    let machine = cluster.net.world(0).machine(ShardId::ZERO);
-    let nodes = machine.and_then(|machine| machine.nodes.as_ref());
-    nodes
-        .expect("the node is clustered")
-        .growth
-        .promotes_early
-        .set(promotes_early);
     cluster.boot(1);
     cluster.until("the new node is live", |cluster| {
         let metadata = cluster.metadata(0);
@@ -89,7 +83,7 @@ fn a_new_node_that_joins_and_dies_leaves_a_single_node_available() {
     let mut cluster = Cluster::of_a_single_node(91);
     cluster.assert_serves_alone("before");
 
-    assert!(add_and_kill_a_node(&mut cluster, false));
+    assert!(add_and_kill_a_node(&mut cluster));
 
     cluster.assert_serves_alone("after");
     cluster.kill(0);
@@ -103,7 +97,8 @@ fn a_new_node_that_joins_and_dies_leaves_a_single_node_available() {
 fn promoting_a_new_voter_immediately_would_make_the_single_node_unavailable() {
     let mut cluster = Cluster::of_a_single_node(92);
 
-    assert!(!add_and_kill_a_node(&mut cluster, true));
+    let _planted = plant("learner promoted alone");
+    assert!(!add_and_kill_a_node(&mut cluster));
 }
 
 /// Both new nodes are registered, and neither is a voter yet.

@@ -389,15 +389,12 @@ fn a_cluster_is_recovered_from_its_one_remaining_disk() {
     assert!(!cluster.is_healthy(), "two empty nodes form no quorum");
 
     cluster.kill(0);
-    let to = "another".to_owned();
-    cluster.recovery = Some((
-        0,
-        Recovery {
-            from: earlier,
-            to,
-            ..Recovery::default()
-        },
-    ));
+    let recovery = Recovery {
+        from: earlier,
+        to: "another".to_owned(),
+        ..Recovery::default()
+    };
+    cluster.recovery = Some((0, recovery));
     cluster.boot(0);
 
     cluster.until_healthy();

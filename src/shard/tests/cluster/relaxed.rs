@@ -86,8 +86,7 @@ fn a_change_of_the_config_moves_the_topic_between_relaxed_and_flushed_sets() {
     assert!(!is_acknowledged(&mut cluster, -1));
 }
 
-#[test]
-fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
+fn require_flushes_while_an_eligible_replica_is_away() {
     let mut cluster = start(6);
     let is_relaxed = |it: &mut Cluster| set_of(it, 0).is_some_and(|set| set.is_relaxed);
     [4, 3]
@@ -101,9 +100,22 @@ fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
     );
     cluster.advance(Span::seconds(2));
 
-    assert!(is_relaxed(&mut cluster));
+    assert!(
+        is_relaxed(&mut cluster),
+        "moved too early: {:?}",
+        set_of(&mut cluster, 0)
+    );
     cluster.boot(3);
     cluster.until("it has moved", |it| !is_relaxed(it));
+}
+
+#[test]
+fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
+    require_flushes_while_an_eligible_replica_is_away();
+
+    let _planted = plant("eligible replicas move");
+    let failure = panic_message(require_flushes_while_an_eligible_replica_is_away);
+    assert!(failure.is_some_and(|it| it.contains("moved too early")));
 }
 
 #[test]

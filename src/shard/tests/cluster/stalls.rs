@@ -2,7 +2,7 @@
 //! acknowledgements of one producer. Time is simulated, so machine load has no effect, and the gap
 //! covers failure detection, election, log reconciliation and the client's metadata refresh.
 //!
-//!     THALWEG_SIM_SEEDS=100 cargo test --features faults --lib shard::tests::cluster::stalls
+//!     THALWEG_SIM_SEEDS=100 cargo test --profile sim -p thalweg-shard cluster::stalls
 
 use super::chance::env_number;
 use super::steady::SteadyProducer;

@@ -1,7 +1,7 @@
 //! Randomized cluster simulation: each seed draws nodes, shards, links, topics, workload and
 //! faults, runs them, heals everything, and checks the guarantees given to clients.
 //!
-//!     cargo test --profile sim --lib cluster::random                 a few seeds
+//!     cargo test --profile sim -p thalweg-shard cluster::random      a few seeds
 //!     THALWEG_SIM_FIRST=500 THALWEG_SIM_SEEDS=500 cargo test ...     seeds 500 to 999
 //!     THALWEG_SIM_SEED=17 cargo test ...                             one seed, with its events
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...           also the brokers' logs

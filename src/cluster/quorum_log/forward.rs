@@ -1,6 +1,7 @@
 //! Forwards this node's metadata commands to the controller.
 
 use super::{Command, NodeId, Origin, Out, PROPOSE, PendingCommand, QuorumLog};
+use thalweg_base::is_planted;
 
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.
@@ -42,6 +43,13 @@ impl QuorumLog {
             pending.sent_as.push(id);
             self.send_request(leader, id, &pending.command);
             self.pending.insert(id, pending);
+        }
+    }
+
+    /// Marks all pending commands as unsent.
+    pub(super) fn resend_commands(&mut self) {
+        for pending in self.pending.values_mut() {
+            pending.sent_in_term.take_if(|_| !is_planted("no resend"));
         }
     }
 

@@ -9,6 +9,11 @@
 //! Committed changes are stored in the metadata stream, as on a single node. The quorum stream
 //! holds votes and Raft entries, and is compacted when it grows long.
 
+mod forward;
+mod recover;
+mod rejections;
+mod storage;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use super::change::{Change, ChangeKind};
@@ -23,8 +28,7 @@ use super::quorum::{
 };
 use super::snapshot;
 use thalweg_base::NodeId;
-use thalweg_base::crc::crc32c;
-use thalweg_journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
+use thalweg_journal::{Index, Journal, JournalError, Sequence, StreamId};
 use thalweg_runtime::Directory;
 
 const RAFT: u8 = 0;
@@ -97,9 +101,6 @@ pub struct QuorumLog {
     outbox: Vec<QuorumMessage>,
     settled: Vec<Settlement>,
     is_replaced: bool,
-    /// Planted bug: commands that were in flight on a lost link are not resent.
-    #[cfg(test)]
-    never_resends: bool,
 }
 
 impl QuorumLog {
@@ -199,8 +200,6 @@ impl QuorumLog {
             outbox: Vec::new(),
             settled: Vec::new(),
             is_replaced: false,
-            #[cfg(test)]
-            never_resends: false,
         }
     }
 
@@ -268,14 +267,8 @@ impl QuorumLog {
         self.quorum.link_was_lost(to);
         self.quorum.greet();
         self.quorum.announce_term(to);
-        #[cfg(test)]
-        if self.never_resends {
-            return;
-        }
         // The peer may be the controller, even if this node does not know that yet.
-        self.pending
-            .values_mut()
-            .for_each(|open| open.sent_in_term = None);
+        self.resend_commands();
     }
 
     /// Queues a command for the controller. `settle` returns its result.
@@ -414,6 +407,17 @@ impl QuorumLog {
         std::mem::take(&mut self.settled)
     }
 
+    /// Returns true if a committed change needs a newer release. The process must then exit.
+    pub fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    /// Returns true, after `settle`, if committed entries cannot be applied because the journal
+    /// rejects writes. The local view of partition leaders may then be stale.
+    pub fn is_held_up(&self) -> bool {
+        !self.committed.is_empty() && !self.applied_log.is_replacing()
+    }
+
     /// Returns true if a snapshot has replaced the metadata since the last call.
     pub fn take_replaced(&mut self) -> bool {
         std::mem::take(&mut self.is_replaced)
@@ -440,9 +444,7 @@ impl QuorumLog {
             self.committed.clear();
             self.applied_term = snapshot.term;
             // The snapshot may hide the results of pending commands, so they are resent.
-            self.pending
-                .values_mut()
-                .for_each(|open| open.sent_in_term = None);
+            self.resend_commands();
             self.is_replaced = true;
             match snapshot::from_bytes(&data) {
                 Ok(metadata) => self.applied_log.replace(metadata),
@@ -458,55 +460,6 @@ impl QuorumLog {
         });
         self.write(journal);
         true
-    }
-
-    /// Stages the records of Raft steps in order. A snapshot must be complete before its record.
-    fn write(&mut self, journal: &mut Journal) {
-        let is_replacing = self.applied_log.is_replacing();
-        let mut unflushed = std::mem::take(&mut self.unflushed);
-        for step in unflushed.iter_mut().filter(|step| step.group.is_none()) {
-            let mut group = journal.flushed();
-            while let Some(record) = step.records.front().filter(|_| !is_replacing)
-                && let Ok(staged) = self.stage(journal, record)
-            {
-                group = staged;
-                step.records.pop_front();
-            }
-            if !step.records.is_empty() {
-                break;
-            }
-            step.group = Some(group);
-        }
-        self.unflushed = unflushed;
-    }
-
-    fn stage(&mut self, journal: &mut Journal, record: &[u8]) -> Result<Sequence, JournalError> {
-        let placed = journal.stage(&Entry {
-            stream: StreamId::QUORUM,
-            first: self.next,
-            term: Term(0),
-            count: 1,
-            time_max: -1,
-            note: [0; 16],
-            head: &[],
-            body: record,
-            body_sum: crc32c(record),
-            flush_within: None,
-        })?;
-        self.next = Index(self.next.0 + 1);
-        self.records_bytes += record.len() as u64;
-        Ok(placed.group)
-    }
-
-    fn poll_flushed(&mut self, journal: &mut Journal) {
-        self.write(journal);
-        let flushed = journal.flushed();
-        let is_flushed =
-            |step: &mut UnflushedStep| step.group.is_some_and(|group| group <= flushed);
-        while let Some(step) = self.unflushed.pop_front_if(|step| is_flushed(step)) {
-            let messages = self.quorum.on_persisted(step.number);
-            self.send_raft(messages);
-        }
     }
 
     fn send_raft(&mut self, messages: Vec<QuorumMessage>) {
@@ -604,15 +557,5 @@ fn decode_entry(
     Ok((Some(Origin { node, id }), change))
 }
 
-#[path = "quorum_lost.rs"]
-mod lost;
-#[path = "quorum_forward.rs"]
-mod quorum_forward;
-#[path = "quorum_recover.rs"]
-mod recover;
-#[path = "quorum_refused.rs"]
-mod refused;
-
 #[cfg(test)]
-#[path = "quorum_log_tests.rs"]
 mod tests;

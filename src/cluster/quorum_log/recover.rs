@@ -1,9 +1,9 @@
 //! Bootstraps a new quorum from one survivor of a lost quorum.
 
-use super::super::metadata_log::MetadataError;
-use super::super::recover::Recovery;
 use super::{Change, Quorum, QuorumLog, decode_entry};
 use crate::MetadataLog;
+use crate::metadata_log::MetadataError;
+use crate::recover::Recovery;
 use thalweg_base::{NodeId, WallMs};
 use thalweg_journal::{Index, Journal, StreamId};
 

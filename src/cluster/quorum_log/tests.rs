@@ -243,7 +243,7 @@ fn a_command_lost_with_its_link_is_resent() {
         let mut cluster = Cluster::new(4);
         let mut others = (0..3).filter(|index| !cluster.nodes[*index].leads());
         let proposer = others.next().expect("one leads");
-        cluster.log(proposer).never_resends = never_resends;
+        let _planted = never_resends.then(|| plant("no resend"));
 
         let created = cluster.propose(proposer, &create("t", 5));
         cluster.turn(proposer);

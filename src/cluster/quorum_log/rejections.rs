@@ -1,7 +1,7 @@
 //! Delivers a rejection to its proposer, once the changes that it depends on are applied.
 
-use super::super::decide::Refusal;
 use super::{Origin, Out, QuorumLog, REFUSED, Refused, Settlement};
+use crate::decide::Refusal;
 
 impl QuorumLog {
     /// Delivers the rejections whose `version` is applied locally.

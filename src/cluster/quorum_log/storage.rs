@@ -1,0 +1,104 @@
+//! Stores a node's Raft state in the quorum stream, compacts it, and discards it after data loss.
+
+use super::{Quorum, QuorumLog, UnflushedStep};
+use thalweg_base::crc::crc32c;
+use thalweg_base::scale::scaled;
+use thalweg_journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
+
+/// The size at which the quorum stream is compacted.
+const RECORDS_BYTES_MAX: u64 = 1 << 20;
+
+impl QuorumLog {
+    /// Stages the records of Raft steps in order. A snapshot must be complete before its record.
+    pub(super) fn write(&mut self, journal: &mut Journal) {
+        let is_replacing = self.applied_log.is_replacing();
+        let mut unflushed = std::mem::take(&mut self.unflushed);
+        for step in unflushed.iter_mut().filter(|step| step.group.is_none()) {
+            let mut group = journal.flushed();
+            while let Some(record) = step.records.front().filter(|_| !is_replacing)
+                && let Ok(staged) = self.stage(journal, record)
+            {
+                group = staged;
+                step.records.pop_front();
+            }
+            if !step.records.is_empty() {
+                break;
+            }
+            step.group = Some(group);
+        }
+        self.unflushed = unflushed;
+    }
+
+    pub(super) fn stage(
+        &mut self,
+        journal: &mut Journal,
+        record: &[u8],
+    ) -> Result<Sequence, JournalError> {
+        let placed = journal.stage(&Entry {
+            stream: StreamId::QUORUM,
+            first: self.next,
+            term: Term(0),
+            count: 1,
+            time_max: -1,
+            note: [0; 16],
+            head: &[],
+            body: record,
+            body_sum: crc32c(record),
+            flush_within: None,
+        })?;
+        self.next = Index(self.next.0 + 1);
+        self.records_bytes += record.len() as u64;
+        Ok(placed.group)
+    }
+
+    pub(super) fn poll_flushed(&mut self, journal: &mut Journal) {
+        self.write(journal);
+        let flushed = journal.flushed();
+        let is_flushed =
+            |step: &mut UnflushedStep| step.group.is_some_and(|group| group <= flushed);
+        while let Some(step) = self.unflushed.pop_front_if(|step| is_flushed(step)) {
+            let messages = self.quorum.on_persisted(step.number);
+            self.send_raft(messages);
+        }
+    }
+
+    /// Discards the Raft state after the disk was rolled back or lost flushed data. The node might
+    /// otherwise vote twice, so it rejoins as an empty node, and then resends its pending commands.
+    pub fn reset_raft_state(&mut self) {
+        self.quorum = Quorum::joining(self.local_node);
+        self.speculative = None;
+        self.committed.clear();
+        self.applied_term = 0;
+        self.deferred.clear();
+        self.refused.clear();
+        self.unflushed.clear();
+        self.outbox.clear();
+        self.resend_commands();
+    }
+
+    /// Positions the quorum stream after any records of an earlier quorum membership.
+    pub(super) fn skip_stale_records(&mut self, journal: &Journal) {
+        let former = journal.range(StreamId::QUORUM);
+        self.next = former.map_or(Index(0), |(_, end)| end);
+        self.has_stale_records = former.is_some();
+    }
+
+    /// Replaces the quorum stream with one checkpoint record, if it is long or has stale records.
+    pub(super) fn maybe_compact(&mut self, journal: &mut Journal) {
+        let is_idle = self.unflushed.is_empty() && self.committed.is_empty();
+        let is_durable = self.applied_log.is_durable(journal);
+        let is_due =
+            self.records_bytes >= scaled(RECORDS_BYTES_MAX, 16 << 10) || self.has_stale_records;
+        // A checkpoint record cannot represent joint consensus.
+        let is_idle = is_idle && self.quorum.voters().joining.is_none();
+        if !is_due || !is_idle || !is_durable || self.quorum.last() == 0 {
+            return;
+        }
+        let first = self.next;
+        let record = self.quorum.checkpoint_record();
+        if self.stage(journal, &record).is_ok() && journal.trim(StreamId::QUORUM, first).is_ok() {
+            self.records_bytes = record.len() as u64;
+            self.has_stale_records = false;
+        }
+    }
+}
