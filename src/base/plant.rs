@@ -15,7 +15,8 @@ mod planted {
     #[derive(Debug)]
     pub struct Planted(());
 
-    /// Plants the named bug for this thread, replacing any other.
+    /// Plants the named bug for this thread, replacing any other. "one + other" plants two, for a
+    /// bug that a second safeguard would hide.
     #[must_use]
     pub fn plant(bug: &'static str) -> Planted {
         BUG.set(Some(bug));
@@ -29,7 +30,8 @@ mod planted {
     }
 
     pub fn is_planted(bug: &str) -> bool {
-        BUG.get() == Some(bug)
+        let has_bug = |bugs: &str| bugs.split('+').any(|it| it.trim_ascii() == bug);
+        BUG.get().is_some_and(has_bug)
     }
 }
 
@@ -37,6 +39,7 @@ mod planted {
 pub use planted::{Planted, is_planted, plant};
 
 #[cfg(not(any(test, feature = "testing")))]
+#[inline]
 pub const fn is_planted(_bug: &str) -> bool {
     false
 }
@@ -47,9 +50,9 @@ mod tests {
 
     #[test]
     fn a_bug_stays_planted_until_its_guard_is_dropped() {
-        let planted = plant("a bug");
+        let planted = plant("a bug + a second");
 
-        assert!(is_planted("a bug") && !is_planted("another"));
+        assert!(is_planted("a bug") && is_planted("a second") && !is_planted("a"));
         drop(planted);
         assert!(!is_planted("a bug"));
     }

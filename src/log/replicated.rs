@@ -124,16 +124,8 @@ impl Partitions {
             return;
         }
         partition.enter(set);
-        if let Some(before) = before {
+        if let Some(before) = before.filter(|_| !is_planted("appends stay in the old set")) {
             self.pending.change_set(stream, before, set);
-        }
-    }
-
-    /// Planted bug: changes the set but leaves pending changes waiting for the old one.
-    #[cfg(any(test, feature = "testing"))]
-    pub fn change_set_alone(&mut self, stream: StreamId, set: SetId) {
-        if let Some(partition) = self.find_mut(stream) {
-            partition.enter(set);
         }
     }
 
@@ -278,9 +270,7 @@ impl Partitions {
         if Offset::from(head.end()) <= partition.end {
             // Divergent records at these offsets are truncated by the next log reconciliation.
             let diverges = !head.is_hole() && partition.diverges_from(&head);
-            // This would hide the second bug, if a test plants it.
-            let bugs = ["an offset names its record", "NothingCut"];
-            return Ok(if diverges && !bugs.into_iter().any(is_planted) {
+            return Ok(if diverges && !is_planted("an offset names its record") {
                 Followed::Gap
             } else {
                 Followed::Known

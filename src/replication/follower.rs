@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::frame::{Entries, Frame};
 use super::relaxed::StagedFrame;
 use super::replicator::{Replicator, Role, ShardStorage};
-use thalweg_base::{NodeId, Now};
+use thalweg_base::{NodeId, Now, is_planted};
 use thalweg_cluster::SetId;
 use thalweg_journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
 use thalweg_log::{Followed, LeaderEpoch, LogError};
@@ -28,8 +28,11 @@ pub struct Receiving {
 impl Receiving {
     /// Queues a frame's acknowledgement until `group` is flushed. Duplicates wait too, because the
     /// original may not be flushed yet.
-    pub fn on_staged(&mut self, group: Sequence) {
-        self.staged.push_back(group);
+    fn on_staged(&mut self, group: Sequence, entries: &Entries) {
+        let is_early = is_planted("ack before flush")
+            || is_planted("empty frame acked early") && entries.rows.is_empty();
+        self.staged
+            .push_back(if is_early { Sequence(0) } else { group });
     }
 
     /// Records that the last frame has entries of relaxed sets. See `StagedFrame` for `copy`.
@@ -94,7 +97,7 @@ impl Replicator {
         storage: &mut ShardStorage<'_>,
         now: Now,
     ) -> Result<(), FrameError> {
-        if entries.version > self.version && !planted!(self, UnknownPassedOver) {
+        if entries.version > self.version && !is_planted("metadata not awaited") {
             return Err(FrameError::RetryLater);
         }
         let copy = self.store_all(from, entries, storage, now)?;
@@ -102,10 +105,8 @@ impl Replicator {
             storage.journal.end_linger();
         }
         if let Some(link) = self.links.get_mut(&from) {
-            let is_known = planted!(self, RepetitionConfirmed) && entries.rows.is_empty();
             let newest = storage.journal.newest_staged();
-            link.receiving
-                .on_staged(if is_known { Sequence(0) } else { newest });
+            link.receiving.on_staged(newest, entries);
             if entries.has_relaxed_set(storage) {
                 link.receiving.on_staged_relaxed(newest, copy);
             }
@@ -149,7 +150,7 @@ impl Replicator {
                     let is_taken = followed == Followed::Taken;
                     copy = copy.and(storage.journal.last_copy()).filter(|_| is_taken);
                 }
-                Ok(followed != Followed::Gap)
+                Ok(followed)
             })?;
         }
         for (stream, start) in &entries.starts {
@@ -162,7 +163,7 @@ impl Replicator {
                     storage
                         .partitions
                         .follow_start(storage.journal, *stream, *start)?;
-                    Ok(true)
+                    Ok(Followed::Taken)
                 },
             )?;
         }
@@ -173,20 +174,20 @@ impl Replicator {
     }
 
     /// Stores one entry or log start offset of a partition, which the leader has in the set
-    /// `named`. `write` returns false if the local log does not continue there.
+    /// `named`. Refuses the set if `write` fails or finds a gap.
     fn store(
         &mut self,
         from: NodeId,
         (stream, named): (StreamId, Option<SetEpoch>),
         storage: &mut ShardStorage<'_>,
         refused: &mut BTreeSet<SetEpoch>,
-        write: impl FnOnce(&mut ShardStorage<'_>) -> Result<bool, LogError>,
+        write: impl FnOnce(&mut ShardStorage<'_>) -> Result<Followed, LogError>,
     ) -> Result<(), FrameError> {
         let set = storage.partitions.set_of(stream);
         let followed = set.and_then(|set| Some((set, self.follows(from, set)?)));
         if let Some(local) = followed.filter(|local| named.is_none_or(|named| named == *local)) {
             let is_stored = match write(storage) {
-                Ok(is_stored) => is_stored,
+                Ok(followed) => followed != Followed::Gap,
                 Err(error) => self.on_log_error(local.0, error).map(|()| false)?,
             };
             if !is_stored && refused.insert(local) {
@@ -194,11 +195,9 @@ impl Replicator {
             }
             return Ok(());
         }
-        if planted!(self, SkippedConfirmed | UnknownPassedOver) {
-            return Ok(());
-        }
         // The partition is deleted here or in another set already, or its set is not followed.
         let skipped = match (named, set) {
+            _ if is_planted("skipped entries acked") => Vec::new(),
             (Some(named), _) => vec![named],
             (None, Some(set)) => self.unnamed_sets(from, set),
             (None, None) => Vec::new(),

@@ -1,8 +1,7 @@
 //! The leader's decisions about a set: when its high watermark advances, and when the controller is
 //! asked to expand or shrink its ISR.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::frame::Frame;
 use super::leader::{LeaderState, Phase};
@@ -10,67 +9,71 @@ use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use thalweg_base::liveness::{ISOLATION_MAX, LINK_LOST_MAX};
 use thalweg_base::{NodeId, Now, Ticks, is_planted};
 use thalweg_cluster::SetId;
-use thalweg_journal::CopyNumber;
+use thalweg_journal::{CopyNumber, Sequence};
 
-impl Replicator {
-    /// Advances the high watermark of each set that this shard leads, and proposes to expand the
-    /// ISR by followers that have caught up (Kafka's `maybeIncrementLeaderHW` and
-    /// `maybeExpandIsr`).
-    pub(super) fn advance_high_watermarks_and_expand_isr(
+impl LeaderState {
+    /// Collects the followers' progress, and commits the records that all awaited replicas have
+    /// (Kafka's `maybeIncrementLeaderHW`).
+    #[inline]
+    fn update_high_watermark(
         &mut self,
+        flushed: Sequence,
+        links: &BTreeMap<NodeId, Link>,
         storage: &mut ShardStorage<'_>,
     ) {
+        let (set, partitions) = (self.set.id, &mut *storage.partitions);
+        for (node, link) in links {
+            if let Some(reached) = link.sending.flushed(set) {
+                let known = self.reached.entry(*node).or_default();
+                *known = reached.max(*known);
+            }
+        }
+        if self.maybe_advance_high_watermark(flushed) {
+            partitions.commit_set(set, self.high_watermark);
+        }
+        if self.set.is_relaxed {
+            let followers = self.awaited_followers();
+            let copies = followers.map(|node| buffered(links, *node, set));
+            let local = partitions
+                .last_led_copy()
+                .min(storage.journal.stored_copy());
+            if self.commit_copies(copies.fold(local, CopyNumber::min)) {
+                partitions.commit_copies(set, self.committed_copy);
+            }
+        }
+    }
+
+    /// Returns a proposal to expand the ISR by a follower that has caught up and is not shutting
+    /// down (Kafka's `maybeExpandIsr`).
+    fn maybe_expand_isr(
+        &mut self,
+        links: &BTreeMap<NodeId, Link>,
+        leaving: &BTreeSet<NodeId>,
+    ) -> Option<IsrChange> {
+        let may_join = |node: &NodeId| {
+            !self.is_in_maximal_isr(*node)
+                && !leaving.contains(node)
+                && has_caught_up(self, links, *node)
+        };
+        let node = self.set.nodes.iter().copied().find(may_join)?;
+        self.propose_isr_expansion(node)
+    }
+}
+
+impl Replicator {
+    /// Updates each set that this shard leads, after a flush or an acknowledgement.
+    pub(super) fn on_progress(&mut self, storage: &mut ShardStorage<'_>) {
         let flushed = storage.journal.flushed();
-        let sent_counts = planted!(self, SentCounts);
-        let passes_mark = planted!(self, MarkPassedOver);
-        let forgets_entrant = planted!(self, EntrantForgotten);
-        for (id, role) in &mut self.roles {
+        for role in self.roles.values_mut() {
             let Role::Leads(state) = role else { continue };
             // Most sets have no partitions, and this runs in every turn.
             if !state.has_partitions && state.set.has_full_isr() {
                 continue;
             }
-            for (node, Link { sending, .. }) in &self.links {
-                let reached = if sent_counts {
-                    sending.sent
-                } else {
-                    sending.reached()
-                };
-                if let Some(Phase::Live(mark)) = sending.sets.get(id)
-                    && (reached >= *mark || passes_mark)
-                {
-                    let known = state.reached.entry(*node).or_default();
-                    *known = reached.max(*known);
-                }
-            }
-            if state.maybe_advance_high_watermark(flushed) {
-                storage.partitions.commit_set(*id, state.high_watermark);
-            }
-            if state.set.is_relaxed {
-                let followers = state.awaited_followers();
-                let copies = followers.map(|node| buffered(&self.links, *node, *id));
-                let local = storage
-                    .journal
-                    .stored_copy()
-                    .min(storage.partitions.last_led_copy());
-                if state.commit_copies(copies.fold(local, CopyNumber::min)) {
-                    storage.partitions.commit_copies(*id, state.committed_copy);
-                }
-            }
-            let may_join = |node: &&NodeId| {
-                let is_in = state.set.is_in_sync(**node) || state.pending_isr.contains(node);
-                !is_in && !self.leaving.contains(node) && has_caught_up(state, &self.links, **node)
-            };
-            let next = state.set.nodes.iter().find(may_join).copied();
-            if let Some(node) = next
-                && let Some(version) = state.begin_proposal()
-            {
-                if !forgets_entrant {
-                    state.pending_isr.insert(node);
-                }
-                let set = *id;
-                self.proposals
-                    .push(IsrChange::Expand { set, version, node });
+            state.update_high_watermark(flushed, &self.links, storage);
+            if !state.set.has_full_isr() {
+                let change = state.maybe_expand_isr(&self.links, &self.leaving);
+                self.proposals.extend(change);
             }
         }
     }
@@ -160,13 +163,7 @@ impl Replicator {
         let is_out_of_sync =
             is_lagging && state.set.is_in_sync(node) && !self.offline.contains(self.local_node);
         if is_out_of_sync || state.incomplete.contains(&node) {
-            let change = state.propose_isr_shrink(node);
-            if change.is_some() && planted!(self, LeaverForgotten) {
-                Arc::make_mut(&mut state.set)
-                    .in_sync
-                    .retain(|it| *it != node);
-            }
-            self.proposals.extend(change);
+            self.proposals.extend(state.propose_isr_shrink(node));
         }
     }
 
@@ -225,5 +222,53 @@ fn is_lagging(link: &Link, unready: Option<Ticks>, now: Ticks) -> bool {
         link.sending.is_lagging(unready, now)
     } else {
         now.since(link.since) >= LINK_LOST_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leader::Sending;
+    use thalweg_base::ShardId;
+    use thalweg_base::plant::plant;
+    use thalweg_cluster::{ReplicaSet, SetKind};
+    use thalweg_log::LeaderEpoch;
+
+    /// Commits two unflushed entries without a follower that has all flushed ones. Returns whether
+    /// the follower may join the ISR after it has acknowledged `frames` of the two.
+    fn joins_after(frames: u64) -> bool {
+        let (id, nodes) = (SetId(0), vec![NodeId(1), NodeId(2)]);
+        let mut set = ReplicaSet::new(id, ShardId(0), nodes, SetKind::default(), LeaderEpoch(1));
+        set.is_relaxed = true;
+        let follower = set.in_sync.remove(1);
+        let mut state = LeaderState::new(set.into());
+        assert!(state.maybe_advance_high_watermark(Sequence(5)));
+        state.reached.insert(follower, Sequence(5));
+        let mut sending = Sending::new(Sequence(5));
+        sending.sets.insert(id, Phase::Live(Sequence(5)));
+        for number in 1..=2 {
+            sending.copies.last_frame = number;
+            sending.copies.on_sent(CopyNumber(number));
+            assert!(state.commit_copies(CopyNumber(number)));
+        }
+
+        sending.copies.on_acknowledged(frames);
+
+        let link = Link {
+            is_up: true,
+            since: Ticks(0),
+            sending,
+            receiving: Default::default(),
+        };
+        let links = BTreeMap::from([(follower, link)]);
+        state.maybe_expand_isr(&links, &BTreeSet::new()).is_some()
+    }
+
+    #[test]
+    fn a_follower_joins_a_relaxed_isr_only_with_all_unflushed_committed_entries() {
+        assert_eq!([0, 1, 2].map(joins_after), [false, false, true]);
+
+        let _planted = plant("an entrant lacks copies");
+        assert!(joins_after(1), "the planted bug has no effect");
     }
 }

@@ -8,7 +8,7 @@ use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
 use super::throttle::Window;
 use thalweg_base::liveness::FOLLOWER_TIMEOUT;
-use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_journal::{CopyNumber, Sequence, StreamId};
 use thalweg_log::{History, Offset};
@@ -81,11 +81,40 @@ impl LeaderState {
         (self.proposed_version.replace(version) != Some(version)).then_some(version)
     }
 
+    /// Returns true if the replica is in the ISR, or its addition is pending (KIP-497).
+    pub fn is_in_maximal_isr(&self, node: NodeId) -> bool {
+        self.set.is_in_sync(node) || self.pending_isr.contains(&node)
+    }
+
+    /// Forgets a follower's progress before a log reconciliation, because its disk may have been
+    /// replaced. The follower resets its commit position, so the high watermark is sent again.
+    pub fn reset_follower(&mut self, node: NodeId) {
+        self.sent_watermarks.remove(&node);
+        if !is_planted("progress never reset") {
+            self.reached.remove(&node);
+        }
+    }
+
+    /// Returns the proposal to add a replica to the ISR, or None while another is pending.
+    pub fn propose_isr_expansion(&mut self, node: NodeId) -> Option<IsrChange> {
+        let (set, version) = (self.set.id, self.begin_proposal()?);
+        if !is_planted("pending ISR not awaited") {
+            self.pending_isr.insert(node);
+        }
+        Some(IsrChange::Expand { set, version, node })
+    }
+
     /// Returns the proposal to remove a replica from the ISR, or None while another is pending.
     pub fn propose_isr_shrink(&mut self, node: NodeId) -> Option<IsrChange> {
+        let version = self.begin_proposal()?;
+        if is_planted("ISR shrinks early") {
+            Arc::make_mut(&mut self.set)
+                .in_sync
+                .retain(|it| *it != node);
+        }
         Some(IsrChange::Shrink {
             set: self.set.id,
-            version: self.begin_proposal()?,
+            version,
             node,
             has_lost: self.incomplete.contains(&node),
         })
@@ -94,7 +123,7 @@ impl LeaderState {
     /// Tracks whether a follower outside the ISR keeps pace, at each tick. `may_join` is true if it
     /// is live and is sent every new entry.
     pub fn track_rejoining(&mut self, node: NodeId, may_join: bool, now: Ticks) {
-        let is_outside = !self.set.is_in_sync(node) && !self.pending_isr.contains(&node);
+        let is_outside = !self.is_in_maximal_isr(node);
         match self.reached.get(&node).filter(|_| may_join && is_outside) {
             Some(reached) => {
                 let new = Rejoining::new(self.high_watermark, now);
@@ -107,7 +136,9 @@ impl LeaderState {
 
     /// Returns the priority of a follower's catch-up on this set.
     pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
-        if self.set.is_in_sync(node) || self.pending_isr.contains(&node) {
+        if is_planted("catch-up has no priority") {
+            CatchUpPriority::Other
+        } else if self.is_in_maximal_isr(node) {
             CatchUpPriority::Awaited
         } else if self.set.kind.is_internal {
             CatchUpPriority::Internal
@@ -240,29 +271,36 @@ impl Sending {
         self.confirmed + self.unacknowledged.len() as u64
     }
 
-    /// Records that the follower has flushed `frames` frames in total. Returns the write group of
-    /// the last newly acknowledged frame.
-    pub fn on_ack(&mut self, frames: u64, now: Ticks) -> Option<Sequence> {
+    /// Records that the follower has flushed `frames` frames in total.
+    pub fn on_ack(&mut self, frames: u64, now: Ticks) {
         self.catch_up.on_acknowledged(frames, now);
         self.copies.on_acknowledged(frames);
-        let mut last = None;
         while self.confirmed < frames
-            && let Some((group, bytes, _)) = self.unacknowledged.pop_front()
+            && let Some((_, bytes, _)) = self.unacknowledged.pop_front()
         {
             self.confirmed += 1;
             self.unacknowledged_bytes -= bytes;
             self.progressed = now;
-            last = Some(group);
         }
-        last
     }
 
     /// Returns the write group up to which the follower has flushed everything that it was sent.
     pub fn reached(&self) -> Sequence {
         let first = self.unacknowledged.front();
+        let first = first.filter(|_| !is_planted("sent counts as flushed"));
         first.map_or(self.sent, |(group, _, _)| {
             Sequence(group.0.saturating_sub(1))
         })
+    }
+
+    /// Returns the write group up to which the follower has flushed all entries of the set, or
+    /// `None` until it has acknowledged its catch-up.
+    #[inline]
+    pub fn flushed(&self, set: SetId) -> Option<Sequence> {
+        let Phase::Live(mark) = self.sets.get(&set)? else {
+            return None;
+        };
+        Some(self.reached()).filter(|it| it >= mark || is_planted("catch-up needs no ack"))
     }
 
     /// Returns the send time of the oldest unacknowledged frame.

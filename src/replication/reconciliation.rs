@@ -7,11 +7,11 @@ use super::follower::FrameError;
 use super::frame::{Frame, HISTORIES_MAX};
 use super::leader::Phase;
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
-use thalweg_base::NodeId;
 use thalweg_base::scale::scaled;
+use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::{Sequence, StreamId};
-use thalweg_log::{History, LeaderEpoch, Offset};
+use thalweg_log::{History, LeaderEpoch, LogError, Offset};
 
 impl Replicator {
     /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
@@ -113,14 +113,13 @@ impl Replicator {
         let Some(link) = self.links.get_mut(&from).filter(|_| leads) else {
             return;
         };
-        let Some(Phase::Asked(expected, on_epochs_response)) = link.sending.sets.get_mut(&set)
-        else {
+        let Some(Phase::Asked(expected, received)) = link.sending.sets.get_mut(&set) else {
             return;
         };
         if *expected != round {
             return;
         }
-        on_epochs_response.extend_from_slice(histories);
+        received.extend_from_slice(histories);
         if !is_last {
             return;
         }
@@ -130,10 +129,7 @@ impl Replicator {
             link.sending.sets.remove(&set);
             return;
         }
-        let remote: BTreeMap<_, _> = on_epochs_response
-            .drain(..)
-            .map(|one| (one.stream, one))
-            .collect();
+        let remote: BTreeMap<_, _> = received.drain(..).map(|one| (one.stream, one)).collect();
         let local = storage.partitions.histories(set);
         if version > Some(self.version) && local.iter().any(|it| !remote.contains_key(&it.stream)) {
             // The follower knows that a partition was deleted or has left the set. It has lost
@@ -189,19 +185,9 @@ impl Replicator {
             ends,
         };
         self.out.push((from, truncate));
-        if lacks && !planted!(self, LossOverlooked | UnfilledInSync) {
+        if lacks && !is_planted("data loss ignored") {
             self.disqualify(set, from);
         }
-    }
-
-    /// Returns true if records recovered at startup are treated as committed, which they may be.
-    /// This is off with a planted bug, because it would mask most of them.
-    fn protects_recovered(&self) -> bool {
-        #[cfg(any(test, feature = "testing"))]
-        let is_enabled = self.plant.is_none();
-        #[cfg(not(any(test, feature = "testing")))]
-        let is_enabled = true;
-        is_enabled
     }
 
     /// Proposes to remove a replica from the ISR and the ELR, because it has lost committed
@@ -213,27 +199,6 @@ impl Replicator {
             state.incomplete.insert(node);
             self.proposals.extend(state.propose_isr_shrink(node));
         }
-    }
-
-    /// Checks a requested truncation. Returns `Some(true)` if it would remove committed records,
-    /// `Some(false)` if possibly committed ones, and `None` if it is safe.
-    fn leader_lacks(
-        &self,
-        ends: &[(StreamId, Offset, Offset)],
-        storage: &ShardStorage<'_>,
-    ) -> Option<bool> {
-        // If a test plants `LeaverForgotten`, this check would hide it.
-        if planted!(self, ShownCut | LeaverForgotten) {
-            return None;
-        }
-        let kept_until = || {
-            ends.iter()
-                .map(|(stream, start, end)| (*stream, *start.max(end)))
-        };
-        let is_committed =
-            kept_until().any(|(stream, end)| storage.partitions.has_shown(stream, end));
-        let is_found = kept_until().any(|(stream, end)| storage.partitions.has_found(stream, end));
-        (is_committed || is_found && self.protects_recovered()).then_some(is_committed)
     }
 
     /// Truncates this follower's logs to the offsets where they diverge from the leader's, and
@@ -263,34 +228,17 @@ impl Replicator {
             self.refuse(from, (set, epoch));
             return Ok(());
         }
-        if is_electable && let Some(is_committed) = self.leader_lacks(ends, storage) {
+        if is_electable && let Err(distrust) = check_truncation((set, epoch), ends, storage) {
             // The leader retries until it is replaced, or until this node learns that it has left
             // the ISR.
-            self.proposals.push(IsrChange::Distrust {
-                set,
-                epoch,
-                is_committed,
-            });
+            self.proposals.push(distrust);
             self.refuse(from, (set, epoch));
             return Ok(());
         }
-        let truncates = !planted!(self, NothingCut);
-        for (stream, start, end) in ends.iter().filter(|_| truncates) {
-            if storage.partitions.set_of(*stream) != Some(set) {
-                // The partition was deleted or has left the set, and the leader does not know that
-                // yet.
-                continue;
-            }
-            // Truncation is idempotent, so the frame can be retried.
-            if let Err(error) =
-                storage
-                    .partitions
-                    .truncate_to_leader(storage.journal, *stream, (*start, *end))
-            {
-                self.on_log_error(set, error)?;
-                self.refuse(from, (set, epoch));
-                return Ok(());
-            }
+        if let Err(error) = truncate_logs(set, ends, storage) {
+            self.on_log_error(set, error)?;
+            self.refuse(from, (set, epoch));
+            return Ok(());
         }
         if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
             *is_aligned = true;
@@ -299,6 +247,45 @@ impl Replicator {
         assert!(waited.is_empty(), "producers wait for a follower");
         Ok(())
     }
+}
+
+/// Checks that a truncation removes no committed records, and none that were recovered at startup
+/// and so may be committed. The error is the proposal to replace the leader, which lacks them.
+fn check_truncation(
+    (set, epoch): (SetId, LeaderEpoch),
+    ends: &[(StreamId, Offset, Offset)],
+    storage: &ShardStorage<'_>,
+) -> Result<(), IsrChange> {
+    let (mut is_committed, mut is_recovered) = (false, false);
+    for (stream, start, end) in ends {
+        is_committed |= storage.partitions.has_shown(*stream, *start.max(end));
+        is_recovered |= storage.partitions.has_found(*stream, *start.max(end));
+    }
+    is_recovered &= !is_planted("recovered records truncated");
+    if (is_committed || is_recovered) && !is_planted("committed records truncated") {
+        return Err(IsrChange::Distrust {
+            set,
+            epoch,
+            is_committed,
+        });
+    }
+    Ok(())
+}
+
+/// Truncates a set's logs to these start and end offsets. It is idempotent, so it can be retried.
+fn truncate_logs(
+    set: SetId,
+    ends: &[(StreamId, Offset, Offset)],
+    storage: &mut ShardStorage<'_>,
+) -> Result<(), LogError> {
+    let partitions = &mut *storage.partitions;
+    for (stream, start, end) in ends.iter().filter(|_| !is_planted("no truncation")) {
+        // The leader may not know yet that the partition was deleted or has left the set.
+        if partitions.set_of(*stream) == Some(set) {
+            partitions.truncate_to_leader(storage.journal, *stream, (*start, *end))?;
+        }
+    }
+    Ok(())
 }
 
 /// The differences between a leader's logs and a follower's.

@@ -22,6 +22,20 @@ pub struct ShardStorage<'a> {
     pub partitions: &'a mut Partitions,
 }
 
+impl ShardStorage<'_> {
+    /// Starts a set's new leader epoch. Returns the tokens of the appends that waited in the last.
+    fn begin_epoch(&mut self, set: &ReplicaSet, leads: bool) -> Vec<AckToken> {
+        // A follower's high watermark does not advance before log reconciliation.
+        let newest = self.journal.newest_staged();
+        let group = if leads { newest } else { Sequence(u64::MAX) };
+        if !leads && is_planted("truncation by HW") {
+            self.partitions.cut_unshown(self.journal, set.id);
+        }
+        self.partitions.lead_set(set.id, leads);
+        self.partitions.begin_set_epoch(set.id, set.epoch, group)
+    }
+}
+
 /// An ISR or leader change that is proposed to the controller, like Kafka's AlterPartition.
 /// `version` is the set's version as its leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,8 +150,6 @@ pub struct Replicator {
     pub(super) live: BTreeSet<NodeId>,
     /// Errors of the local log that made this follower refuse a set, until they are logged.
     pub(super) errors: Vec<(SetId, LogError)>,
-    #[cfg(any(test, feature = "testing"))]
-    pub plant: Option<super::Plant>,
 }
 
 impl Replicator {
@@ -163,8 +175,6 @@ impl Replicator {
             throttle: Throttle::default(),
             live: BTreeSet::new(),
             errors: Vec::new(),
-            #[cfg(any(test, feature = "testing"))]
-            plant: None,
         }
     }
 
@@ -288,19 +298,13 @@ impl Replicator {
             }
             _ => {}
         }
-        // A follower's high watermark does not advance before log reconciliation.
-        let newest = storage.journal.newest_staged();
-        let group = if leads { newest } else { Sequence(u64::MAX) };
-        if !leads && is_planted("truncation by HW") {
-            storage.partitions.cut_unshown(storage.journal, set.id);
-        }
-        storage.partitions.lead_set(set.id, leads);
-        refused.extend(storage.partitions.begin_set_epoch(set.id, set.epoch, group));
+        refused.extend(storage.begin_epoch(set, leads));
         for link in self.links.values_mut() {
             link.sending.sets.remove(&set.id);
         }
         let role = if leads {
-            Role::Leads(self.leader_state(set))
+            self.leader_changes += 1;
+            Role::Leads(LeaderState::new(set.clone()))
         } else {
             Role::Follows {
                 leader: set.leader,
@@ -318,30 +322,12 @@ impl Replicator {
         }
     }
 
-    fn leader_state(&mut self, set: &Arc<ReplicaSet>) -> LeaderState {
-        self.leader_changes += 1;
-        let mut leader_state = LeaderState::new(set.clone());
-        if planted!(self, ReachedKept) {
-            let all = self.links.iter().filter(|(_, link)| link.is_up);
-            let reached = all.map(|(node, link)| (*node, link.sending.sent));
-            leader_state.reached = reached.collect();
-        }
-        leader_state
-    }
-
     /// Requests a follower's offsets and leader epochs for a set that this shard leads.
     pub(super) fn start_reconciliation(&mut self, set: SetId, node: NodeId) {
         let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
-        // Reconciliation resets the follower's commit position, so the high watermark is sent
-        // again.
-        state.sent_watermarks.remove(&node);
-        let keeps = [planted!(self, ReachedForGood), planted!(self, ReachedKept)];
-        if !keeps.contains(&true) {
-            // The follower's disk may have been replaced.
-            state.reached.remove(&node);
-        }
+        state.reset_follower(node);
         let (epoch, version) = (state.set.epoch, self.has_new_frames.then_some(self.version));
         let is_replica = node != self.local_node && state.set.nodes.contains(&node);
         if let Some(link) = self
@@ -489,21 +475,13 @@ impl Replicator {
     }
 
     fn on_ack(&mut self, from: NodeId, frames: u64, now: Now) -> Result<(), FrameError> {
-        let confirms_group = planted!(self, GroupConfirmedWhole);
         let Some(Link { sending, .. }) = self.links.get_mut(&from) else {
             return Ok(());
         };
         if frames > sending.frames_sent() {
             return Err(FrameError::Malformed);
         }
-        let last = sending.on_ack(frames, now.ticks);
-        if confirms_group {
-            let same = sending
-                .unacknowledged
-                .iter()
-                .take_while(|unacknowledged| Some(unacknowledged.0) == last);
-            sending.on_ack(frames + same.count() as u64, now.ticks);
-        }
+        sending.on_ack(frames, now.ticks);
         Ok(())
     }
 
@@ -542,15 +520,10 @@ impl Replicator {
     pub fn end_turn(&mut self, storage: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
         let flushed = storage.journal.flushed();
-        let stored = if planted!(self, StagedConfirmed) {
-            Sequence(u64::MAX)
-        } else {
-            flushed
-        };
         let busy = self
             .links
             .iter()
-            .filter(|(_, it)| it.has_work(storage, stored));
+            .filter(|(_, it)| it.has_work(storage, flushed));
         let nodes: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
         for node in nodes {
             if !self.read_inbox(node, storage, now) {
@@ -560,7 +533,7 @@ impl Replicator {
             self.drive_catch_up(node, storage, now);
             if let Some(Link { receiving, .. }) = self.links.get_mut(&node) {
                 let confirmed = receiving
-                    .take_ack(stored)
+                    .take_ack(flushed)
                     .map(|frames| Frame::Confirmed { frames });
                 let frames = confirmed
                     .into_iter()
@@ -575,7 +548,7 @@ impl Replicator {
             self.inputs,
         );
         if std::mem::replace(&mut self.progress, progress) != progress {
-            self.advance_high_watermarks_and_expand_isr(storage);
+            self.on_progress(storage);
         }
         broken
     }

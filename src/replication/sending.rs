@@ -6,7 +6,7 @@ use super::frame::{Entries, Frame};
 use super::leader::{CatchUpPriority, Phase, Sending};
 use super::replicator::{Link, Replicator, Role, ShardStorage};
 use thalweg_base::scale::scaled_in_tests;
-use thalweg_base::{ByteCount, NodeId, Now};
+use thalweg_base::{ByteCount, NodeId, Now, is_planted};
 use thalweg_cluster::SetId;
 use thalweg_journal::{
     Entry, EntryHead, JournalError, ReadDone, ReadRequest, ReadToken, StreamId, TailGroup,
@@ -78,7 +78,6 @@ impl Replicator {
         storage: &ShardStorage<'_>,
         now: Now,
     ) {
-        let sends_truncated = planted!(self, CutSent);
         let Some(Link { sending, .. }) = self.links.get_mut(&node) else {
             return;
         };
@@ -98,7 +97,8 @@ impl Replicator {
             is_sent.then_some((set, self.roles.get(&set)?.epoch()))
         };
         // On a slow disk a group waits while this node follows, truncates, and leads again.
-        let may_be_truncated = storage.journal.may_be_truncated(entries.group) && !sends_truncated;
+        let may_be_truncated = storage.journal.may_be_truncated(entries.group)
+            && !is_planted("truncated entries sent");
         let is_truncated = |head| may_be_truncated && storage.partitions.was_truncated(&head);
         add_entries(&mut entries, group, |head| {
             set_of(head.stream).filter(|_| !is_truncated(head))
@@ -133,7 +133,6 @@ impl Replicator {
         storage: &mut ShardStorage<'_>,
         now: Now,
     ) {
-        let by_number = planted!(self, FilledByNumber);
         loop {
             let is_reading = self.reads.values().any(|(reader, _, _)| *reader == node);
             let Some(link) = self
@@ -148,7 +147,7 @@ impl Replicator {
                 return;
             }
             let priority = |set| match self.roles.get(&set) {
-                Some(Role::Leads(state)) if !by_number => state.priority_of(node),
+                Some(Role::Leads(state)) => state.priority_of(node),
                 _ => CatchUpPriority::Other,
             };
             let waits = |(stream, from)| storage.partitions.catch_up_waits_at(stream, from, node);
@@ -173,7 +172,7 @@ impl Replicator {
                 continue;
             };
             let may_send = sending.catch_up.is_open() && self.throttle.allows(node, now.ticks);
-            if !may_send && (by_number || priority(set) != CatchUpPriority::Awaited) {
+            if !may_send && priority(set) != CatchUpPriority::Awaited {
                 return;
             }
             self.next_read += 1;
@@ -200,7 +199,6 @@ impl Replicator {
         if has_found_damage(stream, &done, storage) {
             return;
         }
-        let one_is_all = planted!(self, OneReadIsAll);
         let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) else {
             return;
         };
@@ -218,8 +216,9 @@ impl Replicator {
         let Some((start, end)) = storage.journal.range(stream) else {
             return;
         };
-        match slices.last().map(|last| last.head.end()) {
-            Some(next) if next < end && !one_is_all => behind.insert(stream, next.into()),
+        let last = slices.last().filter(|_| !is_planted("catch-up reads once"));
+        match last.map(|last| last.head.end()) {
+            Some(next) if next < end => behind.insert(stream, next.into()),
             _ => behind.remove(&stream),
         };
         if !slices.is_empty() {

@@ -7,6 +7,7 @@
 
 mod catch_up;
 mod elections;
+mod planted;
 mod randomized;
 mod scenarios;
 mod sets;
@@ -14,9 +15,10 @@ mod sets;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use self::planted::{plant_leader_state, plant_unmasked};
 use super::*;
 use thalweg_base::random::Random;
-use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_base::{NodeId, ShardId, Span, is_planted};
 use thalweg_cluster::{
     Command, Findings, Metadata, NodeState, Placement, Refusal, Registration, Replicas, SetKind,
     Uuid,
@@ -73,7 +75,6 @@ struct Cluster {
     start_old: bool,
     processes: u64,
     next_record: i64,
-    plant: Option<Plant>,
     /// The id of the acknowledged record at each stream and offset.
     acked: BTreeMap<(StreamId, i64), i64>,
     transactions: Vec<Transaction>,
@@ -88,7 +89,7 @@ struct Transaction {
 }
 
 impl Cluster {
-    fn new(seed: u64, plant: Option<Plant>) -> Self {
+    fn new(seed: u64) -> Self {
         thalweg_base::scale::mark_test_thread();
         let node = |id: &NodeId| Node {
             id: *id,
@@ -116,7 +117,6 @@ impl Cluster {
             start_old: false,
             processes: 0,
             next_record: 1_000_000,
-            plant,
             acked: BTreeMap::new(),
             transactions: Vec::new(),
         };
@@ -164,7 +164,7 @@ impl Cluster {
     fn start(&mut self, index: usize) {
         let id = self.nodes[index].id;
         let before = self.latest().member(id).map(|member| member.process);
-        let keeps_epoch = self.plant == Some(Plant::EpochKept) && before.is_some();
+        let keeps_epoch = is_planted("restart keeps the epoch") && before.is_some();
         if !keeps_epoch {
             self.processes += 1;
             self.nodes[index].process = self.processes;
@@ -174,9 +174,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let version = if self.start_old { node.known } else { latest };
         node.known = 0;
-        let mut replicator = Replicator::new(id, ShardId(0));
-        replicator.plant = self.plant;
-        node.replicator = Some(replicator);
+        node.replicator = Some(Replicator::new(id, ShardId(0)));
         node.apply_metadata(version, &self.versions[version]);
         for other in NODES.into_iter().filter(|other| *other != id) {
             self.link(id, other);
@@ -386,7 +384,8 @@ impl Cluster {
             let count = self.random.below(1 + wire.len().min(max) as u64) as usize;
             for frame in wire.drain(..count).collect::<Vec<_>>() {
                 let bytes = frame.encode().concat();
-                let frame = Frame::decode(&bytes.into()).expect("it was whole");
+                let mut frame = Frame::decode(&bytes.into()).expect("it was whole");
+                self.plant_group_ack(index, from, &mut frame);
                 self.plant_late_truncation(index, &frame);
                 let node = &mut self.nodes[index];
                 let mut storage = ShardStorage {
@@ -550,11 +549,6 @@ impl Node {
     /// Applies the metadata as it was in this version.
     fn apply_metadata(&mut self, version: usize, metadata: &Metadata) {
         let begins = std::mem::replace(&mut self.known, version) == 0;
-        let plant = self
-            .replicator
-            .as_ref()
-            .and_then(|replicator| replicator.plant);
-        let forgets = plant == Some(Plant::WaitersForgotten);
         let mut listed = BTreeSet::new();
         for topic in metadata.topics() {
             for location in topic.partitions() {
@@ -569,7 +563,6 @@ impl Node {
                 partitions.create(location.stream, epoch, config(&[]));
                 match location.set {
                     Some(set) if begins => partitions.enter_set(location.stream, set),
-                    Some(set) if forgets => partitions.change_set_alone(location.stream, set),
                     Some(set) => partitions.change_set(location.stream, set),
                     None => {}
                 }
@@ -591,11 +584,6 @@ impl Node {
         for token in replicator.metadata_changed(metadata, &mut storage) {
             self.waiting.remove(&token.0);
         }
-        // A set without partitions commits nothing, which would hide the planted bug.
-        for role in replicator.roles.values_mut().filter(|_| forgets) {
-            if let replicator::Role::Leads(state) = role {
-                state.has_partitions = true;
-            }
-        }
+        plant_leader_state(replicator);
     }
 }

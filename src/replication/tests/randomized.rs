@@ -17,7 +17,7 @@ fn acknowledged_records_reach_all_replicas_despite_random_faults() {
 
 /// Runs three nodes under random faults for a few seconds, then heals and checks them.
 fn run(seed: u64) {
-    let mut cluster = Cluster::new(seed, None);
+    let mut cluster = Cluster::new(seed);
     let mut down = None;
     for round in 0..2_500 {
         cluster.pass();

@@ -3,8 +3,6 @@
 
 use super::*;
 use thalweg_cluster::ReplicaSet;
-use thalweg_journal::Entry;
-use thalweg_log::Offset;
 
 /// The leader, the two followers and one partition of the replica set under test.
 pub struct Roles {
@@ -17,21 +15,19 @@ pub struct Roles {
 type Scenario = fn(&mut Cluster, &Roles);
 
 /// Runs a scenario with several seeds, and asserts that it detects each planted bug.
-pub fn run_scenario(scenario: Scenario, plants: &[Plant]) {
+pub fn run_scenario(scenario: Scenario, bugs: &[&str]) {
     for seed in 0..4 {
-        run_once(scenario, seed, None);
+        run_once(scenario, seed);
     }
-    for plant in plants {
-        let is_caught = |seed| {
-            let run = || run_once(scenario, seed, Some(*plant));
-            std::panic::catch_unwind(run).is_err()
-        };
-        assert!((0..6).any(is_caught), "{plant:?} was not noticed");
+    for bug in bugs {
+        let _planted = plant_unmasked(bug);
+        let is_caught = |seed| std::panic::catch_unwind(|| run_once(scenario, seed)).is_err();
+        assert!((0..6).any(is_caught), "{bug:?} was not noticed");
     }
 }
 
-fn run_once(scenario: Scenario, seed: u64, plant: Option<Plant>) {
-    let mut cluster = Cluster::new(seed, plant);
+fn run_once(scenario: Scenario, seed: u64) {
+    let mut cluster = Cluster::new(seed);
     cluster.until("the cluster is whole", Cluster::has_converged);
     let stream = cluster.streams()[0];
     let roles = cluster.roles(stream);
@@ -115,26 +111,6 @@ impl Cluster {
         }
     }
 
-    /// Applies the planted bug `LateFrameCuts` to a received frame.
-    pub fn plant_late_truncation(&mut self, index: usize, frame: &Frame) {
-        let (Some(Plant::LateFrameCuts), Frame::Entries(entries)) = (self.plant, frame) else {
-            return;
-        };
-        let payloads = entries.payloads.concat();
-        let mut rest = &payloads[..];
-        for row in entries.rows.chunks(Entry::ROW_BYTES) {
-            let (payload, behind) =
-                rest.split_at(Entry::payload_bytes(row).expect("the entry is valid"));
-            rest = behind;
-            let entry = Entry::received(row, payload).expect("the entry is valid");
-            let world = &mut self.nodes[index].world;
-            let range = (Offset(0), entry.first.into());
-            let truncated =
-                (world.partitions).truncate_to_leader(&mut world.journal, entry.stream, range);
-            truncated.expect("the journal has capacity");
-        }
-    }
-
     /// Partitions a node from its peers and from the controller.
     fn isolate(&mut self, index: usize) {
         let id = self.nodes[index].id;
@@ -154,7 +130,7 @@ fn a_record_is_acknowledged_only_after_every_follower_has_flushed_it() {
         cluster.passes(60);
         cluster.power_cycle_all(roles.one);
     }
-    run_scenario(scenario, &[Plant::SentCounts, Plant::StagedConfirmed]);
+    run_scenario(scenario, &["sent counts as flushed", "ack before flush"]);
 }
 
 /// Only a timeout shrinks the ISR, never the number of unacknowledged bytes.
@@ -194,7 +170,7 @@ fn a_duplicate_is_not_acknowledged_before_the_original_is_flushed() {
         cluster.passes(60);
         cluster.power_cycle_all(roles.one);
     }
-    run_scenario(scenario, &[Plant::RepetitionConfirmed]);
+    run_scenario(scenario, &["empty frame acked early"]);
 }
 
 /// Catch-up takes several frames while the leader is idle, and only the first is flushed.
@@ -215,7 +191,7 @@ fn a_follower_joins_the_isr_only_after_flushing_its_last_catch_up_frame() {
         cluster.passes(300);
         cluster.power_cycle_all(one);
     }
-    run_scenario(scenario, &[Plant::GroupConfirmedWhole]);
+    run_scenario(scenario, &["ack covers its whole group"]);
 }
 
 #[test]
@@ -228,7 +204,7 @@ fn catch_up_continues_over_several_reads() {
         cluster.until("it is in sync", |cluster| cluster.is_in_sync(one, stream));
         cluster.power_cycle_all(one);
     }
-    run_scenario(scenario, &[Plant::OneReadIsAll]);
+    run_scenario(scenario, &["catch-up reads once"]);
 }
 
 #[test]
@@ -242,7 +218,7 @@ fn acknowledgements_from_before_a_disk_wipe_do_not_count() {
         cluster.passes(300);
         cluster.power_cycle_all(roles.one);
     }
-    run_scenario(scenario, &[Plant::ReachedForGood]);
+    run_scenario(scenario, &["progress never reset"]);
 }
 
 /// A new leader has no high watermark yet, so every follower appears to have reached it.
@@ -260,7 +236,13 @@ fn a_new_leader_adds_no_follower_to_the_isr_that_lacks_its_log() {
         cluster.passes(300);
         cluster.power_cycle_all(one);
     }
-    run_scenario(scenario, &[Plant::MarkPassedOver, Plant::ReachedKept]);
+    run_scenario(
+        scenario,
+        &[
+            "catch-up needs no ack",
+            "progress outlives its epoch + progress never reset",
+        ],
+    );
 }
 
 #[test]
@@ -273,7 +255,7 @@ fn a_deposed_leader_truncates_its_unreplicated_records() {
         cluster.fence(roles.leader);
         cluster.write(roles.one, roles.stream, 3);
     }
-    run_scenario(scenario, &[Plant::NothingCut]);
+    run_scenario(scenario, &["no truncation"]);
 }
 
 /// The old leader's last frame is delayed until it is fenced and the new leader has written.
@@ -294,7 +276,7 @@ fn a_late_frame_of_a_former_leader_changes_nothing() {
         cluster.passes(20);
         cluster.power_cycle_all(roles.other);
     }
-    run_scenario(scenario, &[Plant::LateFrameCuts]);
+    run_scenario(scenario, &["late frame truncates"]);
 }
 
 /// The node's stale metadata names a former leader, which is partitioned from the controller.
@@ -323,7 +305,7 @@ fn a_node_with_stale_metadata_does_not_truncate_for_a_former_leader() {
         cluster.append(leader, stream);
         cluster.passes(100);
     }
-    run_scenario(scenario, &[Plant::ShownCut]);
+    run_scenario(scenario, &["committed records truncated"]);
 }
 
 /// The leader is partitioned from the controller and one follower. The other has stale metadata.
@@ -342,7 +324,10 @@ fn a_leader_waits_for_a_follower_until_the_controller_shrinks_the_isr() {
         cluster.nodes[other].drops_metadata = false;
         cluster.write(roles.one, roles.stream, 2);
     }
-    run_scenario(scenario, &[Plant::LeaverForgotten]);
+    run_scenario(
+        scenario,
+        &["ISR shrinks early + committed records truncated"],
+    );
 }
 
 /// The controller has expanded the ISR, but the leader has not received the change yet.
@@ -363,7 +348,7 @@ fn the_high_watermark_waits_for_a_replica_with_a_pending_isr_expansion() {
         cluster.passes(60);
         cluster.power_cycle_all(one);
     }
-    run_scenario(scenario, &[Plant::EntrantForgotten]);
+    run_scenario(scenario, &["pending ISR not awaited"]);
 }
 
 #[test]
@@ -380,7 +365,7 @@ fn a_follower_acknowledges_no_records_of_unknown_partitions() {
         cluster.passes(60);
         cluster.power_cycle_all(roles.one);
     }
-    run_scenario(scenario, &[Plant::UnknownPassedOver]);
+    run_scenario(scenario, &["metadata not awaited + skipped entries acked"]);
 }
 
 /// The followers have flushed a record that the leader loses in a power cut.
@@ -404,7 +389,7 @@ fn a_restarted_leader_reuses_no_offset_within_an_epoch() {
         cluster.start(leader);
         cluster.write(leader, stream, 2);
     }
-    run_scenario(scenario, &[Plant::EpochKept]);
+    run_scenario(scenario, &["restart keeps the epoch"]);
 }
 
 /// The leader restarts with a rolled-back disk before it is fenced.
@@ -413,7 +398,7 @@ fn a_leader_that_has_lost_records_is_replaced_and_catches_up() {
     fn scenario(cluster: &mut Cluster, roles: &Roles) {
         cluster.roll_back_disk(roles.leader, roles);
     }
-    run_scenario(scenario, &[Plant::ShownCut]);
+    run_scenario(scenario, &["committed records truncated"]);
 }
 
 /// A follower's disk is rolled back, and the leader fails before the follower has caught up.
@@ -426,7 +411,7 @@ fn a_follower_that_has_lost_records_leaves_the_isr() {
         cluster.passes(100);
         cluster.power_cycle_all(one);
     }
-    run_scenario(scenario, &[Plant::LossOverlooked]);
+    run_scenario(scenario, &["data loss ignored"]);
 }
 
 /// The deletion ends within a batch, and the follower has an empty disk.

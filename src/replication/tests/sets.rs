@@ -3,7 +3,6 @@
 
 use super::scenarios::{Roles, run_scenario};
 use super::*;
-use crate::replicator::Role;
 use thalweg_cluster::{Change, ChangeKind, Membership, ReplicaSet, SetId, Topic};
 
 impl Cluster {
@@ -67,31 +66,13 @@ impl Cluster {
         self.nodes[place].world.facts(stream).high_watermark.0
     }
 
-    /// Applies the planted bugs `HighestForAll` and `LowestForAll` to a leader's outgoing frame.
-    pub(super) fn plant_shared_watermark(&self, place: usize, frame: &mut Frame) {
-        let Frame::Committed { group, .. } = frame else {
-            return;
-        };
-        let local = self.nodes[place].replicator.as_ref().expect("it is up");
-        let committed = local.roles.values().filter_map(|role| match role {
-            Role::Leads(state) => Some(state.high_watermark),
-            Role::Follows { .. } => None,
-        });
-        let one = match self.plant {
-            Some(Plant::HighestForAll) => committed.max(),
-            Some(Plant::LowestForAll) => committed.min(),
-            _ => None,
-        };
-        *group = one.unwrap_or(*group);
-    }
-
     /// Replicates a topic that exists only on the founding node.
     fn replicate(&mut self, name: &str) {
         let (id, kind) = (self.topic(name).id, KIND);
         let factor = 3;
         let replicated = self.decide(&Command::ReplicateTopic { id, factor, kind });
         replicated.expect("it had none");
-        if self.plant == Some(Plant::UnfilledInSync) {
+        if is_planted("added replicas start in the ISR") {
             let (_, set) = self.led_by(0, name);
             let set = self.latest().set(set).expect("it is there");
             let mut set = ReplicaSet::clone(set);
@@ -181,7 +162,10 @@ fn a_leader_sends_a_separate_high_watermark_for_each_set() {
             shown[1]
         );
     }
-    run_scenario(scenario, &[Plant::HighestForAll, Plant::LowestForAll]);
+    run_scenario(
+        scenario,
+        &["highest HW for all sets", "lowest HW for all sets"],
+    );
 }
 
 /// Covers records acknowledged both before and during the catch-up of the new replicas.
@@ -211,7 +195,10 @@ fn a_partition_that_gets_more_replicas_loses_nothing_meanwhile() {
         }
         cluster.power_cycle_all(1);
     }
-    run_scenario(scenario, &[Plant::UnfilledInSync]);
+    run_scenario(
+        scenario,
+        &["added replicas start in the ISR + data loss ignored"],
+    );
 }
 
 /// The old min ISR applies until all new replicas have caught up.
@@ -265,7 +252,7 @@ fn a_pending_append_is_not_lost_when_its_partition_changes_its_set() {
         cluster.crash(0);
         cluster.write(1, stream, 2);
     }
-    run_scenario(scenario, &[Plant::WaitersForgotten]);
+    run_scenario(scenario, &["appends stay in the old set"]);
 }
 
 /// The follower has the partition in its new set already, while the leader still writes to the old.
@@ -298,7 +285,7 @@ fn a_follower_does_not_acknowledge_entries_skipped_during_a_reassignment() {
         cluster.crash(0);
         cluster.write(1, stream, 2);
     }
-    run_scenario(scenario, &[Plant::SkippedConfirmed]);
+    run_scenario(scenario, &["skipped entries acked"]);
 }
 
 /// A node that was down learns of the deletion and the creation at the same time.
@@ -320,7 +307,7 @@ fn a_recreated_topic_has_no_records_of_the_deleted_one() {
             .decide(&Command::DeleteTopic { id })
             .expect("it is there");
         cluster.acked.retain(|(of, _), _| *of != stream);
-        if cluster.plant == Some(Plant::StreamUsedAgain) {
+        if is_planted("stream id reused") {
             let latest = cluster.versions.last_mut().expect("there is one");
             latest.reuse_streams(next);
         }
@@ -330,7 +317,7 @@ fn a_recreated_topic_has_no_records_of_the_deleted_one() {
         let leader = cluster.roles(stream).leader;
         cluster.write(leader, stream, 3);
     }
-    run_scenario(scenario, &[Plant::StreamUsedAgain]);
+    run_scenario(scenario, &["stream id reused"]);
 }
 
 /// Hangs the leader's disk with an unsealed batch. Leadership moves away, so that the node
@@ -355,14 +342,14 @@ fn a_leader_sends_no_truncated_entries() {
         let [local, other] = [roles.leader, roles.one].map(|it| cluster.contents(it, roles.stream));
         assert_eq!(local, other);
     }
-    run_scenario(scenario, &[Plant::CutSent]);
+    run_scenario(scenario, &["truncated entries sent"]);
 }
 
 /// Simulates a leader on an older release, which sends truncated entries.
 #[test]
 fn a_follower_does_not_treat_different_records_at_an_offset_as_duplicates() {
     let scenario = || {
-        let mut cluster = Cluster::new(1, Some(Plant::CutSent));
+        let mut cluster = Cluster::new(1);
         cluster.until("the cluster is whole", Cluster::has_converged);
         let roles = cluster.roles(cluster.streams()[0]);
         lead_again_on_a_slow_disk(&mut cluster, &roles);
@@ -373,8 +360,9 @@ fn a_follower_does_not_treat_different_records_at_an_offset_as_duplicates() {
         }
         cluster.heal_and_check();
     };
+    let _planted = plant_unmasked("truncated entries sent");
     scenario();
 
-    let _planted = thalweg_base::plant::plant("an offset names its record");
+    let _planted = plant_unmasked("truncated entries sent + an offset names its record");
     assert!(std::panic::catch_unwind(scenario).is_err());
 }

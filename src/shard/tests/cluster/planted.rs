@@ -340,7 +340,7 @@ fn a_retry_of_a_truncated_batch_is_appended_again() {
 
 #[test]
 fn a_record_is_acknowledged_when_followers_have_flushed_it_not_when_it_is_sent() {
-    check("SentCounts", [None, Some(0)], || {
+    check("sent counts as flushed", [None, Some(0)], || {
         let (mut cluster, leader) = with_topic(412);
         let hangs = DiskFaults {
             latency_max: Span::seconds(1_000_000),
@@ -358,7 +358,8 @@ fn a_record_is_acknowledged_when_followers_have_flushed_it_not_when_it_is_sent()
 #[test]
 fn a_replaced_leader_truncates_what_the_new_leader_lacks() {
     let outcomes = [texts(&["one", "two"]), texts(&["one", "lost"])];
-    check("NothingCut", outcomes, || {
+    let bug = "no truncation + an offset names its record";
+    check(bug, outcomes, || {
         let (mut cluster, old) = with_topic(413);
         let stream = cluster.place(TOPIC, 0).stream;
         cluster.produce("one");
@@ -386,7 +387,7 @@ fn a_replaced_leader_truncates_what_the_new_leader_lacks() {
 #[test]
 fn a_leader_shrinks_its_isr_only_with_the_quorums_approval() {
     check(
-        "LeaverForgotten",
+        "ISR shrinks early + committed records truncated",
         [ErrorCode::NotLeaderOrFollower, ErrorCode::None],
         || {
             let mut cluster = Cluster::formed(414);

@@ -176,7 +176,7 @@ fn random_clusters_keep_their_promises() {
 #[test]
 fn the_checks_notice_planted_bugs_within_a_few_seeds() {
     for (bug, check, mut seeds) in [
-        ("StagedConfirmed", flushed::NOT_FLUSHED, 0..12),
+        ("ack before flush", flushed::NOT_FLUSHED, 0..12),
         (
             "sent copies count",
             flushed::NOT_FLUSHED,
