@@ -328,7 +328,7 @@ fn write_offset(stream: StreamId, offset: Offset, out: &mut Out) {
     out.u64(offset.0 as u64);
 }
 
-fn offset(bytes: &mut In<'_>) -> Option<Offset> {
+pub(super) fn offset(bytes: &mut In<'_>) -> Option<Offset> {
     i64::try_from(bytes.u64()?).ok().map(Offset)
 }
 
@@ -336,18 +336,26 @@ fn write_history(history: &History, out: &mut Out) {
     write_offset(history.stream, history.start, out);
     out.u64(history.end.0 as u64);
     out.u8(history.epochs.len() as u8);
-    for (epoch, start) in &history.epochs {
+    write_epochs(&history.epochs, out);
+}
+
+/// Writes leader epochs with their start offsets. The caller writes their count.
+pub(super) fn write_epochs(epochs: &[(LeaderEpoch, Offset)], out: &mut Out) {
+    for (epoch, start) in epochs {
         out.u32(epoch.0 as u32);
         out.u64(start.0 as u64);
     }
 }
 
+pub(super) fn read_epochs(count: u16, bytes: &mut In<'_>) -> Option<Vec<(LeaderEpoch, Offset)>> {
+    let epochs = (0..count).map(|_| Some((LeaderEpoch(bytes.u32()? as i32), offset(bytes)?)));
+    epochs.collect()
+}
+
 fn read_history(bytes: &mut In<'_>) -> Option<History> {
     let stream = StreamId(bytes.u64()?);
     let (start, end) = (offset(bytes)?, offset(bytes)?);
-    let count = bytes.u8()?;
-    let epochs = (0..count).map(|_| Some((LeaderEpoch(bytes.u32()? as i32), offset(bytes)?)));
-    let epochs = epochs.collect::<Option<Vec<_>>>()?;
+    let epochs = read_epochs(bytes.u8()?.into(), bytes)?;
     (start <= end).then_some(History {
         stream,
         start,

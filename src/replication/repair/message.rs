@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::frame::{offset, read_epochs, write_epochs};
 use thalweg_cluster::quorum::{In, Out};
 use thalweg_journal::{Entry, EntryHead, Slice, StreamId};
-use thalweg_log::{Aborted, CompactionState, History, LeaderEpoch, Offset};
+use thalweg_log::{Aborted, CompactionState, History, Offset};
 
 const REQUEST: u8 = 1;
 const RESPONSE: u8 = 2;
@@ -101,10 +102,7 @@ fn write_offer(offer: &Offer, out: &mut Out) {
     }
     out.u8(offer.is_complete.into());
     out.u16(history.epochs.len() as u16);
-    for (epoch, start) in &history.epochs {
-        out.u32(epoch.0 as u32);
-        out.u64(start.0 as u64);
-    }
+    write_epochs(&history.epochs, out);
     write_compaction(&offer.compaction, out);
     let rows: Vec<u8> = offer.batches.iter().flat_map(Entry::row_of).collect();
     out.bytes(&rows);
@@ -114,8 +112,7 @@ fn read_offer(frame: &Bytes, bytes: &mut In<'_>) -> Option<Offer> {
     let stream = StreamId(bytes.u64()?);
     let (start, end, high_watermark) = (offset(bytes)?, offset(bytes)?, offset(bytes)?);
     let (is_complete, count) = (bytes.u8()? != 0, bytes.u16()?);
-    let epochs = (0..count).map(|_| Some((LeaderEpoch(bytes.u32()? as i32), offset(bytes)?)));
-    let epochs = epochs.collect::<Option<Vec<_>>>()?;
+    let epochs = read_epochs(count, bytes)?;
     let compaction = read_compaction(bytes)?;
     let mut batches: Vec<Slice> = Vec::new();
     for row in bytes.bytes()?.chunks(Entry::ROW_BYTES) {
@@ -181,10 +178,6 @@ fn read_compaction(bytes: &mut In<'_>) -> Option<CompactionState> {
         forgotten,
         aborted: is_known.then_some(aborted),
     })
-}
-
-fn offset(bytes: &mut In<'_>) -> Option<Offset> {
-    i64::try_from(bytes.u64()?).ok().map(Offset)
 }
 
 #[cfg(test)]

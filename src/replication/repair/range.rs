@@ -2,7 +2,7 @@
 
 use super::choice::RepairTarget;
 use super::message::{Offer, Request};
-use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
+use super::repairer::{Context, JobState, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
 use crate::IsrChange;
 use thalweg_base::{NodeId, Span};
@@ -52,13 +52,13 @@ impl Repairer {
         round
     }
 
-    /// Stores the first good copy received. Returns false if more offers are needed.
-    pub(super) fn on_range_offers(&mut self, round: &Round, context: &mut Context<'_>) -> bool {
+    /// Stores the first good copy received, or waits for more offers.
+    pub(super) fn on_range_offers(&mut self, round: &Round, context: &mut Context<'_>) -> JobState {
         let Request { stream, from, .. } = round.request;
         let partitions = &mut *context.partitions;
         let known = partitions.damaged_at(stream, from);
         let Some((mut range, local)) = known.zip(partitions.stored_history(stream)) else {
-            return true;
+            return JobState::Finished;
         };
         range.end = range.end.min(round.request.until);
         let wanted = RepairTarget {
@@ -77,17 +77,17 @@ impl Repairer {
             if good > 0 {
                 copies.truncate(good);
                 self.store((*source, offer), &copies, &range, context);
-                return true;
+                return JobState::Finished;
             }
             let first = copies.into_iter().next();
             let marker = first.filter(|it| range.row.is_none() && Partitions::has_row(&it.head));
             row_only = row_only.or(marker.map(|marker| (marker, &offer.compaction)));
         }
         if !round.is_over() {
-            return false;
+            return JobState::Waiting;
         }
         if self.resign_if_uncommitted(round, &local, &range, context) {
-            return true;
+            return JobState::Finished;
         }
         let partitions = &mut *context.partitions;
         let useless_until = offers.iter().map(|it| wanted.useless_until(&it.1)).min();
@@ -109,7 +109,7 @@ impl Repairer {
                 self.on_no_copy(round, range, context);
             }
         }
-        true
+        JobState::Finished
     }
 
     /// Hands the leadership to a replica that has every committed record, and none of the damaged

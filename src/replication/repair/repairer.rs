@@ -87,6 +87,13 @@ pub struct Repairer {
     pub(super) report: Report,
 }
 
+/// Whether a repair job has ended, or waits for a read or for offers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum JobState {
+    Finished,
+    Waiting,
+}
+
 impl Context<'_> {
     pub(super) fn set_of(&self, stream: StreamId) -> Option<&ReplicaSet> {
         let set = self.partitions.set_of(stream)?;
@@ -185,7 +192,7 @@ impl Repairer {
             let Some(mut job) = self.job.take() else {
                 return;
             };
-            if !self.continue_job(&mut job, context) {
+            if self.continue_job(&mut job, context) == JobState::Waiting {
                 self.job = Some(job);
                 return;
             }
@@ -299,8 +306,8 @@ impl Repairer {
         })
     }
 
-    /// Continues a repair job. Returns true if it has finished, or false if it must wait.
-    fn continue_job(&mut self, job: &mut Job, context: &mut Context<'_>) -> bool {
+    /// Continues a repair job until it finishes or must wait.
+    fn continue_job(&mut self, job: &mut Job, context: &mut Context<'_>) -> JobState {
         let stream = job.stream;
         let is_valid =
             job.role == context.role_in(stream) && job.truncations == context.partitions.truncated;
@@ -308,13 +315,14 @@ impl Repairer {
             round.expire_pending(context);
         }
         match &job.step {
-            Step::FetchRange(round) => !is_valid || self.on_range_offers(round, context),
-            Step::FetchTail(round) => !is_valid || self.on_tail_offers(round, context),
-            Step::Verify(_) | Step::Replay if self.read.is_none() => false,
+            Step::FetchRange(_) | Step::FetchTail(_) if !is_valid => JobState::Finished,
+            Step::FetchRange(round) => self.on_range_offers(round, context),
+            Step::FetchTail(round) => self.on_tail_offers(round, context),
+            Step::Verify(_) | Step::Replay if self.read.is_none() => JobState::Waiting,
             Step::Verify(from) => {
                 let result = self.read.take().filter(|_| is_valid).map(|it| it.result);
                 let round = result.and_then(|it| self.on_verified(stream, *from, it, context));
-                round.is_none_or(|round| {
+                round.map_or(JobState::Finished, |round| {
                     job.step = Step::FetchRange(round);
                     self.continue_job(job, context)
                 })
@@ -328,7 +336,7 @@ impl Repairer {
                     // The next scan goes on, and repairs the rows that were missing first.
                     _ => drop(self.queue.pop_front()),
                 }
-                true
+                JobState::Finished
             }
         }
     }

@@ -7,27 +7,27 @@
 
 use super::choice::{TailStep, tail_step};
 use super::message::Offer;
-use super::repairer::{Context, RETRY_DELAY, Repairer, Round};
+use super::repairer::{Context, JobState, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
 use thalweg_base::NodeId;
 use thalweg_journal::{Entry, StreamId};
 use thalweg_log::{LogError, Offset};
 
 impl Repairer {
-    /// Continues a tail repair with the offers received. Returns false if more are needed.
-    pub(super) fn on_tail_offers(&mut self, round: &Round, context: &mut Context<'_>) -> bool {
+    /// Continues a tail repair with the offers received.
+    pub(super) fn on_tail_offers(&mut self, round: &Round, context: &mut Context<'_>) -> JobState {
         let stream = round.request.stream;
         let (local, set) = (
             context.partitions.stored_history(stream),
             context.set_of(stream),
         );
         let Some((local, set)) = local.zip(set) else {
-            return true;
+            return JobState::Finished;
         };
         let mut offers = round.offers.iter();
         let witness = offers.find(|(node, offer)| offer.is_complete && set.may_lead(*node));
         if witness.is_none() && !round.is_over() {
-            return false;
+            return JobState::Waiting;
         }
         let retry_at = context.now.ticks + RETRY_DELAY;
         if witness.is_none() && !round.unavailable.is_empty() {
@@ -39,7 +39,7 @@ impl Repairer {
                     silent,
                 });
             }
-            return true;
+            return JobState::Finished;
         }
         let step = |offer: &Offer| tail_step(&local, &offer.history, witness.is_some());
         let longer = round
@@ -62,7 +62,7 @@ impl Repairer {
         if outcome.is_err() || context.partitions.lost_tail(stream) == Some(local.end) {
             self.tail_retries.insert(stream, retry_at);
         }
-        true
+        JobState::Finished
     }
 
     /// Truncates the log to `from`, and appends the offered batches that continue it.
