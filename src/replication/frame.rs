@@ -10,6 +10,11 @@ use thalweg_log::{History, LeaderEpoch, Offset};
 /// Maximum partition histories (offsets and leader epochs) per frame.
 pub const HISTORIES_MAX: usize = 2_000;
 
+/// The kind bytes of the frames with one form. The peer protocol reserves 1 to 63 for this module.
+const TRUNCATE: u8 = 3;
+const CONFIRMED: u8 = 5;
+const REFUSED: u8 = 6;
+const COMMITTED: u8 = 7;
 /// The kind bytes of the frames that metadata version 8 extended: the old form, then the new.
 const BEGIN: [u8; 2] = [1, 10];
 const HOLDS: [u8; 2] = [2, 9];
@@ -191,7 +196,7 @@ impl Frame {
                 group,
                 ends,
             } => {
-                head(&mut out, 3, *set, *epoch);
+                head(&mut out, TRUNCATE, *set, *epoch);
                 out.u64(*version);
                 out.u64(group.0);
                 out.u32(ends.len() as u32);
@@ -206,10 +211,10 @@ impl Frame {
                 return entries.encode(out);
             }
             Self::Buffered { frames } => frame_count(&mut out, BUFFERED, *frames),
-            Self::Confirmed { frames } => frame_count(&mut out, 5, *frames),
-            Self::Refused { set, epoch } => head(&mut out, 6, *set, *epoch),
+            Self::Confirmed { frames } => frame_count(&mut out, CONFIRMED, *frames),
+            Self::Refused { set, epoch } => head(&mut out, REFUSED, *set, *epoch),
             Self::Committed { set, epoch, group } => {
-                head(&mut out, 7, *set, *epoch);
+                head(&mut out, COMMITTED, *set, *epoch);
                 out.u64(group.0);
             }
         }
@@ -228,7 +233,7 @@ impl Frame {
             BUFFERED => Self::Buffered {
                 frames: bytes.u64()?,
             },
-            5 => Self::Confirmed {
+            CONFIRMED => Self::Confirmed {
                 frames: bytes.u64()?,
             },
             _ => {
@@ -276,7 +281,7 @@ fn decode_set_frame(
                 is_last,
             }
         }
-        3 => {
+        TRUNCATE => {
             let (version, group) = (bytes.u64()?, Sequence(bytes.u64()?));
             let count = bytes.u32()?;
             let ends = (0..count).map(|_| {
@@ -291,8 +296,8 @@ fn decode_set_frame(
                 ends: ends.collect::<Option<_>>()?,
             }
         }
-        6 => Frame::Refused { set, epoch },
-        7 => Frame::Committed {
+        REFUSED => Frame::Refused { set, epoch },
+        COMMITTED => Frame::Committed {
             set,
             epoch,
             group: Sequence(bytes.u64()?),

@@ -5,8 +5,8 @@
 //! the high watermark waits for a follower that keeps pace with it, as in Kafka's
 //! `Partition.maybeIncrementLeaderHW`.
 
-use thalweg_base::liveness::LAG_MAX;
 use thalweg_base::Ticks;
+use thalweg_base::liveness::LAG_MAX;
 use thalweg_journal::Sequence;
 
 /// A follower outside the ISR that is sent every new write group.
