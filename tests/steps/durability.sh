@@ -7,7 +7,7 @@ step plain_kills  shared slow - 'kill -9 on plain files loses no acknowledged re
 step restart      alone  slow - 'after kill -9, many partitions are served again within 10 s'
 step rig_trial    alone  slow - 'the power rig keeps flushed writes and loses the others'
 step power_cuts   alone  slow - 'power cuts lose no acknowledged record'
-step relaxed      alone  slow - 'kill -9 loses no record of a relaxed topic, on both drivers'
+step relaxed      alone  slow - 'relaxed topics: kills, power cuts and flushes, on both drivers'
 step plug         alone  slow - 'pull-the-plug reports no loss, except with a planted bug'
 step ledger       alone  slow - 'with one request in flight, each acknowledgement has a flush'
 step kills_bite   alone  slow - 'kills on the volatile disk catch both planted bugs'
@@ -34,7 +34,20 @@ step_relaxed() {
     for driver in auto threads; do
         BROKER_OPTIONS="--driver $driver --override log.flush.interval.messages=1000000"
         rig thalweg kills --count "$PLAIN_KILLS" --cores 2,3,1 || return 1
+        # This proves that the kills meet records which only the write buffer holds.
+        echo "planted: the write buffers are deleted before each start"
+        # shellcheck disable=SC2016,SC2086 # for the inner shell; several words
+        "$TARGET/tests/rig" kills --folder "$SCRATCH/rig" --seed "$SEED" --expect-caught \
+            -- sh -c 'rm -f "$0"/*/write-buffer; exec "$@"' '{dir}' \
+            "$TARGET/tests/thalweg" "${SERVE[@]}" $BROKER_OPTIONS || return 1
     done
+    power || return
+    for driver in auto threads; do
+        BROKER_OPTIONS="--driver $driver"
+        rig thalweg relaxed-cuts --count $(((POWER_CUTS + 1) / 2)) || return 1
+        rig thalweg relaxed-ledger --count "$LEDGER_BATCHES" || return 1
+    done
+    planted no-flush relaxed-ledger
 }
 
 step_plug() {
@@ -103,7 +116,7 @@ plug() { # which broker
 # A broker with this bug must be caught; one that is not fails the step, and so the whole run.
 planted() { # bug, what, more faults
     local count=$PLANTED_STRIKES
-    [ "$2" = flush-ledger ] && count=$LEDGER_BATCHES
+    [[ $2 = *-ledger ]] && count=$LEDGER_BATCHES
     echo "planted: $1"
     rig thalweg-faults "$2" --count "$count" --expect-caught --faults "${3:+$3,}plant=$1"
 }

@@ -71,9 +71,18 @@ impl Recipe {
 impl Broker {
     /// Creates the topic if necessary, and waits until every partition serves requests.
     pub fn wait_ready(&mut self, topic: &str, partitions: i32) -> Result<Connection, String> {
+        self.wait_ready_with(topic, partitions, &[])
+    }
+
+    pub(crate) fn wait_ready_with(
+        &mut self,
+        topic: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<Connection, String> {
         let until = Instant::now() + READY_TIMEOUT;
         loop {
-            let problem = match self.probe(topic, partitions) {
+            let problem = match self.probe(topic, partitions, configs) {
                 Ok(connection) => return Ok(connection),
                 Err(problem) => problem,
             };
@@ -99,10 +108,15 @@ impl Broker {
         }
     }
 
-    fn probe(&self, topic: &str, partitions: i32) -> Result<Connection, Error> {
+    fn probe(
+        &self,
+        topic: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<Connection, Error> {
         const TOPIC_EXISTS: i16 = 36;
         let mut connection = Connection::open(self.address, topic)?;
-        match connection.create_topic(partitions) {
+        match connection.create_topic_with(partitions, configs) {
             Ok(()) | Err(Error::Code(TOPIC_EXISTS)) => {}
             Err(error) => return Err(error),
         }

@@ -25,23 +25,21 @@ pub fn run(
     seed: u64,
 ) -> Result<String, Failure> {
     let dir = rig.power_on().map_err(Failure::Setup)?.join("broker");
-    let device = rig.device().ok_or("no loop device").map_err(setup_error)?;
-    let stat = format!("/sys/block/{device}/stat");
     let mut broker = recipe.start(&dir, 2).map_err(Failure::Setup)?;
     let mut connection = broker.wait_ready(TOPIC, 1).map_err(Failure::Setup)?;
     let mut writer = Writer::new(0, 0, false, Random::with_seed(seed));
-    let before = flushes(&stat)?;
+    let before = flushes(rig)?;
     for batch in 1..=batches {
-        let known = flushes(&stat)?;
+        let known = flushes(rig)?;
         let sent = writer.send_one(&mut connection);
         sent.map_err(|e| Failure::Broker(format!("batch {batch}: {e}")))?;
-        if flushes(&stat)? <= known {
+        if flushes(rig)? <= known {
             return Err(Failure::Violation(format!(
                 "batch {batch} was acknowledged, and nothing flushed since it was sent"
             )));
         }
     }
-    let flushed = flushes(&stat)? - before;
+    let flushed = flushes(rig)? - before;
     broker.stop().map_err(Failure::Broker)?;
     rig.take_down().map_err(Failure::Setup)?;
     Ok(format!(
@@ -53,8 +51,11 @@ fn setup_error(what: impl ToString) -> Failure {
     Failure::Setup(what.to_string())
 }
 
-fn flushes(stat: &str) -> Result<u64, Failure> {
-    let text = fs::read_to_string(stat).map_err(|e| setup_error(format!("{stat}: {e}")))?;
+/// Returns the number of flushes that the rig's device has completed.
+pub(crate) fn flushes(rig: &PowerRig) -> Result<u64, Failure> {
+    let device = rig.device().ok_or("no loop device").map_err(setup_error)?;
+    let stat = format!("/sys/block/{device}/stat");
+    let text = fs::read_to_string(&stat).map_err(|e| setup_error(format!("{stat}: {e}")))?;
     let number = text.split_whitespace().nth(FLUSHES);
     let number = number.and_then(|number| number.parse().ok());
     number.ok_or_else(|| setup_error(format!("{stat}: no count of flushes")))

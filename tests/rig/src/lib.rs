@@ -11,5 +11,6 @@ pub mod kafka;
 pub mod load;
 pub mod plug;
 pub mod power;
+pub mod relaxed;
 pub mod restart;
 pub mod traffic;

@@ -1,6 +1,5 @@
 //! The rig's command line.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,9 +7,9 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use rig::broker::Recipe;
 use rig::campaign::{Campaign, CrashMode, Failure, fresh_dir};
-use rig::flush_ledger;
 use rig::power::{self, Cut, PowerRig};
 use rig::restart::{RestartConfig, run_restart};
+use rig::{flush_ledger, relaxed};
 
 /// The size of the disk image, which is a sparse file.
 const IMAGE_BYTES: u64 = 4 << 30;
@@ -30,6 +29,10 @@ enum Command {
     PowerCuts(TestArgs),
     /// Check that a flush precedes each acknowledgement (needs root)
     FlushLedger(TestArgs),
+    /// Cut the power under a flushed and a relaxed topic, and verify both (needs root)
+    RelaxedCuts(TestArgs),
+    /// Check that a relaxed topic is flushed rarely, but in time (needs root)
+    RelaxedLedger(TestArgs),
     /// Kill a broker with many partitions, time its restart and verify its data
     Restart(Restart),
     /// Test the power-cut rig itself, without a broker (needs root)
@@ -47,7 +50,7 @@ struct TestArgs {
     /// Scratch directory; its contents are deleted
     #[arg(long)]
     folder: PathBuf,
-    /// Number of crashes, or of batches for flush-ledger
+    /// Number of crashes, or of batches for a ledger
     #[arg(long, default_value_t = 20)]
     count: usize,
     /// Random seed; repeats the same crashes as far as real timing allows
@@ -108,7 +111,12 @@ fn main() -> ExitCode {
 
 impl Command {
     fn run(self) -> Result<String, String> {
-        if let Self::Kills(args) | Self::PowerCuts(args) | Self::FlushLedger(args) = &self {
+        if let Self::Kills(args)
+        | Self::PowerCuts(args)
+        | Self::FlushLedger(args)
+        | Self::RelaxedCuts(args)
+        | Self::RelaxedLedger(args) = &self
+        {
             println!("rig: --seed {}", args.seed);
         }
         match self {
@@ -119,21 +127,16 @@ impl Command {
                 verdict(campaign.run(), expect_caught)
             }
             Self::PowerCuts(args) => {
-                power::own_mounts()?;
-                let rig = PowerRig::new(&fresh_dir(&args.folder)?, IMAGE_BYTES, daemon()?)?;
+                let rig = power_rig(&args.folder)?;
                 let expect_caught = args.expect_caught;
                 let campaign = args.campaign(CrashMode::PowerCuts(Box::new(rig)));
                 verdict(campaign.run(), expect_caught)
             }
-            Self::FlushLedger(args) => {
-                power::own_mounts()?;
-                let mut rig = PowerRig::new(&fresh_dir(&args.folder)?, IMAGE_BYTES, daemon()?)?;
-                let batches = args.count as u64;
-                let outcome = flush_ledger::run(&mut rig, &args.recipe(), batches, args.seed);
-                verdict(outcome, args.expect_caught)
-            }
+            Self::FlushLedger(args) => args.on_power_rig(flush_ledger::run),
+            Self::RelaxedCuts(args) => args.on_power_rig(relaxed::power_cuts),
+            Self::RelaxedLedger(args) => args.on_power_rig(relaxed::flush_ledger),
             Self::Restart(restart) => restart.run(),
-            Self::SelfTest { folder } => self_test(&fresh_dir(&folder)?),
+            Self::SelfTest { folder } => self_test(&folder),
             Self::VolatileDisk { image, mount } => {
                 let served = power::serve(&image, &mount).map_err(|e| e.to_string());
                 served.map(|()| std::process::exit(0))
@@ -150,6 +153,15 @@ impl TestArgs {
             stop_code: self.stop_code,
             log: self.folder.join("broker.log"),
         }
+    }
+
+    fn on_power_rig(
+        &self,
+        test: impl Fn(&mut PowerRig, &Recipe, u64, u64) -> Result<String, Failure>,
+    ) -> Result<String, String> {
+        let mut rig = power_rig(&self.folder)?;
+        let outcome = test(&mut rig, &self.recipe(), self.count as u64, self.seed);
+        verdict(outcome, self.expect_caught)
     }
 
     fn campaign(self, mode: CrashMode) -> Campaign {
@@ -196,8 +208,7 @@ fn verdict(outcome: Result<String, Failure>, expect_caught: bool) -> Result<Stri
 }
 
 fn self_test(folder: &Path) -> Result<String, String> {
-    power::own_mounts()?;
-    let mut rig = PowerRig::new(folder, IMAGE_BYTES, daemon()?)?;
+    let mut rig = power_rig(folder)?;
     for (flushes, cut) in [
         (true, Cut::DropAll),
         (true, Cut::KeepSome(1)),
@@ -214,8 +225,10 @@ fn self_test(folder: &Path) -> Result<String, String> {
     Ok("flushed records survive power cuts, unflushed ones are missed".into())
 }
 
-/// Returns the command that runs this program as the FUSE daemon.
-fn daemon() -> Result<Vec<OsString>, String> {
+/// Creates the rig in an emptied `folder`, with this program as its FUSE daemon.
+fn power_rig(folder: &Path) -> Result<PowerRig, String> {
+    power::own_mounts()?;
     let program = std::env::current_exe().map_err(|e| format!("own path: {e}"))?;
-    Ok(vec![program.into(), "volatile-disk".into()])
+    let daemon = vec![program.into(), "volatile-disk".into()];
+    PowerRig::new(&fresh_dir(folder)?, IMAGE_BYTES, daemon)
 }

@@ -4,8 +4,7 @@
 //! that only records can be lost.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use thalweg::base::random::Random;
 
 use crate::broker::Recipe;
 use crate::campaign::fresh_dir;
-use crate::power::{Cut, PowerRig, run};
+use crate::power::{Cut, PowerRig};
 use crate::traffic::{PARTITIONS, TOPIC, Traffic, Workload};
 
 /// The size of the disk image, which is a sparse file.
@@ -58,7 +57,7 @@ impl Plug {
         let data = rig.power_on()?;
         let mut broker = self.recipe.start(&data.join("broker"), self.cores)?;
         drop(broker.wait_ready(TOPIC, PARTITIONS)?);
-        sync(&data)?;
+        rig.sync()?;
         let traffic = Traffic::launch(&mut workload, &broker);
         let loaded = traffic.run_for(self.load);
         let cut = rig.cut(Cut::DropAll);
@@ -117,9 +116,4 @@ impl Toll {
         self.wrong += other.wrong;
         self.example = self.example.take().or(other.example);
     }
-}
-
-/// Flushes the file system that contains the given directory.
-fn sync(folder: &Path) -> Result<(), String> {
-    run(Command::new("sync").arg("-f").arg(folder)).map(drop)
 }

@@ -44,6 +44,16 @@ impl Workload {
         promised.map(|it| u64::from(it.count)).sum()
     }
 
+    /// Returns a time after which every writer sent a batch that was acknowledged. If the topic is
+    /// flushed, all its shards have flushed since.
+    pub(crate) fn last_flush(&self) -> Option<Instant> {
+        let last = self.writers.iter().map(|writer| {
+            let mut sent = writer.history.iter();
+            Some(sent.rfind(|it| it.outcome != Outcome::Unknown)?.at)
+        });
+        last.min()?
+    }
+
     /// Reads and verifies the new records, or all if `all` is set. The error lists the violations.
     pub fn check(&mut self, connection: &mut Connection, all: bool) -> Result<(), String> {
         self.ledger.check(connection, &self.writers, all)

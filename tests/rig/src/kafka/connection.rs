@@ -77,9 +77,21 @@ impl Connection {
 
     /// Creates the topic. Fails with error code 36 if it already exists.
     pub fn create_topic(&mut self, partitions: i32) -> Result<(), Error> {
+        self.create_topic_with(partitions, &[])
+    }
+
+    pub(crate) fn create_topic_with(
+        &mut self,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<(), Error> {
         let mut body = Writer::default();
         body.i32(1).string(&self.topic).i32(partitions).i16(1);
-        body.i32(0).i32(0).i32(30_000).i8(0);
+        body.i32(0).i32(configs.len() as i32);
+        for (key, value) in configs {
+            body.string(key).string(value);
+        }
+        body.i32(30_000).i8(0);
         let reply = self.call(19, 4, &body.0)?;
         let mut reader = Reader(&reply);
         let code = (|| {

@@ -10,4 +10,5 @@ mod writer;
 
 pub use ledger::{Count, Ledger};
 pub use reader::{Observed, Reader};
+pub(crate) use value::ValueId;
 pub use writer::{Outcome, Sent, Writer};

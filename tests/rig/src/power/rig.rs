@@ -79,6 +79,11 @@ impl PowerRig {
         device.strip_prefix("/dev/")
     }
 
+    /// Writes back the file system's page cache and flushes the disk.
+    pub(crate) fn sync(&self) -> Result<(), String> {
+        run(Command::new("sync").arg("-f").arg(&self.data)).map(drop)
+    }
+
     /// Cuts the power. After this returns, all I/O fails and nothing reaches the image.
     pub fn cut(&mut self, cut: Cut) -> Result<(), String> {
         let on = self.on.as_mut().ok_or("the power is off already")?;
