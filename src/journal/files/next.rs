@@ -82,6 +82,10 @@ const SPARES_SHARE: u64 = 32;
 /// cores, 70 files).
 const IDLE_SHARE: u64 = 2;
 
+/// A journal is not idle if it has filled 1/64 of a segment since the last check: 2 MiB in 10 s.
+/// Deleting its next file would delay its flushes.
+const BUSY_SHARE: u64 = 64;
+
 /// The first 1/64 of a recycled file is zeroed.
 const USED_HEAD_SHARE: u64 = 64;
 
@@ -108,6 +112,8 @@ pub struct Files {
     reserve_bytes: ByteCount,
     spares: Spares,
     next: Next,
+    /// The tail position at the last check for idleness in the open segment.
+    checked_at: u32,
     reserve: Reserve,
     /// Whether the open segment was allocated from the reserve. Not persisted: after a restart any
     /// write may use the rest of the segment.
@@ -128,6 +134,7 @@ impl Files {
             reserve_bytes: settings.reserve_bytes,
             spares: Spares::new(found.spare, now),
             next: Next::None,
+            checked_at: 0,
             reserve: Reserve::Untouched,
             in_reserve: false,
             zeroing: Zeroing::new(settings.segment_bytes, found.open),
@@ -207,6 +214,7 @@ impl Files {
             _ => self.take_reserve().expect("a file is prepared"),
         };
         self.zeroing.on_roll();
+        self.checked_at = 0;
         self.next_segment += 1;
         (self.next_segment - 1, file)
     }
@@ -292,6 +300,11 @@ impl Files {
         let may_release = self.may_release(tail);
         match self.next {
             Next::Ready(file) if may_release && now >= self.spares.awaited_until() => {
+                let filled = tail.at.saturating_sub(self.checked_at);
+                self.checked_at = tail.at;
+                if u64::from(filled) >= self.segment_bytes.0 / BUSY_SHARE {
+                    return self.spares.keep_one(now);
+                }
                 self.zeroing.withdrawn();
                 self.spares.add_used(file);
                 self.next = Next::Released;

@@ -106,7 +106,7 @@ impl Spares {
         self.begun.push_back(now);
     }
 
-    /// Keeps one spare even if no new segment is expected. Used when disk space is low.
+    /// Keeps one spare for a while longer, because disk space is low or the journal is busy.
     pub fn keep_one(&mut self, now: Ticks) {
         self.awaited_until = self.awaited_until.max(now + JOURNAL_SPARES_SPAN);
     }

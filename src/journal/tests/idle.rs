@@ -66,6 +66,18 @@ fn an_idle_journal_keeps_nothing_but_the_open_segment_until_that_is_half_full() 
     world.check_all();
 }
 
+/// Deleting the file would delay the writer's flushes, and it would soon be needed again.
+#[test]
+fn a_steady_writer_keeps_the_next_file_in_its_first_segment() {
+    let mut world = World::with(1, settings());
+
+    while filled(&world) < SEGMENT / 2 {
+        world.stage_retrying(STREAM, 1, 2_000);
+        pass(&mut world, 3);
+        assert_eq!(world.disk.used(), 2 * SEGMENT + SLOTS);
+    }
+}
+
 /// Retention removes the burst after the last write. Each segment also has some of a slow stream.
 #[test]
 fn the_space_of_a_burst_comes_back_in_an_idle_journal() {
