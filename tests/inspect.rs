@@ -93,6 +93,35 @@ fn a_directory_after_a_kill_is_shown_whole_and_not_one_byte_of_it_changes() {
     );
 }
 
+#[test]
+fn records_that_only_the_write_buffer_holds_are_reported() {
+    let scratch = Scratch::new("inspect-buffer");
+    let flags = [TWO_SHARDS, &["--override", "log.flush.interval.ms=1000"]].concat();
+    let mut attempts = 0..;
+    // The kill must come while the last write group is still open.
+    let (data_dir, json) = support::wait_for("a kill before the write", || {
+        let data_dir = scratch.path(&format!("data-{}", attempts.next()?));
+        let broker = Broker::start(&data_dir, &flags);
+        let mut client = broker.connect();
+        client.create_topic("t", 1);
+        for at in 0..500 {
+            assert_eq!(client.produce("t", 0, Some(batch_of(&[b"v"]))), (0, at));
+        }
+        broker.kill();
+        let (code, json) = json_of(&data_dir);
+        assert_eq!(code, Some(0), "{json}");
+        shard_of(&json, "t-0")["write_buffer"].get(0)?;
+        Some((data_dir, json))
+    });
+
+    assert_eq!(stream(&json, "t-0")["end"], 500);
+    let from = &shard_of(&json, "t-0")["write_buffer"][0]["from"];
+    let text = inspect(&data_dir, &[]).output().expect("spawn failed");
+    let text = String::from_utf8_lossy(&text.stdout);
+    let line = format!("t-0 offsets {from} to 499 are only in the write buffer");
+    assert!(text.contains(&line), "{text}");
+}
+
 /// The on-disk location of a value written by `start_with_records`.
 struct ValueLocation {
     path: PathBuf,

@@ -139,11 +139,9 @@ fn open(
         |error: String| Failure::data_dir(format!("{} cannot be read: {error}", path.display()));
     let broken = |error: JournalError| unreadable(format!("{error:?}"));
     let pool = BlockPool::default();
-    let files = || {
-        FileDirectory::open(&path, pool.clone(), true)
-            .map_err(|error| unreadable(format!("{error:?}")))
-    };
-    let mut shadow = Shadow::over(files()?, pool.clone());
+    let files = FileDirectory::open(&path, pool.clone(), true)
+        .map_err(|error| unreadable(format!("{error:?}")))?;
+    let mut shadow = Shadow::over(files, pool.clone());
     let settings = dir.manifest.journal_of(shard);
     let now = thalweg_base::Now::default();
     let mut cuts = Truncations::default();
@@ -158,10 +156,9 @@ fn open(
     let committed = read_committed(&mut journal, &mut shadow).unwrap_or_default();
     let mut checks = BTreeMap::new();
     if verify {
-        let mut files = files()?;
         for segment in journal.segments() {
             let check = journal
-                .check_segment(&mut files, &segment)
+                .check_segment(&mut shadow, &segment)
                 .map_err(broken)?;
             checks.insert(segment.number, check);
         }
@@ -206,7 +203,7 @@ impl ShardJournal {
         };
         let mut row = vec![
             segment.number.to_string(),
-            format!("{:08}.journal", segment.file.0),
+            segment.file.name(),
             segment.first.0.to_string(),
             segment.used.to_string(),
             segment.live.to_string(),
@@ -245,9 +242,13 @@ impl ShardJournal {
                 .lines(names)
                 .for_each(|line| println!("{line}"));
         }
+        for (stream, from, to) in self.journal.recovered_from_write_buffer() {
+            let (name, first, last) = (name_of(names, *stream), from.0, to.0 - 1);
+            println!("  {name} offsets {first} to {last} are only in the write buffer");
+        }
         for damage in self.journal.damage() {
             let (first, last) = (damage.first.0, damage.last.0);
-            let (file, at) = (format!("{:08}.journal", damage.file.0), damage.at.0);
+            let (file, at) = (damage.file.name(), damage.at.0);
             println!(
                 "  DAMAGE: {}",
                 if damage.gone {
@@ -315,6 +316,7 @@ impl ShardJournal {
             "shard": self.shard.0,
             "segments": segments.collect::<Vec<_>>(),
             "streams": streams.collect::<Vec<_>>(),
+            "write_buffer": ranges_json(self.journal.recovered_from_write_buffer(), names),
             "damage": damage.collect::<Vec<_>>(),
         });
         if info.replicas.is_some() {

@@ -59,6 +59,12 @@ impl Journal {
         self.writer.superblock.flushed
     }
 
+    /// Returns the entries that `open` found only in the write buffer: stream, first index and
+    /// exclusive end.
+    pub fn recovered_from_write_buffer(&self) -> &[(StreamId, Index, Index)] {
+        &self.buffered
+    }
+
     /// Returns all segments, oldest first.
     pub fn segments(&self) -> Vec<SegmentFacts> {
         let open = self.writer.open_segment();
@@ -91,13 +97,18 @@ impl Journal {
     }
 
     /// Reads every group of a segment and verifies its checksums. `directory` must be the one that
-    /// this journal was opened from.
+    /// this journal was opened from. A segment that no stream and no restart needs is skipped: it
+    /// may have been freed before a crash, and its file partly zeroed for reuse.
     pub fn check_segment(
         &self,
         directory: &mut dyn Directory,
         segment: &SegmentFacts,
     ) -> Result<SegmentCheck, JournalError> {
         let mut check = SegmentCheck::default();
+        let known = self.writer.catalog.segments.get(&segment.number);
+        if known.is_some_and(|it| it.parts == 0 && it.number < self.writer.replay_from()) {
+            return Ok(check);
+        }
         let files = directory.list()?;
         let Some(found) = files.into_iter().find(|found| found.file == segment.file) else {
             return Ok(check);

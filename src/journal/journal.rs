@@ -37,6 +37,8 @@ pub struct Journal {
     memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
+    /// The index ranges that recovery found only in the write buffer.
+    pub(super) buffered: Vec<(StreamId, Index, Index)>,
     /// An upper bound on the indexes in lost write groups whose rows are unknown; 0 without such a
     /// loss.
     lost_indexes: i64,
@@ -77,8 +79,10 @@ impl Journal {
             is_damaged: !found.damage.is_empty(),
         };
         let mut writer = Writer::new(settings, pool, start, now);
+        let mut buffered = Vec::new();
         if let Some(entries) = found.buffered {
-            writer.append_recovered(&entries, !found.damage.is_empty(), directory, replay)?;
+            let is_damaged = !found.damage.is_empty();
+            buffered = writer.append_recovered(&entries, is_damaged, directory, replay)?;
             directory.remove(FileId::WRITE_BUFFER)?;
         }
         Ok(Self {
@@ -89,6 +93,7 @@ impl Journal {
             memory: Memory::new(growth, indexed_from),
             tickets: Tickets::default(),
             damage: found.damage,
+            buffered,
             lost_indexes: found.lost_indexes,
             is_reconciled: false,
             lacks_space: false,

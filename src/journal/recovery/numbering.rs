@@ -12,7 +12,7 @@ use thalweg_runtime::{Directory, FileId};
 use super::scan::{Reader, front_of, group_at, number_of};
 
 /// The initial read size for finding a file's first group.
-const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
+pub const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
 
 /// A journal's files, classified by their contents.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use crate::damage::Damage;
 use crate::entry::Sequence;
 use crate::error::JournalError;
-use crate::format::group::{Kind, UNIT, rows};
+use crate::format::group::{Kind, rows};
 use crate::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
 use crate::index::catalog::{Catalog, Tail};
 use crate::index::saved::{SavedSegment, read_table, saved_from};
@@ -21,15 +21,12 @@ use thalweg_runtime::disk::Found as FoundFile;
 use thalweg_runtime::{BlockPool, Directory, FileId};
 
 use super::buffered::{BufferedEntries, read_write_buffer};
-use super::numbering::{number_files, number_fronts};
+use super::numbering::{HEAD_WINDOW_BYTES, number_files, number_fronts};
 use super::rebuild::Rebuild;
 use super::scan::{Item, Reader, ScanFilter, group_at, scan};
 use super::slots;
 use super::sources::{FooterReader, MissingSegment, Source};
 use super::torn::{Found, LogBounds, Loss, Verdict};
-
-/// The initial read size for finding a file's first group.
-pub const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
 
 /// The journal state that recovery produces.
 pub struct Recovered {

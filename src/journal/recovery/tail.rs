@@ -8,7 +8,8 @@ use crate::index::catalog::{Catalog, Segment, Tail};
 use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{Block, BlockPool, FileId};
 
-use super::recover::{FoundLog, HEAD_WINDOW_BYTES, Recovery};
+use super::numbering::HEAD_WINDOW_BYTES;
+use super::recover::{FoundLog, Recovery};
 use super::scan::{Item, Reader, ScannedGroup, group_at};
 use super::slots;
 use super::torn::{Found, Verdict};

@@ -119,6 +119,31 @@ fn a_crash_inside_recovery_changes_nothing() {
 }
 
 #[test]
+fn verification_after_a_crash_finds_no_damage_in_freed_segments() {
+    let mut world = World::with(1, small());
+    for round in 0..20 {
+        for _ in 0..40 {
+            world.stage_retrying(16, 1, 8_000);
+            world.trim(16, world.end_of(16) - 1);
+            world.settle();
+        }
+        // A roll recycles a freed segment's file, while the segment table still lists it.
+        world.journal.end_segment().expect("another is ready");
+        for _ in 0..round % 5 {
+            world.step();
+        }
+
+        world.disk.crash(&mut world.random);
+        world.reopen().expect("a journal opens after a crash");
+
+        for segment in world.journal.segments() {
+            let check = world.journal.check_segment(&mut world.disk, &segment);
+            assert_eq!(check.expect("it reads").bad, [], "{segment:?}");
+        }
+    }
+}
+
+#[test]
 fn damage_in_the_middle_is_reported_and_the_rest_is_served() {
     for byte in [20, 70, 4090] {
         let mut settings = settings();

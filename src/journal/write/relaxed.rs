@@ -1,10 +1,12 @@
 //! The writer's use of the write buffer: which entries are acknowledged by their copies, how long
 //! their group stays open, and how recovery appends the copies that the journal lacks.
 
+use std::collections::BTreeMap;
+
 use super::appender::Fit;
 use super::buffer::{Groups, WriteBuffer};
 use super::writer::{Relaxed, Writer};
-use crate::entry::{Index, Sequence};
+use crate::entry::{Index, Sequence, StreamId};
 use crate::error::JournalError;
 use crate::files::next::Need;
 use crate::format::group::{Kind, Row};
@@ -101,14 +103,15 @@ impl Writer {
     }
 
     /// Appends and flushes the entries that recovery found only in the write buffer. If
-    /// `is_damaged`, they may follow a gap.
+    /// `is_damaged`, they may follow a gap. Returns their range of indexes in each stream.
     pub fn append_recovered(
         &mut self,
         entries: &[(Row, Vec<u8>)],
         is_damaged: bool,
         directory: &mut dyn Directory,
         replay: &mut dyn Replay,
-    ) -> Result<(), JournalError> {
+    ) -> Result<Vec<(StreamId, Index, Index)>, JournalError> {
+        let mut ranges = BTreeMap::new();
         for (row, payload) in entries {
             // An interrupted recovery may already have appended this entry.
             let stream = self.catalog.streams.get(row.stream);
@@ -126,6 +129,8 @@ impl Writer {
             let at = self.appender.put(row, &[], payload, None);
             self.catalog.add_row(self.open_segment(), row, at);
             replay.entry(&row.head());
+            let range = (row.stream, row.first, row.end());
+            ranges.entry(row.stream).or_insert(range).2 = row.end();
         }
         if self.has_open_rows() {
             self.seal_group();
@@ -136,6 +141,6 @@ impl Writer {
             directory.flush(group.file)?;
             self.appender.wrote(sequence);
         }
-        Ok(())
+        Ok(ranges.into_values().collect())
     }
 }
