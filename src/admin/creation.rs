@@ -13,7 +13,7 @@ use super::placement::Site;
 use super::replicas::{PlacementContext, listed};
 
 /// The topic name that Kafka reserves for its metadata log.
-const METADATA_TOPIC: &str = "__cluster_metadata";
+pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Builds the command that creates `topic` with `id`. `cluster` is `None` on a single node.
 pub fn creation(

@@ -94,7 +94,8 @@ impl Shard {
         // A cluster member must first catch up with the quorum's metadata.
         if shard.metadata.known.is_some() && shard.nodes.is_none() {
             shard.load_broker_configs();
-            shard.open_partitions();
+            // A failure sets the exit code, which the first turn reports.
+            let _ = shard.open_partitions();
         }
         Ok(shard)
     }

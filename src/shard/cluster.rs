@@ -6,14 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_admin::replicas::PlacementContext;
 use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
 use thalweg_cluster::{
-    Command, Findings, ListenerAddress, METADATA_VERSION, Metadata, NodeState, Placement,
-    QuorumLog, Refusal, Registration,
+    Command, Findings, ListenerAddress, METADATA_VERSION, Metadata, NodeState, QuorumLog, Refusal,
+    Registration,
 };
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_journal::Journal;
@@ -129,53 +128,11 @@ impl ClusterState {
 }
 
 impl Shard {
-    /// Returns the replica placement context, or `None` on a single node or before metadata is
-    /// loaded.
-    pub(super) fn placement_context(&self) -> Option<PlacementContext<'_>> {
-        let nodes = self.nodes.as_ref()?;
-        let voters = &self.metadata.quorum.voters[..];
-        Some(PlacementContext {
-            known: self.metadata.known()?,
-            broker: self.metadata.broker_config(&self.config),
-            decides_alone: voters.first().copied().filter(|_| voters.len() == 1),
-            listed: nodes.peers.config().peers.len(),
-        })
-    }
-
-    /// Returns the placement of an auto-created or internal topic.
-    pub(super) fn default_placement(&self, is_internal: bool) -> Placement {
-        self.placement_context()
-            .map_or(Placement::Spread, |context| {
-                context.default_placement(is_internal)
-            })
-    }
-
-    /// Returns the command that creates the replica sets for `command`, if any are missing.
-    pub(super) fn missing_sets(&self, command: &Command) -> Option<Command> {
-        let command = self.sets_of(command)?;
-        let decided = self.metadata.known()?.decide(&command);
-        decided.is_ok().then_some(command)
-    }
-
-    /// Returns the command that creates the replica sets that `command` needs.
-    pub(super) fn sets_of(&self, command: &Command) -> Option<Command> {
-        let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
-            command
-        else {
-            return None;
-        };
-        let Placement::Replicated { replicas, kind } = placement.clone() else {
-            return None;
-        };
-        if self.metadata.known()?.creates_relaxed(command) {
-            return Some(Command::PrepareRelaxedSets { replicas, kind });
-        }
-        Some(Command::PrepareSets { replicas, kind })
-    }
-
     /// Proposes topics or partitions, and before them the replica sets that they need.
     pub(super) fn propose_placed(&mut self, commands: Vec<Command>, call: Call) {
-        let missing = commands.iter().filter_map(|one| self.missing_sets(one));
+        let missing = commands
+            .iter()
+            .filter_map(|one| self.view().missing_sets(one));
         let missing: Vec<Command> = missing.collect();
         if !missing.is_empty() {
             self.propose(missing, Call::Detached);
@@ -290,7 +247,7 @@ impl Shard {
         self.metadata.known = Some(quorum.metadata().clone());
         self.metadata.is_current = true;
         self.load_broker_configs();
-        self.open_partitions()
+        self.open_partitions().is_ok()
     }
 
     /// Applies leader and replica changes in the metadata to replication and the coordinators.

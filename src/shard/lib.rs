@@ -51,6 +51,8 @@ mod coordinator;
 
 mod share_partitions;
 
+mod view;
+
 mod api;
 
 mod boot;

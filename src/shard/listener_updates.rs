@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::api::calls::Call;
-use crate::config::address::Listener;
+use crate::config::address::{Addresses, Listener};
 use thalweg_admin::listeners::{dynamic_listeners, listeners_differ};
 use thalweg_admin::{InForce, ListenAt, share_a_port};
 use thalweg_base::ShardId;
@@ -42,7 +42,7 @@ struct Proposal {
 }
 
 /// An update in progress.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ListenerUpdate {
     /// The client's proposal, or `None` when listeners are restored at startup.
     proposal: Option<Proposal>,
@@ -84,10 +84,6 @@ fn configs_after(command: &Command, local: BrokerScope, known: &Metadata) -> Opt
 }
 
 impl Shard {
-    fn local_scope(&self) -> BrokerScope {
-        BrokerScope::Node(self.config.node)
-    }
-
     /// Queues a proposal that changes the listeners, and returns every other one. During an update
     /// all proposals that alter this broker's configuration are queued, because they are checked
     /// against the result of the update. Runs on shard 0.
@@ -101,7 +97,7 @@ impl Shard {
             return Some(commands);
         };
         let (local, now) = (
-            self.local_scope(),
+            BrokerScope::Node(self.config.node),
             self.metadata.broker_config(&self.config),
         );
         let is_busy =
@@ -129,7 +125,7 @@ impl Shard {
             && let Some(proposal) = self.listener_updates.queue.pop_front()
             && let Some(known) = &self.metadata.known
         {
-            let local = self.local_scope();
+            let local = BrokerScope::Node(self.config.node);
             let configs = configs_after(&proposal.commands[proposal.index], local, known);
             let configs = configs.unwrap_or_else(|| known.broker_overrides(local).clone());
             // Checked again: updates that were queued before it may have changed the listeners.
@@ -159,11 +155,8 @@ impl Shard {
         let update = ListenerUpdate {
             proposal,
             wanted: wanted.collect(),
-            added: Vec::new(),
-            listeners: Vec::new(),
             configs,
-            refused: None,
-            is_applied: false,
+            ..ListenerUpdate::default()
         };
         self.bind_listeners(update);
     }
@@ -194,7 +187,8 @@ impl Shard {
         let Some(mut update) = self.listener_updates.current.take() else {
             return;
         };
-        let outcome = outcome.and_then(|bound| self.updated_listeners(&update, &bound));
+        let outcome = outcome
+            .and_then(|bound| update.updated_listeners(&self.clients.listeners.addresses, &bound));
         match (outcome, update.proposal.take()) {
             (Ok(listeners), Some(proposal)) => {
                 update.listeners = listeners;
@@ -229,43 +223,6 @@ impl Shard {
         }
     }
 
-    /// Returns the listeners after the update, with their bound addresses.
-    fn updated_listeners(
-        &self,
-        update: &ListenerUpdate,
-        bound: &[Vec<SocketAddr>],
-    ) -> Result<Vec<Listener>, BindRefusal> {
-        let addresses = &self.clients.listeners.addresses;
-        let mut added = update.added.iter().zip(bound);
-        let mut so_far: Vec<SocketAddr> = Vec::new();
-        let mut listeners = Vec::new();
-        for (number, one) in &update.wanted {
-            let existing = number.and_then(|number| addresses.listener(number));
-            let listener = match existing {
-                Some(existing) => existing.clone(),
-                None => {
-                    let Some((number, at)) = added.next() else {
-                        continue;
-                    };
-                    Listener::new(*number, one, at)
-                }
-            };
-            let at = listener.bound.iter();
-            let at: Vec<_> = at.map(|ip| SocketAddr::new(*ip, listener.port)).collect();
-            let ports = usize::from(addresses.ports);
-            let share = |one: &&SocketAddr| so_far.iter().any(|at| share_a_port(one, at, ports));
-            if let Some(shared) = at.iter().find(share).filter(|_| existing.is_none()) {
-                return Err(BindRefusal {
-                    listener: listener.id,
-                    words: format!("{shared} is used by another listener; choose another port"),
-                });
-            }
-            so_far.extend(at);
-            listeners.push(listener);
-        }
-        Ok(listeners)
-    }
-
     fn propose_listeners(&mut self, mut update: ListenerUpdate, mut proposal: Proposal) {
         let commands = std::mem::take(&mut proposal.commands);
         update.proposal = Some(proposal);
@@ -291,13 +248,9 @@ impl Shard {
             return self.turn.send(from, Message::Proposed { token, outcomes });
         }
         let update = ListenerUpdate {
-            proposal: None,
-            wanted: Vec::new(),
-            added: Vec::new(),
-            listeners: Vec::new(),
-            configs: Overrides::new(),
             refused: Some(refusal),
             is_applied: true,
+            ..ListenerUpdate::default()
         };
         self.propose_listeners(update, proposal);
     }
@@ -306,7 +259,7 @@ impl Shard {
     /// new listeners to all shards ahead of the change.
     pub(super) fn listener_config_applied(&mut self) {
         let (local, now) = (
-            self.local_scope(),
+            BrokerScope::Node(self.config.node),
             self.metadata.broker_config(&self.config),
         );
         let update = self.listener_updates.current.as_ref();
@@ -362,9 +315,7 @@ impl Shard {
             }
         }
     }
-}
 
-impl Shard {
     /// Applies new listeners on every shard. Runs on shard 0.
     fn broadcast_listeners(&mut self, listeners: Vec<Listener>) {
         self.clients.listeners.log_changes(&listeners);
@@ -386,5 +337,41 @@ impl ListenerUpdate {
         let mut new = self.added.iter().zip(new);
         let found = new.find(|(id, _)| **id == number);
         found.map_or_else(String::new, |(_, (_, one))| one.name.clone())
+    }
+
+    /// Returns the listeners after the update, with their bound addresses.
+    fn updated_listeners(
+        &self,
+        addresses: &Addresses,
+        bound: &[Vec<SocketAddr>],
+    ) -> Result<Vec<Listener>, BindRefusal> {
+        let mut added = self.added.iter().zip(bound);
+        let mut so_far: Vec<SocketAddr> = Vec::new();
+        let mut listeners = Vec::new();
+        for (number, one) in &self.wanted {
+            let existing = number.and_then(|number| addresses.listener(number));
+            let listener = match existing {
+                Some(existing) => existing.clone(),
+                None => {
+                    let Some((number, at)) = added.next() else {
+                        continue;
+                    };
+                    Listener::new(*number, one, at)
+                }
+            };
+            let at = listener.bound.iter();
+            let at: Vec<_> = at.map(|ip| SocketAddr::new(*ip, listener.port)).collect();
+            let ports = usize::from(addresses.ports);
+            let share = |one: &&SocketAddr| so_far.iter().any(|at| share_a_port(one, at, ports));
+            if let Some(shared) = at.iter().find(share).filter(|_| existing.is_none()) {
+                return Err(BindRefusal {
+                    listener: listener.id,
+                    words: format!("{shared} is used by another listener; choose another port"),
+                });
+            }
+            so_far.extend(at);
+            listeners.push(listener);
+        }
+        Ok(listeners)
     }
 }

@@ -21,6 +21,7 @@ use super::message::{Message, MigratingPeer};
 use super::stop::Lifecycle;
 use super::timers::Timer;
 use super::turn::Turn;
+use super::view::BrokerView;
 
 /// All state of one shard. The driver owns it and calls `handle` for each event and `end_turn`
 /// after a batch of them; nothing else changes it.
@@ -49,6 +50,10 @@ pub struct Shard {
     /// The cluster state, or `None` on a standalone node.
     pub(super) nodes: Option<Box<ClusterState>>,
 }
+
+/// The shard cannot open its partitions, and the process exits.
+#[derive(Debug)]
+pub(crate) struct Exiting;
 
 impl Machine for Shard {
     type Message = Message;
@@ -100,8 +105,7 @@ impl Machine for Shard {
                 self.lifecycle.driver_wake_at = None;
                 self.wake();
             }
-            Event::Stop if self.start_controlled_shutdown() => {}
-            Event::Stop => self.stop(),
+            Event::Stop => self.on_stop_signal(),
         }
         self.deliver_local();
     }
@@ -127,7 +131,7 @@ impl Machine for Shard {
                 nodes.end_turn(actions);
             }
         }
-        self.finish_stop();
+        self.lifecycle.finish_stop(&self.owner);
         actions.mesh.append(&mut self.turn.mesh_outbox);
         actions.errands.append(&mut self.turn.errands);
         actions.chores.append(&mut self.turn.chores);
@@ -150,6 +154,16 @@ impl Machine for Shard {
 }
 
 impl Shard {
+    pub(crate) fn view(&self) -> BrokerView<'_> {
+        BrokerView {
+            config: &self.config,
+            metadata: &self.metadata,
+            clients: &self.clients,
+            nodes: self.nodes.as_deref(),
+            now: self.turn.now,
+        }
+    }
+
     /// Returns whether the event belongs to a peer link or an early client.
     fn is_peer_event(&self, event: &Event<Message>) -> bool {
         let Some(nodes) = &self.nodes else {
@@ -339,7 +353,8 @@ impl Shard {
             self.replicate();
         }
         self.owner.settle(&mut self.turn);
-        self.continue_compaction();
+        self.owner
+            .continue_compaction(&self.metadata, &self.config, self.turn.now);
         self.settle_metadata();
         if self.nodes.is_some() {
             self.repair();

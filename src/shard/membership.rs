@@ -66,16 +66,6 @@ impl Shard {
         }
     }
 
-    /// Returns the configured peers that have no link and have never registered.
-    pub(super) fn never_seen(&self) -> Vec<Awaited> {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
-            return Vec::new();
-        };
-        let mut missing = nodes.peers.awaited(self.turn.now);
-        missing.retain(|one| !known.nodes().any(|(node, _)| node.0 == one.node));
-        missing
-    }
-
     /// Prepares client failover for a membership change that is about to be applied.
     pub(super) fn prepare_client_failover(&mut self, change: &Membership) {
         let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {

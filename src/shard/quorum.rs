@@ -206,7 +206,7 @@ impl Shard {
     /// per version.
     fn maintain_sets(&mut self) {
         let now = self.turn.now.ticks;
-        let Some(context) = self.placement_context() else {
+        let Some(context) = self.view().placement_context() else {
             return;
         };
         let defaults = default_sets(context);

@@ -39,7 +39,7 @@ impl Shard {
             Message::Room(free_space) => self.on_free_space(from, free_space),
             Message::Troubled { is_so: is_offline } => self.on_storage_offline(from, is_offline),
             Message::Quorum(seen) => self.on_quorum_status(*seen),
-            Message::Drained => self.shard_drained(from),
+            Message::Drained => self.lifecycle.shard_drained(from),
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
             Message::KnownClient(client) => self.clients.learn(client, turn),

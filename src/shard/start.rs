@@ -3,11 +3,14 @@
 
 use crate::api::calls::Call;
 use crate::clients::listeners::ListenState;
+use crate::config::ShardConfig;
+use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::metadata::start_position::StartPosition;
 use crate::partitions::damage::{
     report_lost_changes, report_lost_metadata, report_lost_partitions, report_stray_records,
 };
+use crate::view::BrokerView;
 use thalweg_base::{ShardId, Span};
 use thalweg_cluster::{
     Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_VERSION, Refusal,
@@ -17,7 +20,7 @@ use thalweg_log::{LeaderEpoch, LogError};
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
-use super::machine::Shard;
+use super::machine::{Exiting, Shard};
 use super::message::{Message, Outcome};
 use super::stop::EXIT_STORAGE;
 use super::timers::Token;
@@ -74,16 +77,11 @@ impl Shard {
     /// the tail after all. Writing nothing until then keeps a failed start repeatable.
     fn register_after_loss(&mut self) {
         if self.have_all_joined() {
-            self.accept_lost_changes();
+            report_lost_changes();
+            // Must precede any other change, which would hide the loss from the next start.
+            self.propose(vec![Command::SkipProducerIds], Call::Detached);
             self.register();
         }
-    }
-
-    /// Accepts the possible loss of the last metadata changes, after every shard has found its
-    /// partitions. Must precede any other change, which would hide the loss from the next start.
-    fn accept_lost_changes(&mut self) {
-        report_lost_changes();
-        self.propose(vec![Command::SkipProducerIds], Call::Detached);
     }
 
     /// Handles the registration outcome. On success, lets the other shards fetch the metadata.
@@ -141,7 +139,7 @@ impl Shard {
     pub(super) fn metadata_received(&mut self, metadata: Metadata) {
         let version = metadata.version();
         if self.metadata.known.is_some() {
-            if !self.install_snapshot(metadata) {
+            if self.install_snapshot(metadata).is_err() {
                 return;
             }
             // Supersedes acknowledgements of older changes that may still be on their way.
@@ -150,7 +148,7 @@ impl Shard {
             self.metadata.known = Some(metadata);
             self.metadata.is_current = true;
             self.load_broker_configs();
-            if !self.open_partitions() {
+            if self.open_partitions().is_err() {
                 return;
             }
             self.metadata_ready();
@@ -222,29 +220,14 @@ impl Shard {
         let Some(since) = self.clients.listeners.held_since else {
             return;
         };
-        if self.turn.now.ticks.since(since) < REGISTRATION_WAIT && self.awaits_registration() {
+        if self.turn.now.ticks.since(since) < REGISTRATION_WAIT && awaits_registration(&self.view())
+        {
             return;
         }
         self.clients.listeners.held_since = None;
         if self.lifecycle.stopping.is_none() {
             self.restore_listeners();
         }
-    }
-
-    /// Returns whether the cluster is new and a node is about to register. Until then, a topic with
-    /// a replica on every node would be refused with an error that clients do not retry.
-    fn awaits_registration(&self) -> bool {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
-            return false;
-        };
-        // Empty nodes found a cluster only when the founder has links to all of them. A founder
-        // without such a link used to be standalone, and must not wait for new nodes.
-        let is_founder = known.founder() == Some(self.config.node);
-        let mut contacts = nodes.peers.contacts();
-        known.topics().next().is_none()
-            && contacts.any(|(node, contact)| {
-                known.member(node).is_none() && (contact.link.is_some() || !is_founder)
-            })
     }
 
     /// Instructs all shards to accept connections. Runs on shard 0.
@@ -261,11 +244,10 @@ impl Shard {
         }
     }
 
-    /// Opens this shard's partitions as listed in the metadata. On failure, sets the exit code and
-    /// returns false.
-    pub(super) fn open_partitions(&mut self) -> bool {
+    /// Opens this shard's partitions as listed in the metadata.
+    pub(super) fn open_partitions(&mut self) -> Result<(), Exiting> {
         let Some(metadata) = &self.metadata.known else {
-            return false;
+            return Err(Exiting);
         };
         let configs = &self.metadata.topic_configs;
         let place = (self.config.node, self.id);
@@ -288,7 +270,7 @@ impl Shard {
         }
         if opened.is_err() {
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
-            return false;
+            return Err(Exiting);
         }
         let all = metadata.topics().flat_map(|topic| topic.partitions());
         for place in all.filter(|place| place.shard == self.id) {
@@ -296,7 +278,7 @@ impl Shard {
                 owner.partitions.enter_set(place.stream, set);
             }
         }
-        true
+        Ok(())
     }
 
     fn metadata_ready(&mut self) {
@@ -315,7 +297,7 @@ impl Shard {
         self.replicas_changed();
         self.log_rollback();
         self.report_logs();
-        self.set_tick();
+        self.turn.set_tick();
     }
 
     /// Returns the flushed position of this shard's journal, or `None` on a standalone node.
@@ -395,26 +377,10 @@ impl Shard {
             return;
         };
         if !self.metadata.failed.is_empty() {
-            self.skip_failed_shards(&mut commands);
+            skip_failed_shards(&self.metadata, &self.config, &mut commands);
         }
         if let Some(controller) = &mut self.controller {
             controller.propose(&mut self.owner.journal, from, token, commands);
-        }
-    }
-
-    /// Keeps new partitions off shards with failed journals, where they would have no leader.
-    fn skip_failed_shards(&self, commands: &mut [Command]) {
-        let shards = self.config.shards.iter().copied();
-        let working: Vec<ShardId> = shards
-            .filter(|it| !self.metadata.failed.contains(it))
-            .collect();
-        for command in commands {
-            if let Command::CreateTopic { placement, .. }
-            | Command::CreatePartitions { placement, .. } = command
-                && *placement == Placement::Spread
-            {
-                *placement = Placement::Among(working.clone());
-            }
         }
     }
 
@@ -461,7 +427,7 @@ impl Shard {
         thalweg_base::info!("the metadata was replaced by a snapshot, as this node was far behind");
         let quorum = self.controller.as_mut().and_then(Controller::quorum);
         let snapshot = quorum.map(|quorum| quorum.metadata().clone());
-        if !snapshot.is_some_and(|snapshot| self.install_snapshot(snapshot)) {
+        if snapshot.is_none_or(|snapshot| self.install_snapshot(snapshot).is_err()) {
             return;
         }
         for shard in self.config.shards.clone() {
@@ -513,5 +479,37 @@ impl Shard {
     pub(super) fn other_journal_failed(&mut self, shard: ShardId) {
         self.metadata.failed.insert(shard);
         self.stop_if_unusable();
+    }
+}
+
+/// Returns whether the cluster is new and a node is about to register. Until then, a topic with
+/// a replica on every node would be refused with an error that clients do not retry.
+fn awaits_registration(view: &BrokerView<'_>) -> bool {
+    let (Some(nodes), Some(known)) = (view.nodes, view.metadata.known()) else {
+        return false;
+    };
+    // Empty nodes found a cluster only when the founder has links to all of them. A founder
+    // without such a link used to be standalone, and must not wait for new nodes.
+    let is_founder = known.founder() == Some(view.config.node);
+    let mut contacts = nodes.peers.contacts();
+    known.topics().next().is_none()
+        && contacts.any(|(node, contact)| {
+            known.member(node).is_none() && (contact.link.is_some() || !is_founder)
+        })
+}
+
+/// Keeps new partitions off shards with failed journals, where they would have no leader.
+fn skip_failed_shards(metadata: &MetadataCopy, config: &ShardConfig, commands: &mut [Command]) {
+    let shards = config.shards.iter().copied();
+    let working: Vec<ShardId> = shards.filter(|it| !metadata.failed.contains(it)).collect();
+    for command in commands {
+        let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
+            command
+        else {
+            continue;
+        };
+        if *placement == Placement::Spread {
+            *placement = Placement::Among(working.clone());
+        }
     }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use crate::api::calls::Call;
 use crate::clients::listeners::ListenState;
 use crate::clients::migration::RoutingCounts;
+use crate::partitions::Owner;
 use thalweg_base::limits::STOP_WAIT;
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::{Command, NodeState};
@@ -77,19 +78,19 @@ pub struct Lifecycle {
 }
 
 impl Shard {
-    /// Starts a controlled shutdown. Returns false if one is already in progress, no peer is
+    /// Starts a controlled shutdown. Stops without one if it is already in progress, no peer is
     /// connected, or this node is not registered as live.
-    pub(super) fn start_controlled_shutdown(&mut self) -> bool {
+    pub(super) fn on_stop_signal(&mut self) {
         let (now, node) = (self.turn.now.ticks, self.config.node);
         let member = self.metadata.known().and_then(|known| known.member(node));
         let member = member.map(|member| (member.process, member.state));
         let Some(nodes) = self.nodes.as_mut().filter(|it| it.leaving.is_none()) else {
-            return false;
+            return self.stop();
         };
         let process = nodes.peers.config().process;
         let is_linked = nodes.peers.contacts().any(|(_, it)| it.link.is_some());
         if !is_linked || member != Some((process, NodeState::Live)) {
-            return false;
+            return self.stop();
         }
         let done_at = None;
         nodes.leaving = Some(ControlledShutdown {
@@ -99,7 +100,6 @@ impl Shard {
         if self.controller.is_some() {
             self.propose(vec![Command::DrainNode { node, process }], Call::Detached);
         }
-        true
     }
 
     /// Stops the shard once leaderships have moved and clients are redirected. Called once per
@@ -182,8 +182,10 @@ impl Shard {
                 if !self.is_drained() {
                     return;
                 }
-                if !self.lifecycle.drained.contains(&self.id) {
-                    self.broadcast_drained();
+                if self.lifecycle.drained.insert(self.id) {
+                    for shard in &self.turn.others {
+                        self.turn.mesh_outbox.push((*shard, Message::Drained));
+                    }
                 }
                 // Until then other shards may need this one's partitions for their replies.
                 if self.lifecycle.drained.len() == self.config.shards.len() {
@@ -193,31 +195,6 @@ impl Shard {
             }
             Stopping::Sealing => {}
         }
-    }
-
-    /// Sets the exit code once the journal is sealed. Called after the journal's `end_turn`.
-    pub(super) fn finish_stop(&mut self) {
-        if self.lifecycle.stopping != Some(Stopping::Sealing) || self.lifecycle.exit_code.is_some()
-        {
-            return;
-        }
-        if self.owner.has_failed() {
-            self.lifecycle.exit_code = Some(EXIT_STORAGE);
-        } else if self.owner.journal.is_idle() {
-            self.lifecycle.exit_code = Some(0);
-        }
-    }
-
-    fn broadcast_drained(&mut self) {
-        self.lifecycle.drained.insert(self.id);
-        for shard in &self.turn.others {
-            self.turn.mesh_outbox.push((*shard, Message::Drained));
-        }
-    }
-
-    /// Records that another shard has no outstanding replies.
-    pub(super) fn shard_drained(&mut self, shard: ShardId) {
-        self.lifecycle.drained.insert(shard);
     }
 
     fn is_drained(&self) -> bool {
@@ -243,6 +220,25 @@ impl Shard {
                 .checkpoint_high_watermarks(local.map(|place| place.stream));
         }
         self.owner.close();
+    }
+}
+
+impl Lifecycle {
+    /// Records that another shard has no outstanding replies.
+    pub(super) fn shard_drained(&mut self, shard: ShardId) {
+        self.drained.insert(shard);
+    }
+
+    /// Sets the exit code once the journal is sealed. Called after the journal's `end_turn`.
+    pub(super) fn finish_stop(&mut self, owner: &Owner) {
+        if self.stopping != Some(Stopping::Sealing) || self.exit_code.is_some() {
+            return;
+        }
+        if owner.has_failed() {
+            self.exit_code = Some(EXIT_STORAGE);
+        } else if owner.journal.is_idle() {
+            self.exit_code = Some(0);
+        }
     }
 }
 

@@ -2,8 +2,12 @@
 //! cleaning, the scrub, expiry of offsets.
 
 use crate::api::calls::Call;
+use crate::config::ShardConfig;
+use crate::metadata::MetadataCopy;
+use crate::partitions::Owner;
+use crate::turn::Turn;
 use thalweg_base::limits::TICK_WAIT;
-use thalweg_base::{ByteCount, Span, WallMs};
+use thalweg_base::{ByteCount, Now, Span, WallMs};
 use thalweg_cluster::{Command, Metadata, SetId};
 use thalweg_journal::ScrubSettings;
 use thalweg_log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime};
@@ -38,19 +42,14 @@ fn checked_per_tick(partitions: usize, round: Span) -> usize {
 }
 
 impl Shard {
-    pub(super) fn set_tick(&mut self) {
-        self.turn
-            .timers
-            .set(self.turn.now.ticks + TICK_WAIT, Timer::Tick);
-    }
-
     pub(super) fn tick(&mut self) {
         if self.lifecycle.stopping.is_some() || self.owner.has_failed() {
             return;
         }
-        self.set_tick();
+        self.turn.set_tick();
         self.lifecycle.ticks += 1;
-        self.scrub();
+        self.owner
+            .scrub(&self.metadata, &self.config, self.turn.now);
         let Some(time) = self.check_clock() else {
             return;
         };
@@ -67,43 +66,6 @@ impl Shard {
         self.owner.journal.survey();
         self.coordinator.tick(time.at, &mut self.turn);
         self.transactions.tick(time.at, &mut self.turn);
-    }
-
-    /// Gives the scrub its budget, and logs the damage that it has found and no repair deals with.
-    fn scrub(&mut self) {
-        let broker = self.metadata.broker_config(&self.config);
-        let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
-        let settings = ScrubSettings {
-            interval: Span::millis(number("log.scrub.interval.ms")),
-            bytes_per_second_max: number("log.scrub.max.bytes.per.second")
-                .div_ceil(self.config.shards.len().max(1) as u64),
-        };
-        let mut found = self.owner.journal.scrub(settings, self.turn.now);
-        found.retain(|lost| self.nodes.is_none() || lost.stream.is_internal());
-        if let Some(known) = self.metadata.known() {
-            report_scrub(&found, known);
-        }
-    }
-
-    /// Starts compacting the next partition. Partitions are compacted one at a time.
-    pub(super) fn continue_compaction(&mut self) {
-        if !self.owner.has_compaction_work(self.turn.now.ticks) {
-            return;
-        }
-        let known = self.metadata.known();
-        self.owner.report_compaction(known, self.turn.now.ticks);
-        if let Some(clock) = self.owner.retention {
-            let has_all = |set: SetId| {
-                let set = known.and_then(|known| known.set(set));
-                set.is_some_and(|set| set.has_full_isr())
-            };
-            let time = clock.read(self.turn.now);
-            let broker = self.metadata.broker_config(&self.config);
-            let memory = broker.number("log.cleaner.dedupe.buffer.size");
-            let memory = memory.map_or(0, |bytes| u64::try_from(bytes).unwrap_or(0));
-            let memory = ByteCount(memory / self.config.shards.len().max(1) as u64);
-            (self.owner).start_compaction(time, &has_all, memory);
-        }
     }
 
     /// Starts the retention clock from its persisted value, once the metadata is loaded.
@@ -190,6 +152,56 @@ impl Shard {
                  the broker and run `thalweg doctor --accept-clock`"
             ),
             None => {}
+        }
+    }
+}
+
+impl Turn {
+    pub(super) fn set_tick(&mut self) {
+        self.timers.set(self.now.ticks + TICK_WAIT, Timer::Tick);
+    }
+}
+
+impl Owner {
+    /// Gives the scrub its budget, and logs the damage that it has found and no repair deals with.
+    fn scrub(&mut self, metadata: &MetadataCopy, config: &ShardConfig, now: Now) {
+        let broker = metadata.broker_config(config);
+        let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
+        let settings = ScrubSettings {
+            interval: Span::millis(number("log.scrub.interval.ms")),
+            bytes_per_second_max: number("log.scrub.max.bytes.per.second")
+                .div_ceil(config.shards.len().max(1) as u64),
+        };
+        let mut found = self.journal.scrub(settings, now);
+        found.retain(|lost| config.cluster.is_none() || lost.stream.is_internal());
+        if let Some(known) = metadata.known() {
+            report_scrub(&found, known);
+        }
+    }
+
+    /// Starts compacting the next partition. Partitions are compacted one at a time.
+    pub(super) fn continue_compaction(
+        &mut self,
+        metadata: &MetadataCopy,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        if !self.has_compaction_work(now.ticks) {
+            return;
+        }
+        let known = metadata.known();
+        self.report_compaction(known, now.ticks);
+        if let Some(clock) = self.retention {
+            let has_all = |set: SetId| {
+                let set = known.and_then(|known| known.set(set));
+                set.is_some_and(|set| set.has_full_isr())
+            };
+            let time = clock.read(now);
+            let broker = metadata.broker_config(config);
+            let memory = broker.number("log.cleaner.dedupe.buffer.size");
+            let memory = memory.map_or(0, |bytes| u64::try_from(bytes).unwrap_or(0));
+            let memory = ByteCount(memory / config.shards.len().max(1) as u64);
+            self.start_compaction(time, &has_all, memory);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use thalweg_base::random::Random;
 use thalweg_base::{Now, ShardId};
+use thalweg_cluster::Uuid;
 use thalweg_runtime::Errand;
 
 use super::message::{Message, Outbox};
@@ -73,6 +74,15 @@ impl Turn {
     pub fn next_token(&mut self) -> Token {
         self.last_token += 1;
         Token(self.last_token)
+    }
+
+    /// Generates a random topic id (a version 4 UUID).
+    pub fn new_topic_id(&mut self) -> Uuid {
+        let mut bytes = [0; 16];
+        self.random.fill(&mut bytes);
+        bytes[6] = (bytes[6] & 0x0F) | 0x40;
+        bytes[8] = (bytes[8] & 0x3F) | 0x80;
+        Uuid::from_bytes(bytes)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Encodes response structs as length-prefixed frames.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::protocol::Encodable;
+pub use kafka_protocol::protocol::Encodable;
 
 use super::header::ReplyTo;
 use super::messages::ApiVersionsResponse;

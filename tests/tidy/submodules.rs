@@ -44,7 +44,8 @@ const LAYERED: &[Layered] = &[
             ("connection", "config"),
             ("peer_protocol", "message"),
             ("peers", "config connection peer_protocol message turn"),
-            ("workarounds", "config connection message machine"),
+            ("view", "config clients metadata cluster"),
+            ("workarounds", "config connection message view machine"),
             ("clients", "config connection workarounds message turn"),
             ("partitions", "message turn"),
             ("metadata", "config message turn"),
@@ -53,11 +54,14 @@ const LAYERED: &[Layered] = &[
                 "share_partitions",
                 "config coordinator partitions message turn",
             ),
-            ("changes", "config message clients metadata machine"),
+            (
+                "changes",
+                "config message clients partitions metadata machine",
+            ),
             (
                 "api",
                 "config connection workarounds message turn clients partitions metadata \
-                 coordinator peer_protocol machine",
+                 coordinator peer_protocol view machine",
             ),
         ],
     },

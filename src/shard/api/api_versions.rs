@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 
+use super::features::announce_features;
 use crate::clients::early_clients::OWN_SOFTWARE;
 use crate::connection::client_library::Library;
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::codes::BROKER_IDS_OF_NODES;
 use thalweg_wire::later::{Earlier, Meant};
@@ -33,25 +35,16 @@ impl Shard {
             Meant::One {
                 cluster_id,
                 node_id,
-            } => (!self.is_expected_broker(cluster_id, *node_id))
+            } => (!is_expected_broker(&self.view(), cluster_id, *node_id))
                 .then_some(ErrorCode::RebootstrapRequired),
         };
         let Some(error) = error else {
             return self.dispatch_converted(id, earlier.frame, Some(version));
         };
         match error_response(correlation_id, error) {
-            Ok(reply) => self.reply_at_once(id, reply),
+            Ok(reply) => self.clients.reply_at_once(id, reply),
             Err(error) => self.clients.connections.refuse(id, &error, false),
         }
-    }
-
-    /// Returns true if the client expects this cluster and node. Any broker id of the node matches,
-    /// because the ids of its shards depend on the client.
-    fn is_expected_broker(&self, cluster_id: &[u8], node_id: i32) -> bool {
-        let is_here = node_id.checked_sub(self.broker_id());
-        let is_here = is_here.is_some_and(|shard| (0..BROKER_IDS_PER_NODE).contains(&shard));
-        let metadata = self.metadata.known();
-        is_here && metadata.is_none_or(|metadata| metadata.cluster_id().as_bytes() == cluster_id)
     }
 
     pub(super) fn api_versions(
@@ -83,15 +76,23 @@ impl Shard {
             self.clients.register_client(id, client_id, &mut self.turn);
         }
         if !bad {
-            self.announce_features(&mut response, context.to.version);
+            announce_features(&self.view(), &mut response, context.to.version);
         }
         if name.as_str() == OWN_SOFTWARE {
             let tags = &mut response.unknown_tagged_fields;
             tags.insert(BROKER_IDS_OF_NODES, Bytes::new());
         }
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        self.respond(context, &response);
     }
+}
+
+/// Returns true if the client expects this cluster and node. Any broker id of the node matches,
+/// because the ids of its shards depend on the client.
+fn is_expected_broker(view: &BrokerView<'_>, cluster_id: &[u8], node_id: i32) -> bool {
+    let is_here = node_id.checked_sub(view.config.node.broker_id());
+    let is_here = is_here.is_some_and(|shard| (0..BROKER_IDS_PER_NODE).contains(&shard));
+    let metadata = view.metadata.known();
+    is_here && metadata.is_none_or(|metadata| metadata.cluster_id().as_bytes() == cluster_id)
 }
 
 fn error_response(correlation_id: i32, error: ErrorCode) -> Result<Bytes, WireError> {

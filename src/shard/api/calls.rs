@@ -17,6 +17,7 @@ use crate::api::topics::elect_leaders::ElectLeadersCall;
 use crate::api::topics::reassignments::ReassignCall;
 use crate::api::transactions::TransactionCall;
 use crate::api::transactions::markers::MarkersCall;
+use crate::api::update_features;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::timers::Token;
@@ -174,14 +175,22 @@ impl Shard {
             Some(Call::Registration) => self.registered(&outcomes),
             Some(Call::Election) => self.leaders_elected(&outcomes),
             Some(Call::Metadata(call)) => self.topics_auto_created(*call, &outcomes),
-            Some(Call::CreateTopics(call)) => self.topics_created(*call, &outcomes),
-            Some(Call::DeleteTopics(call)) => self.topics_deleted(*call, &outcomes),
+            Some(Call::CreateTopics(call)) => {
+                self.respond(call.context, &call.finish(&self.view(), &outcomes))
+            }
+            Some(Call::DeleteTopics(call)) => self.respond(call.context, &call.finish(&outcomes)),
             Some(Call::FindCoordinator(call)) => self.coordinators_topic_created(*call, &outcomes),
-            Some(Call::CreatePartitions(call)) => self.partitions_created(*call, &outcomes),
-            Some(Call::AlterConfigs(call)) => self.configs_altered(*call, &outcomes),
-            Some(Call::ElectLeaders(call)) => self.on_elect_leaders_decided(*call, &outcomes),
-            Some(Call::Reassign(call)) => self.replicas_added(*call, &outcomes),
-            Some(Call::Features(context)) => self.features_updated(*context, &outcomes),
+            Some(Call::CreatePartitions(call)) => {
+                self.respond(call.context, &call.finish(&outcomes))
+            }
+            Some(Call::AlterConfigs(call)) => self.send_reply(call.context, call.finish(&outcomes)),
+            Some(Call::ElectLeaders(call)) => {
+                self.respond(call.context, &call.finish(&self.view(), &outcomes))
+            }
+            Some(Call::Reassign(call)) => self.respond(call.context, &call.finish(&outcomes)),
+            Some(Call::Features(context)) => {
+                self.respond(*context, &update_features::decided(&outcomes))
+            }
             Some(Call::ProducerIdBlock) => self.on_producer_id_block(&outcomes),
             Some(Call::ListenerUpdate) => self.listener_update_decided(outcomes),
             Some(Call::Replicas(change)) => self.on_isr_change_decided(change, &outcomes),

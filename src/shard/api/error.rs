@@ -72,8 +72,8 @@ impl ApiError {
 const TIMED_OUT: &str = "too few replicas are in sync, or one is slow; the write may still succeed";
 const UNDER_MIN_ISR: &str =
     "fewer replicas are in sync than min.insync.replicas; nothing was written";
-const UNDER_MIN_ISR_AFTER_APPEND: &str = "fewer replicas are in sync than min.insync.replicas since it was \
-                             written; it becomes visible once there are enough";
+const UNDER_MIN_ISR_AFTER_APPEND: &str = "fewer replicas are in sync than min.insync.replicas \
+    since it was written; it becomes visible once there are enough";
 
 fn out_of_order(expected: i32, found: i32) -> ApiError {
     let message = format!("sequence number {found} instead of {expected}");

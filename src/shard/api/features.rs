@@ -4,7 +4,7 @@
 //! stored as the broker configuration of a reserved node id, so that every Thalweg version can
 //! persist it.
 
-use crate::machine::Shard;
+use crate::view::BrokerView;
 use thalweg_base::NodeId;
 use thalweg_cluster::{BrokerScope, EPOCH_BUMP_VERSION, Metadata};
 use thalweg_wire::StrBytes;
@@ -63,49 +63,45 @@ const METADATA: Feature = Feature {
     may_change: false,
 };
 
-impl Shard {
-    /// Returns every advertised feature with its finalized level.
-    pub(super) fn features(&self) -> [(&'static Feature, i16); 5] {
-        [
-            (&METADATA, METADATA.max),
-            (&TRANSACTIONS, self.transaction_version()),
-            (&GROUPS, GROUPS.max),
-            (&SHARES, SHARES.max),
-            (&STREAMS, STREAMS.max),
-        ]
-    }
+/// Returns every advertised feature with its finalized level.
+pub(super) fn features(view: &BrokerView<'_>) -> [(&'static Feature, i16); 5] {
+    let known = view.metadata.known();
+    let transactions = known.map_or(0, |it| transaction_version(it, view.nodes.is_some()));
+    [
+        (&METADATA, METADATA.max),
+        (&TRANSACTIONS, transactions),
+        (&GROUPS, GROUPS.max),
+        (&SHARES, SHARES.max),
+        (&STREAMS, STREAMS.max),
+    ]
+}
 
-    fn transaction_version(&self) -> i16 {
-        let metadata = self.metadata.known();
-        metadata.map_or(0, |metadata| {
-            transaction_version(metadata, self.nodes.is_some())
-        })
-    }
-
-    pub(super) fn announce_features(&self, response: &mut ApiVersionsResponse, version: i16) {
-        let name = |feature: &Feature| StrBytes::from_static_str(feature.name);
-        for (feature, level) in self.features() {
-            if feature.min > 0 || version >= LEVEL_0_SINCE {
-                let supported = SupportedFeatureKey::default()
-                    .with_name(name(feature))
-                    .with_min_version(feature.min)
-                    .with_max_version(feature.max);
-                response.supported_features.push(supported);
-            }
-            // Level 0 means disabled, and is not listed as finalized.
-            if level > 0 {
-                let finalized = FinalizedFeatureKey::default()
-                    .with_name(name(feature))
-                    .with_min_version_level(level)
-                    .with_max_version_level(level);
-                response.finalized_features.push(finalized);
-            }
+pub(super) fn announce_features(
+    view: &BrokerView<'_>,
+    response: &mut ApiVersionsResponse,
+    version: i16,
+) {
+    let name = |feature: &Feature| StrBytes::from_static_str(feature.name);
+    for (feature, level) in features(view) {
+        if feature.min > 0 || version >= LEVEL_0_SINCE {
+            let supported = SupportedFeatureKey::default()
+                .with_name(name(feature))
+                .with_min_version(feature.min)
+                .with_max_version(feature.max);
+            response.supported_features.push(supported);
         }
-        // Clients keep the response with the highest epoch.
-        let metadata = self.metadata.known();
-        response.finalized_features_epoch =
-            metadata.map_or(-1, |metadata| metadata.version() as i64);
+        // Level 0 means disabled, and is not listed as finalized.
+        if level > 0 {
+            let finalized = FinalizedFeatureKey::default()
+                .with_name(name(feature))
+                .with_min_version_level(level)
+                .with_max_version_level(level);
+            response.finalized_features.push(finalized);
+        }
     }
+    // Clients keep the response with the highest epoch.
+    let metadata = view.metadata.known();
+    response.finalized_features_epoch = metadata.map_or(-1, |metadata| metadata.version() as i64);
 }
 
 /// Returns the effective `transaction.version`. It stays below the highest level while the cluster

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::clients::connections::Connections;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_cluster::{ChangeKind, Command};
@@ -13,7 +14,7 @@ use thalweg_runtime::ConnectionId;
 use thalweg_txn::request::InitProducerId;
 use thalweg_txn::{Producer, TxnRequest};
 use thalweg_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::calls::Call;
 use super::error::ApiError;
@@ -59,7 +60,11 @@ impl Shard {
                 timeout_ms: request.transaction_timeout_ms,
                 known: named.0.then_some(known),
                 fresh: -1,
-                client: self.describe_client(context.connection, client_id.as_deref()),
+                client: describe_client(
+                    &self.clients.connections,
+                    context.connection,
+                    client_id.as_deref(),
+                ),
             });
             Box::new((ReplyKind::InitProducerId, routed))
         });
@@ -76,15 +81,6 @@ impl Shard {
     ) {
         let routed = Some(Box::new((kind, routed)));
         self.wait_for_producer_id(Waiting { context, routed });
-    }
-
-    /// Formats the client id and address for operators.
-    fn describe_client(&self, connection: ConnectionId, client_id: Option<&str>) -> Arc<str> {
-        let id = client_id.unwrap_or_default();
-        match self.clients.connections.get(connection) {
-            Some(client) => format!("{id} at {}", client.peer.ip().to_canonical()).into(),
-            None => id.into(),
-        }
     }
 
     fn wait_for_producer_id(&mut self, waiting: Waiting) {
@@ -137,8 +133,7 @@ impl Shard {
                 let response = InitProducerIdResponse::default()
                     .with_producer_id(id.into())
                     .with_producer_epoch(0);
-                let frame = reply::encode(context.to, &response);
-                self.send_reply(context, frame.map(|frame| vec![frame]));
+                self.respond(context, &response);
             }
         }
     }
@@ -148,7 +143,19 @@ impl Shard {
             .with_error_code(code.code())
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        self.respond(context, &response);
+    }
+}
+
+/// Formats the client id and address for operators.
+fn describe_client(
+    connections: &Connections,
+    connection: ConnectionId,
+    client_id: Option<&str>,
+) -> Arc<str> {
+    let id = client_id.unwrap_or_default();
+    match connections.get(connection) {
+        Some(client) => format!("{id} at {}", client.peer.ip().to_canonical()).into(),
+        None => id.into(),
     }
 }

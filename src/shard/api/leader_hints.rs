@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use crate::api::produce::call::ProduceCall;
 use crate::config::address::Endpoint;
 use crate::machine::Shard;
+use crate::view::BrokerView;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::Uuid;
 use thalweg_runtime::ConnectionId;
@@ -40,8 +41,9 @@ impl Shard {
         let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
         refused.any(|part| {
             let (name, id) = &call.topics[part.topic];
-            let topic = self.find_topic(name, *id).ok();
-            let place = topic.and_then(|topic| self.find_partition(topic, part.index).ok());
+            let topic = self.metadata.find_topic(name, *id).ok();
+            let place =
+                topic.and_then(|topic| self.metadata.find_partition(topic, part.index).ok());
             let set = place.and_then(|place| place.set);
             set.is_some_and(|set| nodes.replicator.awaits_leader(set))
         })
@@ -56,59 +58,6 @@ impl Shard {
                 self.reply_to_produce(&call);
             }
         }
-    }
-
-    /// Returns a partition's leader as this client sees it, or `None` if no leader is known.
-    fn leader_of(
-        &self,
-        client: ConnectionId,
-        name: &str,
-        id: Uuid,
-        index: i32,
-    ) -> Option<LeaderAndEpoch> {
-        let topic = self.find_topic(name, id).ok()?;
-        let place = self.find_partition(topic, index).ok()?;
-        let seen = self.replica_view(place, self.sees_shards(client));
-        (seen.leader >= 0).then_some(LeaderAndEpoch {
-            broker_id: seen.leader,
-            epoch: seen.epoch,
-        })
-    }
-
-    pub(super) fn add_produce_leader_hints(
-        &self,
-        connection: ConnectionId,
-        response: &mut ProduceResponse,
-    ) {
-        if self.nodes.is_none() {
-            return;
-        }
-        let mut leaders = BTreeSet::new();
-        for topic in &mut response.responses {
-            for partition in &mut topic.partition_responses {
-                if partition.error_code != ErrorCode::NotLeaderOrFollower.code() {
-                    continue;
-                }
-                if let Some(leader) =
-                    self.leader_of(connection, &topic.name, topic.topic_id, partition.index)
-                {
-                    leaders.insert(leader.broker_id);
-                    partition.current_leader = LeaderIdAndEpoch::default()
-                        .with_leader_id(leader.broker_id.into())
-                        .with_leader_epoch(leader.epoch);
-                }
-            }
-        }
-        let endpoints = self
-            .endpoints_of(connection, leaders)
-            .map(|(id, endpoint)| {
-                NodeEndpoint::default()
-                    .with_node_id(id.into())
-                    .with_host(endpoint.host)
-                    .with_port(endpoint.port.into())
-                    .with_rack(self.rack_of(id))
-            });
-        response.node_endpoints = endpoints.collect();
     }
 
     /// Adds leader hints to a Fetch response and returns the leaders' endpoints. librdkafka and
@@ -127,30 +76,84 @@ impl Shard {
             for partition in &mut topic.partitions {
                 if partition.error == ErrorCode::NotLeaderOrFollower {
                     partition.current_leader =
-                        self.leader_of(connection, &topic.name, id, partition.index);
+                        leader_of(&self.view(), connection, &topic.name, id, partition.index);
                     leaders.extend(partition.current_leader.map(|leader| leader.broker_id));
                 }
             }
         }
-        let endpoints = self
-            .endpoints_of(connection, leaders)
-            .map(|(id, endpoint)| {
-                fetch_response::NodeEndpoint::default()
-                    .with_node_id(id.into())
-                    .with_host(endpoint.host)
-                    .with_port(endpoint.port.into())
-                    .with_rack(self.rack_of(id))
-            });
+        let view = self.view();
+        let endpoints = endpoints_of(&view, connection, leaders).map(|(id, endpoint)| {
+            fetch_response::NodeEndpoint::default()
+                .with_node_id(id.into())
+                .with_host(endpoint.host)
+                .with_port(endpoint.port.into())
+                .with_rack(view.rack_of(id))
+        });
         endpoints.collect()
     }
+}
 
-    /// Returns the endpoints of those `brokers` that this client can reach.
-    fn endpoints_of(
-        &self,
-        connection: ConnectionId,
-        brokers: BTreeSet<i32>,
-    ) -> impl Iterator<Item = (i32, Endpoint)> {
-        let reach = move |id| Some((id, self.endpoint_of(connection, NodeId::of_broker(id)?)?));
-        brokers.into_iter().filter_map(reach)
+/// Returns a partition's leader as this client sees it, or `None` if no leader is known.
+fn leader_of(
+    view: &BrokerView<'_>,
+    client: ConnectionId,
+    name: &str,
+    id: Uuid,
+    index: i32,
+) -> Option<LeaderAndEpoch> {
+    let topic = view.metadata.find_topic(name, id).ok()?;
+    let place = view.metadata.find_partition(topic, index).ok()?;
+    let seen = view.replica_view(place, view.sees_shards(client));
+    (seen.leader >= 0).then_some(LeaderAndEpoch {
+        broker_id: seen.leader,
+        epoch: seen.epoch,
+    })
+}
+
+pub(super) fn add_produce_leader_hints(
+    view: &BrokerView<'_>,
+    connection: ConnectionId,
+    response: &mut ProduceResponse,
+) {
+    if view.nodes.is_none() {
+        return;
     }
+    let mut leaders = BTreeSet::new();
+    for topic in &mut response.responses {
+        for partition in &mut topic.partition_responses {
+            if partition.error_code != ErrorCode::NotLeaderOrFollower.code() {
+                continue;
+            }
+            if let Some(leader) = leader_of(
+                view,
+                connection,
+                &topic.name,
+                topic.topic_id,
+                partition.index,
+            ) {
+                leaders.insert(leader.broker_id);
+                partition.current_leader = LeaderIdAndEpoch::default()
+                    .with_leader_id(leader.broker_id.into())
+                    .with_leader_epoch(leader.epoch);
+            }
+        }
+    }
+    let endpoints = endpoints_of(view, connection, leaders).map(|(id, endpoint)| {
+        NodeEndpoint::default()
+            .with_node_id(id.into())
+            .with_host(endpoint.host)
+            .with_port(endpoint.port.into())
+            .with_rack(view.rack_of(id))
+    });
+    response.node_endpoints = endpoints.collect();
+}
+
+/// Returns the endpoints of those `brokers` that this client can reach.
+fn endpoints_of(
+    view: &BrokerView<'_>,
+    connection: ConnectionId,
+    brokers: BTreeSet<i32>,
+) -> impl Iterator<Item = (i32, Endpoint)> {
+    let reach = move |id| Some((id, view.endpoint_of(connection, NodeId::of_broker(id)?)?));
+    brokers.into_iter().filter_map(reach)
 }

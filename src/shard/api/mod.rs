@@ -4,8 +4,9 @@
 //! Must not know: how bytes arrive, disks.
 //! May use: all of `shard`; its files extend `Shard`.
 //!
-//! Each API has one file, with a method named after the request and one for every reply of other
-//! shards that the request waits for. Directories group the APIs by the source of the response:
+//! Each API has one file. An API that only reads is a function from the request to the response,
+//! given a `BrokerView` or less. One that waits for other shards is a method of `Shard` that opens
+//! a `Call`. Directories group the APIs by the source of the response:
 //! `queries` from partition owners, `groups` from coordinators, `topics` from the controller,
 //! `metadata` from this shard's copy of the metadata.
 //!
@@ -30,6 +31,7 @@ mod groups;
 mod init_producer_id;
 mod leader_hints;
 mod long_work;
+mod lookup;
 mod metadata;
 mod metrics;
 mod offload;
@@ -42,25 +44,20 @@ pub mod transactions;
 mod update_features;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::config::layout::Ids;
+use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_base::ShardId;
 use thalweg_base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
-use thalweg_cluster::{PartitionLocation, Topic};
-use thalweg_log::LogError;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::obsolete::ObsoleteRequest;
 use thalweg_wire::{
-    ApiKey, ErrorCode, ReplyTo, Request, RequestHeader, StrBytes, WireError, later, old_admin,
-    old_produce, reply, request,
+    ApiKey, ReplyTo, Request, RequestHeader, StrBytes, WireError, later, old_admin, old_produce,
+    reply, request,
 };
-
-use error::ApiError;
 
 const DECODER_PANICKED: &str = "decoding its request panicked";
 
@@ -130,7 +127,10 @@ impl Shard {
             Request::EndTxn(request) => self.end_txn(context, request),
             Request::WriteTxnMarkers(request) => self.write_txn_markers(context, request),
             Request::TxnOffsetCommit(request) => self.txn_offset_commit(context, request),
-            Request::DescribeCluster(request) => self.describe_cluster(context, request),
+            Request::DescribeCluster(request) => self.respond(
+                context,
+                &metadata::describe_cluster(&self.view(), context, request),
+            ),
             Request::FindCoordinator(request) => self.find_coordinator(context, request),
             Request::JoinGroup(request) => self.join_group(context, request, client_id),
             Request::SyncGroup(request) => self.sync_group(context, request),
@@ -142,13 +142,19 @@ impl Shard {
             Request::DescribeGroups(request) => self.describe_groups(context, request),
             Request::ListGroups(request) => self.list_all_groups(context, request),
             Request::DeleteGroups(request) => self.delete_all_groups(context, request),
-            Request::DescribeConfigs(request) => self.describe_configs(context, request),
+            Request::DescribeConfigs(request) => self.respond(
+                context,
+                &configs::describe_configs(&self.view(), context, request),
+            ),
             Request::AlterConfigs(request) => self.alter_configs(context, request),
             Request::IncrementalAlterConfigs(request) => {
                 self.incremental_alter_configs(context, request);
             }
             Request::CreatePartitions(request) => self.create_partitions(context, request),
-            Request::ListConfigResources(request) => self.list_config_resources(context, request),
+            Request::ListConfigResources(request) => self.respond(
+                context,
+                &configs::list_config_resources(&self.view(), context, request),
+            ),
             Request::DeleteRecords(request) => self.delete_records(context, request),
             Request::OffsetForLeaderEpoch(request) => {
                 self.offset_for_leader_epoch(context, request);
@@ -169,27 +175,38 @@ impl Shard {
     ) {
         match request {
             Request::DescribeTopicPartitions(request) => {
-                self.describe_topic_partitions(context, request);
+                self.respond(
+                    context,
+                    &metadata::describe_topic_partitions(&self.view(), context, request),
+                );
             }
             Request::DescribeProducers(request) => self.describe_producers(context, request),
             Request::DescribeTransactions(request) => self.describe_transactions(context, request),
             Request::ListTransactions(request) => self.list_transactions(context, request),
             Request::DescribeLogDirs(request) => self.describe_log_dirs(context, request),
-            Request::DescribeQuorum(request) => self.describe_quorum(context, request),
+            Request::DescribeQuorum(request) => self.respond(
+                context,
+                &metadata::describe_quorum(&self.view(), context, request),
+            ),
             Request::ElectLeaders(request) => self.elect_leaders(context, request),
             Request::AlterPartitionReassignments(request) => {
                 self.alter_partition_reassignments(context, request);
             }
             Request::ListPartitionReassignments(request) => {
-                self.list_partition_reassignments(context, request);
+                self.respond(
+                    context,
+                    &topics::list_partition_reassignments(&self.view(), request),
+                );
             }
             Request::UpdateFeatures(request) => self.update_features(context, request),
-            Request::DescribeAcls(request) => self.describe_acls(context, request),
-            Request::CreateAcls(request) => self.create_acls(context, request),
-            Request::DeleteAcls(request) => self.delete_acls(context, request),
-            Request::DescribeClientQuotas(request) => self.describe_client_quotas(context, request),
+            Request::DescribeAcls(request) => self.respond(context, &acls::describe_acls(request)),
+            Request::CreateAcls(request) => self.respond(context, &acls::create_acls(request)),
+            Request::DeleteAcls(request) => self.respond(context, &acls::delete_acls(request)),
+            Request::DescribeClientQuotas(request) => {
+                self.respond(context, &quotas::describe_client_quotas(request))
+            }
             Request::DescribeUserScramCredentials(request) => {
-                self.describe_user_scram_credentials(context, request);
+                self.respond(context, &quotas::describe_user_scram_credentials(request));
             }
             Request::ConsumerGroupDescribe(request) => {
                 self.consumer_group_describe(context, request);
@@ -291,7 +308,7 @@ impl Shard {
                 if let Some(obsolete) = obsolete {
                     connections.warn_throttled(id, &obsolete, self.turn.now.ticks);
                 }
-                self.reply_at_once(id, reply);
+                self.clients.reply_at_once(id, reply);
             }
             // No reply exists in this version, or it is a Produce with acks=0.
             (Ok(None), Some(obsolete)) => connections.refuse(id, &obsolete, false),
@@ -300,12 +317,10 @@ impl Shard {
         }
     }
 
-    /// Queues the reply to a frame that was not decoded and so has no request context.
-    fn reply_at_once(&mut self, id: ConnectionId, reply: Bytes) {
-        if let Some(connection) = self.clients.connections.get_mut(id) {
-            let slot = connection.slots.open();
-            self.clients.connections.reply(id, slot, vec![reply]);
-        }
+    /// Encodes a response and queues it.
+    pub(super) fn respond(&mut self, context: RequestContext, response: &impl reply::Encodable) {
+        let frame = reply::encode(context.to, response);
+        self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
     /// Queues an encoded reply.
@@ -349,104 +364,6 @@ impl Shard {
         }
     }
 
-    /// Returns this node's broker id, for clients that do not see shards.
-    pub(super) fn broker_id(&self) -> i32 {
-        self.config.node.broker_id()
-    }
-
-    pub(super) fn ids(&self) -> Ids {
-        Ids {
-            node: self.config.node,
-            shown_max: self.config.layout.shown_max(self.config.ids_max),
-        }
-    }
-
-    /// Returns true if this client sees every shard as a broker of its own.
-    pub(super) fn sees_shards(&self, id: ConnectionId) -> bool {
-        let connection = self.clients.connections.get(id);
-        connection.is_some_and(|connection| connection.view.sees_shards())
-    }
-
-    /// Finds a topic by name, for replies that have an error for each topic.
-    pub(super) fn topic_named(&self, name: &str) -> Result<&Arc<Topic>, ApiError> {
-        let topic = self.metadata.known().and_then(|known| known.topic(name));
-        topic.ok_or_else(|| ApiError::no_topic(name))
-    }
-
-    /// Finds a topic by id, or by name if the id is nil. The error message is static, because it
-    /// may be needed for each of 200,000 partitions and the reply names the topic anyway.
-    pub(super) fn find_topic(
-        &self,
-        name: &str,
-        id: thalweg_cluster::Uuid,
-    ) -> Result<&Arc<Topic>, ApiError> {
-        let known = self.metadata.known();
-        if id.is_nil() {
-            let topic = known.and_then(|metadata| metadata.topic(name));
-            return topic.ok_or_else(|| {
-                let message = "the topic does not exist";
-                ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
-            });
-        }
-        let topic = known.and_then(|metadata| metadata.topic_by_id(id));
-        topic.ok_or_else(|| {
-            let message =
-                "no topic has this id; a topic that is deleted and created again gets a new one";
-            ApiError::new(ErrorCode::UnknownTopicId, message)
-        })
-    }
-
-    /// Finds a partition of a topic.
-    pub(super) fn find_partition(
-        &self,
-        topic: &Topic,
-        index: i32,
-    ) -> Result<PartitionLocation, ApiError> {
-        let place = u32::try_from(index)
-            .ok()
-            .and_then(|index| topic.partition(index));
-        place.ok_or_else(|| {
-            let message = "the topic has no partition of this number; they count from 0";
-            ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
-        })
-    }
-
-    /// Finds a partition of a topic, and fails unless this node is its leader.
-    pub(super) fn led_partition(
-        &self,
-        topic: &Topic,
-        index: i32,
-    ) -> Result<PartitionLocation, ApiError> {
-        let place = self.find_partition(topic, index)?;
-        if self.metadata.is_led_here(place) {
-            Ok(place)
-        } else {
-            Err(ApiError::from(LogError::NotLeader))
-        }
-    }
-
-    /// Finds a partition that this node leads or, with `any_replica`, follows.
-    pub(super) fn served_partition(
-        &self,
-        topic: &Topic,
-        index: i32,
-        any_replica: bool,
-    ) -> Result<PartitionLocation, ApiError> {
-        if any_replica {
-            let place = self.find_partition(topic, index)?;
-            if place.set.is_some() && self.has_replica(place) {
-                return Ok(place);
-            }
-        }
-        self.led_partition(topic, index)
-    }
-
-    /// Returns true if this node stores the partition. A node that came back with too few shards is
-    /// in replica sets without storing their partitions.
-    fn has_replica(&self, place: PartitionLocation) -> bool {
-        self.metadata.holds(place) && self.config.shards.contains(&place.shard)
-    }
-
     /// Ends backpressure on connections once enough brief calls have completed.
     pub(super) fn after_brief_call(&mut self) {
         if self.requests.calls.brief() < MESH_CALLS_MAX / 2 {
@@ -459,6 +376,16 @@ impl Shard {
     fn note_routed(&mut self, id: ConnectionId, owners: impl Iterator<Item = ShardId>) {
         if self.clients.note_routed(id, owners, &self.turn) {
             self.end_fetches_of(id);
+        }
+    }
+}
+
+impl Clients {
+    /// Queues the reply to a frame that was not decoded and so has no request context.
+    fn reply_at_once(&mut self, id: ConnectionId, reply: Bytes) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            let slot = connection.slots.open();
+            self.connections.reply(id, slot, vec![reply]);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 
 use crate::api::queries::QueryCall;
+use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{Message, OffloadResult, Offloaded, RequestContext};
 use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
@@ -96,21 +97,21 @@ impl Shard {
         }
         match decoded {
             Some(Ok(request)) => self.handle_request(context, request, client_id),
-            Some(Err(error)) => self.refuse_offloaded(context, &error),
-            None => self.refuse_offloaded(context, &DECODER_PANICKED),
+            Some(Err(error)) => self.clients.refuse_offloaded(context, &error),
+            None => self.clients.refuse_offloaded(context, &DECODER_PANICKED),
         }
     }
+}
 
+impl Clients {
     /// Closes the connection once the requests before this one are answered.
     fn refuse_offloaded(&mut self, context: RequestContext, why: &dyn std::fmt::Display) {
-        let connection = self.clients.connections.get_mut(context.connection);
+        let connection = self.connections.get_mut(context.connection);
         if let Some((connection, slot)) = connection.zip(context.slot) {
             connection.slots.fill(slot, Vec::new());
         }
-        self.clients
-            .connections
-            .refuse(context.connection, why, false);
+        self.connections.refuse(context.connection, why, false);
         // A connection that is already closing must also notice that no reply is pending.
-        self.clients.connections.touch(context.connection);
+        self.connections.touch(context.connection);
     }
 }

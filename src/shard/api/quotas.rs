@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::machine::Shard;
-use crate::message::RequestContext;
 use thalweg_base::Quoted;
 use thalweg_wire::messages::describe_client_quotas_request::ComponentData;
 use thalweg_wire::messages::describe_user_scram_credentials_response as scram;
@@ -12,7 +10,7 @@ use thalweg_wire::messages::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::error::ApiError;
 use super::fields::{Named, dedup_by_name};
@@ -22,51 +20,41 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-impl Shard {
-    pub(super) fn describe_client_quotas(
-        &mut self,
-        context: RequestContext,
-        request: DescribeClientQuotasRequest,
-    ) {
-        let response = match check_filter(&request.components) {
-            Ok(()) => DescribeClientQuotasResponse::default()
-                .with_error_message(Some(StrBytes::default()))
-                .with_entries(Some(Vec::new())),
-            Err(error) => DescribeClientQuotasResponse::default()
-                .with_error_code(error.code.code())
-                .with_error_message(error.message)
-                .with_entries(None),
-        };
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
-
-    pub(super) fn describe_user_scram_credentials(
-        &mut self,
-        context: RequestContext,
-        request: DescribeUserScramCredentialsRequest,
-    ) {
-        let users = dedup_by_name(request.users.unwrap_or_default(), |user| user.name.clone());
-        let results = users.into_iter().map(|user| {
-            let (user, code, what) = match user {
-                Named::Once(user) => (user, ErrorCode::ResourceNotFound, "has no credential"),
-                Named::Repeatedly(user) => {
-                    let what = "is named more than once by the request";
-                    (user, ErrorCode::DuplicateResource, what)
-                }
-            };
-            let message = format!("user {} {what}", Quoted(&user.name));
-            scram::DescribeUserScramCredentialsResult::default()
-                .with_user(user.name)
-                .with_error_code(code.code())
-                .with_error_message(Some(StrBytes::from_string(message)))
-        });
-        let response = DescribeUserScramCredentialsResponse::default()
+pub fn describe_client_quotas(
+    request: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    match check_filter(&request.components) {
+        Ok(()) => DescribeClientQuotasResponse::default()
             .with_error_message(Some(StrBytes::default()))
-            .with_results(results.collect());
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+            .with_entries(Some(Vec::new())),
+        Err(error) => DescribeClientQuotasResponse::default()
+            .with_error_code(error.code.code())
+            .with_error_message(error.message)
+            .with_entries(None),
     }
+}
+
+pub fn describe_user_scram_credentials(
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let users = dedup_by_name(request.users.unwrap_or_default(), |user| user.name.clone());
+    let results = users.into_iter().map(|user| {
+        let (user, code, what) = match user {
+            Named::Once(user) => (user, ErrorCode::ResourceNotFound, "has no credential"),
+            Named::Repeatedly(user) => {
+                let what = "is named more than once by the request";
+                (user, ErrorCode::DuplicateResource, what)
+            }
+        };
+        let message = format!("user {} {what}", Quoted(&user.name));
+        scram::DescribeUserScramCredentialsResult::default()
+            .with_user(user.name)
+            .with_error_code(code.code())
+            .with_error_message(Some(StrBytes::from_string(message)))
+    });
+    DescribeUserScramCredentialsResponse::default()
+        .with_error_message(Some(StrBytes::default()))
+        .with_results(results.collect())
 }
 
 /// Validates a filter as Kafka does.

@@ -2,15 +2,16 @@
 
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::view::BrokerView;
 use thalweg_base::Quoted;
 use thalweg_cluster::{Command, ConfigEdit, Edit};
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::update_features_request::FeatureUpdateKey;
 use thalweg_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use thalweg_wire::{ErrorCode, reply};
 
 use super::calls::Call;
 use super::error::ApiError;
-use super::features::FEATURES;
+use super::features::{FEATURES, features};
 
 /// The first version with an `upgrade_type` field.
 const UPGRADE_TYPE_SINCE: i16 = 1;
@@ -24,14 +25,14 @@ impl Shard {
     ) {
         let version = context.to.version;
         let updates = request.feature_updates.iter();
-        let edits = updates.map(|update| self.feature_edit(update, version));
+        let edits = updates.map(|update| feature_edit(&self.view(), update, version));
         match edits.collect::<Result<Vec<_>, _>>() {
             Err(why) => {
                 let error = ApiError::new(ErrorCode::InvalidUpdateVersion, why);
-                self.reply_to_update_features(context, Some(error));
+                self.respond(context, &response(Some(error)));
             }
             Ok(edits) if edits.is_empty() || request.validate_only => {
-                self.reply_to_update_features(context, None);
+                self.respond(context, &response(None));
             }
             Ok(edits) => {
                 let scope = FEATURES;
@@ -40,57 +41,57 @@ impl Shard {
             }
         }
     }
+}
 
-    /// Responds to UpdateFeatures once the controller has decided and all shards have applied it.
-    pub(crate) fn features_updated(&mut self, context: RequestContext, outcomes: &[Outcome]) {
-        let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
-        let error = refusal.map(ApiError::from);
-        // Changing nothing is not an error.
-        self.reply_to_update_features(context, error.filter(|error| !error.code.is_none()));
+fn feature_edit(
+    view: &BrokerView<'_>,
+    update: &FeatureUpdateKey,
+    version: i16,
+) -> Result<ConfigEdit, String> {
+    let (name, level) = (&update.feature, update.max_version_level);
+    let refused = |why: String| {
+        let name = Quoted(name);
+        Err(format!(
+            "cannot update feature {name} to version {level}: {why}"
+        ))
+    };
+    let mut features = features(view).into_iter();
+    let Some((feature, present)) = features.find(|(it, _)| it.name == name.as_str()) else {
+        return refused("there is no such feature".to_owned());
+    };
+    let (min, max) = (feature.min, feature.max);
+    if !(min..=max).contains(&level) {
+        return refused(format!("this version has {min} to {max}"));
     }
+    let may_downgrade = if version >= UPGRADE_TYPE_SINCE {
+        update.upgrade_type != UPGRADE
+    } else {
+        update.allow_downgrade
+    };
+    if level < present && !may_downgrade {
+        return refused(format!(
+            "it is {present} now, and the request is no downgrade"
+        ));
+    }
+    if level != present && !feature.may_change {
+        return refused(format!("it is always {present}"));
+    }
+    Ok(ConfigEdit {
+        name: feature.name.to_owned(),
+        what: Edit::Set(level.to_string()),
+    })
+}
 
-    fn feature_edit(&self, update: &FeatureUpdateKey, version: i16) -> Result<ConfigEdit, String> {
-        let (name, level) = (&update.feature, update.max_version_level);
-        let refused = |why: String| {
-            let name = Quoted(name);
-            Err(format!(
-                "cannot update feature {name} to version {level}: {why}"
-            ))
-        };
-        let mut features = self.features().into_iter();
-        let Some((feature, present)) = features.find(|(it, _)| it.name == name.as_str()) else {
-            return refused("there is no such feature".to_owned());
-        };
-        let (min, max) = (feature.min, feature.max);
-        if !(min..=max).contains(&level) {
-            return refused(format!("this version has {min} to {max}"));
-        }
-        let may_downgrade = if version >= UPGRADE_TYPE_SINCE {
-            update.upgrade_type != UPGRADE
-        } else {
-            update.allow_downgrade
-        };
-        if level < present && !may_downgrade {
-            return refused(format!(
-                "it is {present} now, and the request is no downgrade"
-            ));
-        }
-        if level != present && !feature.may_change {
-            return refused(format!("it is always {present}"));
-        }
-        Ok(ConfigEdit {
-            name: feature.name.to_owned(),
-            what: Edit::Set(level.to_string()),
-        })
-    }
+/// Builds the response from the controller's decision.
+pub fn decided(outcomes: &[Outcome]) -> UpdateFeaturesResponse {
+    let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
+    // Changing nothing is not an error.
+    response(refusal.map(ApiError::from).filter(|it| !it.code.is_none()))
+}
 
-    fn reply_to_update_features(&mut self, context: RequestContext, error: Option<ApiError>) {
-        let mut response = UpdateFeaturesResponse::default().with_error_message(None);
-        if let Some(error) = error {
-            response.error_code = error.code.code();
-            response.error_message = error.message;
-        }
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
+fn response(error: Option<ApiError>) -> UpdateFeaturesResponse {
+    let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
+    UpdateFeaturesResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
 }

@@ -5,23 +5,26 @@
 //!
 //! Knows: the effect of each kind of change on partitions, configs and coordinators.
 //! Must not know: requests, or how changes are decided.
-//! May use: `config`, `clients`, `metadata`, `message`, `machine`.
+//! May use: `config`, `clients`, `metadata`, `partitions`, `message`, `machine`.
 //!
 //! Start reading at `Shard::apply_changes`. A new effect of a change needs its counterpart in
 //! `snapshot`.
 
 mod snapshot;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::clients::quotas::QuotaConfig;
 use crate::config::groups::EffectiveGroupConfig;
 use crate::machine::Shard;
 use crate::message::Message;
+use crate::metadata::MetadataCopy;
 use crate::metadata::topic_configs::TopicConfigs;
+use crate::partitions::Owner;
 use thalweg_admin::group_config::GroupValues;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{
     Change, ChangeKind, Metadata, PartitionLocation, ReplicaSet, Topic, TopicChange,
 };
@@ -77,7 +80,7 @@ impl Shard {
         // A topic is visible only while all of its partitions exist.
         let is_deletion = *what == TopicChange::Deleted;
         if is_deletion && self.metadata.changes.resume_at.is_none() {
-            self.copy_change(change);
+            self.metadata.copy_change(change);
         }
         let first = match what {
             TopicChange::Grown { from } => *from,
@@ -88,7 +91,14 @@ impl Shard {
         };
         let from = self.metadata.changes.resume_at.unwrap_or(first);
         let until = from.saturating_add(u32::try_from(*partitions).unwrap_or(u32::MAX));
-        self.change_partitions(topic, *what, from, until);
+        self.owner.change_partitions(
+            &self.metadata,
+            self.id,
+            self.turn.now.ticks,
+            topic,
+            *what,
+            from..until,
+        );
         let end = topic.partition_count();
         if until < end {
             self.metadata.changes.resume_at = Some(until);
@@ -97,9 +107,9 @@ impl Shard {
         *partitions -= (end - from) as usize;
         self.metadata.changes.resume_at = None;
         if !is_deletion {
-            self.copy_change(change);
+            self.metadata.copy_change(change);
         }
-        self.note_in_history(topic, *what, first);
+        self.owner.note_in_history(self.id, topic, *what, first);
         self.notify_coordinators(topic, *what, first);
         true
     }
@@ -116,7 +126,7 @@ impl Shard {
         nodes
             .into_iter()
             .for_each(|nodes| self.log_membership_event(nodes));
-        self.copy_change(change);
+        self.metadata.copy_change(change);
         nodes.into_iter().for_each(|_| self.log_caught_up());
         match &change.kind {
             ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
@@ -125,7 +135,10 @@ impl Shard {
                 self.broker_configs_changed();
             }
             ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
-            ChangeKind::Moved { topic, sets } => self.move_partitions(topic, sets),
+            ChangeKind::Moved { topic, sets } => {
+                self.owner
+                    .move_partitions(&self.metadata, self.config.node, self.id, topic, sets)
+            }
             ChangeKind::Topic { .. }
             | ChangeKind::ClusterNamed { .. }
             | ChangeKind::NodeRegistered { .. }
@@ -135,97 +148,6 @@ impl Shard {
                 (self.owner.topic_history).producer_ids_allocated(*first, *count);
             }
             ChangeKind::RetentionClock { at } => self.retention_clock_noted(*at),
-        }
-    }
-
-    fn copy_change(&mut self, change: &Change) {
-        if let Some(metadata) = &mut self.metadata.known {
-            metadata.apply_change(change);
-        }
-    }
-
-    /// Applies a topic change to this shard's partitions in `from..until`.
-    fn change_partitions(&mut self, topic: &Topic, what: TopicChange, from: u32, until: u32) {
-        let config = self.metadata.topic_configs.of(topic);
-        let local = self.id;
-        let slice = topic.partitions_from(from);
-        let slice = slice.take_while(|place| place.partition < until);
-        for place in slice.filter(|place| place.shard == local) {
-            if !self.metadata.holds(place) {
-                continue;
-            }
-            let stream = place.stream;
-            let epoch = self.metadata.epoch_of(place);
-            let owner = &mut self.owner;
-            match what {
-                TopicChange::Created | TopicChange::Grown { .. } | TopicChange::Replicated => {
-                    owner.partitions.create(stream, epoch, config.clone());
-                    owner.created_at = Some(self.turn.now.ticks);
-                    if let Some(set) = place.set {
-                        owner.partitions.enter_set(stream, set);
-                    }
-                    owner.journal.create_stream(stream, &owner.partitions);
-                }
-                TopicChange::Configured => {
-                    owner.partitions.configure(stream, epoch, config.clone());
-                }
-                TopicChange::Deleted => self.delete_partition(topic, place),
-            }
-        }
-    }
-
-    /// Moves a topic's partitions to new replica sets. This is not sliced, because between slices
-    /// the leader would accept records for a set that it does not know yet.
-    fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
-        let config = self.metadata.topic_configs.of(topic);
-        for place in topic.partitions().filter(|place| place.shard == self.id) {
-            // A min ISR change may come with other config changes.
-            let epoch = self.metadata.epoch_of(place);
-            let partitions = &mut self.owner.partitions;
-            partitions.configure(place.stream, epoch, config.clone());
-            let set = sets.iter().find(|set| Some(set.id) == place.set);
-            let Some(set) = set.filter(|set| set.nodes.contains(&self.config.node)) else {
-                continue;
-            };
-            let (owner, stream) = (&mut self.owner, place.stream);
-            if !owner.partitions.contains(stream) {
-                owner.partitions.create(stream, set.epoch, config.clone());
-                owner.journal.create_stream(stream, &owner.partitions);
-            }
-            owner.partitions.change_set(stream, set.id);
-        }
-    }
-
-    /// Deletes a partition, deferred if the journal is busy. Startup completes a deletion that a
-    /// crash interrupted.
-    fn delete_partition(&mut self, topic: &Topic, place: PartitionLocation) {
-        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
-        match partitions.delete(journal, place.stream) {
-            Ok(()) | Err(LogError::UnknownPartition) => {}
-            // The node is stopping, or has logged the failure of its disk.
-            Err(LogError::Journal(JournalError::Stopped)) => {}
-            Err(error) => thalweg_base::error!(
-                ?error,
-                topic = &*topic.name,
-                partition = place.partition,
-                "cannot delete the partition's records; the next start deletes them"
-            ),
-        }
-    }
-
-    /// Records a change in the topic history. Includes partitions that this node does not host,
-    /// since it may get a replica later.
-    fn note_in_history(&mut self, topic: &Topic, what: TopicChange, first: u32) {
-        let history = &mut self.owner.topic_history;
-        match what {
-            TopicChange::Created | TopicChange::Grown { .. } => {
-                let local = topic
-                    .partitions_from(first)
-                    .filter(|it| it.shard == self.id);
-                history.partitions_created(&topic.name, local.map(|place| place.stream));
-            }
-            TopicChange::Deleted => history.topic_deleted(&topic.name),
-            TopicChange::Configured | TopicChange::Replicated => {}
         }
     }
 
@@ -252,9 +174,7 @@ impl Shard {
             TopicChange::Configured | TopicChange::Replicated => {}
         }
     }
-}
 
-impl Shard {
     /// Applies the broker and group configs of newly received metadata, before partitions are
     /// opened.
     pub(crate) fn load_broker_configs(&mut self) {
@@ -324,6 +244,106 @@ impl Shard {
             self.owner
                 .partitions
                 .expire_producers_after(Span::millis(time));
+        }
+    }
+}
+
+impl Owner {
+    /// Applies a topic change to this shard's partitions in `range`.
+    fn change_partitions(
+        &mut self,
+        metadata: &MetadataCopy,
+        shard: ShardId,
+        now: Ticks,
+        topic: &Topic,
+        what: TopicChange,
+        range: Range<u32>,
+    ) {
+        let config = metadata.topic_configs.of(topic);
+
+        let slice = topic.partitions_from(range.start);
+        let slice = slice.take_while(|place| place.partition < range.end);
+        for place in slice.filter(|place| place.shard == shard) {
+            if !metadata.holds(place) {
+                continue;
+            }
+            let stream = place.stream;
+            let epoch = metadata.epoch_of(place);
+
+            match what {
+                TopicChange::Created | TopicChange::Grown { .. } | TopicChange::Replicated => {
+                    self.partitions.create(stream, epoch, config.clone());
+                    self.created_at = Some(now);
+                    if let Some(set) = place.set {
+                        self.partitions.enter_set(stream, set);
+                    }
+                    self.journal.create_stream(stream, &self.partitions);
+                }
+                TopicChange::Configured => {
+                    self.partitions.configure(stream, epoch, config.clone());
+                }
+                TopicChange::Deleted => self.delete_partition(topic, place),
+            }
+        }
+    }
+
+    /// Moves a topic's partitions to new replica sets. This is not sliced, because between slices
+    /// the leader would accept records for a set that it does not know yet.
+    fn move_partitions(
+        &mut self,
+        metadata: &MetadataCopy,
+        node: NodeId,
+        shard: ShardId,
+        topic: &Topic,
+        sets: &[ReplicaSet],
+    ) {
+        let config = metadata.topic_configs.of(topic);
+        for place in topic.partitions().filter(|place| place.shard == shard) {
+            // A min ISR change may come with other config changes.
+            let epoch = metadata.epoch_of(place);
+            let partitions = &mut self.partitions;
+            partitions.configure(place.stream, epoch, config.clone());
+            let set = sets.iter().find(|set| Some(set.id) == place.set);
+            let Some(set) = set.filter(|set| set.nodes.contains(&node)) else {
+                continue;
+            };
+            let stream = place.stream;
+            if !self.partitions.contains(stream) {
+                self.partitions.create(stream, set.epoch, config.clone());
+                self.journal.create_stream(stream, &self.partitions);
+            }
+            self.partitions.change_set(stream, set.id);
+        }
+    }
+
+    /// Deletes a partition, deferred if the journal is busy. Startup completes a deletion that a
+    /// crash interrupted.
+    fn delete_partition(&mut self, topic: &Topic, place: PartitionLocation) {
+        let (partitions, journal) = (&mut self.partitions, &mut self.journal);
+        match partitions.delete(journal, place.stream) {
+            Ok(()) | Err(LogError::UnknownPartition) => {}
+            // The node is stopping, or has logged the failure of its disk.
+            Err(LogError::Journal(JournalError::Stopped)) => {}
+            Err(error) => thalweg_base::error!(
+                ?error,
+                topic = &*topic.name,
+                partition = place.partition,
+                "cannot delete the partition's records; the next start deletes them"
+            ),
+        }
+    }
+
+    /// Records a change in the topic history. Includes partitions that this node does not host,
+    /// since it may get a replica later.
+    fn note_in_history(&mut self, shard: ShardId, topic: &Topic, what: TopicChange, first: u32) {
+        let history = &mut self.topic_history;
+        match what {
+            TopicChange::Created | TopicChange::Grown { .. } => {
+                let local = topic.partitions_from(first).filter(|it| it.shard == shard);
+                history.partitions_created(&topic.name, local.map(|place| place.stream));
+            }
+            TopicChange::Deleted => history.topic_deleted(&topic.name),
+            TopicChange::Configured | TopicChange::Replicated => {}
         }
     }
 }

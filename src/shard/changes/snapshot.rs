@@ -4,16 +4,15 @@
 //! snapshot must have all the effects of the changes that it replaces, so they are
 //! derived here from the difference between the old metadata and the new.
 
-use crate::machine::Shard;
+use crate::machine::{Exiting, Shard};
 use thalweg_cluster::{Metadata, PartitionLocation, Topic, TopicChange};
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
 impl Shard {
-    /// Replaces the metadata of a shard that is serving. Returns false if its partitions could not
-    /// be opened, and the process exits.
-    pub(crate) fn install_snapshot(&mut self, after: Metadata) -> bool {
+    /// Replaces the metadata of a shard that is serving.
+    pub(crate) fn install_snapshot(&mut self, after: Metadata) -> Result<(), Exiting> {
         self.finish_changes();
         let before = self.metadata.known.replace(after.clone());
         let before = before.unwrap_or_default();
@@ -21,14 +20,12 @@ impl Shard {
         self.reconfigure(&before, &after);
         self.create_partitions_of(&after);
         // Configures, moves and deletes partitions.
-        if !self.open_partitions() {
-            return false;
-        }
+        self.open_partitions()?;
         self.unload_superseded_coordinators(&before, &after);
         self.notify_of_topics(&before, &after);
         self.replicas_changed();
         self.report_logs();
-        true
+        Ok(())
     }
 
     /// Applies the changes that are still queued: one that is half applied would be missing from

@@ -234,7 +234,10 @@ impl Connections {
         let Some(connection) = self.map.get_mut(&id).filter(|it| !it.closing) else {
             return;
         };
-        thalweg_base::debug!(peer = %connection.peer, "closing the connection: its listener was closed");
+        thalweg_base::debug!(
+            peer = %connection.peer,
+            "closing the connection: its listener was closed"
+        );
         let at = now + LISTENER_END_WAIT;
         connection.drain_until(at);
         timers.set(at, Timer::Connection(id));

@@ -25,8 +25,8 @@ const SEVERAL_FRAMES: usize = 256 << 10;
 /// Bytes that were received and not taken as frames yet.
 ///
 /// Memory follows the bytes received, never the length prefix: a frame's block grows through
-/// `FRAME_BUFFER_CLASSES` as it fills. A peer gets a larger buffer at once only if it has sent frames
-/// of that size before.
+/// `FRAME_BUFFER_CLASSES` as it fills. A peer gets a larger buffer at once only if it has sent
+/// frames of that size before.
 #[derive(Debug)]
 pub struct Inbound {
     /// The buffer, or `None` if it is empty or held by the driver for a receive.

@@ -30,6 +30,8 @@ use topic_configs::TopicConfigs;
 #[derive(Debug)]
 pub struct MetadataCopy {
     node: NodeId,
+    /// The shards that this node runs.
+    shards: Vec<ShardId>,
     /// The metadata, or `None` until shard 0 has sent it.
     pub known: Option<Metadata>,
     /// Whether the metadata includes this node's registration. Until then, a cluster member has
@@ -67,6 +69,7 @@ impl MetadataCopy {
     pub fn new(known: Option<Metadata>, config: &ShardConfig) -> Self {
         Self {
             node: config.node,
+            shards: config.shards.clone(),
             known,
             is_current: config.cluster.is_none(),
             changes: Unapplied::default(),
@@ -143,5 +146,17 @@ impl MetadataCopy {
     /// Returns the broker's effective config, given the static part in `config`.
     pub fn broker_config<'a>(&'a self, config: &'a ShardConfig) -> InForce<'a> {
         InForce::of(&config.broker, config.node, self.known())
+    }
+
+    pub fn copy_change(&mut self, change: &Change) {
+        if let Some(metadata) = &mut self.known {
+            metadata.apply_change(change);
+        }
+    }
+
+    /// Returns true if this node stores the partition. A node that came back with too few shards is
+    /// in replica sets without storing their partitions.
+    pub fn has_replica(&self, place: PartitionLocation) -> bool {
+        self.holds(place) && self.shards.contains(&place.shard)
     }
 }

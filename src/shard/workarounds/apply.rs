@@ -15,6 +15,7 @@ use crate::config::address::Endpoint;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::timers::Timer;
+use crate::view::BrokerView;
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::PartitionLocation;
 use thalweg_runtime::ConnectionId;
@@ -88,28 +89,12 @@ impl Shard {
             return false;
         }
         // The client was told that there is no leader, and would be told the same again.
-        let is_early = self.requests.disconnects.is_scheduled(id) && self.hides_leaders();
+        let is_early = self.requests.disconnects.is_scheduled(id) && self.view().hides_leaders();
         let leads = |node: NodeId| known.sets().any(|set| set.leader == Some(node));
         let mut contacts = nodes.peers.contacts();
         is_early
             || contacts
                 .any(|(node, it)| it.link.is_some() && it.alive_at < received_at && leads(node))
-    }
-
-    /// Returns whether `hides_leader_of` holds for some partitions.
-    pub(crate) fn hides_leaders(&self) -> bool {
-        let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
-        contacts.any(|(_, contact)| contact.has_died_within(HIDE_LEADERS_FOR, self.turn.now.ticks))
-    }
-
-    /// Whether the partition is reported without a leader, as its preferred leader has just died.
-    pub(crate) fn hides_leader_of(&self, place: PartitionLocation) -> bool {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
-            return false;
-        };
-        let set = place.set.and_then(|set| known.set(set));
-        let preferred = set.and_then(|set| nodes.peers.contact(*set.nodes.first()?));
-        preferred.is_some_and(|it| it.has_died_within(HIDE_LEADERS_FOR, self.turn.now.ticks))
     }
 
     /// Notes a Metadata response, which makes a scheduled disconnect unnecessary. `is_producer`:
@@ -130,6 +115,24 @@ impl Shard {
         {
             self.requests.disconnects.schedule_after_death(id, now);
         }
+    }
+}
+
+impl BrokerView<'_> {
+    /// Returns whether `hides_leader_of` holds for some partitions.
+    pub(crate) fn hides_leaders(&self) -> bool {
+        let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
+        contacts.any(|(_, contact)| contact.has_died_within(HIDE_LEADERS_FOR, self.now.ticks))
+    }
+
+    /// Whether the partition is reported without a leader, as its preferred leader has just died.
+    pub(crate) fn hides_leader_of(&self, place: PartitionLocation) -> bool {
+        let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
+            return false;
+        };
+        let set = place.set.and_then(|set| known.set(set));
+        let preferred = set.and_then(|set| nodes.peers.contact(*set.nodes.first()?));
+        preferred.is_some_and(|it| it.has_died_within(HIDE_LEADERS_FOR, self.now.ticks))
     }
 
     /// `Workaround::OmitItselfIfLeftOut`. The last broker is never removed.

@@ -2,7 +2,7 @@
 //!
 //! Knows: which client library needs what, and the state of the other nodes.
 //! Must not know: how requests are decoded or answered.
-//! May use: `config`, `connection`, `message`, `machine`. Used by: `clients`, `api`.
+//! May use: `config`, `connection`, `message`, `view`, `machine`. Used by: `clients`, `api`.
 //!
 //! `Workaround` lists all of them and says which libraries get each. `client.workarounds.enable`
 //! switches them off. The table in `tuning/cluster.md` has the symptoms and the measured gains.

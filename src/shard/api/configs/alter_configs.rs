@@ -4,10 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
+use super::loggers::change_loggers;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::metadata::MetadataCopy;
 use thalweg_admin::alteration::{Alterable, edits, replacement};
 use thalweg_admin::loggers::{LoggerEdit, logger_edits};
 use thalweg_admin::{AdminError, ResourceKind};
@@ -19,12 +24,12 @@ use thalweg_wire::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use thalweg_wire::{ApiKey, ErrorCode, StrBytes, reply};
+use thalweg_wire::{ApiKey, ErrorCode, StrBytes, WireError, reply};
 
 /// An alteration that waits for the controller.
 #[derive(Debug)]
 pub struct AlterConfigsCall {
-    context: RequestContext,
+    pub context: RequestContext,
     results: Vec<ResourceResult>,
     /// The index of the result that each proposed command belongs to.
     proposed: Vec<usize>,
@@ -56,9 +61,9 @@ impl Shard {
         request: AlterConfigsRequest,
     ) {
         let Some(known) = self.metadata.known() else {
-            return self.reply_to_alter_configs(AlterConfigsCall::new(context));
+            return self.send_reply(context, AlterConfigsCall::new(context).finish(&[]));
         };
-        let alterable = self.alterable(known);
+        let alterable = alterable(&self.config, known);
         let alterations = request.resources.into_iter().map(|resource| {
             let command = replacement(&resource, alterable).map(Alteration::Command);
             (resource.resource_type, resource.resource_name, command)
@@ -73,9 +78,9 @@ impl Shard {
         request: IncrementalAlterConfigsRequest,
     ) {
         let Some(known) = self.metadata.known() else {
-            return self.reply_to_alter_configs(AlterConfigsCall::new(context));
+            return self.send_reply(context, AlterConfigsCall::new(context).finish(&[]));
         };
-        let alterable = self.alterable(known);
+        let alterable = alterable(&self.config, known);
         let alterations = request.resources.into_iter().map(|resource| {
             let alteration = if resource.resource_type == ResourceKind::BrokerLogger as i8 {
                 let known = self.config.loggers.get();
@@ -89,14 +94,6 @@ impl Shard {
         self.alter(context, alterations, request.validate_only);
     }
 
-    fn alterable<'a>(&'a self, known: &'a Metadata) -> Alterable<'a> {
-        Alterable {
-            known,
-            site: self.config.site(),
-            fixed: &self.config.broker,
-        }
-    }
-
     fn alter(
         &mut self,
         context: RequestContext,
@@ -105,13 +102,15 @@ impl Shard {
     ) {
         let mut times = BTreeMap::<(i8, StrBytes), u32>::new();
         for (kind, name, _) in &alterations {
-            *times.entry(self.resource_key(*kind, name)).or_default() += 1;
+            *times
+                .entry(resource_key(&self.config, *kind, name))
+                .or_default() += 1;
         }
         let mut call = AlterConfigsCall::new(context);
         let mut commands = Vec::new();
         for (kind, name, alteration) in alterations {
             let twice = times
-                .get(&self.resource_key(kind, &name))
+                .get(&resource_key(&self.config, kind, &name))
                 .is_some_and(|times| *times > 1);
             let alteration = if twice {
                 Err(ApiError::duplicate(format_args!(
@@ -119,12 +118,12 @@ impl Shard {
                     Quoted(&name)
                 )))
             } else {
-                self.check_alteration(alteration)
+                check_alteration(&self.metadata, alteration)
             };
             let error = match alteration {
                 Ok(_) if validate_only => None,
                 Ok(Alteration::Loggers(edits)) => {
-                    self.change_loggers(edits);
+                    change_loggers(&self.config, edits);
                     None
                 }
                 Ok(Alteration::Command(command)) => {
@@ -137,60 +136,72 @@ impl Shard {
             call.results.push(ResourceResult { kind, name, error });
         }
         if commands.is_empty() {
-            return self.reply_to_alter_configs(call);
+            return self.send_reply(context, call.finish(&[]));
         }
         self.propose(commands, Call::AlterConfigs(Box::new(call)));
     }
+}
 
-    /// Identifies a resource, to find duplicates. The broker ids of a node all name its
-    /// configuration.
-    fn resource_key(&self, kind: i8, name: &StrBytes) -> (i8, StrBytes) {
-        let is_broker = kind == ResourceKind::Broker as i8;
-        let node = is_broker
-            .then(|| self.config.site().broker(name).ok())
-            .flatten();
-        let name = match node {
-            Some(node) => StrBytes::from_string(node.broker_id().to_string()),
-            None => name.clone(),
-        };
-        (kind, name)
+fn alterable<'a>(config: &'a ShardConfig, known: &'a Metadata) -> Alterable<'a> {
+    Alterable {
+        known,
+        site: config.site(),
+        fixed: &config.broker,
     }
+}
 
-    /// Validates a command against this shard's copy of the metadata. The controller decides.
-    fn check_alteration(
-        &self,
-        alteration: Result<Alteration, AdminError>,
-    ) -> Result<Alteration, ApiError> {
-        let alteration = alteration.map_err(|error| ApiError::from(&error))?;
-        let Alteration::Command(command) = &alteration else {
-            return Ok(alteration);
-        };
-        match self.metadata.known().map(|known| known.decide(command)) {
-            Some(Err(refusal)) => {
-                let error = ApiError::from(&refusal);
-                // Changing nothing is not an error.
-                if error.code.is_none() {
-                    Ok(alteration)
-                } else {
-                    Err(error)
-                }
+/// Identifies a resource, to find duplicates. The broker ids of a node all name its
+/// configuration.
+fn resource_key(config: &ShardConfig, kind: i8, name: &StrBytes) -> (i8, StrBytes) {
+    let is_broker = kind == ResourceKind::Broker as i8;
+    let node = is_broker.then(|| config.site().broker(name).ok()).flatten();
+    let name = match node {
+        Some(node) => StrBytes::from_string(node.broker_id().to_string()),
+        None => name.clone(),
+    };
+    (kind, name)
+}
+
+/// Validates a command against this shard's copy of the metadata. The controller decides.
+fn check_alteration(
+    metadata: &MetadataCopy,
+    alteration: Result<Alteration, AdminError>,
+) -> Result<Alteration, ApiError> {
+    let alteration = alteration.map_err(|error| ApiError::from(&error))?;
+    let Alteration::Command(command) = &alteration else {
+        return Ok(alteration);
+    };
+    match metadata.known().map(|known| known.decide(command)) {
+        Some(Err(refusal)) => {
+            let error = ApiError::from(&refusal);
+            // Changing nothing is not an error.
+            if error.code.is_none() {
+                Ok(alteration)
+            } else {
+                Err(error)
             }
-            Some(Ok(_)) | None => Ok(alteration),
+        }
+        Some(Ok(_)) | None => Ok(alteration),
+    }
+}
+
+impl AlterConfigsCall {
+    fn new(context: RequestContext) -> Self {
+        Self {
+            context,
+            results: Vec::new(),
+            proposed: Vec::new(),
         }
     }
 
-    /// Responds once the controller has decided and all shards have applied the config changes.
-    pub(crate) fn configs_altered(&mut self, mut call: AlterConfigsCall, outcomes: &[Outcome]) {
-        for (index, outcome) in call.proposed.iter().zip(outcomes) {
+    /// Builds the response, given the outcomes of the proposed commands.
+    pub fn finish(mut self, outcomes: &[Outcome]) -> Result<Vec<Bytes>, WireError> {
+        for (index, outcome) in self.proposed.iter().zip(outcomes) {
             let error = outcome.as_ref().err().map(ApiError::from);
-            call.results[*index].error = error;
+            self.results[*index].error = error;
         }
-        self.reply_to_alter_configs(call);
-    }
-
-    fn reply_to_alter_configs(&mut self, call: AlterConfigsCall) {
-        let to = call.context.to;
-        let results = call.results.into_iter().map(|result| {
+        let to = self.context.to;
+        let results = self.results.into_iter().map(|result| {
             let error = result.error.unwrap_or(ApiError::code_only(ErrorCode::None));
             (result.kind, result.name, error)
         });
@@ -216,16 +227,6 @@ impl Shard {
             let response = IncrementalAlterConfigsResponse::default().with_responses(responses);
             reply::encode(to, &response)
         };
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
-    }
-}
-
-impl AlterConfigsCall {
-    fn new(context: RequestContext) -> Self {
-        Self {
-            context,
-            results: Vec::new(),
-            proposed: Vec::new(),
-        }
+        frame.map(|frame| vec![frame])
     }
 }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::loggers::described_loggers;
 use crate::api::error::ApiError;
 use crate::api::fields::text_of;
-use crate::machine::Shard;
+use crate::config::ShardConfig;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
 use thalweg_admin::client_metrics::describe_client_metrics;
 use thalweg_admin::description::{Synonym, describe_broker, describe_cluster, describe_topic};
 use thalweg_admin::group_config::GroupValues;
@@ -18,7 +20,7 @@ use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use thalweg_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The first version whose response has config types and documentation.
 const TYPES_SINCE: i16 = 3;
@@ -31,99 +33,93 @@ struct ResponseOptions {
     documentation: bool,
 }
 
-impl Shard {
-    pub(in crate::api) fn describe_configs(
-        &mut self,
-        context: RequestContext,
-        request: DescribeConfigsRequest,
-    ) {
-        let options = ResponseOptions {
-            version: context.to.version,
-            synonyms: request.include_synonyms,
-            documentation: request.include_documentation,
+pub fn describe_configs(
+    view: &BrokerView<'_>,
+    context: RequestContext,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let options = ResponseOptions {
+        version: context.to.version,
+        synonyms: request.include_synonyms,
+        documentation: request.include_documentation,
+    };
+    let refusal = refusal(&request.resources);
+    // Deduplicate: a resource takes a few bytes of request and up to 10 KB of reply.
+    let mut seen = BTreeSet::new();
+    let mut resources = request.resources;
+    resources.retain(|entry| seen.insert(identity(entry)));
+    let results = resources.into_iter().map(|resource| {
+        let described = match &refusal {
+            Some(error) => Err(error.clone()),
+            None => describe_resource(view, &resource, options),
         };
-        let refusal = refusal(&request.resources);
-        // Deduplicate: a resource takes a few bytes of request and up to 10 KB of reply.
-        let mut seen = BTreeSet::new();
-        let mut resources = request.resources;
-        resources.retain(|entry| seen.insert(identity(entry)));
-        let results = resources.into_iter().map(|resource| {
-            let described = match &refusal {
-                Some(error) => Err(error.clone()),
-                None => self.describe_resource(&resource, options),
-            };
-            let result = DescribeConfigsResult::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name)
-                .with_error_message(Some(StrBytes::default()));
-            match described {
-                Ok(configs) => result.with_configs(configs),
-                Err(error) => result
-                    .with_error_code(error.code.code())
-                    .with_error_message(Some(error.message.unwrap_or_default())),
-            }
-        });
-        let response = DescribeConfigsResponse::default().with_results(results.collect());
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
-
-    fn describe_resource(
-        &self,
-        resource: &DescribeConfigsResource,
-        options: ResponseOptions,
-    ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
-        let names = resource.configuration_keys.as_ref();
-        let names = names.filter(|names| !names.is_empty());
-        let names: Option<Vec<&str>> =
-            names.map(|names| names.iter().map(StrBytes::as_str).collect());
-        let (wanted, broker) = (names.as_deref(), self.metadata.broker_config(&self.config));
-        let name = &resource.resource_name;
-        let show = |described: Described| self::config_result(described, options);
-        let invalid =
-            |message: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
-        match ResourceKind::from_wire(resource.resource_type) {
-            Some(ResourceKind::Topic) => {
-                let checked = check_topic_name(name);
-                checked.map_err(|why| ApiError::from(&Refusal::from(why)))?;
-                let topic = self.topic_named(name)?;
-                let configs = describe_topic(&topic.overrides, broker, wanted);
-                Ok(configs.map(show).collect())
-            }
-            Some(ResourceKind::Broker) if name.is_empty() => {
-                Ok(describe_cluster(broker, wanted).map(show).collect())
-            }
-            Some(ResourceKind::Broker) => {
-                self.check_local_broker_id(name)?;
-                Ok(describe_broker(broker, wanted).map(show).collect())
-            }
-            Some(ResourceKind::BrokerLogger) => {
-                self.check_local_broker_id(name)?;
-                Ok(self.described_loggers(wanted))
-            }
-            Some(ResourceKind::ClientMetrics | ResourceKind::Group) if name.is_empty() => {
-                invalid("the resource name is empty")
-            }
-            Some(ResourceKind::ClientMetrics) => {
-                Ok(describe_client_metrics(wanted).map(show).collect())
-            }
-            Some(ResourceKind::Group) => {
-                let nothing = Overrides::new();
-                let known = self.metadata.known();
-                let set = known.map_or(&nothing, |known| known.group_overrides(name));
-                let configs = GroupValues { set, broker }.describe(wanted);
-                Ok(configs.map(show).collect())
-            }
-            None => invalid("resources of this type have no configuration"),
+        let result = DescribeConfigsResult::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+            .with_error_message(Some(StrBytes::default()));
+        match described {
+            Ok(configs) => result.with_configs(configs),
+            Err(error) => result
+                .with_error_code(error.code.code())
+                .with_error_message(Some(error.message.unwrap_or_default())),
         }
-    }
+    });
+    DescribeConfigsResponse::default().with_results(results.collect())
+}
 
-    /// Checks that the resource name is one of this node's broker ids.
-    fn check_local_broker_id(&self, name: &StrBytes) -> Result<(), ApiError> {
-        match self.config.site().broker(name) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(ApiError::from(&error)),
+fn describe_resource(
+    view: &BrokerView<'_>,
+    resource: &DescribeConfigsResource,
+    options: ResponseOptions,
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
+    let names = resource.configuration_keys.as_ref();
+    let names = names.filter(|names| !names.is_empty());
+    let names: Option<Vec<&str>> = names.map(|names| names.iter().map(StrBytes::as_str).collect());
+    let (wanted, broker) = (names.as_deref(), view.metadata.broker_config(view.config));
+    let name = &resource.resource_name;
+    let show = |described: Described| self::config_result(described, options);
+    let invalid = |message: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    match ResourceKind::from_wire(resource.resource_type) {
+        Some(ResourceKind::Topic) => {
+            let checked = check_topic_name(name);
+            checked.map_err(|why| ApiError::from(&Refusal::from(why)))?;
+            let topic = view.metadata.topic_named(name)?;
+            let configs = describe_topic(&topic.overrides, broker, wanted);
+            Ok(configs.map(show).collect())
         }
+        Some(ResourceKind::Broker) if name.is_empty() => {
+            Ok(describe_cluster(broker, wanted).map(show).collect())
+        }
+        Some(ResourceKind::Broker) => {
+            check_local_broker_id(view.config, name)?;
+            Ok(describe_broker(broker, wanted).map(show).collect())
+        }
+        Some(ResourceKind::BrokerLogger) => {
+            check_local_broker_id(view.config, name)?;
+            Ok(described_loggers(view.config, wanted))
+        }
+        Some(ResourceKind::ClientMetrics | ResourceKind::Group) if name.is_empty() => {
+            invalid("the resource name is empty")
+        }
+        Some(ResourceKind::ClientMetrics) => {
+            Ok(describe_client_metrics(wanted).map(show).collect())
+        }
+        Some(ResourceKind::Group) => {
+            let nothing = Overrides::new();
+            let known = view.metadata.known();
+            let set = known.map_or(&nothing, |known| known.group_overrides(name));
+            let configs = GroupValues { set, broker }.describe(wanted);
+            Ok(configs.map(show).collect())
+        }
+        None => invalid("resources of this type have no configuration"),
+    }
+}
+
+/// Checks that the resource name is one of this node's broker ids.
+fn check_local_broker_id(config: &ShardConfig, name: &StrBytes) -> Result<(), ApiError> {
+    match config.site().broker(name) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(ApiError::from(&error)),
     }
 }
 

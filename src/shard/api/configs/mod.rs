@@ -5,3 +5,6 @@ pub mod alter_configs;
 mod describe_configs;
 mod list_config_resources;
 mod loggers;
+
+pub use describe_configs::describe_configs;
+pub use list_config_resources::list_config_resources;

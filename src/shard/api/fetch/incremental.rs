@@ -10,7 +10,9 @@ use crate::api::calls::Call;
 use crate::api::fields::leader_epoch;
 use crate::machine::Shard;
 use crate::message::{FetchPart, Message, PartIndex, RequestContext};
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
+use crate::turn::Turn;
 use thalweg_base::limits::{
     FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK, TOPIC_NAME_BYTES_MAX,
 };
@@ -23,7 +25,7 @@ use thalweg_wire::messages::{FetchRequest, TopicName};
 use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::call::{FetchCall, Part, SessionCursor};
-use super::sessions::{Position, Session, SessionId, SessionTopic};
+use super::sessions::{Position, Session, SessionId, SessionTopic, Sessions};
 use super::slab::PartId;
 use super::unread::RequestItem;
 
@@ -50,7 +52,7 @@ impl Shard {
                 if request.session_epoch == FINAL_EPOCH {
                     return Ok(None);
                 }
-                let owners = self.owners_of(request).take(FETCH_PARTITIONS_PER_TURN_MAX);
+                let owners = owners_of(&self.metadata, request).take(FETCH_PARTITIONS_PER_TURN_MAX);
                 let owners: Vec<ShardId> = owners.collect();
                 let shards = owners.iter().copied();
                 if self
@@ -72,18 +74,6 @@ impl Shard {
         }
     }
 
-    /// Returns the owning shard of each requested partition that this node leads.
-    fn owners_of(&self, request: &FetchRequest) -> impl Iterator<Item = ShardId> {
-        request.topics.iter().flat_map(move |topic| {
-            let found = self.find_topic(&topic.topic, topic.topic_id).ok();
-            let places = topic.partitions.iter();
-            places.filter_map(move |one| {
-                let place = self.led_partition(found?, one.partition).ok();
-                place.map(|place| place.shard)
-            })
-        })
-    }
-
     /// Creates a fetch session. Returns `None` if it cannot be cached; the fetch is then
     /// sessionless.
     fn create_fetch_session(
@@ -99,7 +89,7 @@ impl Shard {
             let (id, idle) = self.requests.sessions.evict_idle(self.turn.now.ticks)?;
             self.unwatch_session(id, &idle);
         }
-        let id = self.new_session_id();
+        let id = new_session_id(&self.requests.sessions, &mut self.turn);
         let (session, ended) = self
             .requests
             .sessions
@@ -209,26 +199,69 @@ impl Shard {
         self.end_waits(session.calls.clone());
     }
 
-    /// Generates an unused session id: random so that it cannot be guessed, and positive as in
-    /// Kafka.
-    fn new_session_id(&mut self) -> SessionId {
-        loop {
-            let mut bytes = [0; 4];
-            self.turn.random.fill(&mut bytes);
-            let id = SessionId(i32::from_be_bytes(bytes) & i32::MAX);
-            if id.0 != 0 && !self.requests.sessions.is_open(id) {
-                return id;
-            }
+    /// Handles an owner's notification that streams watched by a fetch session have changed.
+    pub(crate) fn session_changed(&mut self, from: ShardId, session: i32, streams: Vec<StreamId>) {
+        let id = SessionId(session);
+        let Some(session) = self.requests.sessions.get_mut(id) else {
+            return;
+        };
+        let changed = session.changed(from, &streams);
+        for token in session.calls.clone() {
+            self.reread_changed(token, &changed);
         }
     }
 
-    /// Adds the next slice of the session's due partitions to the fetch. One scan covers all of
-    /// them for a full fetch, and a limited number otherwise.
-    pub(super) fn add_due(&self, call: &mut FetchCall) {
-        let Some(cursor) = &mut call.session else {
+    /// Makes a delayed fetch read the changed partitions. Those that it has already read are listed
+    /// separately, because the scan in `add_due` has passed them.
+    fn reread_changed(&mut self, token: Token, changed: &[PartId]) {
+        let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let Some(session) = self.requests.sessions.get(cursor.id) else {
+        if let Some(cursor) = &mut call.session {
+            let known = changed
+                .iter()
+                .filter(|part| cursor.places.contains_key(*part));
+            cursor.changed.extend(known);
+        }
+        if !call.is_scanning() {
+            self.read_next_slice(token);
+        }
+    }
+}
+
+/// Returns the owning shard of each requested partition that this node leads.
+fn owners_of(metadata: &MetadataCopy, request: &FetchRequest) -> impl Iterator<Item = ShardId> {
+    request.topics.iter().flat_map(move |topic| {
+        let found = metadata.find_topic(&topic.topic, topic.topic_id).ok();
+        let places = topic.partitions.iter();
+        places.filter_map(move |one| {
+            let place = metadata.led_partition(found?, one.partition).ok();
+            place.map(|place| place.shard)
+        })
+    })
+}
+
+/// Generates an unused session id: random so that it cannot be guessed, and positive as in
+/// Kafka.
+fn new_session_id(sessions: &Sessions, turn: &mut Turn) -> SessionId {
+    loop {
+        let mut bytes = [0; 4];
+        turn.random.fill(&mut bytes);
+        let id = SessionId(i32::from_be_bytes(bytes) & i32::MAX);
+        if id.0 != 0 && !sessions.is_open(id) {
+            return id;
+        }
+    }
+}
+
+impl FetchCall {
+    /// Adds the next slice of the session's due partitions to the fetch. One scan covers all of
+    /// them for a full fetch, and a limited number otherwise.
+    pub(super) fn add_due(&mut self, metadata: &MetadataCopy, sessions: &Sessions) {
+        let Some(cursor) = &mut self.session else {
+            return;
+        };
+        let Some(session) = sessions.get(cursor.id) else {
             // The session was closed: respond without it.
             cursor.left = 0;
             return;
@@ -256,18 +289,18 @@ impl Shard {
         };
         parts.extend(due);
         for part in parts {
-            self.add_session_part(call, session, part);
+            self.add_session_part(metadata, session, part);
         }
     }
 
     /// Adds a session partition to the fetch, or schedules another read if it is already included.
-    fn add_session_part(&self, call: &mut FetchCall, session: &Session, id: PartId) {
-        let (Some(part), Some(cursor)) = (session.get(id), &mut call.session) else {
+    fn add_session_part(&mut self, metadata: &MetadataCopy, session: &Session, id: PartId) {
+        let (Some(part), Some(cursor)) = (session.get(id), &mut self.session) else {
             return;
         };
-        let topics = &mut call.topics;
+        let topics = &mut self.topics;
         // Most partitions follow one of the same topic, and need no lookup.
-        let previous = call.parts.last().map(|previous| previous.topic);
+        let previous = self.parts.last().map(|previous| previous.topic);
         let is_same = |(name, id): &(TopicName, Uuid)| {
             *id == part.topic.id && name.as_str() == &*part.topic.name
         };
@@ -279,74 +312,31 @@ impl Shard {
                 topics.len() - 1
             }),
         };
-        let new = PartIndex(call.parts.len() as u32);
+        let new = PartIndex(self.parts.len() as u32);
         let place = *cursor.places.entry(id).or_insert(new);
         if place == new {
             cursor.parts.push(id);
-            call.parts.push(Part {
+            self.parts.push(Part {
                 topic,
                 index: part.index,
                 outcome: None,
             });
         }
-        let version = call.context.to.version;
-        let found = self
+        let version = self.context.to.version;
+        let found = metadata
             .find_topic(&part.topic.name, part.topic.id)
-            .and_then(|topic| self.readable_partition(topic, part.index, version, false));
+            .and_then(|topic| metadata.readable_partition(topic, part.index, version, false));
         match found {
             Ok(location) => {
-                let request = read_request(part.position, call.isolation);
+                let request = read_request(part.position, self.isolation);
                 let stream = location.stream;
-                call.owner_mut(location.shard).parts.push(FetchPart {
+                self.owner_mut(location.shard).parts.push(FetchPart {
                     place,
                     stream,
                     ask: request,
                 });
             }
-            Err(error) => call.set_outcome(place, Err(error)),
-        }
-    }
-
-    /// Records in the session which shard and stream each of `parts` is about to be read from.
-    pub(super) fn set_session_locations(
-        &mut self,
-        id: SessionId,
-        owner: ShardId,
-        parts: &[(PartId, StreamId)],
-    ) {
-        if let Some(session) = self.requests.sessions.get_mut(id) {
-            for (part, stream) in parts {
-                session.set_location(*part, (owner, *stream));
-            }
-        }
-    }
-
-    /// Handles an owner's notification that streams watched by a fetch session have changed.
-    pub(crate) fn session_changed(&mut self, from: ShardId, session: i32, streams: Vec<StreamId>) {
-        let id = SessionId(session);
-        let Some(session) = self.requests.sessions.get_mut(id) else {
-            return;
-        };
-        let changed = session.changed(from, &streams);
-        for token in session.calls.clone() {
-            self.reread_changed(token, &changed);
-        }
-    }
-
-    /// Makes a delayed fetch read the changed partitions. Those that it has already read are listed
-    /// separately, because the scan in `add_due` has passed them.
-    fn reread_changed(&mut self, token: Token, changed: &[PartId]) {
-        let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
-            return;
-        };
-        if let Some(cursor) = &mut call.session {
-            let known = changed
-                .iter()
-                .filter(|part| cursor.places.contains_key(*part));
-            cursor.changed.extend(known);
-        }
-        if !call.is_scanning() {
-            self.read_next_slice(token);
+            Err(error) => self.set_outcome(place, Err(error)),
         }
     }
 }

@@ -20,10 +20,13 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::isolation;
 use crate::api::queries::PARTS_PER_REQUEST;
+use crate::clients::Clients;
 use crate::connection::Connection;
 use crate::machine::Shard;
 use crate::message::{FetchedPart, Message, PartIndex, RequestContext, ShardFetch, Wait};
+use crate::metadata::MetadataCopy;
 use crate::timers::{Timer, Token};
+use crate::turn::Turn;
 use thalweg_base::limits::{
     FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK,
     WAITING_PARTITIONS_MAX,
@@ -86,7 +89,7 @@ impl Shard {
         let may_wait = wait > Span::default() && call.found.failed == 0 && self.may_wait(&call);
         let has_no_reads = call.owners.is_empty() && !call.is_scanning();
         if has_no_reads && !(may_wait && call.session.is_some()) {
-            return self.reply_to_fetch(call);
+            return self.continue_fetch_reply(ReplyBuilder::of(call));
         }
         self.start_fetch(call, may_wait);
     }
@@ -101,12 +104,12 @@ impl Shard {
         match client.filter(|client| may_wait && client.migrate_to.is_none()) {
             Some(client) => {
                 client.waiting_fetches.push(token);
-                self.set_fetch_timer(token, call.deadline);
+                self.turn.set_fetch_timer(token, call.deadline);
             }
             None => call.deadline = self.turn.now.ticks,
         }
         if !call.unread.is_empty() {
-            self.hold_request(&call);
+            call.hold_request(&mut self.clients);
         }
         let session = call.session.as_ref().map(|cursor| cursor.id);
         self.requests.calls.open(token, Call::Fetch(Box::new(call)));
@@ -119,24 +122,6 @@ impl Shard {
         if owners.is_empty() {
             self.continue_fetch(token);
         }
-    }
-
-    /// Finds a partition that this node serves, and checks that the client supports its codec.
-    fn readable_partition(
-        &self,
-        topic: &Topic,
-        index: i32,
-        version: i16,
-        any_replica: bool,
-    ) -> Result<PartitionLocation, ApiError> {
-        let place = self.served_partition(topic, index, any_replica)?;
-        let stored_in = || self.metadata.topic_configs.of(topic).compression;
-        if version < ZSTD_SINCE && stored_in() == Some(Codec::Zstd) {
-            let code = ErrorCode::UnsupportedCompressionType;
-            let message = "the topic is stored in zstd, which needs Fetch version 10 or later";
-            return Err(ApiError::new(code, message));
-        }
-        Ok(place)
     }
 
     /// Returns true if the fetch may be delayed until more records arrive.
@@ -199,8 +184,10 @@ impl Shard {
             wait,
             watch: watch.map(|id| id.0),
         };
-        if let Some(id) = watch {
-            self.set_session_locations(id, owner, &locations);
+        if let Some(session) = watch.and_then(|id| self.requests.sessions.get_mut(id)) {
+            for (part, stream) in &locations {
+                session.set_location(*part, (owner, *stream));
+            }
         }
         self.turn.send(
             owner,
@@ -244,6 +231,7 @@ impl Shard {
         for ((name, id), partition, error) in damaged {
             // From version 13 on a request has topic ids only.
             let found = self
+                .metadata
                 .find_topic(&name, id)
                 .map(|topic| topic.name.to_string());
             let topic = found.unwrap_or_else(|_| name.to_string());
@@ -295,19 +283,12 @@ impl Shard {
         self.read_from_owner(token, from);
     }
 
-    /// Arms a fetch's timer, at most `FETCH_TIMER_MAX` ahead. Timers cannot be cancelled, so
-    /// distant deadlines of completed fetches would otherwise pile up.
-    pub(super) fn set_fetch_timer(&mut self, token: Token, deadline: Ticks) {
-        let at = deadline.min(self.turn.now.ticks + FETCH_TIMER_MAX);
-        self.turn.timers.set(at, Timer::FetchDeadline(token));
-    }
-
     /// Handles a fetch's timer: completes the fetch at its deadline, or else rearms the timer.
     pub(crate) fn fetch_deadline(&mut self, token: Token) {
         match self.requests.calls.get_mut(token) {
             Some(Call::Fetch(call)) if call.deadline > self.turn.now.ticks => {
                 let deadline = call.deadline;
-                self.set_fetch_timer(token, deadline);
+                self.turn.set_fetch_timer(token, deadline);
             }
             Some(Call::Share(_)) => self.share_deadline(token),
             _ => self.try_complete_fetch(token),
@@ -352,37 +333,66 @@ impl Shard {
         let Some(Call::Fetch(call)) = self.requests.calls.close(token) else {
             return;
         };
-        self.forget_waiting(call.context.connection, token);
-        self.end_watches(token, &call);
+        self.clients.forget_waiting(call.context.connection, token);
+        call.end_watches(&mut self.turn, token);
         let session = call.session.as_ref().map(|cursor| cursor.id);
         if let Some(session) = session.and_then(|id| self.requests.sessions.get_mut(id)) {
             session.calls.retain(|other| *other != token);
         }
-        self.reply_to_fetch(*call);
-    }
-
-    /// Cancels the waits that the fetch has registered with owning shards.
-    pub(super) fn end_watches(&mut self, token: Token, call: &FetchCall) {
-        for (owner, state) in &call.owners {
-            if state.waits {
-                self.turn.send(*owner, Message::Unwatch { token });
-            }
-        }
-    }
-
-    /// Removes a fetch from its connection's list of delayed fetches.
-    pub(super) fn forget_waiting(&mut self, client: ConnectionId, token: Token) {
-        if let Some(client) = self.clients.connections.get_mut(client) {
-            client.waiting_fetches.retain(|other| *other != token);
-        }
-    }
-
-    fn reply_to_fetch(&mut self, call: FetchCall) {
-        self.continue_fetch_reply(ReplyBuilder::of(call));
+        self.continue_fetch_reply(ReplyBuilder::of(*call));
     }
 
     pub(super) fn fail_fetch(&mut self, context: RequestContext, error: ErrorCode) {
         let frame = fetch_reply::encode(context.to, reply::error_reply(error));
         self.send_reply(context, frame);
+    }
+}
+
+impl MetadataCopy {
+    /// Finds a partition that this node serves, and checks that the client supports its codec.
+    fn readable_partition(
+        &self,
+        topic: &Topic,
+        index: i32,
+        version: i16,
+        any_replica: bool,
+    ) -> Result<PartitionLocation, ApiError> {
+        let place = self.served_partition(topic, index, any_replica)?;
+        let stored_in = || self.topic_configs.of(topic).compression;
+        if version < ZSTD_SINCE && stored_in() == Some(Codec::Zstd) {
+            let code = ErrorCode::UnsupportedCompressionType;
+            let message = "the topic is stored in zstd, which needs Fetch version 10 or later";
+            return Err(ApiError::new(code, message));
+        }
+        Ok(place)
+    }
+}
+
+impl Turn {
+    /// Arms a fetch's timer, at most `FETCH_TIMER_MAX` ahead. Timers cannot be cancelled, so
+    /// distant deadlines of completed fetches would otherwise pile up.
+    pub(super) fn set_fetch_timer(&mut self, token: Token, deadline: Ticks) {
+        let at = deadline.min(self.now.ticks + FETCH_TIMER_MAX);
+        self.timers.set(at, Timer::FetchDeadline(token));
+    }
+}
+
+impl Clients {
+    /// Removes a fetch from its connection's list of delayed fetches.
+    pub(super) fn forget_waiting(&mut self, client: ConnectionId, token: Token) {
+        if let Some(client) = self.connections.get_mut(client) {
+            client.waiting_fetches.retain(|other| *other != token);
+        }
+    }
+}
+
+impl FetchCall {
+    /// Cancels the waits that the fetch has registered with owning shards.
+    pub(super) fn end_watches(&self, turn: &mut Turn, token: Token) {
+        for (owner, state) in &self.owners {
+            if state.waits {
+                turn.send(*owner, Message::Unwatch { token });
+            }
+        }
     }
 }

@@ -9,11 +9,13 @@
 use std::collections::VecDeque;
 
 use crate::api::calls::Call;
+use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{FetchPart, PartIndex};
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
-use thalweg_base::ShardId;
 use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
+use thalweg_base::{ShardId, Ticks};
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::fetch_request::FetchPartition;
 use thalweg_wire::{ErrorCode, StrBytes, fetch_reply};
@@ -110,10 +112,10 @@ impl Shard {
             let was_read = call.unread.is_empty();
             let added = self.add_partitions(&mut call);
             if !was_read && (call.unread.is_empty() || added.is_err()) {
-                self.release_request(&call);
+                call.release_request(&mut self.clients);
             }
             if let Err(error) = added {
-                self.forget_waiting(call.context.connection, token);
+                self.clients.forget_waiting(call.context.connection, token);
                 return self.fail_fetch(call.context, error);
             }
         }
@@ -131,10 +133,10 @@ impl Shard {
     /// Releases the memory, waits and session of a fetch whose client has disconnected.
     fn abandon_fetch(&mut self, token: Token, call: &FetchCall) {
         if !call.unread.is_empty() {
-            self.release_request(call);
+            call.release_request(&mut self.clients);
         }
         self.clients.connections.reply_memory.release(call.reserved);
-        self.end_watches(token, call);
+        call.end_watches(&mut self.turn, token);
         if let Some(cursor) = &call.session {
             self.end_session(cursor.id);
         }
@@ -147,79 +149,16 @@ impl Shard {
     /// See `read_into_session`.
     pub(super) fn add_partitions(&mut self, call: &mut FetchCall) -> Result<(), ErrorCode> {
         match call.session {
-            None => self.read_parts(call),
+            None => call.read_parts(&self.metadata, self.turn.now.ticks),
             Some(_) if !call.unread.is_empty() => self.read_into_session(call)?,
             Some(_) => {}
         }
         if call.unread.is_empty() {
             // Free the parsed request's allocations, because the fetch may wait for a long time.
             call.unread = Unread::default();
-            self.add_due(call);
+            call.add_due(&self.metadata, &self.requests.sessions);
         }
         Ok(())
-    }
-
-    fn read_parts(&self, call: &mut FetchCall) {
-        let may_wait = call.deadline > self.turn.now.ticks;
-        for _ in 0..FETCH_PARTITIONS_PER_TURN_MAX {
-            match call.unread.next() {
-                Some(RequestItem::Topic(name, id)) => {
-                    let name = if may_wait {
-                        // Copy the name: a slice would pin the whole receive buffer during the
-                        // wait.
-                        TopicName(StrBytes::from_string(name.to_string()))
-                    } else {
-                        name
-                    };
-                    call.topics.push((name, id));
-                }
-                Some(RequestItem::Partition(partition)) => self.add_part(call, &partition),
-                // Forgotten topics apply only to sessions.
-                Some(RequestItem::Forgotten(_)) => {}
-                None => return,
-            }
-        }
-    }
-
-    /// Adds a partition of the last topic.
-    fn add_part(&self, call: &mut FetchCall, partition: &FetchPartition) {
-        let topic = call.topics.len() - 1;
-        let (name, id) = &call.topics[topic];
-        let version = call.context.to.version;
-        let found = self.find_topic(name, *id).and_then(|found| {
-            self.readable_partition(found, partition.partition, version, call.any_replica)
-        });
-        let place = PartIndex(call.parts.len() as u32);
-        call.parts.push(Part {
-            topic,
-            index: partition.partition,
-            outcome: None,
-        });
-        match found {
-            Ok(location) => {
-                let part = FetchPart {
-                    place,
-                    stream: location.stream,
-                    ask: read_request(position_of(partition), call.isolation),
-                };
-                call.owner_mut(location.shard).parts.push(part);
-            }
-            Err(error) => call.set_outcome(place, Err(error)),
-        }
-    }
-
-    /// Reserves memory and pauses the connection while the request is parsed over several turns.
-    pub(super) fn hold_request(&mut self, call: &FetchCall) {
-        let bytes = held_bytes(call);
-        self.clients.connections.request_memory.reserve(bytes);
-        self.clients.hold_decoding(call.context.connection);
-    }
-
-    /// Releases the request's memory and resumes its connection, undoing `hold_request`.
-    fn release_request(&mut self, call: &FetchCall) {
-        let bytes = held_bytes(call);
-        self.clients.connections.request_memory.release(bytes);
-        self.clients.resume_decoding(call.context.connection);
     }
 
     /// Assembles the next slice of a reply, and sends the reply if that was the last.
@@ -253,6 +192,71 @@ impl Shard {
         let leaders = self.add_fetch_leader_hints(context.connection, &mut reply);
         let frame = fetch_reply::encode_with_endpoints(context.to, reply, &leaders);
         self.send_reply(context, frame);
+    }
+}
+
+impl FetchCall {
+    fn read_parts(&mut self, metadata: &MetadataCopy, now: Ticks) {
+        let may_wait = self.deadline > now;
+        for _ in 0..FETCH_PARTITIONS_PER_TURN_MAX {
+            match self.unread.next() {
+                Some(RequestItem::Topic(name, id)) => {
+                    let name = if may_wait {
+                        // Copy the name: a slice would pin the whole receive buffer during the
+                        // wait.
+                        TopicName(StrBytes::from_string(name.to_string()))
+                    } else {
+                        name
+                    };
+                    self.topics.push((name, id));
+                }
+                Some(RequestItem::Partition(partition)) => self.add_part(metadata, &partition),
+                // Forgotten topics apply only to sessions.
+                Some(RequestItem::Forgotten(_)) => {}
+                None => return,
+            }
+        }
+    }
+
+    /// Adds a partition of the last topic.
+    fn add_part(&mut self, metadata: &MetadataCopy, partition: &FetchPartition) {
+        let topic = self.topics.len() - 1;
+        let (name, id) = &self.topics[topic];
+        let version = self.context.to.version;
+        let found = metadata.find_topic(name, *id).and_then(|found| {
+            metadata.readable_partition(found, partition.partition, version, self.any_replica)
+        });
+        let place = PartIndex(self.parts.len() as u32);
+        self.parts.push(Part {
+            topic,
+            index: partition.partition,
+            outcome: None,
+        });
+        match found {
+            Ok(location) => {
+                let part = FetchPart {
+                    place,
+                    stream: location.stream,
+                    ask: read_request(position_of(partition), self.isolation),
+                };
+                self.owner_mut(location.shard).parts.push(part);
+            }
+            Err(error) => self.set_outcome(place, Err(error)),
+        }
+    }
+
+    /// Reserves memory and pauses the connection while the request is parsed over several turns.
+    pub(super) fn hold_request(&self, clients: &mut Clients) {
+        let bytes = held_bytes(self);
+        clients.connections.request_memory.reserve(bytes);
+        clients.hold_decoding(self.context.connection);
+    }
+
+    /// Releases the request's memory and resumes its connection, undoing `hold_request`.
+    fn release_request(&self, clients: &mut Clients) {
+        let bytes = held_bytes(self);
+        clients.connections.request_memory.release(bytes);
+        clients.resume_decoding(self.context.connection);
     }
 }
 

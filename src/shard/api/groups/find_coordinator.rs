@@ -108,9 +108,9 @@ impl Shard {
         let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         Command::CreateTopic {
             name: topic.to_owned(),
-            id: self.new_topic_id(),
+            id: self.turn.new_topic_id(),
             partitions,
-            placement: self.default_placement(true),
+            placement: self.view().default_placement(true),
             configs: configs.into_iter().map(owned).collect(),
         }
     }
@@ -118,10 +118,10 @@ impl Shard {
     /// Returns a key's coordinator on the client's listener, or `None` if that node lacks it.
     fn coordinator_at(&self, id: ConnectionId, topic: &str, key: &str) -> Option<Coordinator> {
         let (broker, host, port) = if let Some(node) = self.coordinating_node(topic, key) {
-            let remote = self.endpoint_of(id, node)?;
+            let remote = self.view().endpoint_of(id, node)?;
             (node.broker_id(), remote.host, i32::from(remote.port))
         } else {
-            let endpoint = self.endpoint(id);
+            let endpoint = self.view().endpoint(id);
             let (broker, port) = self.coordinator_here(id, endpoint.port, topic, key);
             (broker, endpoint.host, port)
         };
@@ -147,12 +147,15 @@ impl Shard {
         // If that shard has failed, the client's next request reports it.
         let shard = shard.unwrap_or(self.id);
         let layout = self.config.layout;
-        if layout.migrates() || !self.sees_shards(id) {
+        if layout.migrates() || !self.view().sees_shards(id) {
             // Use the node id, which is in every Metadata response. librdkafka consumers drop a
             // coordinator that is missing from a later response, and look it up again.
-            (self.broker_id(), i32::from(first_port))
+            (self.config.node.broker_id(), i32::from(first_port))
         } else {
-            (self.ids().of(shard, true), layout.port(first_port, shard))
+            (
+                self.view().ids().of(shard, true),
+                layout.port(first_port, shard),
+            )
         }
     }
 

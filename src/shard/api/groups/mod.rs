@@ -170,7 +170,10 @@ impl Shard {
         request: GroupRequest,
         topic_ids: &[Uuid],
     ) {
-        if topic_ids.iter().all(|id| self.find_topic("", *id).is_ok()) {
+        if topic_ids
+            .iter()
+            .all(|id| self.metadata.find_topic("", *id).is_ok())
+        {
             return (self.coordinator).on_request(
                 (from, token, place),
                 partition,

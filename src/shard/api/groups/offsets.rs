@@ -180,12 +180,14 @@ impl Shard {
             let named = later::id_in_name(name.as_bytes()).filter(|id| !id.is_nil());
             id = named.ok_or(ErrorCode::UnknownTopicId)?;
         }
-        self.find_topic(name, id).map_err(|error| error.code)
+        self.metadata
+            .find_topic(name, id)
+            .map_err(|error| error.code)
     }
 
     /// Returns the key under which a group stores this partition's offset.
     fn offset_key(&self, topic: &Topic, index: i32) -> Result<(Arc<str>, i32), ErrorCode> {
-        let found = self.find_partition(topic, index);
+        let found = self.metadata.find_partition(topic, index);
         found
             .map(|_| (topic.name.clone(), index))
             .map_err(|error| error.code)

@@ -13,14 +13,15 @@ use bytes::Bytes;
 
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
 use thalweg_base::limits::METADATA_ENTRIES_PER_TURN_MAX;
 use thalweg_cluster::{Metadata, Topic};
 use thalweg_wire::WireError;
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
 use thalweg_wire::metadata_reply::MetadataReply;
 
-use super::ResponseOptions;
 use super::cache::{ReplyKey, StateVersion, with_correlation_id};
+use super::{ResponseOptions, metadata_response, partition_response, topic_head};
 
 /// The large Metadata responses being encoded, served round robin.
 #[derive(Debug, Default)]
@@ -70,8 +71,8 @@ impl Shard {
         context: RequestContext,
         options: ResponseOptions,
     ) {
-        let state_version = self.metadata_state_version();
-        let endpoint = self.endpoint(context.connection);
+        let state_version = metadata_state_version(&self.view());
+        let endpoint = self.view().endpoint(context.connection);
         let key = ReplyKey::new(context.to, &endpoint, options);
         if let Some(cached) = self
             .requests
@@ -98,13 +99,13 @@ impl Shard {
         options: ResponseOptions,
         key: Option<ReplyKey>,
     ) {
-        let response = self.metadata_response(context, Vec::new(), options);
+        let response = metadata_response(&self.view(), context, Vec::new(), options);
         let reply = match MetadataReply::begin(context.to, &response, topics.len()) {
             Ok(reply) => reply,
             Err(error) => return self.send_reply(context, Err(error)),
         };
         let begun = FullReply {
-            state_version: self.metadata_state_version(),
+            state_version: metadata_state_version(&self.view()),
             key,
             options,
             contexts: vec![context],
@@ -136,14 +137,14 @@ impl Shard {
     }
 
     fn continue_reply(&mut self, mut pending: FullReply, left: &mut usize) {
-        match self.add_slice(&mut pending, left) {
+        match pending.add_slice(&self.view(), left) {
             Ok(false) => self.requests.long.full_replies.0.push_back(pending),
             Ok(true) => {
                 let pieces = pending.reply.finish();
                 // If the metadata changed meanwhile, the reply may have parts of both states: it is
                 // not cached.
                 if let (Ok(pieces), Some(key)) = (&pieces, pending.key)
-                    && pending.state_version == self.metadata_state_version()
+                    && pending.state_version == metadata_state_version(&self.view())
                 {
                     self.requests
                         .metadata_cache
@@ -168,49 +169,49 @@ impl Shard {
             self.send_reply(*context, frame);
         }
     }
+}
 
+impl FullReply {
     /// Encodes `left` topics and partitions at most. True when the reply is complete.
-    fn add_slice(&self, pending: &mut FullReply, left: &mut usize) -> Result<bool, WireError> {
+    fn add_slice(&mut self, view: &BrokerView<'_>, left: &mut usize) -> Result<bool, WireError> {
         loop {
             if *left == 0 {
                 return Ok(false);
             }
-            let Some((topic, first)) = pending.at.take() else {
-                let (head, topic) = match pending.topics.next() {
+            let Some((topic, first)) = self.at.take() else {
+                let (head, topic) = match self.topics.next() {
                     None => return Ok(true),
-                    Some(Entry::Topic(topic)) => {
-                        (self.topic_head(&topic, pending.options), Some(topic))
-                    }
+                    Some(Entry::Topic(topic)) => (topic_head(&topic, self.options), Some(topic)),
                     Some(Entry::Unknown(response)) => (*response, None),
                 };
                 let partitions = topic.as_ref().map_or(0, |topic| topic.partition_count());
-                pending.reply.topic(&head, partitions as usize)?;
+                self.reply.topic(&head, partitions as usize)?;
                 *left -= 1;
-                pending.at = topic.map(|topic| (topic, 0));
+                self.at = topic.map(|topic| (topic, 0));
                 continue;
             };
             let mut next = first;
             for place in topic.partitions_from(first).take(*left) {
-                let partition = self.partition_response(place, pending.options);
-                pending.reply.partition(&partition)?;
+                let partition = partition_response(view, place, self.options);
+                self.reply.partition(&partition)?;
                 next += 1;
             }
             *left -= (next - first) as usize;
             if next < topic.partition_count() {
-                pending.at = Some((topic, next));
+                self.at = Some((topic, next));
             }
         }
     }
+}
 
-    /// Returns the version of the state from which all-topics responses are encoded.
-    fn metadata_state_version(&self) -> StateVersion {
-        StateVersion {
-            version: self.metadata.known().map_or(0, Metadata::version),
-            failed_shards: self.metadata.failed.len(),
-            suspects: self.suspected_nodes(),
-            hides_leaders: self.hides_leaders(),
-            missed: self.metadata.quorum.missed.clone(),
-            is_held_up: self.metadata.quorum.is_held_up,
-        }
+/// Returns the version of the state from which all-topics responses are encoded.
+fn metadata_state_version(view: &BrokerView<'_>) -> StateVersion {
+    StateVersion {
+        version: view.metadata.known().map_or(0, Metadata::version),
+        failed_shards: view.metadata.failed.len(),
+        suspects: view.suspected_nodes(),
+        hides_leaders: view.hides_leaders(),
+        missed: view.metadata.quorum.missed.clone(),
+        is_held_up: view.metadata.quorum.is_held_up,
     }
 }

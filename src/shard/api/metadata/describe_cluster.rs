@@ -7,89 +7,86 @@ use bytes::Bytes;
 
 use crate::api::fields::CLUSTER_OPERATIONS;
 use crate::config::awaited::{AWAITED_TAG, Awaited};
-use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
 use thalweg_base::NodeId;
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// `endpoint_type`: brokers, and the controllers that only a KRaft controller lists.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-impl Shard {
-    pub(in crate::api) fn describe_cluster(
-        &mut self,
-        context: RequestContext,
-        request: DescribeClusterRequest,
-    ) {
-        let id = self.broker_id();
-        let mut response = DescribeClusterResponse::default().with_controller_id((-1).into());
-        match request.endpoint_type {
-            BROKERS => {
-                response.cluster_id = self.cluster_id();
-                response.controller_id = id.into();
-                if request.include_cluster_authorized_operations {
-                    response.cluster_authorized_operations = CLUSTER_OPERATIONS;
-                }
-                let mut brokers = if self.nodes.is_some() {
-                    self.brokers(context.connection, false)
-                } else {
-                    vec![(id, self.endpoint(context.connection))]
-                };
-                let live_count = brokers.len();
-                if request.include_fenced_brokers {
-                    brokers.extend(self.missing_brokers(context.connection));
-                    let never_seen = self.never_seen();
-                    if !never_seen.is_empty() {
-                        let tags = &mut response.unknown_tagged_fields;
-                        tags.insert(AWAITED_TAG, Awaited::encode(&never_seen));
-                    }
-                }
-                let missed = &self.metadata.quorum.missed;
-                let brokers = (0..).zip(brokers).map(|(index, (id, endpoint))| {
-                    let is_missed = NodeId::named_by(id).is_some_and(|it| missed.contains(&it));
-                    DescribeClusterBroker::default()
-                        .with_is_fenced(index >= live_count || is_missed)
-                        .with_broker_id(id.into())
-                        .with_host(endpoint.host)
-                        .with_port(i32::from(endpoint.port))
-                        .with_rack(self.rack_of(id))
-                        .with_unknown_tagged_fields(self.tags_of(id))
-                });
-                response.brokers = brokers.collect();
+pub fn describe_cluster(
+    view: &BrokerView<'_>,
+    context: RequestContext,
+    request: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let id = view.config.node.broker_id();
+    let mut response = DescribeClusterResponse::default().with_controller_id((-1).into());
+    match request.endpoint_type {
+        BROKERS => {
+            response.cluster_id = view.cluster_id();
+            response.controller_id = id.into();
+            if request.include_cluster_authorized_operations {
+                response.cluster_authorized_operations = CLUSTER_OPERATIONS;
             }
-            other => {
-                response.error_code = match other {
-                    CONTROLLERS => ErrorCode::MismatchedEndpointType.code(),
-                    _ => ErrorCode::UnsupportedEndpointType.code(),
-                };
-                let message = format!("endpoint type {other} is not supported by brokers");
-                response.error_message = Some(StrBytes::from_string(message));
+            let mut brokers = if view.nodes.is_some() {
+                view.brokers(context.connection, false)
+            } else {
+                vec![(id, view.endpoint(context.connection))]
+            };
+            let live_count = brokers.len();
+            if request.include_fenced_brokers {
+                brokers.extend(view.missing_brokers(context.connection));
+                let never_seen = view.never_seen();
+                if !never_seen.is_empty() {
+                    let tags = &mut response.unknown_tagged_fields;
+                    tags.insert(AWAITED_TAG, Awaited::encode(&never_seen));
+                }
             }
+            let missed = &view.metadata.quorum.missed;
+            let brokers = (0..).zip(brokers).map(|(index, (id, endpoint))| {
+                let is_missed = NodeId::named_by(id).is_some_and(|it| missed.contains(&it));
+                DescribeClusterBroker::default()
+                    .with_is_fenced(index >= live_count || is_missed)
+                    .with_broker_id(id.into())
+                    .with_host(endpoint.host)
+                    .with_port(i32::from(endpoint.port))
+                    .with_rack(view.rack_of(id))
+                    .with_unknown_tagged_fields(tags_of(view, id))
+            });
+            response.brokers = brokers.collect();
         }
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        other => {
+            response.error_code = match other {
+                CONTROLLERS => ErrorCode::MismatchedEndpointType.code(),
+                _ => ErrorCode::UnsupportedEndpointType.code(),
+            };
+            let message = format!("endpoint type {other} is not supported by brokers");
+            response.error_message = Some(StrBytes::from_string(message));
+        }
     }
+    response
+}
 
-    /// Returns the tagged fields with a node's extra status for `thalweg cluster status`.
-    fn tags_of(&self, broker: i32) -> BTreeMap<i32, Bytes> {
-        let (Some(node), Some(known)) = (NodeId::named_by(broker), self.metadata.known()) else {
-            return BTreeMap::new();
-        };
-        let quorum = &self.metadata.quorum;
-        let is_offline = known.member(node).is_some_and(|it| !it.troubled.is_empty());
-        let flags = [
-            (DISK_IN_TROUBLE, is_offline),
-            (WITHOUT_VOTE, quorum.learners.contains(&node)),
-            (EMPTY, quorum.empty.contains(&node)),
-        ];
-        let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
-        let needed = self.nodes.as_ref().and_then(|_| known.shards_needed(node));
-        let needed = needed.map(|count| Bytes::copy_from_slice(&(count as i16).to_be_bytes()));
-        let flags = flags.map(|(tag, _)| (tag, Bytes::new()));
-        flags.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()
-    }
+/// Returns the tagged fields with a node's extra status for `thalweg cluster status`.
+fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
+    let (Some(node), Some(known)) = (NodeId::named_by(broker), view.metadata.known()) else {
+        return BTreeMap::new();
+    };
+    let quorum = &view.metadata.quorum;
+    let is_offline = known.member(node).is_some_and(|it| !it.troubled.is_empty());
+    let flags = [
+        (DISK_IN_TROUBLE, is_offline),
+        (WITHOUT_VOTE, quorum.learners.contains(&node)),
+        (EMPTY, quorum.empty.contains(&node)),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
+    let needed = view.nodes.and_then(|_| known.shards_needed(node));
+    let needed = needed.map(|count| Bytes::copy_from_slice(&(count as i16).to_be_bytes()));
+    let flags = flags.map(|(tag, _)| (tag, Bytes::new()));
+    flags.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()
 }

@@ -1,104 +1,101 @@
 //! DescribeQuorum 0-2 (KIP-595, KIP-836), for a standalone node or a cluster.
 
-use crate::machine::Shard;
+use super::cluster_quorum::{describe_cluster_quorum, quorum_nodes};
 use crate::message::RequestContext;
+use crate::view::BrokerView;
+use thalweg_admin::creation::METADATA_TOPIC;
 use thalweg_cluster::Metadata;
 use thalweg_wire::messages::describe_quorum_request::TopicData as RequestedTopic;
 use thalweg_wire::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use thalweg_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
-/// Kafka's name for the metadata log.
-const METADATA_TOPIC: &str = "__cluster_metadata";
 /// From this version on errors have messages.
 const MESSAGES_SINCE: i16 = 2;
 /// From this version on voters have fetch timestamps.
 const TIMES_SINCE: i16 = 1;
 
-impl Shard {
-    pub(in crate::api) fn describe_quorum(
-        &mut self,
-        context: RequestContext,
-        request: DescribeQuorumRequest,
-    ) {
-        // Kafka answers only if the request has this partition and no other.
-        let is_known = match &request.topics[..] {
-            [
-                RequestedTopic {
-                    topic_name,
-                    partitions,
-                    ..
-                },
-            ] => {
-                let numbers = partitions.iter().map(|partition| partition.partition_index);
-                topic_name.as_str() == METADATA_TOPIC && numbers.eq([0])
-            }
-            _ => false,
-        };
-        let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| {
-                if is_known {
-                    self.metadata_partition(context.to.version)
-                } else {
-                    unknown_partition(partition.partition_index, context.to.version)
-                }
-            });
-            TopicData::default()
-                .with_partitions(partitions.collect())
-                .with_topic_name(topic.topic_name)
-        });
-        let mut response = DescribeQuorumResponse::default().with_topics(topics.collect());
-        if context.to.version >= MESSAGES_SINCE {
-            response.error_message = Some(StrBytes::default());
+pub fn describe_quorum(
+    view: &BrokerView<'_>,
+    context: RequestContext,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
+    // Kafka answers only if the request has this partition and no other.
+    let is_known = match &request.topics[..] {
+        [
+            RequestedTopic {
+                topic_name,
+                partitions,
+                ..
+            },
+        ] => {
+            let numbers = partitions.iter().map(|partition| partition.partition_index);
+            topic_name.as_str() == METADATA_TOPIC && numbers.eq([0])
+        }
+        _ => false,
+    };
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
             if is_known {
-                response.nodes = if self.nodes.is_some() {
-                    self.quorum_nodes(context.connection)
-                } else {
-                    vec![self.quorum_node(context)]
-                };
+                metadata_partition(view, context.to.version)
+            } else {
+                unknown_partition(partition.partition_index, context.to.version)
             }
+        });
+        TopicData::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name)
+    });
+    let mut response = DescribeQuorumResponse::default().with_topics(topics.collect());
+    if context.to.version >= MESSAGES_SINCE {
+        response.error_message = Some(StrBytes::default());
+        if is_known {
+            response.nodes = if view.nodes.is_some() {
+                quorum_nodes(view, context.connection)
+            } else {
+                vec![quorum_node(view, context)]
+            };
         }
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
     }
+    response
+}
 
-    /// Reports the metadata version as log offset.
-    fn metadata_partition(&self, version: i16) -> PartitionData {
-        let end = self.metadata.known().map_or(0, Metadata::version) as i64;
-        let id = self.broker_id();
-        let mut voter = ReplicaState::default()
-            .with_replica_id(id.into())
-            .with_log_end_offset(end);
-        if version >= TIMES_SINCE {
-            voter.last_fetch_timestamp = self.turn.now.wall.0;
-            voter.last_caught_up_timestamp = self.turn.now.wall.0;
-        }
-        let mut partition = if self.nodes.is_some() {
-            self.describe_cluster_quorum(version >= TIMES_SINCE)
-        } else {
-            PartitionData::default()
-                .with_leader_id(id.into())
-                .with_high_watermark(end)
-                .with_current_voters(vec![voter])
-        };
-        if version >= MESSAGES_SINCE {
-            partition.error_message = Some(StrBytes::default());
-        }
-        partition
+/// Reports the metadata version as log offset.
+fn metadata_partition(view: &BrokerView<'_>, version: i16) -> PartitionData {
+    let end = view.metadata.known().map_or(0, Metadata::version) as i64;
+    let id = view.config.node.broker_id();
+    let mut voter = ReplicaState::default()
+        .with_replica_id(id.into())
+        .with_log_end_offset(end);
+    if version >= TIMES_SINCE {
+        voter.last_fetch_timestamp = view.now.wall.0;
+        voter.last_caught_up_timestamp = view.now.wall.0;
     }
+    let mut partition = if view.nodes.is_some() {
+        describe_cluster_quorum(view, version >= TIMES_SINCE)
+    } else {
+        PartitionData::default()
+            .with_leader_id(id.into())
+            .with_high_watermark(end)
+            .with_current_voters(vec![voter])
+    };
+    if version >= MESSAGES_SINCE {
+        partition.error_message = Some(StrBytes::default());
+    }
+    partition
+}
 
-    fn quorum_node(&self, context: RequestContext) -> Node {
-        let endpoint = self.endpoint(context.connection);
-        let listener = Listener::default()
-            .with_name(StrBytes::from_static_str("PLAINTEXT"))
-            .with_host(endpoint.host)
-            .with_port(endpoint.port);
-        Node::default()
-            .with_node_id(self.broker_id().into())
-            .with_listeners(vec![listener])
-    }
+fn quorum_node(view: &BrokerView<'_>, context: RequestContext) -> Node {
+    let endpoint = view.endpoint(context.connection);
+    let listener = Listener::default()
+        .with_name(StrBytes::from_static_str("PLAINTEXT"))
+        .with_host(endpoint.host)
+        .with_port(endpoint.port);
+    Node::default()
+        .with_node_id(view.config.node.broker_id().into())
+        .with_listeners(vec![listener])
 }
 
 fn unknown_partition(index: i32, version: i16) -> PartitionData {

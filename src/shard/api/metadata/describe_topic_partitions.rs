@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::machine::Shard;
+use crate::api::fields::TOPIC_OPERATIONS;
 use crate::message::RequestContext;
+use crate::metadata::MetadataCopy;
+use crate::view::BrokerView;
 use thalweg_base::limits::DESCRIBED_PARTITIONS_MAX;
 use thalweg_cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
 use thalweg_wire::codes::UNCLEAN_CANDIDATE;
@@ -14,157 +16,147 @@ use thalweg_wire::messages::describe_topic_partitions_response::{
 use thalweg_wire::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
-/// All operations on a topic, as Kafka's bit field: without an authorizer every client may perform
-/// them.
-const ALL_OPERATIONS: i32 = 3576;
-
-impl Shard {
-    pub(in crate::api) fn describe_topic_partitions(
-        &mut self,
-        context: RequestContext,
-        request: DescribeTopicPartitionsRequest,
-    ) {
-        if !has_valid_cursor(&request) {
-            return self.refuse_cursor(context, request);
-        }
-        let names = self.names_from(&request);
-        let sees_shards = self.sees_shards(context.connection);
-        let mut response = DescribeTopicPartitionsResponse::default();
-        let limit = request.response_partition_limit;
-        let limit = usize::try_from(limit).unwrap_or(0);
-        let mut remaining = limit.clamp(1, DESCRIBED_PARTITIONS_MAX);
-        for name in names {
-            let first = match &request.cursor {
-                Some(cursor) if *cursor.topic_name.0 == *name => {
-                    u32::try_from(cursor.partition_index).unwrap_or(0)
-                }
-                Some(_) | None => 0,
-            };
-            // The page is full: the next one begins with this topic.
-            if remaining == 0 {
-                response.next_cursor = Some(cursor(&name, 0));
-                break;
+pub fn describe_topic_partitions(
+    view: &BrokerView<'_>,
+    context: RequestContext,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    if !has_valid_cursor(&request) {
+        return refuse_cursor(request);
+    }
+    let names = names_from(view.metadata, &request);
+    let sees_shards = view.sees_shards(context.connection);
+    let mut response = DescribeTopicPartitionsResponse::default();
+    let limit = request.response_partition_limit;
+    let limit = usize::try_from(limit).unwrap_or(0);
+    let mut remaining = limit.clamp(1, DESCRIBED_PARTITIONS_MAX);
+    for name in names {
+        let first = match &request.cursor {
+            Some(cursor) if *cursor.topic_name.0 == *name => {
+                u32::try_from(cursor.partition_index).unwrap_or(0)
             }
-            let page = Page {
-                first,
-                remaining,
-                sees_shards,
-            };
-            let (topic, next) = self.topic_page(&name, page);
-            // Unknown topics count as well, because a request may name very many.
-            remaining -= topic.partitions.len().clamp(1, remaining);
-            response.topics.push(topic);
-            if let Some(next) = next {
-                response.next_cursor = Some(cursor(&name, next));
-                break;
-            }
-        }
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
-
-    /// Rejects an invalid cursor. As in Kafka, the error is repeated for every topic.
-    fn refuse_cursor(&mut self, context: RequestContext, request: DescribeTopicPartitionsRequest) {
-        let topics = request.topics.into_iter().map(|topic| {
-            DescribeTopicPartitionsResponseTopic::default()
-                .with_name(Some(topic.name))
-                .with_error_code(ErrorCode::InvalidRequest.code())
-        });
-        let response = DescribeTopicPartitionsResponse::default().with_topics(topics.collect());
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
-
-    /// Returns the names of the requested topics, or of all topics, starting at the cursor.
-    fn names_from(&self, request: &DescribeTopicPartitionsRequest) -> Vec<String> {
-        let from = request
-            .cursor
-            .as_ref()
-            .map_or("", |cursor: &From| cursor.topic_name.as_str());
-        if request.topics.is_empty() {
-            let topics = self
-                .metadata
-                .known()
-                .into_iter()
-                .flat_map(|known| known.topics_from(from));
-            let topics = topics.take(DESCRIBED_PARTITIONS_MAX + 1);
-            return topics.map(|topic| topic.name.to_string()).collect();
-        }
-        let requested = request.topics.iter().map(|topic| topic.name.as_str());
-        let requested: BTreeSet<&str> = requested.filter(|name| *name >= from).collect();
-        requested.into_iter().map(str::to_owned).collect()
-    }
-
-    /// Returns one page of a topic, and the first partition of the next page.
-    fn topic_page(
-        &self,
-        name: &str,
-        page: Page,
-    ) -> (DescribeTopicPartitionsResponseTopic, Option<u32>) {
-        let text = TopicName(StrBytes::from_string(name.to_owned()));
-        let response = DescribeTopicPartitionsResponseTopic::default()
-            .with_name(Some(text.clone()))
-            .with_topic_authorized_operations(ALL_OPERATIONS);
-        if check_topic_name(name).is_err() {
-            let code = ErrorCode::InvalidTopicException.code();
-            return (response.with_error_code(code), None);
-        }
-        let topic = match self.find_topic(&text, Uuid::nil()) {
-            Ok(topic) => topic,
-            Err(error) => return (response.with_error_code(error.code.code()), None),
+            Some(_) | None => 0,
         };
-        let partitions = self.partitions_page(topic, page);
-        let end = page.first as usize + partitions.len();
-        let next = (end < topic.partition_count() as usize).then_some(end as u32);
-        let response = response
-            .with_topic_id(topic.id)
-            .with_is_internal(topic.is_internal())
-            .with_partitions(partitions);
-        (response, next)
-    }
-
-    fn partitions_page(
-        &self,
-        topic: &Topic,
-        page: Page,
-    ) -> Vec<DescribeTopicPartitionsResponsePartition> {
-        let places = topic.partitions_from(page.first).take(page.remaining);
-        let partitions = places.map(|place| {
-            let replicas = self.replica_view(place, page.sees_shards);
-            let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
-            let response = DescribeTopicPartitionsResponsePartition::default()
-                .with_partition_index(place.partition as i32)
-                .with_leader_epoch(replicas.epoch)
-                .with_leader_id(replicas.leader.into())
-                .with_replica_nodes(ids(replicas.replicas))
-                .with_isr_nodes(ids(replicas.isr))
-                .with_offline_replicas(ids(replicas.offline))
-                .with_eligible_leader_replicas(Some(ids(replicas.eligible)))
-                .with_last_known_elr(Some(ids(replicas.suspect)));
-            match replicas.leader {
-                -1 => self.without_leader(response, place),
-                _ => response,
-            }
-        });
-        partitions.collect()
-    }
-
-    /// Adds the error, and the replica that an unclean election would choose.
-    fn without_leader(
-        &self,
-        mut response: DescribeTopicPartitionsResponsePartition,
-        place: PartitionLocation,
-    ) -> DescribeTopicPartitionsResponsePartition {
-        let known = self.metadata.known().filter(|_| self.nodes.is_some());
-        if let Some(node) = known.and_then(|known| known.unclean_candidate(place).ok()) {
-            let id = node.broker_id().to_be_bytes().to_vec();
-            let tags = &mut response.unknown_tagged_fields;
-            tags.insert(UNCLEAN_CANDIDATE, id.into());
+        // The page is full: the next one begins with this topic.
+        if remaining == 0 {
+            response.next_cursor = Some(cursor(&name, 0));
+            break;
         }
-        response.with_error_code(ErrorCode::LeaderNotAvailable.code())
+        let page = Page {
+            first,
+            remaining,
+            sees_shards,
+        };
+        let (topic, next) = topic_page(view, &name, page);
+        // Unknown topics count as well, because a request may name very many.
+        remaining -= topic.partitions.len().clamp(1, remaining);
+        response.topics.push(topic);
+        if let Some(next) = next {
+            response.next_cursor = Some(cursor(&name, next));
+            break;
+        }
     }
+    response
+}
+
+/// Rejects an invalid cursor. As in Kafka, the error is repeated for every topic.
+fn refuse_cursor(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        DescribeTopicPartitionsResponseTopic::default()
+            .with_name(Some(topic.name))
+            .with_error_code(ErrorCode::InvalidRequest.code())
+    });
+    DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
+}
+
+/// Returns the names of the requested topics, or of all topics, starting at the cursor.
+fn names_from(metadata: &MetadataCopy, request: &DescribeTopicPartitionsRequest) -> Vec<String> {
+    let from = request
+        .cursor
+        .as_ref()
+        .map_or("", |cursor: &From| cursor.topic_name.as_str());
+    if request.topics.is_empty() {
+        let topics = metadata
+            .known()
+            .into_iter()
+            .flat_map(|known| known.topics_from(from));
+        let topics = topics.take(DESCRIBED_PARTITIONS_MAX + 1);
+        return topics.map(|topic| topic.name.to_string()).collect();
+    }
+    let requested = request.topics.iter().map(|topic| topic.name.as_str());
+    let requested: BTreeSet<&str> = requested.filter(|name| *name >= from).collect();
+    requested.into_iter().map(str::to_owned).collect()
+}
+
+/// Returns one page of a topic, and the first partition of the next page.
+fn topic_page(
+    view: &BrokerView<'_>,
+    name: &str,
+    page: Page,
+) -> (DescribeTopicPartitionsResponseTopic, Option<u32>) {
+    let text = TopicName(StrBytes::from_string(name.to_owned()));
+    let response = DescribeTopicPartitionsResponseTopic::default()
+        .with_name(Some(text.clone()))
+        .with_topic_authorized_operations(TOPIC_OPERATIONS);
+    if check_topic_name(name).is_err() {
+        let code = ErrorCode::InvalidTopicException.code();
+        return (response.with_error_code(code), None);
+    }
+    let topic = match view.metadata.find_topic(&text, Uuid::nil()) {
+        Ok(topic) => topic,
+        Err(error) => return (response.with_error_code(error.code.code()), None),
+    };
+    let partitions = partitions_page(view, topic, page);
+    let end = page.first as usize + partitions.len();
+    let next = (end < topic.partition_count() as usize).then_some(end as u32);
+    let response = response
+        .with_topic_id(topic.id)
+        .with_is_internal(topic.is_internal())
+        .with_partitions(partitions);
+    (response, next)
+}
+
+fn partitions_page(
+    view: &BrokerView<'_>,
+    topic: &Topic,
+    page: Page,
+) -> Vec<DescribeTopicPartitionsResponsePartition> {
+    let places = topic.partitions_from(page.first).take(page.remaining);
+    let partitions = places.map(|place| {
+        let replicas = view.replica_view(place, page.sees_shards);
+        let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
+        let response = DescribeTopicPartitionsResponsePartition::default()
+            .with_partition_index(place.partition as i32)
+            .with_leader_epoch(replicas.epoch)
+            .with_leader_id(replicas.leader.into())
+            .with_replica_nodes(ids(replicas.replicas))
+            .with_isr_nodes(ids(replicas.isr))
+            .with_offline_replicas(ids(replicas.offline))
+            .with_eligible_leader_replicas(Some(ids(replicas.eligible)))
+            .with_last_known_elr(Some(ids(replicas.suspect)));
+        match replicas.leader {
+            -1 => without_leader(view, response, place),
+            _ => response,
+        }
+    });
+    partitions.collect()
+}
+
+/// Adds the error, and the replica that an unclean election would choose.
+fn without_leader(
+    view: &BrokerView<'_>,
+    mut response: DescribeTopicPartitionsResponsePartition,
+    place: PartitionLocation,
+) -> DescribeTopicPartitionsResponsePartition {
+    let known = view.cluster();
+    if let Some(node) = known.and_then(|known| known.unclean_candidate(place).ok()) {
+        let id = node.broker_id().to_be_bytes().to_vec();
+        let tags = &mut response.unknown_tagged_fields;
+        tags.insert(UNCLEAN_CANDIDATE, id.into());
+    }
+    response.with_error_code(ErrorCode::LeaderNotAvailable.code())
 }
 
 /// A page of at most `remaining` partitions, starting at `first`.

@@ -8,16 +8,20 @@ mod describe_cluster;
 mod describe_quorum;
 mod describe_topic_partitions;
 pub mod held;
-pub mod nodes;
+
+pub use describe_cluster::describe_cluster;
+pub use describe_quorum::describe_quorum;
+pub use describe_topic_partitions::describe_topic_partitions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
-use crate::config::address::Endpoint;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::metadata::MetadataCopy;
+use crate::view::BrokerView;
 use thalweg_base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
 use thalweg_cluster::{
     Command, INTERNAL_TOPICS, Metadata, PartitionLocation, Refusal, Topic, Uuid, check_topic_name,
@@ -28,11 +32,11 @@ use thalweg_wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use crate::workarounds::Workaround;
 use all::Entry;
-use thalweg_runtime::{ConnectionId, ListenerId};
+use thalweg_runtime::ListenerId;
 
 /// Version 0 has no controller, and its empty list means all topics.
 const CONTROLLER_SINCE: i16 = 1;
@@ -104,7 +108,9 @@ impl Shard {
         let mut created = Vec::new();
         if request.allow_auto_topic_creation && self.config.defaults.auto_create_topics {
             // Topics beyond the limit are reported as unknown, and clients retry.
-            let wanted = topics.iter().filter_map(|topic| self.is_creatable(topic));
+            let wanted = topics
+                .iter()
+                .filter_map(|topic| is_creatable(&self.metadata, topic));
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
         }
         if created.is_empty() {
@@ -149,7 +155,7 @@ impl Shard {
         let version = context.to.version;
         let found = topics.iter().map(|topic| {
             let name = topic.name.as_ref().map_or("", |name| name.0.as_str());
-            match self.find_topic(name, topic.topic_id) {
+            match self.metadata.find_topic(name, topic.topic_id) {
                 Ok(found) => Entry::Topic(found.clone()),
                 Err(error) => Entry::Unknown(Box::new(unknown(topic, &error, refused, version))),
             }
@@ -159,106 +165,12 @@ impl Shard {
             return self.respond_in_slices(context, found, options, None);
         }
         let topics = found.into_iter().map(|entry| match entry {
-            Entry::Topic(topic) => self.topic_response(&topic, options),
+            Entry::Topic(topic) => topic_response(&self.view(), &topic, options),
             Entry::Unknown(response) => *response,
         });
-        let response = self.metadata_response(context, topics.collect(), options);
+        let response = metadata_response(&self.view(), context, topics.collect(), options);
         self.note_metadata_response(context.connection, &response, options.is_rdkafka_producer);
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
-
-    pub(super) fn metadata_response(
-        &self,
-        context: RequestContext,
-        topics: Vec<MetadataResponseTopic>,
-        options: ResponseOptions,
-    ) -> MetadataResponse {
-        let mut brokers = self.brokers(context.connection, options.sees_shards);
-        if options.delays_leaders {
-            brokers.extend(self.brokers_matching(
-                context.connection,
-                options.sees_shards,
-                Metadata::is_leaving,
-            ));
-        }
-        if options.omits_itself {
-            self.omit_itself_if_left_out(&mut brokers);
-        }
-        let brokers = brokers.into_iter().map(|(id, endpoint)| {
-            MetadataResponseBroker::default()
-                .with_node_id(id.into())
-                .with_host(endpoint.host)
-                .with_port(i32::from(endpoint.port))
-                .with_rack(self.rack_of(id))
-        });
-        let mut response = MetadataResponse::default()
-            .with_brokers(brokers.collect())
-            .with_cluster_id(Some(self.cluster_id()))
-            .with_topics(topics);
-        if context.to.version >= CONTROLLER_SINCE {
-            response.controller_id = self.broker_id().into();
-        }
-        if options.cluster_operations {
-            response.cluster_authorized_operations = CLUSTER_OPERATIONS;
-        }
-        response
-    }
-
-    fn topic_response(&self, topic: &Topic, options: ResponseOptions) -> MetadataResponseTopic {
-        let partitions = topic.partitions();
-        let partitions = partitions.map(|place| self.partition_response(place, options));
-        self.topic_head(topic, options)
-            .with_partitions(partitions.collect())
-    }
-
-    /// Builds a topic's response entry without its partitions.
-    pub(super) fn topic_head(
-        &self,
-        topic: &Topic,
-        options: ResponseOptions,
-    ) -> MetadataResponseTopic {
-        let mut response = MetadataResponseTopic::default();
-        if options.topic_operations {
-            response.topic_authorized_operations = TOPIC_OPERATIONS;
-        }
-        response
-            .with_name(Some(TopicName(StrBytes::from_string(
-                topic.name.to_string(),
-            ))))
-            .with_topic_id(topic.id)
-            .with_is_internal(topic.is_internal())
-    }
-
-    pub(super) fn partition_response(
-        &self,
-        place: PartitionLocation,
-        options: ResponseOptions,
-    ) -> MetadataResponsePartition {
-        let mut replicas = self.replica_view(place, options.sees_shards);
-        let is_hidden = options.delays_leaders && self.hides_leader_of(place);
-        if is_hidden || !self.is_reachable(replicas.leader, options.listener) {
-            replicas.leader = -1;
-        }
-        let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
-        let response = MetadataResponsePartition::default()
-            .with_partition_index(place.partition as i32)
-            .with_leader_epoch(replicas.epoch)
-            .with_leader_id(replicas.leader.into())
-            .with_replica_nodes(ids(replicas.replicas))
-            .with_isr_nodes(ids(replicas.isr))
-            .with_offline_replicas(ids(replicas.offline));
-        match replicas.leader {
-            -1 => response.with_error_code(ErrorCode::LeaderNotAvailable.code()),
-            _ => response,
-        }
-    }
-
-    /// Returns the topic's name if the topic does not exist and can be created.
-    fn is_creatable<'a>(&self, topic: &'a MetadataRequestTopic) -> Option<&'a StrBytes> {
-        let name = &topic.name.as_ref()?.0;
-        let missing = topic.topic_id.is_nil() && self.find_topic(name, Uuid::nil()).is_err();
-        (missing && check_topic_name(name).is_ok()).then_some(name)
+        self.respond(context, &response);
     }
 
     fn auto_create(&mut self, name: &StrBytes) -> Command {
@@ -267,32 +179,107 @@ impl Shard {
         }
         Command::CreateTopic {
             name: name.to_string(),
-            id: self.new_topic_id(),
+            id: self.turn.new_topic_id(),
             partitions: self.config.defaults.partitions,
-            placement: self.default_placement(false),
+            placement: self.view().default_placement(false),
             configs: Overrides::new(),
         }
     }
+}
 
-    /// Generates a random topic id (a version 4 UUID).
-    pub(super) fn new_topic_id(&mut self) -> Uuid {
-        let mut bytes = [0; 16];
-        self.turn.random.fill(&mut bytes);
-        bytes[6] = (bytes[6] & 0x0F) | 0x40;
-        bytes[8] = (bytes[8] & 0x3F) | 0x80;
-        Uuid::from_bytes(bytes)
+pub(super) fn metadata_response(
+    view: &BrokerView<'_>,
+    context: RequestContext,
+    topics: Vec<MetadataResponseTopic>,
+    options: ResponseOptions,
+) -> MetadataResponse {
+    let mut brokers = view.brokers(context.connection, options.sees_shards);
+    if options.delays_leaders {
+        brokers.extend(view.brokers_matching(
+            context.connection,
+            options.sees_shards,
+            Metadata::is_leaving,
+        ));
     }
+    if options.omits_itself {
+        view.omit_itself_if_left_out(&mut brokers);
+    }
+    let brokers = brokers.into_iter().map(|(id, endpoint)| {
+        MetadataResponseBroker::default()
+            .with_node_id(id.into())
+            .with_host(endpoint.host)
+            .with_port(i32::from(endpoint.port))
+            .with_rack(view.rack_of(id))
+    });
+    let mut response = MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(view.cluster_id()))
+        .with_topics(topics);
+    if context.to.version >= CONTROLLER_SINCE {
+        response.controller_id = view.config.node.broker_id().into();
+    }
+    if options.cluster_operations {
+        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    response
+}
 
-    /// Returns this node's advertised address for a connection. Shards may have further ports.
-    pub(super) fn endpoint(&self, id: ConnectionId) -> Endpoint {
-        let connection = self.clients.connections.get(id);
-        connection.map_or(Endpoint::new("", 0), |it| it.endpoint.clone())
-    }
+fn topic_response(
+    view: &BrokerView<'_>,
+    topic: &Topic,
+    options: ResponseOptions,
+) -> MetadataResponseTopic {
+    let partitions = topic.partitions();
+    let partitions = partitions.map(|place| partition_response(view, place, options));
+    topic_head(topic, options).with_partitions(partitions.collect())
+}
 
-    pub(super) fn cluster_id(&self) -> StrBytes {
-        let id = self.metadata.known().map_or("", |known| known.cluster_id());
-        StrBytes::from_string(id.to_owned())
+pub(super) fn partition_response(
+    view: &BrokerView<'_>,
+    place: PartitionLocation,
+    options: ResponseOptions,
+) -> MetadataResponsePartition {
+    let mut replicas = view.replica_view(place, options.sees_shards);
+    let is_hidden = options.delays_leaders && view.hides_leader_of(place);
+    if is_hidden || !view.is_reachable(replicas.leader, options.listener) {
+        replicas.leader = -1;
     }
+    let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
+    let response = MetadataResponsePartition::default()
+        .with_partition_index(place.partition as i32)
+        .with_leader_epoch(replicas.epoch)
+        .with_leader_id(replicas.leader.into())
+        .with_replica_nodes(ids(replicas.replicas))
+        .with_isr_nodes(ids(replicas.isr))
+        .with_offline_replicas(ids(replicas.offline));
+    match replicas.leader {
+        -1 => response.with_error_code(ErrorCode::LeaderNotAvailable.code()),
+        _ => response,
+    }
+}
+
+/// Builds a topic's response entry without its partitions.
+pub(super) fn topic_head(topic: &Topic, options: ResponseOptions) -> MetadataResponseTopic {
+    let mut response = MetadataResponseTopic::default();
+    if options.topic_operations {
+        response.topic_authorized_operations = TOPIC_OPERATIONS;
+    }
+    response
+        .with_name(Some(TopicName(StrBytes::from_string(
+            topic.name.to_string(),
+        ))))
+        .with_topic_id(topic.id)
+        .with_is_internal(topic.is_internal())
+}
+
+/// Returns the topic's name if the topic does not exist and can be created.
+fn is_creatable<'a>(
+    metadata: &MetadataCopy,
+    topic: &'a MetadataRequestTopic,
+) -> Option<&'a StrBytes> {
+    let name = &topic.name.as_ref()?.0;
+    let missing = topic.topic_id.is_nil() && metadata.find_topic(name, Uuid::nil()).is_err();
+    (missing && check_topic_name(name).is_ok()).then_some(name)
 }
 
 /// Removes duplicate topics. A topic id takes precedence over the name given with it.

@@ -15,7 +15,7 @@ use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_MAX, CONVERTED_BYTES
 use thalweg_log::LogError;
 
 use super::call::ProduceCall;
-use super::{Slice, batches_for};
+use super::{Slice, batches_for, send_to_owners};
 
 /// The queue and memory accounting of batch recompression.
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ impl Shard {
         let by_owner = std::mem::take(&mut converted.ready);
         call.missing += by_owner.len();
         let wait = call.unread.wait;
-        self.send_to_owners(token, context.connection, by_owner, wait);
+        send_to_owners(&mut self.turn, token, context.connection, by_owner, wait);
         // Charge the new batches to request memory, for backpressure.
         self.clients
             .connections

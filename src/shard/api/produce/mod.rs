@@ -13,12 +13,17 @@ use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::leader_hints::add_produce_leader_hints;
+use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{
     AckWait, Message, PartIndex, PartsByShard, ProducePart, RequestContext, TransactionOf,
     Verification,
 };
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
+use crate::turn::Turn;
+use crate::view::BrokerView;
 use crate::workarounds::Workaround;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
 use thalweg_base::{ShardId, Span};
@@ -32,7 +37,7 @@ use thalweg_wire::messages::produce_response::{
 };
 use thalweg_wire::messages::{ProduceRequest, ProduceResponse};
 use thalweg_wire::produce_reply::{self, PartitionReply, TopicReply};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use call::{Part, ProduceCall, Unread};
 
@@ -68,7 +73,7 @@ impl Shard {
     pub(in crate::api) fn produce(&mut self, mut context: RequestContext, request: ProduceRequest) {
         let disconnects = &self.requests.disconnects;
         if request.acks == 0 {
-            self.expect_no_reply(&mut context);
+            expect_no_reply(&mut self.clients, &mut context);
         } else if disconnects.is_due_at_produce(context.connection, self.turn.now.ticks) {
             return self.disconnect_at(context);
         }
@@ -112,7 +117,7 @@ impl Shard {
 
     /// Forwards one slice to the owners.
     fn forward_slice(&mut self, token: Token, mut call: ProduceCall, first: bool) {
-        let slice = self.next_slice(&mut call);
+        let slice = call.next_slice(&self.metadata);
         let (by_owner, whole) = (&slice.by_owner, !call.has_unread());
         let id = call.context.connection;
         if first {
@@ -132,105 +137,13 @@ impl Shard {
         self.requests
             .calls
             .open(token, Call::Produce(Box::new(call)));
-        self.send_to_owners(token, id, slice.by_owner, wait);
+        send_to_owners(&mut self.turn, token, id, slice.by_owner, wait);
         if !whole {
             self.requests.long.produces.0.push_back(token);
             self.clients.hold_decoding(id);
         } else if !first {
             self.clients.resume_decoding(id);
         }
-    }
-
-    fn send_to_owners(
-        &mut self,
-        token: Token,
-        from: ConnectionId,
-        by_owner: PartsByShard,
-        wait: AckWait,
-    ) {
-        for (shard, parts) in by_owner {
-            let message = Message::Produce {
-                token,
-                connection: Some(from),
-                parts,
-                wait,
-            };
-            self.turn.send(shard, message);
-        }
-    }
-
-    /// Validates the next batches: at least one, and otherwise up to `PRODUCE_BYTES_PER_TURN_MAX`.
-    fn next_slice(&self, call: &mut ProduceCall) -> Slice {
-        let mut slice = Slice::default();
-        let mut bytes = 0;
-        loop {
-            let Some(next) = call.unread.partitions.as_slice().first() else {
-                let Some(topic) = call.unread.topics.next() else {
-                    return slice;
-                };
-                call.topics.push((topic.name, topic.topic_id));
-                call.unread.partitions = topic.partition_data.into_iter();
-                continue;
-            };
-            // Partitions without records take time as well.
-            let more = PART_BYTES + next.records.as_ref().map_or(0, Bytes::len);
-            if bytes > 0 && bytes + more > PRODUCE_BYTES_PER_TURN_MAX.as_usize() {
-                break;
-            }
-            bytes += more;
-            if let Some(partition) = call.unread.partitions.next() {
-                self.add_batch(call, partition, &mut slice);
-            }
-        }
-        slice
-    }
-
-    fn add_batch(
-        &self,
-        call: &mut ProduceCall,
-        partition: PartitionProduceData,
-        slice: &mut Slice,
-    ) {
-        let topic = call.topics.len() - 1;
-        let (name, id) = &call.topics[topic];
-        let checked = self.find_topic(name, *id).and_then(|found| {
-            let place = self.check_part(found, partition.index, call.unread.acks)?;
-            let transaction = call.unread.transaction.as_ref();
-            let batch = check_batch(partition.records, call.context, transaction.is_some())?;
-            let configs = &self.metadata.topic_configs;
-            let conversion = configs.conversion(found, batch.codec);
-            let transaction = transaction.filter(|_| batch.header.is_transactional());
-            let unverified = transaction.map(|id| {
-                Box::new(TransactionOf {
-                    id: id.clone(),
-                    place: (found.name.clone(), partition.index),
-                    joins: call.context.to.version > ABORTABLE_SINCE,
-                    verification: Verification::Needed,
-                })
-            });
-            let part = ProducePart {
-                place: PartIndex(call.parts.len() as u32),
-                stream: place.stream,
-                batch,
-                unverified,
-            };
-            Ok((place.shard, part, conversion))
-        });
-        let mut part = Part {
-            topic,
-            index: partition.index,
-            converted_bytes: 0,
-            outcome: None,
-        };
-        match checked {
-            Ok((owner, part, conversion)) => {
-                let conversion = conversion.map(|conversion| (part.place, conversion));
-                slice.conversions.extend(conversion);
-                batches_for(&mut slice.by_owner, owner).push(part);
-            }
-            Err(error) => part.outcome = Some(Err(error)),
-        }
-        call.parts.push(part);
     }
 
     /// Handles the append results that an owning shard returns.
@@ -283,10 +196,10 @@ impl Shard {
             .request_memory
             .release(call.context.bytes);
         if call.context.slot.is_none() {
-            return self.complete_acks_zero(call);
+            return call.complete_acks_zero(&mut self.clients);
         }
         if call.parts.iter().any(Part::is_led_elsewhere) {
-            return self.reply_with_leader_hints(call);
+            return self.respond(call.context, &call.response_with_leader_hints(&self.view()));
         }
         let mut parts = &call.parts[..];
         let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
@@ -302,74 +215,166 @@ impl Shard {
         let frame = produce_reply::encode(call.context.to, topics);
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
+}
 
-    /// Sends a Produce response with leader hints (KIP-951). This is rare, so it uses the slower
+fn send_to_owners(
+    turn: &mut Turn,
+    token: Token,
+    from: ConnectionId,
+    by_owner: PartsByShard,
+    wait: AckWait,
+) {
+    for (shard, parts) in by_owner {
+        let message = Message::Produce {
+            token,
+            connection: Some(from),
+            parts,
+            wait,
+        };
+        turn.send(shard, message);
+    }
+}
+
+/// Frees the reply slot of an acks=0 request, which still counts as in flight.
+fn expect_no_reply(clients: &mut Clients, context: &mut RequestContext) {
+    let Some(slot) = context.slot.take() else {
+        return;
+    };
+    if let Some(connection) = clients.connections.get_mut(context.connection) {
+        connection.slots.fill(slot, Vec::new());
+        connection.unacknowledged += 1;
+    }
+}
+
+fn check_part(
+    metadata: &MetadataCopy,
+    topic: &Topic,
+    index: i32,
+    acks: i16,
+) -> Result<PartitionLocation, ApiError> {
+    if !(-1..=1).contains(&acks) {
+        let message = format!("invalid acks {acks}: it can be -1 (all), 1 (leader) or 0 (none)");
+        return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
+    }
+    let place = metadata.led_partition(topic, index)?;
+    if topic.is_internal() {
+        let message = format!("Cannot append to internal topic {}", topic.name);
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
+    }
+    if metadata.is_leaderless(place.shard) {
+        let message = "the disk of this partition has failed; it has no leader until the \
+                           broker is restarted";
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, message));
+    }
+    Ok(place)
+}
+
+impl ProduceCall {
+    /// Builds a Produce response with leader hints (KIP-951). This is rare, so it uses the slower
     /// `kafka-protocol` encoder.
-    fn reply_with_leader_hints(&mut self, call: &ProduceCall) {
-        let topics = call.topics.iter().enumerate().map(|(topic, (name, id))| {
-            let of_topic = call.parts.iter().filter(|part| part.topic == topic);
+    fn response_with_leader_hints(&self, view: &BrokerView<'_>) -> ProduceResponse {
+        let topics = self.topics.iter().enumerate().map(|(topic, (name, id))| {
+            let of_topic = self.parts.iter().filter(|part| part.topic == topic);
             TopicProduceResponse::default()
                 .with_name(name.clone())
                 .with_topic_id(*id)
                 .with_partition_responses(of_topic.map(partition_response).collect())
         });
         let mut response = ProduceResponse::default().with_responses(topics.collect());
-        self.add_produce_leader_hints(call.context.connection, &mut response);
-        let frame = reply::encode(call.context.to, &response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        add_produce_leader_hints(view, self.context.connection, &mut response);
+        response
     }
 
-    /// Frees the reply slot of an acks=0 request, which still counts as in flight.
-    fn expect_no_reply(&mut self, context: &mut RequestContext) {
-        let Some(slot) = context.slot.take() else {
-            return;
-        };
-        if let Some(connection) = self.clients.connections.get_mut(context.connection) {
-            connection.slots.fill(slot, Vec::new());
-            connection.unacknowledged += 1;
+    /// Validates the next batches: at least one, and otherwise up to `PRODUCE_BYTES_PER_TURN_MAX`.
+    fn next_slice(&mut self, metadata: &MetadataCopy) -> Slice {
+        let mut slice = Slice::default();
+        let mut bytes = 0;
+        loop {
+            let Some(next) = self.unread.partitions.as_slice().first() else {
+                let Some(topic) = self.unread.topics.next() else {
+                    return slice;
+                };
+                self.topics.push((topic.name, topic.topic_id));
+                self.unread.partitions = topic.partition_data.into_iter();
+                continue;
+            };
+            // Partitions without records take time as well.
+            let more = PART_BYTES + next.records.as_ref().map_or(0, Bytes::len);
+            if bytes > 0 && bytes + more > PRODUCE_BYTES_PER_TURN_MAX.as_usize() {
+                break;
+            }
+            bytes += more;
+            if let Some(partition) = self.unread.partitions.next() {
+                self.add_batch(metadata, partition, &mut slice);
+            }
         }
+        slice
+    }
+
+    fn add_batch(
+        &mut self,
+        metadata: &MetadataCopy,
+        partition: PartitionProduceData,
+        slice: &mut Slice,
+    ) {
+        let topic = self.topics.len() - 1;
+        let (name, id) = &self.topics[topic];
+        let checked = metadata.find_topic(name, *id).and_then(|found| {
+            let place = check_part(metadata, found, partition.index, self.unread.acks)?;
+            let transaction = self.unread.transaction.as_ref();
+            let batch = check_batch(partition.records, self.context, transaction.is_some())?;
+            let configs = &metadata.topic_configs;
+            let conversion = configs.conversion(found, batch.codec);
+            let transaction = transaction.filter(|_| batch.header.is_transactional());
+            let unverified = transaction.map(|id| {
+                Box::new(TransactionOf {
+                    id: id.clone(),
+                    place: (found.name.clone(), partition.index),
+                    joins: self.context.to.version > ABORTABLE_SINCE,
+                    verification: Verification::Needed,
+                })
+            });
+            let part = ProducePart {
+                place: PartIndex(self.parts.len() as u32),
+                stream: place.stream,
+                batch,
+                unverified,
+            };
+            Ok((place.shard, part, conversion))
+        });
+        let mut part = Part {
+            topic,
+            index: partition.index,
+            converted_bytes: 0,
+            outcome: None,
+        };
+        match checked {
+            Ok((owner, part, conversion)) => {
+                let conversion = conversion.map(|conversion| (part.place, conversion));
+                slice.conversions.extend(conversion);
+                batches_for(&mut slice.by_owner, owner).push(part);
+            }
+            Err(error) => part.outcome = Some(Err(error)),
+        }
+        self.parts.push(part);
     }
 
     /// Completes an acks=0 request. As in Kafka, an error closes the connection, because there is
     /// no reply to report it.
-    fn complete_acks_zero(&mut self, call: &ProduceCall) {
-        let id = call.context.connection;
-        if let Some(connection) = self.clients.connections.get_mut(id) {
+    fn complete_acks_zero(&self, clients: &mut Clients) {
+        let id = self.context.connection;
+        if let Some(connection) = clients.connections.get_mut(id) {
             connection.unacknowledged -= 1;
         }
-        let error = call.parts.iter().find_map(|part| match &part.outcome {
+        let error = self.parts.iter().find_map(|part| match &part.outcome {
             Some(Err(error)) => Some(error.code),
             Some(Ok(_)) | None => None,
         });
         if let Some(code) = error {
             let why = format!("a Produce request with acks=0 failed with {code}");
-            self.clients.connections.refuse(id, &why, false);
+            clients.connections.refuse(id, &why, false);
         }
-        self.clients.connections.touch(id);
-    }
-
-    fn check_part(
-        &self,
-        topic: &Topic,
-        index: i32,
-        acks: i16,
-    ) -> Result<PartitionLocation, ApiError> {
-        if !(-1..=1).contains(&acks) {
-            let message =
-                format!("invalid acks {acks}: it can be -1 (all), 1 (leader) or 0 (none)");
-            return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
-        }
-        let place = self.led_partition(topic, index)?;
-        if topic.is_internal() {
-            let message = format!("Cannot append to internal topic {}", topic.name);
-            return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
-        }
-        if self.metadata.is_leaderless(place.shard) {
-            let message = "the disk of this partition has failed; it has no leader until the \
-                           broker is restarted";
-            return Err(ApiError::new(ErrorCode::KafkaStorageError, message));
-        }
-        Ok(place)
+        clients.connections.touch(id);
     }
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
+use crate::metadata::MetadataCopy;
 use thalweg_base::Span;
 use thalweg_cluster::Uuid;
 use thalweg_log::Offset;
@@ -39,23 +40,26 @@ impl Shard {
                 let index = partition.partition_index;
                 let query = PartitionQuery::DeleteRecords { before };
                 let found = self
+                    .metadata
                     .partition_query(&topic.name, index, Ok(query))
-                    .and_then(|found| self.check_deletion_policy(&topic.name).map(|()| found));
+                    .and_then(|found| {
+                        check_deletion_policy(&self.metadata, &topic.name).map(|()| found)
+                    });
                 call.part(index, found);
             }
         }
         self.query(call);
     }
+}
 
-    /// Rejects the deletion if the topic has only `cleanup.policy=compact`, as Kafka does.
-    fn check_deletion_policy(&self, name: &TopicName) -> Result<(), ApiError> {
-        let topic = self.find_topic(name, Uuid::nil())?;
-        let cleanup = self.metadata.topic_configs.of(topic).cleanup;
-        if cleanup.compact && !cleanup.delete {
-            return Err(ApiError::code_only(ErrorCode::PolicyViolation));
-        }
-        Ok(())
+/// Rejects the deletion if the topic has only `cleanup.policy=compact`, as Kafka does.
+fn check_deletion_policy(metadata: &MetadataCopy, name: &TopicName) -> Result<(), ApiError> {
+    let topic = metadata.find_topic(name, Uuid::nil())?;
+    let cleanup = metadata.topic_configs.of(topic).cleanup;
+    if cleanup.compact && !cleanup.delete {
+        return Err(ApiError::code_only(ErrorCode::PolicyViolation));
     }
+    Ok(())
 }
 
 pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::machine::Shard;
 use crate::message::{PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext};
+use crate::view::BrokerView;
 use thalweg_base::limits::QUERIED_PARTITIONS_MAX;
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_cluster::{Metadata, PartitionLocation, Topic};
@@ -14,7 +15,7 @@ use thalweg_wire::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use thalweg_wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::{QueryCall, QueryKind};
 
@@ -44,7 +45,7 @@ impl Shard {
             call.topic(name.clone());
             for index in partitions {
                 let query = PartitionQuery::Facts;
-                let part = match self.local_replica(&name, index) {
+                let part = match local_replica(&self.view(), &name, index) {
                     Some(found) => {
                         let (place, stream) = (PartIndex(0), found.stream);
                         let part = QueryPart {
@@ -54,26 +55,12 @@ impl Shard {
                         };
                         Ok((found.shard, part))
                     }
-                    None => self.partition_query(&name, index, Ok(query)),
+                    None => self.metadata.partition_query(&name, index, Ok(query)),
                 };
                 call.part(index, part);
             }
         }
         self.query(call);
-    }
-
-    /// Finds a partition of a cluster that has a replica on this node, whichever node leads it.
-    fn local_replica(&self, name: &TopicName, index: i32) -> Option<PartitionLocation> {
-        let metadata = self.metadata.known().filter(|_| self.nodes.is_some())?;
-        let place = metadata.partition(name, u32::try_from(index).ok()?)?;
-        self.has_replica(place).then_some(place)
-    }
-
-    /// Returns true for a local replica without a leader. The response has its log end offset, so
-    /// that an operator sees what an unclean election would keep.
-    fn is_leaderless_replica(&self, name: &TopicName, index: i32) -> bool {
-        let found = self.metadata.known().zip(self.local_replica(name, index));
-        found.is_some_and(|(metadata, place)| metadata.leader_of(place).is_none())
     }
 
     /// Starts queued DescribeLogDirs requests for all partitions, as far as memory allows.
@@ -103,7 +90,9 @@ impl Shard {
             let mut partition = DescribeLogDirsPartition::default()
                 .with_partition_index(index)
                 .with_partition_size(facts.bytes.0 as i64);
-            if version >= TAGS_SINCE && self.is_leaderless_replica(&call.topics[topic], index) {
+            if version >= TAGS_SINCE
+                && is_leaderless_replica(&self.view(), &call.topics[topic], index)
+            {
                 let end = facts.end.0.to_be_bytes().to_vec();
                 let tags = &mut partition.unknown_tagged_fields;
                 tags.insert(LOG_END_OFFSET, end.into());
@@ -113,8 +102,7 @@ impl Shard {
         }
         let results = dirs.into_iter().map(|dir| dir.into_result(version));
         let response = DescribeLogDirsResponse::default().with_results(results.collect());
-        let frame = reply::encode(call.context.to, &response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        self.respond(call.context, &response);
     }
 
     /// Returns the node's log directories, ordered by the first shard in each.
@@ -142,6 +130,20 @@ impl Shard {
         }
         dirs
     }
+}
+
+/// Finds a partition of a cluster that has a replica on this node, whichever node leads it.
+fn local_replica(view: &BrokerView<'_>, name: &TopicName, index: i32) -> Option<PartitionLocation> {
+    let metadata = view.cluster()?;
+    let place = metadata.partition(name, u32::try_from(index).ok()?)?;
+    view.metadata.has_replica(place).then_some(place)
+}
+
+/// Returns true for a local replica without a leader. The response has its log end offset, so
+/// that an operator sees what an unclean election would keep.
+fn is_leaderless_replica(view: &BrokerView<'_>, name: &TopicName, index: i32) -> bool {
+    let found = view.metadata.known().zip(local_replica(view, name, index));
+    found.is_some_and(|(metadata, place)| metadata.leader_of(place).is_none())
 }
 
 /// One of the directories of `log.dirs`.

@@ -45,7 +45,8 @@ impl Shard {
                     checked.clone()
                 };
                 let found = found.and_then(|()| {
-                    self.partition_query(&topic.name, index, Ok(PartitionQuery::Producers))
+                    self.metadata
+                        .partition_query(&topic.name, index, Ok(PartitionQuery::Producers))
                 });
                 call.part(index, found);
             }

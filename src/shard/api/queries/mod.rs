@@ -18,6 +18,7 @@ use crate::machine::Shard;
 use crate::message::{
     Message, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext, ShardQuery,
 };
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::{ShardId, Ticks};
 use thalweg_log::LogError;
@@ -165,35 +166,6 @@ impl QueryCall {
 }
 
 impl Shard {
-    /// Resolves a partition that this node leads to its owning shard and query. A lookup error
-    /// takes precedence over an error in `query`.
-    pub(super) fn partition_query(
-        &self,
-        name: &TopicName,
-        index: i32,
-        query: Result<PartitionQuery, ApiError>,
-    ) -> Result<(ShardId, QueryPart), ApiError> {
-        self.replica_query(name, index, query, false)
-    }
-
-    /// Like `partition_query`, but `any_replica` also allows partitions that this node follows.
-    fn replica_query(
-        &self,
-        name: &TopicName,
-        index: i32,
-        query: Result<PartitionQuery, ApiError>,
-        any_replica: bool,
-    ) -> Result<(ShardId, QueryPart), ApiError> {
-        let topic = self.find_topic(name, thalweg_cluster::Uuid::nil())?;
-        let place = self.served_partition(topic, index, any_replica)?;
-        let part = QueryPart {
-            place: PartIndex(0),
-            stream: place.stream,
-            query: query?,
-        };
-        Ok((place.shard, part))
-    }
-
     pub(super) fn query(&mut self, mut call: QueryCall) {
         let by_owner = std::mem::take(&mut call.by_owner);
         call.missing = by_owner.len();
@@ -260,5 +232,36 @@ impl Shard {
             QueryKind::Producers => self.reply_to_query(call, describe_producers::encode),
             QueryKind::LogDirs => self.reply_to_describe_log_dirs(call),
         }
+    }
+}
+
+impl MetadataCopy {
+    /// Resolves a partition that this node leads to its owning shard and query. A lookup error
+    /// takes precedence over an error in `query`.
+    pub(super) fn partition_query(
+        &self,
+        name: &TopicName,
+        index: i32,
+        query: Result<PartitionQuery, ApiError>,
+    ) -> Result<(ShardId, QueryPart), ApiError> {
+        self.replica_query(name, index, query, false)
+    }
+
+    /// Like `partition_query`, but `any_replica` also allows partitions that this node follows.
+    fn replica_query(
+        &self,
+        name: &TopicName,
+        index: i32,
+        query: Result<PartitionQuery, ApiError>,
+        any_replica: bool,
+    ) -> Result<(ShardId, QueryPart), ApiError> {
+        let topic = self.find_topic(name, thalweg_cluster::Uuid::nil())?;
+        let place = self.served_partition(topic, index, any_replica)?;
+        let part = QueryPart {
+            place: PartIndex(0),
+            stream: place.stream,
+            query: query?,
+        };
+        Ok((place.shard, part))
     }
 }

@@ -85,8 +85,12 @@ impl Shard {
                 Some(QueryItem::Repeated) => {}
                 Some(QueryItem::Refused(index, error)) => call.part(index, Err(error)),
                 Some(QueryItem::Partition(index, query)) => {
-                    let found =
-                        self.replica_query(call.last_topic(), index, query, call.any_replica);
+                    let found = self.metadata.replica_query(
+                        call.last_topic(),
+                        index,
+                        query,
+                        call.any_replica,
+                    );
                     call.part(index, found);
                 }
                 None => return self.on_query_resolved(long),

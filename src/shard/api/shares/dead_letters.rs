@@ -117,9 +117,9 @@ impl Shard {
         let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         let command = Command::CreateTopic {
             name: name.to_owned(),
-            id: self.new_topic_id(),
+            id: self.turn.new_topic_id(),
             partitions: self.config.defaults.partitions,
-            placement: self.default_placement(false),
+            placement: self.view().default_placement(false),
             configs: configs.into_iter().map(owned).collect(),
         };
         self.propose_placed(vec![command], Call::Detached);

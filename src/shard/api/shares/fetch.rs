@@ -276,7 +276,7 @@ impl Shard {
             if let Some(client) = self.clients.connections.get_mut(context.connection) {
                 client.waiting_fetches.push(token);
             }
-            self.set_fetch_timer(token, call.deadline);
+            self.turn.set_fetch_timer(token, call.deadline);
         }
         self.requests.calls.open(token, Call::Share(Box::new(call)));
         self.query_share_owners(token);
@@ -312,8 +312,8 @@ impl Shard {
             Ok(acks) => (acks.unwrap_or_default(), None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let topic = self.find_topic("", id.0);
-        let found = topic.and_then(|topic| self.led_partition(topic, id.1));
+        let topic = self.metadata.find_topic("", id.0);
+        let found = topic.and_then(|topic| self.metadata.led_partition(topic, id.1));
         let (home, fetch_error) = match found {
             Ok(place) => {
                 let epoch = self.metadata.epoch_of(place);
@@ -427,7 +427,7 @@ impl Shard {
         match self.requests.calls.get_mut(token) {
             Some(Call::Share(call)) if call.deadline > self.turn.now.ticks => {
                 let deadline = call.deadline;
-                self.set_fetch_timer(token, deadline);
+                self.turn.set_fetch_timer(token, deadline);
             }
             _ => self.try_complete_share_call(token),
         }
@@ -459,7 +459,7 @@ impl Shard {
             self.turn.send(*owner, Message::Share(message));
         }
         let client = call.context.connection;
-        self.forget_waiting(client, token);
+        self.clients.forget_waiting(client, token);
         if self.clients.connections.get(client).is_none() {
             // The client disconnected, so release the records just acquired.
             let partitions = call.parts.iter().map(|part| part.id);

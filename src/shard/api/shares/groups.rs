@@ -143,12 +143,12 @@ impl Shard {
         let mut offsets = Vec::new();
         let mut results = Vec::new();
         for topic in request.topics {
-            let found = self.find_topic(&topic.topic_name, Uuid::nil());
+            let found = self.metadata.find_topic(&topic.topic_name, Uuid::nil());
             let id = found.as_ref().map_or(Uuid::nil(), |found| found.id);
             let parts = topic.partitions.into_iter().map(|part| {
                 let (index, start) = (part.partition_index, part.start_offset);
                 let there = found.clone();
-                match there.and_then(|found| self.find_partition(found, index)) {
+                match there.and_then(|found| self.metadata.find_partition(found, index)) {
                     Ok(_) => {
                         offsets.push(((id, index), start));
                         (index, None)
@@ -169,7 +169,7 @@ impl Shard {
         request: DeleteShareGroupOffsetsRequest,
     ) {
         let topics = request.topics.into_iter().map(|topic| {
-            let found = self.find_topic(&topic.topic_name, Uuid::nil());
+            let found = self.metadata.find_topic(&topic.topic_name, Uuid::nil());
             (topic.topic_name, found.map(|found| found.id))
         });
         let topics: Vec<_> = topics.collect();

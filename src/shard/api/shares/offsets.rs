@@ -110,7 +110,7 @@ impl Shard {
             return topics.collect();
         };
         let topics = wanted.into_iter().map(|wanted| {
-            let found = self.find_topic(&wanted.topic_name, Uuid::nil());
+            let found = self.metadata.find_topic(&wanted.topic_name, Uuid::nil());
             let id = found.map_or(Uuid::nil(), |found| found.id);
             let parts = wanted.partitions.into_iter().map(|index| part(id, index));
             topic(wanted.topic_name, id, parts.collect())

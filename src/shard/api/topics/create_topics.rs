@@ -7,16 +7,16 @@ use crate::api::fields::{Named, dedup_by_name, text_of};
 use crate::config::awaited::Awaited;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
-use thalweg_admin::InForce;
+use crate::view::BrokerView;
 use thalweg_admin::creation::creation;
 use thalweg_admin::description::describe_topic;
 use thalweg_base::Quoted;
 use thalweg_base::limits::CREATED_TOPICS_MAX;
-use thalweg_cluster::{Change, ChangeKind, Command, Metadata, Refusal, Topic};
+use thalweg_cluster::{Change, ChangeKind, Command, Metadata, Refusal};
 use thalweg_wire::messages::create_topics_request::CreatableTopic;
 use thalweg_wire::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use thalweg_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The first version whose response has partition count, replication factor and configs.
 const DETAILS_SINCE: i16 = 5;
@@ -24,7 +24,7 @@ const DETAILS_SINCE: i16 = 5;
 /// A CreateTopics that waits for the controller.
 #[derive(Debug)]
 pub struct CreateTopicsCall {
-    context: RequestContext,
+    pub context: RequestContext,
     results: Vec<CreatableTopicResult>,
     /// The index of the result that each proposed command belongs to.
     proposed: Vec<usize>,
@@ -64,7 +64,7 @@ impl Shard {
                 .with_error_message(None);
             match decided {
                 Ok((_, kind)) if request.validate_only => {
-                    self.describe_created(&mut result, &kind, context.to.version);
+                    describe_created(&self.view(), &mut result, &kind, context.to.version);
                 }
                 Ok((command, _)) => {
                     call.proposed.push(call.results.len());
@@ -75,28 +75,9 @@ impl Shard {
             call.results.push(result);
         }
         if commands.is_empty() {
-            return self.reply_to_create_topics(call);
+            return self.respond(context, &call.finish(&self.view(), &[]));
         }
         self.propose_placed(commands, Call::CreateTopics(Box::new(call)));
-    }
-
-    /// Responds to CreateTopics once the controller has decided and all shards have applied it.
-    pub(crate) fn topics_created(&mut self, mut call: CreateTopicsCall, outcomes: &[Outcome]) {
-        let version = call.context.to.version;
-        for (place, outcome) in call.proposed.iter().zip(outcomes) {
-            let result = &mut call.results[*place];
-            match outcome {
-                Ok(change) => self.describe_created(result, &change.kind, version),
-                Err(refusal) => set_error(result, refusal.into()),
-            }
-        }
-        self.reply_to_create_topics(call);
-    }
-
-    fn reply_to_create_topics(&mut self, call: CreateTopicsCall) {
-        let response = CreateTopicsResponse::default().with_topics(call.results);
-        let frame = reply::encode(call.context.to, &response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
 
     /// Builds the command that creates the topic, and predicts its outcome from this shard's
@@ -105,84 +86,72 @@ impl Shard {
         &mut self,
         topic: &CreatableTopic,
     ) -> Result<(Command, ChangeKind), ApiError> {
-        let id = self.new_topic_id();
-        let message = "this broker is starting and has no metadata yet; try again";
-        let not_ready = ApiError::new(ErrorCode::CoordinatorLoadInProgress, message);
-        let metadata = self.metadata.known().ok_or(not_ready)?;
+        let id = self.turn.new_topic_id();
+        let metadata = self.metadata.loaded()?;
         // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
         let named = metadata.check_new_name(&topic.name);
         named.map_err(|refusal| ApiError::from(&refusal))?;
-        let command = creation(topic, id, self.config.site(), self.placement_context());
+        let command = creation(
+            topic,
+            id,
+            self.config.site(),
+            self.view().placement_context(),
+        );
         let command = command.map_err(|error| ApiError::from(&error))?;
-        let change = self.dry_run(metadata, &command);
-        let change = change.map_err(|refusal| self.explain_refusal(&refusal))?;
+        let change = dry_run(&self.view(), metadata, &command);
+        let change = change.map_err(|refusal| explain_refusal(&self.view(), &refusal))?;
         Ok((command, change.kind))
     }
+}
 
-    /// Predicts a command's outcome, assuming that the replica sets it needs are created first.
-    pub(super) fn dry_run(
-        &self,
-        metadata: &Metadata,
-        command: &Command,
-    ) -> Result<Change, Refusal> {
-        let Some(sets) = self.missing_sets(command) else {
-            let decided = metadata.decide(command);
-            // If no replica set can be created for lack of nodes, report that cause.
-            let has_no_set = matches!(decided, Err(Refusal::UnknownShard { shard: None }));
-            let why = self.sets_of(command).filter(|_| has_no_set);
-            let why = why.and_then(|sets| metadata.decide(&sets).err());
-            let why = why.filter(|why| matches!(why, Refusal::TooFewNodes { .. }));
-            return why.map_or(decided, Err);
-        };
-        let mut ahead = metadata.clone();
-        ahead.apply(&sets)?;
-        ahead.decide(command)
-    }
+/// Predicts a command's outcome, assuming that the replica sets it needs are created first.
+pub(super) fn dry_run(
+    view: &BrokerView<'_>,
+    metadata: &Metadata,
+    command: &Command,
+) -> Result<Change, Refusal> {
+    let Some(sets) = view.missing_sets(command) else {
+        let decided = metadata.decide(command);
+        // If no replica set can be created for lack of nodes, report that cause.
+        let has_no_set = matches!(decided, Err(Refusal::UnknownShard { shard: None }));
+        let why = view.sets_of(command).filter(|_| has_no_set);
+        let why = why.and_then(|sets| metadata.decide(&sets).err());
+        let why = why.filter(|why| matches!(why, Refusal::TooFewNodes { .. }));
+        return why.map_or(decided, Err);
+    };
+    let mut ahead = metadata.clone();
+    ahead.apply(&sets)?;
+    ahead.decide(command)
+}
 
-    /// Converts a refusal to an API error. If nodes are too few, names those that never registered.
-    fn explain_refusal(&self, refusal: &Refusal) -> ApiError {
-        let never_seen = self.never_seen();
-        match refusal {
-            Refusal::TooFewNodes { found, live } if !never_seen.is_empty() => {
-                let missing = Awaited::list(&never_seen);
-                let message = format!(
-                    "{found} replicas need as many nodes, and there are {live}: start {missing}, \
+/// Converts a refusal to an API error. If nodes are too few, names those that never registered.
+fn explain_refusal(view: &BrokerView<'_>, refusal: &Refusal) -> ApiError {
+    let never_seen = view.never_seen();
+    match refusal {
+        Refusal::TooFewNodes { found, live } if !never_seen.is_empty() => {
+            let missing = Awaited::list(&never_seen);
+            let message = format!(
+                "{found} replicas need as many nodes, and there are {live}: start {missing}, \
                      or ask for fewer replicas"
-                );
-                ApiError::new(ErrorCode::InvalidReplicationFactor, message)
-            }
-            _ => refusal.into(),
+            );
+            ApiError::new(ErrorCode::InvalidReplicationFactor, message)
         }
+        _ => refusal.into(),
     }
+}
 
-    fn describe_created(
-        &self,
-        result: &mut CreatableTopicResult,
-        created: &ChangeKind,
-        version: i16,
-    ) {
-        match created {
-            ChangeKind::Topic { topic, .. } => {
-                let cluster = self.metadata.known().filter(|_| self.nodes.is_some());
-                let set = topic.partition(0).and_then(|place| place.set);
-                let set = cluster.and_then(|metadata| metadata.set(set?));
-                let replicas = set.map_or(1, |set| set.nodes.len() as i16);
-                let broker = self.metadata.broker_config(&self.config);
-                describe_created(result, (topic, replicas), broker, version)
-            }
-            ChangeKind::Moved { .. }
-            | ChangeKind::BrokerConfig { .. }
-            | ChangeKind::GroupConfig { .. }
-            | ChangeKind::ClusterNamed { .. }
-            | ChangeKind::NodeRegistered { .. }
-            | ChangeKind::LeadersElected { .. }
-            | ChangeKind::ProducerIds { .. }
-            | ChangeKind::RetentionClock { .. }
-            | ChangeKind::QuorumMoved
-            | ChangeKind::Membership(_) => {
-                unreachable!("expected a topic creation: {created:?}")
+impl CreateTopicsCall {
+    /// Builds the response, given the outcomes of the proposed commands.
+    pub fn finish(mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> CreateTopicsResponse {
+        let version = self.context.to.version;
+        for (place, outcome) in self.proposed.iter().zip(outcomes) {
+            let result = &mut self.results[*place];
+            match outcome {
+                Ok(change) => describe_created(view, result, &change.kind, version),
+                Err(refusal) => set_error(result, refusal.into()),
             }
         }
+        CreateTopicsResponse::default().with_topics(self.results)
     }
 }
 
@@ -195,17 +164,24 @@ fn set_error(result: &mut CreatableTopicResult, error: ApiError) {
 }
 
 fn describe_created(
+    view: &BrokerView<'_>,
     result: &mut CreatableTopicResult,
-    (created, replicas): (&Topic, i16),
-    broker: InForce<'_>,
+    change: &ChangeKind,
     version: i16,
 ) {
+    let ChangeKind::Topic { topic: created, .. } = change else {
+        unreachable!("expected a topic creation: {change:?}")
+    };
     result.topic_id = created.id;
     if version < DETAILS_SINCE {
         return;
     }
     result.num_partitions = created.partition_count() as i32;
-    result.replication_factor = replicas;
+    let set = view
+        .cluster()
+        .and_then(|it| it.set(created.partition(0)?.set?));
+    result.replication_factor = set.map_or(1, |set| set.nodes.len() as i16);
+    let broker = view.metadata.broker_config(view.config);
     let configs = describe_topic(&created.overrides, broker, None).map(|one| {
         CreatableTopicConfigs::default()
             .with_name(text_of(one.name))

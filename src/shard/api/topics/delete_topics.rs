@@ -5,12 +5,13 @@ use crate::api::error::ApiError;
 use crate::api::fields::{Named, dedup_by_name};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::view::BrokerView;
 use thalweg_base::Quoted;
 use thalweg_cluster::{Command, Uuid};
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
 use thalweg_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The first version whose request has `topics` instead of `topic_names`.
 const IDS_SINCE: i16 = 6;
@@ -18,7 +19,7 @@ const IDS_SINCE: i16 = 6;
 /// A DeleteTopics that waits for the controller.
 #[derive(Debug)]
 pub struct DeleteTopicsCall {
-    context: RequestContext,
+    pub context: RequestContext,
     results: Vec<DeletableTopicResult>,
     proposed: Vec<usize>,
 }
@@ -44,7 +45,7 @@ impl Shard {
         for named in dedup_by_name(topics, name_or_id) {
             let (topic, deletion) = match named {
                 Named::Once(topic) => {
-                    let deletion = self.check_topic_deletion(&topic);
+                    let deletion = check_topic_deletion(&self.view(), &topic);
                     (topic, deletion)
                 }
                 Named::Repeatedly(topic) => {
@@ -70,49 +71,45 @@ impl Shard {
             call.results.push(result);
         }
         if commands.is_empty() {
-            return self.reply_to_delete_topics(call);
+            return self.respond(context, &call.finish(&[]));
         }
         self.propose(commands, Call::DeleteTopics(Box::new(call)));
     }
+}
 
-    /// Responds to DeleteTopics once the controller has decided and all shards have applied it.
-    pub(crate) fn topics_deleted(&mut self, mut call: DeleteTopicsCall, outcomes: &[Outcome]) {
-        for (index, outcome) in call.proposed.iter().zip(outcomes) {
-            if let Err(refusal) = outcome {
-                set_error(&mut call.results[*index], refusal.into());
-            }
-        }
-        self.reply_to_delete_topics(call);
+fn check_topic_deletion(
+    view: &BrokerView<'_>,
+    topic: &DeleteTopicState,
+) -> Result<(TopicName, Uuid), ApiError> {
+    if !view.config.defaults.delete_topics {
+        let message = "delete.topic.enable is false on this broker";
+        return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
     }
-
-    fn reply_to_delete_topics(&mut self, call: DeleteTopicsCall) {
-        let response = DeleteTopicsResponse::default().with_responses(call.results);
-        let frame = reply::encode(call.context.to, &response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
-    }
-
-    fn check_topic_deletion(
-        &self,
-        topic: &DeleteTopicState,
-    ) -> Result<(TopicName, Uuid), ApiError> {
-        if !self.config.defaults.delete_topics {
-            let message = "delete.topic.enable is false on this broker";
-            return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
-        }
-        let found = match (&topic.name, topic.topic_id.is_nil()) {
-            (Some(name), true) => self.topic_named(name)?,
-            (None, false) => self.find_topic("", topic.topic_id)?,
-            (Some(_), false) | (None, true) => {
-                let message = "give each topic either a name or an id";
-                return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-            }
-        };
-        if found.is_internal() {
-            let message = format!("{} is an internal topic and cannot be deleted", found.name);
+    let found = match (&topic.name, topic.topic_id.is_nil()) {
+        (Some(name), true) => view.metadata.topic_named(name)?,
+        (None, false) => view.metadata.find_topic("", topic.topic_id)?,
+        (Some(_), false) | (None, true) => {
+            let message = "give each topic either a name or an id";
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
-        let name = TopicName(StrBytes::from_string(found.name.to_string()));
-        Ok((name, found.id))
+    };
+    if found.is_internal() {
+        let message = format!("{} is an internal topic and cannot be deleted", found.name);
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    }
+    let name = TopicName(StrBytes::from_string(found.name.to_string()));
+    Ok((name, found.id))
+}
+
+impl DeleteTopicsCall {
+    /// Builds the response, given the outcomes of the proposed commands.
+    pub fn finish(mut self, outcomes: &[Outcome]) -> DeleteTopicsResponse {
+        for (index, outcome) in self.proposed.iter().zip(outcomes) {
+            if let Err(refusal) = outcome {
+                set_error(&mut self.results[*index], refusal.into());
+            }
+        }
+        DeleteTopicsResponse::default().with_responses(self.results)
     }
 }
 

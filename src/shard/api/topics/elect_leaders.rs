@@ -9,12 +9,13 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::view::BrokerView;
 use thalweg_cluster::{
     Command, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION, ReplicaSet, Topic, Uuid,
 };
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The `election_type` of a preferred leader election.
 const PREFERRED: i8 = 0;
@@ -25,7 +26,7 @@ const ERROR_SINCE: i16 = 1;
 /// An ElectLeaders that waits for the controller.
 #[derive(Debug)]
 pub struct ElectLeadersCall {
-    context: RequestContext,
+    pub context: RequestContext,
     kind: i8,
     /// The response so far. Partitions with a pending election have no error yet.
     response: ElectLeadersResponse,
@@ -43,13 +44,13 @@ impl Shard {
                 .into_iter()
                 .map(|one| (one.topic, one.partitions))
                 .collect(),
-            None => self.all_to_elect(kind),
+            None => all_to_elect(&self.view(), kind),
         };
         let mut wanted = BTreeMap::<Uuid, Vec<PartitionLocation>>::new();
         let results = topics.into_iter().map(|(topic, partitions)| {
-            let found = self.topic_named(&topic);
+            let found = self.metadata.topic_named(&topic);
             let results = partitions.into_iter().map(|index| {
-                let checked = self.check_election(&found, index, kind);
+                let checked = check_election(&self.view(), &found, index, kind);
                 if let (Ok(topic), Ok(place)) = (&found, &checked) {
                     wanted.entry(topic.id).or_default().push(*place);
                 }
@@ -76,41 +77,98 @@ impl Shard {
             response,
         };
         if wanted.is_empty() {
-            return self.reply_to_elect_leaders(call);
+            return self.respond(context, &call.finish(&self.view(), &[]));
         }
         self.propose(commands(kind, wanted), Call::ElectLeaders(Box::new(call)));
     }
+}
 
-    /// Lists the partitions of a request that names none. Kafka reports every topic then, with only
-    /// the partitions that needed an election.
-    fn all_to_elect(&self, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
-        let Some(metadata) = self.metadata.known() else {
-            return Vec::new();
-        };
-        let is_unclean = kind == UNCLEAN && self.nodes.is_some();
-        let listed = |topic: &Arc<Topic>| {
-            let places = topic.partitions().take_while(|_| is_unclean);
-            let leaderless = places.filter(|place| metadata.leader_of(*place).is_none());
-            let name = TopicName(StrBytes::from_string(topic.name.to_string()));
-            (name, leaderless.map(|it| it.partition as i32).collect())
-        };
-        metadata.topics().map(listed).collect()
+/// Lists the partitions of a request that names none. Kafka reports every topic then, with only
+/// the partitions that needed an election.
+fn all_to_elect(view: &BrokerView<'_>, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
+    let Some(metadata) = view.metadata.known() else {
+        return Vec::new();
+    };
+    let is_unclean = kind == UNCLEAN && view.nodes.is_some();
+    let listed = |topic: &Arc<Topic>| {
+        let places = topic.partitions().take_while(|_| is_unclean);
+        let leaderless = places.filter(|place| metadata.leader_of(*place).is_none());
+        let name = TopicName(StrBytes::from_string(topic.name.to_string()));
+        (name, leaderless.map(|it| it.partition as i32).collect())
+    };
+    metadata.topics().map(listed).collect()
+}
+
+/// Returns why a partition has no leader after its unclean election, if it has none.
+fn unclean_failure(
+    view: &BrokerView<'_>,
+    topic: &Result<&Arc<Topic>, ApiError>,
+    index: i32,
+) -> Option<ApiError> {
+    match check_election(view, topic, index, UNCLEAN) {
+        Err(error) if error.code == ErrorCode::ElectionNotNeeded => None,
+        Err(error) => Some(error),
+        Ok(_) => {
+            let message = "the replicas have changed during the election: try again";
+            let code = ErrorCode::EligibleLeadersNotAvailable;
+            Some(ApiError::new(code, message))
+        }
     }
+}
 
-    /// Responds to ElectLeaders once the controller has decided. A rejected preferred election
-    /// means that the preferred replicas already lead or have left the ISR.
-    pub(crate) fn on_elect_leaders_decided(
-        &mut self,
-        mut call: ElectLeadersCall,
-        outcomes: &[Outcome],
-    ) {
+/// Returns the partition if an election is needed and possible, or else the error to report.
+fn check_election(
+    view: &BrokerView<'_>,
+    topic: &Result<&Arc<Topic>, ApiError>,
+    index: i32,
+    kind: i8,
+) -> Result<PartitionLocation, ApiError> {
+    if !matches!(kind, PREFERRED | UNCLEAN) {
+        let message = "unknown election type: preferred is 0, unclean is 1";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    }
+    let found = topic.clone();
+    let place = found.and_then(|topic| view.metadata.find_partition(topic, index))?;
+    let metadata = view.cluster();
+    if let Some(metadata) = metadata.filter(|_| kind == UNCLEAN) {
+        return check_unclean(metadata, place).map(|()| place);
+    }
+    if let Some(metadata) = metadata
+        && let Some(set) = place.set.and_then(|set| metadata.set(set))
+    {
+        return check_preferred(metadata, set).map(|()| place);
+    }
+    if metadata.is_some_and(|metadata| metadata.is_lost(place)) {
+        let message = "the only disk that had the partition was lost";
+        return Err(ApiError::new(
+            ErrorCode::EligibleLeadersNotAvailable,
+            message,
+        ));
+    }
+    if view.metadata.is_leaderless(place.shard) {
+        let code = match kind {
+            PREFERRED => ErrorCode::PreferredLeaderNotAvailable,
+            _ => ErrorCode::EligibleLeadersNotAvailable,
+        };
+        let message =
+            "the journal of the only replica has failed; check the disk and restart the broker";
+        return Err(ApiError::new(code, message));
+    }
+    let message = "the partition's only replica is its leader";
+    Err(ApiError::new(ErrorCode::ElectionNotNeeded, message))
+}
+
+impl ElectLeadersCall {
+    /// Builds the response, given the outcomes of the proposed commands.
+    pub fn finish(mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> ElectLeadersResponse {
+        // A preferred election is rejected if those replicas already lead or have left the ISR.
         let is_refused = outcomes.iter().any(Result::is_err);
-        for topic in &mut call.response.replica_election_results {
-            let found = self.topic_named(&topic.topic);
+        for topic in &mut self.response.replica_election_results {
+            let found = view.metadata.topic_named(&topic.topic);
             let results = topic.partition_result.iter_mut();
             for result in results.filter(|result| result.error_code == 0) {
-                let error = match call.kind {
-                    UNCLEAN => self.unclean_failure(&found, result.partition_id),
+                let error = match self.kind {
+                    UNCLEAN => unclean_failure(view, &found, result.partition_id),
                     _ => is_refused.then(|| ApiError::code_only(ErrorCode::ElectionNotNeeded)),
                 };
                 if let Some(error) = error {
@@ -119,71 +177,7 @@ impl Shard {
                 }
             }
         }
-        self.reply_to_elect_leaders(call);
-    }
-
-    /// Returns why a partition has no leader after its unclean election, if it has none.
-    fn unclean_failure(
-        &self,
-        topic: &Result<&Arc<Topic>, ApiError>,
-        index: i32,
-    ) -> Option<ApiError> {
-        match self.check_election(topic, index, UNCLEAN) {
-            Err(error) if error.code == ErrorCode::ElectionNotNeeded => None,
-            Err(error) => Some(error),
-            Ok(_) => {
-                let message = "the replicas have changed during the election: try again";
-                let code = ErrorCode::EligibleLeadersNotAvailable;
-                Some(ApiError::new(code, message))
-            }
-        }
-    }
-
-    fn reply_to_elect_leaders(&mut self, call: ElectLeadersCall) {
-        let frame = reply::encode(call.context.to, &call.response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
-    }
-
-    /// Returns the partition if an election is needed and possible, or else the error to report.
-    fn check_election(
-        &self,
-        topic: &Result<&Arc<Topic>, ApiError>,
-        index: i32,
-        kind: i8,
-    ) -> Result<PartitionLocation, ApiError> {
-        if !matches!(kind, PREFERRED | UNCLEAN) {
-            let message = "unknown election type: preferred is 0, unclean is 1";
-            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-        }
-        let found = topic.clone();
-        let place = found.and_then(|topic| self.find_partition(topic, index))?;
-        let metadata = self.metadata.known().filter(|_| self.nodes.is_some());
-        if let Some(metadata) = metadata.filter(|_| kind == UNCLEAN) {
-            return check_unclean(metadata, place).map(|()| place);
-        }
-        if let Some(metadata) = metadata
-            && let Some(set) = place.set.and_then(|set| metadata.set(set))
-        {
-            return check_preferred(metadata, set).map(|()| place);
-        }
-        if metadata.is_some_and(|metadata| metadata.is_lost(place)) {
-            let message = "the only disk that had the partition was lost";
-            return Err(ApiError::new(
-                ErrorCode::EligibleLeadersNotAvailable,
-                message,
-            ));
-        }
-        if self.metadata.is_leaderless(place.shard) {
-            let code = match kind {
-                PREFERRED => ErrorCode::PreferredLeaderNotAvailable,
-                _ => ErrorCode::EligibleLeadersNotAvailable,
-            };
-            let message =
-                "the journal of the only replica has failed; check the disk and restart the broker";
-            return Err(ApiError::new(code, message));
-        }
-        let message = "the partition's only replica is its leader";
-        Err(ApiError::new(ErrorCode::ElectionNotNeeded, message))
+        self.response
     }
 }
 

@@ -5,3 +5,5 @@ pub mod create_topics;
 pub mod delete_topics;
 pub mod elect_leaders;
 pub mod reassignments;
+
+pub use reassignments::list_partition_reassignments;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::view::BrokerView;
 use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{
@@ -23,7 +25,7 @@ use thalweg_wire::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The first version whose response echoes `allow_replication_factor_change`.
 const FACTOR_SINCE: i16 = 1;
@@ -31,7 +33,7 @@ const FACTOR_SINCE: i16 = 1;
 /// An AlterPartitionReassignments that waits for the controller.
 #[derive(Debug)]
 pub struct ReassignCall {
-    context: RequestContext,
+    pub context: RequestContext,
     response: AlterPartitionReassignmentsResponse,
     /// For each proposed command, the (topic, partition) indexes of its results in the response.
     proposed: Vec<Vec<(usize, usize)>>,
@@ -65,7 +67,7 @@ impl Shard {
         let mut ranges: Vec<PartitionRange> = Vec::new();
         let mut responses = Vec::with_capacity(request.topics.len());
         for (at, topic) in request.topics.into_iter().enumerate() {
-            let found = self.topic_named(&topic.name);
+            let found = self.metadata.topic_named(&topic.name);
             let mut results = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let index = partition.partition_index;
@@ -74,7 +76,8 @@ impl Shard {
                     .with_error_message(None);
                 let place = (at, results.len());
                 let nodes = found.clone();
-                let nodes = nodes.and_then(|topic| self.reassign(topic, partition, may_grow));
+                let nodes =
+                    nodes.and_then(|topic| reassign(&self.view(), topic, partition, may_grow));
                 match (nodes, &found) {
                     (Ok(Some(nodes)), Ok(topic)) => {
                         extend(&mut ranges, topic, (index, nodes), place);
@@ -115,6 +118,7 @@ impl Shard {
             let topic = &range.topic;
             let factor = Replicas::Factor(range.replicas[0].len() as u16);
             let placement = self
+                .view()
                 .placement_context()
                 .map(|cluster| cluster.placement(factor, &topic.overrides, topic.is_internal()));
             if let Some(Placement::Replicated { kind, .. }) = placement {
@@ -128,106 +132,107 @@ impl Shard {
             }
         }
         if commands.is_empty() {
-            self.reply_to_reassignments(call)
+            self.respond(context, &call.finish(&[]))
         } else {
             self.propose(commands, Call::Reassign(Box::new(call)))
         }
     }
+}
 
-    /// Responds to a reassignment that the controller has decided. The new replicas catch up later.
-    pub(crate) fn replicas_added(&mut self, mut call: ReassignCall, outcomes: &[Outcome]) {
-        for (places, outcome) in call.proposed.iter().zip(outcomes) {
+pub fn list_partition_reassignments(
+    view: &BrokerView<'_>,
+
+    request: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    let metadata = view.cluster();
+    // Usually no reassignment is in progress, so avoid scanning up to 140,000 partitions.
+    let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.joining.is_some()));
+    let topics = metadata
+        .into_iter()
+        .flat_map(|metadata| match &request.topics {
+            None => metadata
+                .topics()
+                .map(|topic| ongoing(metadata, topic, None))
+                .collect(),
+            Some(topics) => {
+                let named = topics.iter().filter_map(|requested| {
+                    let indexes = Some(&requested.partition_indexes[..]);
+                    Some(ongoing(metadata, metadata.topic(&requested.name)?, indexes))
+                });
+                named.collect::<Vec<_>>()
+            }
+        });
+    let topics = topics.filter(|topic| !topic.partitions.is_empty());
+    ListPartitionReassignmentsResponse::default()
+        .with_error_message(None)
+        .with_topics(topics.collect())
+}
+
+/// Validates a reassignment and returns the target nodes, or `None` if nothing changes.
+fn reassign(
+    view: &BrokerView<'_>,
+    topic: &Topic,
+    wanted: &ReassignablePartition,
+    may_grow: bool,
+) -> Result<Option<Vec<NodeId>>, ApiError> {
+    let place = view
+        .metadata
+        .find_partition(topic, wanted.partition_index)?;
+    let cluster = view.placement_context();
+    let set = cluster.and_then(|cluster| cluster.known.set(place.set?));
+    let Some(replicas) = &wanted.replicas else {
+        return Err(cancellation_error(set.map(Arc::as_ref)));
+    };
+    let Some(cluster) = cluster else {
+        return reassign_shard(view.config, place.shard, replicas).map(|()| None);
+    };
+    let nodes = cluster.resolve_nodes(replicas);
+    let nodes = nodes.map_err(|error| ApiError::from(&error))?;
+    let before = view.replica_view(place, false).replicas;
+    let ids = nodes.iter().map(|node| node.broker_id());
+    if ids.eq(before.iter().copied()) {
+        return Ok(None);
+    }
+    if !may_grow && nodes.len() != before.len() {
+        let (before, after) = (before.len(), nodes.len());
+        let message = format!("the replication factor would change from {before} to {after}");
+        return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
+    }
+    let possible = cluster.known.check_replicas(place, &nodes);
+    possible.map_err(|refusal| ApiError::from(&refusal))?;
+    Ok(Some(nodes))
+}
+
+/// Validates a reassignment on a single node, whose shards clients may see as brokers.
+fn reassign_shard(
+    config: &ShardConfig,
+    current: ShardId,
+    replicas: &[BrokerId],
+) -> Result<(), ApiError> {
+    let shard = config.site().replica(replicas);
+    let shard = shard.map_err(|error| ApiError::from(&error))?;
+    // Shard 0's broker id also identifies the node, which already has the partition.
+    if shard == current || shard == ShardId::ZERO {
+        return Ok(());
+    }
+    let message = "partitions cannot be moved between the shards of a node yet";
+    Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
+}
+
+impl ReassignCall {
+    /// Builds the response, given the outcomes of the proposed commands.
+    pub fn finish(mut self, outcomes: &[Outcome]) -> AlterPartitionReassignmentsResponse {
+        for (places, outcome) in self.proposed.iter().zip(outcomes) {
             let Err(refusal) = outcome else { continue };
             if *refusal == Refusal::Unchanged {
                 continue;
             }
             for (topic, partition) in places {
-                let results = &mut call.response.responses[*topic].partitions;
+                let results = &mut self.response.responses[*topic].partitions;
                 set_error(&mut results[*partition], refusal.into());
             }
         }
-        self.reply_to_reassignments(call);
-    }
-
-    fn reply_to_reassignments(&mut self, call: ReassignCall) {
-        let frame = reply::encode(call.context.to, &call.response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
-    }
-
-    /// Validates a reassignment and returns the target nodes, or `None` if nothing changes.
-    fn reassign(
-        &self,
-        topic: &Topic,
-        wanted: &ReassignablePartition,
-        may_grow: bool,
-    ) -> Result<Option<Vec<NodeId>>, ApiError> {
-        let place = self.find_partition(topic, wanted.partition_index)?;
-        let cluster = self.placement_context();
-        let set = cluster.and_then(|cluster| cluster.known.set(place.set?));
-        let Some(replicas) = &wanted.replicas else {
-            return Err(cancellation_error(set.map(Arc::as_ref)));
-        };
-        let Some(cluster) = cluster else {
-            return self.reassign_shard(place.shard, replicas).map(|()| None);
-        };
-        let nodes = cluster.resolve_nodes(replicas);
-        let nodes = nodes.map_err(|error| ApiError::from(&error))?;
-        let before = self.replica_view(place, false).replicas;
-        let ids = nodes.iter().map(|node| node.broker_id());
-        if ids.eq(before.iter().copied()) {
-            return Ok(None);
-        }
-        if !may_grow && nodes.len() != before.len() {
-            let (before, after) = (before.len(), nodes.len());
-            let message = format!("the replication factor would change from {before} to {after}");
-            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
-        }
-        let possible = cluster.known.check_replicas(place, &nodes);
-        possible.map_err(|refusal| ApiError::from(&refusal))?;
-        Ok(Some(nodes))
-    }
-
-    /// Validates a reassignment on a single node, whose shards clients may see as brokers.
-    fn reassign_shard(&self, current: ShardId, replicas: &[BrokerId]) -> Result<(), ApiError> {
-        let shard = self.config.site().replica(replicas);
-        let shard = shard.map_err(|error| ApiError::from(&error))?;
-        // Shard 0's broker id also identifies the node, which already has the partition.
-        if shard == current || shard == ShardId::ZERO {
-            return Ok(());
-        }
-        let message = "partitions cannot be moved between the shards of a node yet";
-        Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
-    }
-
-    pub(in crate::api) fn list_partition_reassignments(
-        &mut self,
-        context: RequestContext,
-        request: ListPartitionReassignmentsRequest,
-    ) {
-        let metadata = self.metadata.known().filter(|_| self.nodes.is_some());
-        // Usually no reassignment is in progress, so avoid scanning up to 140,000 partitions.
-        let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.joining.is_some()));
-        let topics = metadata
-            .into_iter()
-            .flat_map(|metadata| match &request.topics {
-                None => metadata
-                    .topics()
-                    .map(|topic| ongoing(metadata, topic, None))
-                    .collect(),
-                Some(topics) => {
-                    let named = topics.iter().filter_map(|requested| {
-                        let indexes = Some(&requested.partition_indexes[..]);
-                        Some(ongoing(metadata, metadata.topic(&requested.name)?, indexes))
-                    });
-                    named.collect::<Vec<_>>()
-                }
-            });
-        let topics = topics.filter(|topic| !topic.partitions.is_empty());
-        let response = ListPartitionReassignmentsResponse::default()
-            .with_error_message(None)
-            .with_topics(topics.collect());
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        self.response
     }
 }
 

@@ -113,8 +113,8 @@ impl Shard {
 
     fn check_addition(&self, transaction: AddPartitionsToTxnTransaction) -> Addition {
         let code = |name: &TopicName, index: i32| {
-            let topic = self.find_topic(name, Uuid::nil());
-            match topic.and_then(|it| self.find_partition(it, index)) {
+            let topic = self.metadata.find_topic(name, Uuid::nil());
+            match topic.and_then(|it| self.metadata.find_partition(it, index)) {
                 Ok(_) => ErrorCode::OperationNotAttempted,
                 Err(_) => ErrorCode::UnknownTopicOrPartition,
             }

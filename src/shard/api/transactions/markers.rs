@@ -88,8 +88,8 @@ impl Shard {
         place: PartIndex,
         marker: Marker,
     ) -> Result<(ShardId, ProducePart), ApiError> {
-        let topic = self.find_topic(topic, Uuid::nil())?;
-        let found: PartitionLocation = self.led_partition(topic, index)?;
+        let topic = self.metadata.find_topic(topic, Uuid::nil())?;
+        let found: PartitionLocation = self.metadata.led_partition(topic, index)?;
         let part = ProducePart {
             place,
             stream: found.stream,

@@ -2,7 +2,7 @@
 
 use crate::config::address::Endpoint;
 use crate::config::layout::Ids;
-use crate::machine::Shard;
+use crate::view::BrokerView;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{ListenerAddress, Metadata, PartitionLocation};
 use thalweg_runtime::{ConnectionId, ListenerId};
@@ -50,14 +50,10 @@ impl ReplicaView {
     }
 }
 
-impl Shard {
-    pub(in crate::api) fn replica_view(
-        &self,
-        place: PartitionLocation,
-        sees_shards: bool,
-    ) -> ReplicaView {
+impl BrokerView<'_> {
+    pub fn replica_view(&self, place: PartitionLocation, sees_shards: bool) -> ReplicaView {
         let epoch = self.metadata.epoch_of(place).0;
-        if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
+        if let Some(known) = self.cluster() {
             let mut view = cluster_replica_view(known, place, epoch);
             if self.is_suspected(view.leader) {
                 view.leader = -1;
@@ -65,7 +61,7 @@ impl Shard {
             if self.metadata.is_cut_off(place) {
                 view.mark_unreachable(&self.metadata.quorum.missed);
             }
-            view.shift_ids(self.ids().of(place.shard, sees_shards) - self.broker_id());
+            view.shift_ids(self.ids().of(place.shard, sees_shards) - self.config.node.broker_id());
             return view;
         }
         let id = self.ids().of(place.shard, sees_shards);
@@ -93,25 +89,21 @@ impl Shard {
     /// leader change is likely. A client that gets no leader retries soon, whereas one sent to a
     /// dead leader waits for seconds.
     fn is_suspected(&self, broker: i32) -> bool {
-        let peers = self.nodes.as_ref().map(|nodes| &nodes.peers);
-        let now = self.turn.now.ticks;
+        let peers = self.nodes.map(|nodes| &nodes.peers);
+        let now = self.now.ticks;
         let contact = peers.and_then(|peers| peers.contact(NodeId::named_by(broker)?));
         contact.is_some_and(|contact| contact.is_suspected(now))
     }
 
     /// Returns the nodes that are suspected to have failed.
-    pub(super) fn suspected_nodes(&self) -> Vec<NodeId> {
-        let now = self.turn.now.ticks;
+    pub fn suspected_nodes(&self) -> Vec<NodeId> {
+        let now = self.now.ticks;
         let nodes = self.nodes.iter();
         nodes.flat_map(|it| it.peers.suspected(now)).collect()
     }
 
     /// Returns the live brokers with their endpoints on this client's listener.
-    pub(in crate::api) fn brokers(
-        &self,
-        id: ConnectionId,
-        sees_shards: bool,
-    ) -> Vec<(i32, Endpoint)> {
+    pub fn brokers(&self, id: ConnectionId, sees_shards: bool) -> Vec<(i32, Endpoint)> {
         let local = self.endpoint(id);
         if self.nodes.is_some() && self.metadata.known().is_some() {
             return self.brokers_matching(id, sees_shards, Metadata::is_live);
@@ -128,18 +120,18 @@ impl Shard {
     }
 
     /// Returns the brokers of the cluster's nodes that are not live.
-    pub(in crate::api) fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
+    pub fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
         self.brokers_matching(id, false, |known, node| !known.is_live(node))
     }
 
     /// Returns the brokers of the nodes that match `filter`, with their endpoints for this client.
-    pub(super) fn brokers_matching(
+    pub fn brokers_matching(
         &self,
         id: ConnectionId,
         sees_shards: bool,
         filter: impl Fn(&Metadata, NodeId) -> bool,
     ) -> Vec<(i32, Endpoint)> {
-        let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) else {
+        let Some(known) = self.cluster() else {
             return Vec::new();
         };
         let mut brokers = Vec::new();
@@ -153,7 +145,7 @@ impl Shard {
     }
 
     /// Returns a node's endpoint on this client's listener, or `None` if it lacks that listener.
-    pub(in crate::api) fn endpoint_of(&self, id: ConnectionId, node: NodeId) -> Option<Endpoint> {
+    pub fn endpoint_of(&self, id: ConnectionId, node: NodeId) -> Option<Endpoint> {
         if node == self.config.node {
             return Some(self.endpoint(id));
         }
@@ -163,7 +155,7 @@ impl Shard {
     }
 
     /// Returns whether the broker has an endpoint for clients of this listener.
-    pub(super) fn is_reachable(&self, broker: i32, listener: Option<ListenerId>) -> bool {
+    pub fn is_reachable(&self, broker: i32, listener: Option<ListenerId>) -> bool {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         self.nodes.is_none() || other.is_none_or(|node| self.address_of(node, listener).is_some())
     }
@@ -179,7 +171,7 @@ impl Shard {
     }
 
     /// Returns the `broker.rack` of the node with this broker id.
-    pub(in crate::api) fn rack_of(&self, broker: i32) -> Option<StrBytes> {
+    pub fn rack_of(&self, broker: i32) -> Option<StrBytes> {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
         let rack = match other.filter(|_| self.nodes.is_some()) {
             Some(node) => self.metadata.known()?.member(node)?.rack.as_deref(),

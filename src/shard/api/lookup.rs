@@ -1,0 +1,85 @@
+//! Finds the topics and partitions that a request names, or the error to respond with.
+
+use std::sync::Arc;
+
+use crate::metadata::MetadataCopy;
+use thalweg_cluster::{Metadata, PartitionLocation, Topic};
+use thalweg_log::LogError;
+use thalweg_wire::ErrorCode;
+
+use super::error::ApiError;
+
+impl MetadataCopy {
+    /// Returns the metadata, or a retriable error while the broker starts.
+    pub fn loaded(&self) -> Result<&Metadata, ApiError> {
+        let message = "this broker is starting and has no metadata yet; try again";
+        self.known()
+            .ok_or_else(|| ApiError::new(ErrorCode::CoordinatorLoadInProgress, message))
+    }
+
+    /// Finds a topic by name, for replies that have an error for each topic.
+    pub fn topic_named(&self, name: &str) -> Result<&Arc<Topic>, ApiError> {
+        let topic = self.known().and_then(|known| known.topic(name));
+        topic.ok_or_else(|| ApiError::no_topic(name))
+    }
+
+    /// Finds a topic by id, or by name if the id is nil. The error message is static, because it
+    /// may be needed for each of 200,000 partitions and the reply names the topic anyway.
+    pub fn find_topic(
+        &self,
+        name: &str,
+        id: thalweg_cluster::Uuid,
+    ) -> Result<&Arc<Topic>, ApiError> {
+        let known = self.known();
+        if id.is_nil() {
+            let topic = known.and_then(|metadata| metadata.topic(name));
+            return topic.ok_or_else(|| {
+                let message = "the topic does not exist";
+                ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
+            });
+        }
+        let topic = known.and_then(|metadata| metadata.topic_by_id(id));
+        topic.ok_or_else(|| {
+            let message =
+                "no topic has this id; a topic that is deleted and created again gets a new one";
+            ApiError::new(ErrorCode::UnknownTopicId, message)
+        })
+    }
+
+    /// Finds a partition of a topic.
+    pub fn find_partition(&self, topic: &Topic, index: i32) -> Result<PartitionLocation, ApiError> {
+        let place = u32::try_from(index)
+            .ok()
+            .and_then(|index| topic.partition(index));
+        place.ok_or_else(|| {
+            let message = "the topic has no partition of this number; they count from 0";
+            ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
+        })
+    }
+
+    /// Finds a partition of a topic, and fails unless this node is its leader.
+    pub fn led_partition(&self, topic: &Topic, index: i32) -> Result<PartitionLocation, ApiError> {
+        let place = self.find_partition(topic, index)?;
+        if self.is_led_here(place) {
+            Ok(place)
+        } else {
+            Err(ApiError::from(LogError::NotLeader))
+        }
+    }
+
+    /// Finds a partition that this node leads or, with `any_replica`, follows.
+    pub fn served_partition(
+        &self,
+        topic: &Topic,
+        index: i32,
+        any_replica: bool,
+    ) -> Result<PartitionLocation, ApiError> {
+        if any_replica {
+            let place = self.find_partition(topic, index)?;
+            if place.set.is_some() && self.has_replica(place) {
+                return Ok(place);
+            }
+        }
+        self.led_partition(topic, index)
+    }
+}

@@ -1,0 +1,117 @@
+//! The read-only state from which responses about the cluster are built.
+//!
+//! Knows: the metadata, the configuration, listeners, the last contact with each peer.
+//! Must not know: partitions' records, coordinators, requests in flight.
+//! May use: `config`, `clients`, `metadata`, `cluster`. Used by: `api`, `workarounds`.
+//!
+//! Start reading at `BrokerView`, then `nodes`.
+
+mod nodes;
+
+use crate::clients::Clients;
+use crate::cluster::ClusterState;
+use crate::config::ShardConfig;
+use crate::config::address::Endpoint;
+use crate::config::awaited::Awaited;
+use crate::config::layout::Ids;
+use crate::metadata::MetadataCopy;
+use thalweg_admin::replicas::PlacementContext;
+use thalweg_base::Now;
+use thalweg_cluster::{Command, Metadata, Placement};
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::StrBytes;
+
+/// What a shard knows of the cluster and its clients.
+pub struct BrokerView<'a> {
+    pub config: &'a ShardConfig,
+    pub metadata: &'a MetadataCopy,
+    pub clients: &'a Clients,
+    /// The cluster state, or `None` on a standalone node.
+    pub nodes: Option<&'a ClusterState>,
+    pub now: Now,
+}
+
+impl<'a> BrokerView<'a> {
+    /// Returns the metadata if it is loaded and this node is not standalone.
+    pub fn cluster(&self) -> Option<&Metadata> {
+        self.nodes.and(self.metadata.known())
+    }
+
+    /// Returns the configured peers that have no link and have never registered.
+    pub fn never_seen(&self) -> Vec<Awaited> {
+        let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
+            return Vec::new();
+        };
+        let mut missing = nodes.peers.awaited(self.now);
+        missing.retain(|one| !known.nodes().any(|(node, _)| node.0 == one.node));
+        missing
+    }
+
+    /// Returns the replica placement context, or `None` on a single node or before metadata is
+    /// loaded.
+    pub fn placement_context(&self) -> Option<PlacementContext<'a>> {
+        let nodes = self.nodes?;
+        let voters = &self.metadata.quorum.voters[..];
+        Some(PlacementContext {
+            known: self.metadata.known()?,
+            broker: self.metadata.broker_config(self.config),
+            decides_alone: voters.first().copied().filter(|_| voters.len() == 1),
+            listed: nodes.peers.config().peers.len(),
+        })
+    }
+
+    /// Returns the placement of an auto-created or internal topic.
+    pub fn default_placement(&self, is_internal: bool) -> Placement {
+        self.placement_context()
+            .map_or(Placement::Spread, |context| {
+                context.default_placement(is_internal)
+            })
+    }
+
+    /// Returns the command that creates the replica sets for `command`, if any are missing.
+    pub fn missing_sets(&self, command: &Command) -> Option<Command> {
+        let command = self.sets_of(command)?;
+        let decided = self.metadata.known()?.decide(&command);
+        decided.is_ok().then_some(command)
+    }
+
+    /// Returns the command that creates the replica sets that `command` needs.
+    pub fn sets_of(&self, command: &Command) -> Option<Command> {
+        let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
+            command
+        else {
+            return None;
+        };
+        let Placement::Replicated { replicas, kind } = placement.clone() else {
+            return None;
+        };
+        if self.metadata.known()?.creates_relaxed(command) {
+            return Some(Command::PrepareRelaxedSets { replicas, kind });
+        }
+        Some(Command::PrepareSets { replicas, kind })
+    }
+
+    /// Returns this node's advertised address for a connection. Shards may have further ports.
+    pub fn endpoint(&self, id: ConnectionId) -> Endpoint {
+        let connection = self.clients.connections.get(id);
+        connection.map_or(Endpoint::new("", 0), |it| it.endpoint.clone())
+    }
+
+    pub fn cluster_id(&self) -> StrBytes {
+        let id = self.metadata.known().map_or("", |known| known.cluster_id());
+        StrBytes::from_string(id.to_owned())
+    }
+
+    pub fn ids(&self) -> Ids {
+        Ids {
+            node: self.config.node,
+            shown_max: self.config.layout.shown_max(self.config.ids_max),
+        }
+    }
+
+    /// Returns true if this client sees every shard as a broker of its own.
+    pub fn sees_shards(&self, id: ConnectionId) -> bool {
+        let connection = self.clients.connections.get(id);
+        connection.is_some_and(|connection| connection.view.sees_shards())
+    }
+}
