@@ -112,7 +112,7 @@ fn readmes_table_of_metrics_equals_what_is_served() {
         format!("{name}{}", if by_api { "{api}" } else { "" })
     });
 
-    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/tuning/operating.md");
+    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/reference.md");
     let readme = std::fs::read_to_string(readme).expect("a README");
     let (_, section) = readme
         .split_once("\n## Metrics and health\n")

@@ -1,9 +1,10 @@
-//! Verifies README's code blocks, demo transcript and tables.
+//! Verifies the code blocks, inline commands and tables of README and the manual.
 //!
-//! Every shell block is run line by line as written, except that it uses the test binaries, free
+//! Every `sh` block is run line by line as written, except that it uses the test binaries, free
 //! ports, scratch directories and the short form of slow commands. `SPECIAL_CASES` lists the lines
 //! that are handled differently. A block or line that matches no rule fails the test, so nothing
-//! untested can be added.
+//! untested can be added. `shell` blocks need several machines or root, so only the arguments of
+//! their `thalweg` commands are checked.
 
 mod support;
 
@@ -102,8 +103,8 @@ fn rule_of(line: &str) -> Option<Rule> {
 #[derive(Default)]
 struct Examples {
     commands: Vec<(String, Rule)>,
-    /// Transcripts of the demo.
-    transcripts: Vec<String>,
+    /// Commands that need several machines or root.
+    unexecuted: Vec<String>,
     /// Configuration files in Kafka's properties format.
     properties: Vec<String>,
     /// Client programs, as (language, source).
@@ -122,9 +123,8 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
                     examples.commands.push((line, rule));
                 }
             }
-            "text" if block.text.starts_with("$ thalweg serve") => {
-                examples.transcripts.push(block.text.clone());
-            }
+            "shell" => examples.unexecuted.extend(block.commands()),
+            "mermaid" => {}
             // Notes for a file that cannot contain comments. tests/tuning.rs checks them.
             "text" if block.text.starts_with("# Changes") => {}
             "properties" => examples.properties.push(block.text.clone()),
@@ -156,14 +156,8 @@ fn the_image_is_built_serves_and_stops_as_the_readme_says() {
 fn every_readme_block_runs_as_documented() {
     let examples = classify(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
     let commands = examples.commands;
-    let [transcript] = &examples.transcripts[..] else {
-        panic!(
-            "not one transcript of the demo: {}",
-            examples.transcripts.len()
-        );
-    };
     image::check(&docker_lines(&commands));
-    let mut session = Session::new("readme", transcript);
+    let mut session = Session::new("readme");
 
     for (line, rule) in &commands {
         println!("$ {line}");
@@ -271,9 +265,12 @@ fn inline_commands_use_only_valid_arguments() {
         .filter_map(|line| line.split(' ').next())
         .collect();
     let mut checked = 0;
+    let (blocks, text) = split(&readme());
+    let lines = classify(&blocks).expect("known blocks").unexecuted;
+    let commands = lines.iter().flat_map(|line| line.split(['&', '|']));
 
-    for span in spans(&split(&readme()).1) {
-        let args: Vec<&str> = span.split(' ').collect();
+    for span in spans(&text).iter().map(String::as_str).chain(commands) {
+        let args: Vec<&str> = span.split_whitespace().collect();
         match args[..] {
             ["thalweg", _, ..] => check_args(THALWEG, &args[1..]),
             ["loadgen", _, ..] => check_args(&loadgen, &args[1..]),

@@ -3,6 +3,8 @@
 //! Each test reads the tree as text and lists every violation with its location, so that one run is
 //! enough to fix them all. Comments and literals are blanked before code is checked.
 
+#[path = "tidy/manual.rs"]
+mod manual;
 #[path = "tidy/source.rs"]
 mod source;
 #[path = "tidy/submodules.rs"]
@@ -299,8 +301,8 @@ fn the_repository_root_has_only_allowed_entries() {
 }
 
 #[test]
-fn the_readme_module_map_matches_the_directories() {
-    let readme = fs::read_to_string(root().join("src/README.md")).expect("it is there");
+fn the_crate_map_matches_the_directories() {
+    let readme = fs::read_to_string(root().join("src/docs/internals.md")).expect("it is there");
     let map = map_of(&readme).expect("it has a map of the modules");
 
     let modules: BTreeSet<String> = subdirs("src").into_iter().collect();
@@ -312,7 +314,7 @@ fn the_readme_module_map_matches_the_directories() {
         .difference(&modules)
         .map(|module| format!("{module}: on the map, not in src/"));
     check(
-        "README's map differs from src/",
+        "the crate map of internals.md differs from src/",
         missing.chain(stale).collect(),
     );
 }

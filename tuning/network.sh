@@ -9,7 +9,7 @@
 #          that. Producers pause between bursts, and would begin each one slowly. Backlogs matter to
 #          other servers only: the broker asks for 1,024 places per shard, and Linux allows 4,096.
 # Undo     ./network.sh undo   (the values that were there)
-# Gained   2026-12-18, 2 cores of an AMD EPYC, two network namespaces with a round trip of 40 ms,
+# Gained   2 cores of an AMD EPYC, two network namespaces with a round trip of 40 ms,
 #          no loss, BBR; medians of four pairs in alternating order, and their spread:
 #          one consumer   224 MB/s (222-225) in place of 117 (117-117), `loadgen run --preset
 #                         fetch-1 --partitions 16 --batch-bytes 1m --fill 256m --warm-up 1

@@ -124,18 +124,19 @@ mod tests {
     fn the_commands_of_the_committed_results_parse() {
         let results = concat!(env!("CARGO_MANIFEST_DIR"), "/results");
         let files = std::fs::read_dir(results).unwrap().flatten();
-        let texts = files.filter(|it| it.path().extension().is_some_and(|it| it == "txt"));
+        let runs = files.filter(|it| it.path().extension().is_some_and(|it| it == "json"));
         let mut found = 0;
-        for file in texts {
+        for file in runs {
             let text = std::fs::read_to_string(file.path()).unwrap();
-            for command in text.lines().filter(|it| it.starts_with("loadgen ")) {
-                found += 1;
+            let json: serde_json::Value = serde_json::from_str(&text).unwrap();
+            let command = json["command"].as_array().unwrap();
+            let words = command.iter().map(|it| it.as_str().unwrap());
+            found += 1;
 
-                let parsed = Arguments::try_parse_from(command.split(' '));
+            let parsed = Arguments::try_parse_from(["loadgen"].into_iter().chain(words));
 
-                assert_eq!(parsed.err().map(|it| it.to_string()), None, "{command}");
-            }
+            assert_eq!(parsed.err().map(|it| it.to_string()), None, "{command:?}");
         }
-        assert!(found > 20, "only {found}");
+        assert!(found > 15, "only {found}");
     }
 }

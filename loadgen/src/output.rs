@@ -28,6 +28,9 @@ pub struct Output {
     /// No PNG beside each SVG; a build without the feature `png` never writes one
     #[arg(long)]
     pub svg_only: bool,
+    /// Whether the JSON is written without whitespace.
+    #[arg(skip)]
+    pub is_compact: bool,
 }
 
 impl Output {

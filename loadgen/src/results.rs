@@ -403,6 +403,7 @@ impl ResultsArguments {
             .collect();
         let figures = Output {
             json: Some(self.out.join(format!("{name}.json"))),
+            is_compact: true,
             ..Output::default()
         };
         runs::write(

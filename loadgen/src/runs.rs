@@ -355,7 +355,12 @@ pub fn write(output: &Output, session: &Session<'_>) -> Result<(), String> {
             reports,
             troubles: session.failures,
         };
-        let text = serde_json::to_string_pretty(&document).map_err(|e| e.to_string())?;
+        let text = if output.is_compact {
+            serde_json::to_string(&document)
+        } else {
+            serde_json::to_string_pretty(&document)
+        };
+        let text = text.map_err(|e| e.to_string())?;
         if output.prints_json() {
             println!("{text}");
         }

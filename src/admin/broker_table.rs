@@ -59,7 +59,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "client.workarounds.enable",
         Boolean,
-        "Help librdkafka and franz-go to find new leaders sooner; see the page on clusters.",
+        "Help librdkafka and franz-go to find new leaders sooner; see compatibility.md.",
     )
     .default("true"),
     key(

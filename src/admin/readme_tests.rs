@@ -4,10 +4,12 @@ use super::{BrokerKey, Update};
 
 const BEGIN: &str = "<!-- broker configuration: begin -->\n";
 const END: &str = "<!-- broker configuration: end -->";
+/// Keys whose listed default applies only to a single node.
+const BY_CLUSTER_SIZE: [&str; 2] = ["default.replication.factor", "min.insync.replicas"];
 
 fn table() -> String {
     let mut lines = vec![
-        "| TOML | Kafka's name | default | |".to_owned(),
+        "| TOML | Kafka's name | default | meaning |".to_owned(),
         "|---|---|---|---|".to_owned(),
     ];
     for key in BrokerKey::all().filter(|key| key.acts) {
@@ -18,6 +20,7 @@ fn table() -> String {
         };
         let default = key.default.filter(|default| !default.is_empty());
         let default = match (default, key.default.is_some()) {
+            _ if BY_CLUSTER_SIZE.contains(&key.name) => "by cluster size".to_owned(),
             (Some("9223372036854775807"), _) if key.name.ends_with(".rate") => {
                 "no limit".to_owned()
             }
@@ -48,8 +51,8 @@ fn table() -> String {
 
 #[test]
 fn the_readmes_configuration_table_equals_the_keys() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tuning/configuration.md");
-    let readme = std::fs::read_to_string(path).expect("a README");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+    let readme = std::fs::read_to_string(path).expect("a page of the manual");
     let (_, rest) = readme.split_once(BEGIN).expect("the table's begin");
     let (found, _) = rest.split_once(END).expect("the table's end");
 
@@ -58,6 +61,6 @@ fn the_readmes_configuration_table_equals_the_keys() {
     let same = found == wanted;
     assert!(
         same,
-        "README's table should be, between its marks:\n{wanted}"
+        "the table in configuration.md should be, between its marks:\n{wanted}"
     );
 }

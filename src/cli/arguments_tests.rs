@@ -96,10 +96,7 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
 
 /// Returns the names in the first column of the documentation table below `heading`.
 fn named_in_readme(heading: &str) -> BTreeSet<String> {
-    let readme = concat!(
-        include_str!("../../tuning/configuration.md"),
-        include_str!("../../tuning/operating.md")
-    );
+    let readme = include_str!("../docs/reference.md");
     let (_, rest) = readme.split_once(heading).expect("the heading");
     let rows = rest.lines().skip_while(|line| !line.starts_with('|'));
     let rows = rows.take_while(|line| line.starts_with('|')).skip(2);

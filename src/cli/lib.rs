@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn readme_and_help_list_every_exit_code() {
-        let readme = include_str!("../../tuning/operating.md").split_whitespace();
+        let readme = include_str!("../docs/reference.md").split_whitespace();
         let readme = readme.collect::<Vec<_>>().join(" ");
         let help = command_with_flag().render_help().to_string();
 
@@ -173,7 +173,7 @@ mod tests {
 
         // Match the next word too, so that an extra code in the docs fails the test.
         let list = format!("exit codes for scripts: {}. Colours", codes.join(", "));
-        assert!(readme.contains(&list), "README should say: {list}");
+        assert!(readme.contains(&list), "reference.md should say: {list}");
         assert!(help.ends_with(&(exit_codes_help() + "\n")), "{help}");
     }
 

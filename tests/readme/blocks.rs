@@ -12,14 +12,21 @@ pub struct Block {
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 14] = [
     "README.md",
-    "tuning/operating.md",
-    "tuning/configuration.md",
-    "tuning/README.md",
-    "src/README.md",
+    "src/docs/install.md",
+    "src/docs/compatibility.md",
+    "src/docs/guarantees.md",
+    "src/docs/cluster.md",
+    "src/docs/operations.md",
+    "src/docs/reference.md",
+    "src/docs/configuration.md",
+    "src/docs/internals.md",
+    "src/docs/replication.md",
+    "src/docs/contributing.md",
+    "src/docs/benchmarks.md",
     "loadgen/README.md",
-    "tests/README.md",
+    "tuning/README.md",
 ];
 
 pub fn readme() -> String {

@@ -26,12 +26,11 @@ pub const APACHE: [(&str, &str); 4] = [
     ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
 ];
 
-pub struct Session<'a> {
+pub struct Session {
     /// The running broker. Declared before `scratch`, so that it stops before its directory is
     /// removed.
     broker: Option<Broker>,
     scratch: Scratch,
-    transcript: &'a str,
     /// README's most recent `serve` command, adapted for the test.
     serve: Option<String>,
     /// A hook applied to every command before it is spawned.
@@ -39,12 +38,11 @@ pub struct Session<'a> {
     pub ran: usize,
 }
 
-impl<'a> Session<'a> {
-    pub fn new(name: &str, transcript: &'a str) -> Self {
+impl Session {
+    pub fn new(name: &str) -> Self {
         Self {
             broker: None,
             scratch: Scratch::new(name),
-            transcript,
             serve: None,
             prepare: system::die_with_parent,
             ran: 0,
@@ -58,7 +56,7 @@ impl<'a> Session<'a> {
                 system::die_with_parent(command);
                 system::refuse_call(command, libc::SYS_io_uring_setup, libc::EPERM);
             },
-            ..Self::new(name, "")
+            ..Self::new(name)
         }
     }
 
@@ -134,9 +132,9 @@ impl<'a> Session<'a> {
             Rule::Demo => {
                 let (_, demo) = line.split_once("-- ").expect("the rule says so");
                 let printed = self.check(&format!("{THALWEG} {demo} --quick"));
-                // README has no transcript of the cluster demo.
+                // There is no transcript of the cluster demo.
                 let is_of_one = !demo.contains("--nodes");
-                let difference = transcript::difference(self.transcript, &printed);
+                let difference = transcript::difference(include_str!("demo.txt"), &printed);
                 assert_eq!(difference.filter(|_| is_of_one), None, "{printed}");
             }
             Rule::TestRun => drop(self.check(&format!("{ROOT}/{line} --list"))),

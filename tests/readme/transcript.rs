@@ -1,15 +1,8 @@
-//! Checks that README's transcript matches the demo's actual output.
+//! Checks that the transcript in `demo.txt` matches the demo's actual output.
 //!
 //! Figures, times, addresses, paths and sizes vary between runs and are ignored. All other words
-//! and the line order must match. To regenerate README's transcript and its date, run this in the
-//! repository root:
-//!
-//! ```sh
-//! perl -0777 -i -pe 'BEGIN { $said = `cargo run --release -q -- demo`; die "no demo" if $?;
-//!     $said =~ s{^(  directory +)\S*/}{$1~/thalweg/}m; ($day) = `date +%F` =~ /(\S+)/ }
-//!     s{(What it says \()[\d-]+}{$1$day}; s{(?<=```text\n)\$ thalweg serve.*?(?=```)}{$said}s
-//!     ' README.md
-//! ```
+//! and the line order must match. To regenerate the transcript, save the output of `thalweg demo`
+//! and shorten the path of its directory to `~/thalweg/NAME`.
 
 use std::path::Path;
 
@@ -36,7 +29,7 @@ pub fn difference(transcript: &str, output: &str) -> Option<String> {
     let [expected, real] =
         [expected, real].map(|lines| lines.get(unlike).cloned().unwrap_or_default());
     Some(format!(
-        "README has {expected:?} where the demo says {real:?}"
+        "demo.txt has {expected:?} where the demo says {real:?}"
     ))
 }
 

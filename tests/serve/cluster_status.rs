@@ -32,9 +32,9 @@ fn served(page: &str) -> BTreeSet<String> {
     labelled.collect()
 }
 
-/// Returns the metric names in one section of a manual page.
-fn documented(page: &str, heading: &str) -> BTreeSet<String> {
-    let path = format!("{}/tuning/{page}", env!("CARGO_MANIFEST_DIR"));
+/// Returns the metric names in one section of the reference.
+fn documented(heading: &str) -> BTreeSet<String> {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/reference.md");
     let text = std::fs::read_to_string(path).expect("a page");
     let (_, section) = text
         .split_once(&format!("\n## {heading}\n"))
@@ -46,8 +46,8 @@ fn documented(page: &str, heading: &str) -> BTreeSet<String> {
 }
 
 fn check_metrics(nodes: &Nodes) {
-    let mut expected = documented("operating.md", "Metrics and health");
-    expected.extend(documented("cluster.md", "Metrics"));
+    let mut expected = documented("Metrics and health");
+    expected.extend(documented("Cluster metrics"));
     let at = SocketAddr::from(([127, 0, 0, 1], nodes.ports[2][0]));
     let names = wait_for("a page of metrics", || {
         let (_, page) = get(at, "/metrics").ok()?;

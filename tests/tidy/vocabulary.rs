@@ -85,7 +85,7 @@ fn identifiers(line: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Returns the retired words of a line. `code` is the line without comments and literals.
-fn violations(text: &str, code: &str) -> Vec<String> {
+pub fn violations(text: &str, code: &str) -> Vec<String> {
     let is_released = |name| RELEASED.split_whitespace().any(|it| it == name);
     let mut found = Vec::new();
     for (before, name) in identifiers(text) {

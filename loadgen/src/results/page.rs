@@ -36,8 +36,8 @@ const HEAD: &str = "\
 
 Written by `loadgen results` from each preset's `.json`, which has every run. The brokers of a
 preset run in the same minutes on the same machine, so compare their ratios: each is taken within a
-round and given as median [least .. most]. Kafka is warmed up first. A broker has no figures if one
-of its runs failed, for example by losing records. Each preset's `.txt` has all figures.
+round and given as median [minimum .. maximum]. Kafka is warmed up first. A broker has no figures
+if one of its runs failed, for example by losing records.
 
 Machine, date, commit and command:
 
@@ -104,12 +104,13 @@ pub fn compose(directory: &Path) -> Result<String, String> {
     }
     out.push('\n');
     for result in &results {
-        result.write(&mut out);
+        result.write(directory, &mut out);
     }
     if let Some(text) = read(&directory.join(format!("{SWEEP}.txt")))? {
         let _ = writeln!(
             out,
-            "## Latency by offered rate\n\n![latency]({SWEEP}.svg)\n\n```\n{text}```\n"
+            "## Latency by offered rate\n\n{}```\n{text}```\n",
+            chart(directory, "latency", SWEEP)
         );
     }
     if let Some(text) = read(&directory.join(format!("{APACHE_TOOLS}.txt")))? {
@@ -118,7 +119,8 @@ pub fn compose(directory: &Path) -> Result<String, String> {
     if let Some(text) = scaling {
         let _ = writeln!(
             out,
-            "## Partitions\n\n![scaling]({SCALING}.svg)\n\n```\n{text}```\n"
+            "## Partitions\n\n{}```\n{text}```\n",
+            chart(directory, "scaling", SCALING)
         );
     }
     if let Some(cores) = cores {
@@ -126,6 +128,15 @@ pub fn compose(directory: &Path) -> Result<String, String> {
         cores.write_failures(&mut out);
     }
     Ok(out)
+}
+
+/// Returns a paragraph that shows NAME.svg, or nothing if that chart does not exist.
+fn chart(directory: &Path, label: &str, name: &str) -> String {
+    if directory.join(format!("{name}.svg")).exists() {
+        format!("![{label}]({name}.svg)\n\n")
+    } else {
+        String::new()
+    }
 }
 
 /// Reads a file. Returns `None` if it does not exist.
@@ -247,7 +258,7 @@ impl PresetResults {
         })
     }
 
-    fn write(&self, out: &mut String) {
+    fn write(&self, directory: &Path, out: &mut String) {
         let Preset { name, about, .. } = self.preset;
         let size = reduction(name).map_or(String::new(), |it| format!(" ({})", it.note));
         let about = with_shared_cores(&format!("{about}{size}"), &self.session.reports);
@@ -255,8 +266,9 @@ impl PresetResults {
         for server in self.session.baseline().bare_servers {
             let _ = writeln!(out, "In the same minutes, {server}.\n");
         }
-        let _ = writeln!(out, "![latency]({name}-latency.svg)");
-        let _ = writeln!(out, "![throughput]({name}-throughput.svg)\n");
+        for kind in ["latency", "throughput"] {
+            out.push_str(&chart(directory, kind, &format!("{name}-{kind}")));
+        }
         if let Some(note) = &self.note {
             let _ = writeln!(out, "{}\n", note.trim_end());
         }

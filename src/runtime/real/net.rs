@@ -1,7 +1,7 @@
 //! The connections of one core, each a small state machine over a non-blocking socket.
 //!
-//! The ring reports readiness; `recv` and `sendmsg` are separate system calls. `src/README.md`
-//! ("How sockets are served") has the measurements of the alternatives.
+//! The ring reports readiness; `recv` and `sendmsg` are separate system calls. "Sockets" in
+//! `src/docs/internals.md` explains why.
 
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;

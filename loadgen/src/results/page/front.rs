@@ -33,7 +33,7 @@ enum Unit {
     Plain,
 }
 
-const ROWS: [Row; 10] = [
+const ROWS: [Row; 11] = [
     Row {
         about: "produce, 64 KiB batches: records/s",
         session: "two-million",
@@ -47,13 +47,19 @@ const ROWS: [Row; 10] = [
         figures: &[(RECORDS, Millions)],
     },
     Row {
+        about: "produce, 1 MiB batches of 1 KB records: records/s",
+        session: "bulk",
+        run: "bulk",
+        figures: &[(RECORDS, Millions)],
+    },
+    Row {
         about: "produce over 4,000 partitions: records/s",
         session: SCALING,
         run: "partitions-4000",
         figures: &[(RECORDS, Millions)],
     },
     Row {
-        about: "consume, three consumers: records/s",
+        about: "consume a backlog, three consumers: records/s",
         session: "fetch-3",
         run: "fetch-3",
         figures: &[(RECORDS, Millions)],

@@ -52,13 +52,11 @@ fn the_committed_page_is_what_the_committed_runs_say() {
 }
 
 /// The load generator must not be the bottleneck: a gigabyte may cost it 0.4 s of CPU, or on a slow
-/// machine twice the time through one loopback stream. The committed runs are at 0.8 to 1.5 times
-/// that.
+/// machine twice the time through one loopback stream.
 #[test]
 fn large_batches_cost_the_load_generator_little_in_the_committed_runs() {
     for name in [
         "two-million",
-        "two-million-3",
         "batch-16k",
         "bulk",
         "topics-8k",
@@ -93,7 +91,7 @@ fn a_preset_about_latency_shows_percentiles_and_another_shows_rates() {
 fn rerunning_a_preset_updates_only_its_rows_and_date() {
     let scratch = Scratch::new("page-again");
     scratch.add("bulk", |_| {});
-    scratch.add("backlog", |json| {
+    scratch.add("groups", |json| {
         json["date"] = "2031-01-01 10:00 UTC".into();
         json["commit"] = "feedbee".into();
         let reports = json["reports"].as_array_mut().unwrap();
@@ -104,14 +102,15 @@ fn rerunning_a_preset_updates_only_its_rows_and_date() {
             report["consumed"]["records_per_second"] = 1_234_567.0.into();
         }
     });
-    fs::write(scratch.0.join("backlog.md"), "Run again on a whim.\n").unwrap();
+    fs::write(scratch.0.join("groups.md"), "Run again on a whim.\n").unwrap();
+    fs::write(scratch.0.join("groups-throughput.svg"), "").unwrap();
 
     let page = compose(&scratch.0).unwrap();
 
     let rows = |name: &str| page.contains(&format!("| {name} | records/s |"));
-    assert!(rows("bulk") && rows("backlog") && !rows("soak"), "{page}");
+    assert!(rows("bulk") && rows("groups") && !rows("soak"), "{page}");
     assert!(
-        page.contains("| backlog | records/s | 1,234,567 |"),
+        page.contains("| groups | records/s | 1,234,567 |"),
         "{page}"
     );
     assert!(
@@ -122,6 +121,20 @@ fn rerunning_a_preset_updates_only_its_rows_and_date() {
         page.contains("-throughput.svg)\n\nRun again on a whim.\n"),
         "{page}"
     );
+}
+
+#[test]
+fn the_page_links_only_charts_that_exist() {
+    let scratch = Scratch::new("page-links");
+    scratch.add("bulk", |_| {});
+    for file in ["bulk-latency.svg", "latency-sweep.txt"] {
+        fs::write(scratch.0.join(file), "").unwrap();
+    }
+
+    let page = compose(&scratch.0).unwrap();
+
+    let charts: Vec<_> = page.lines().filter(|it| it.contains(".svg")).collect();
+    assert_eq!(charts, ["![latency](bulk-latency.svg)"]);
 }
 
 #[test]

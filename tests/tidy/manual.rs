@@ -1,0 +1,92 @@
+//! Checks the Markdown pages: their links, their words, and the files and functions that they cite.
+
+use std::fs;
+use std::path::Path;
+
+use super::source::{files, root};
+use super::{check, vocabulary};
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(root().join(path)).unwrap_or_default()
+}
+
+/// Fails with the problems that `find` returns for the path and text of any page.
+fn check_pages(what: &str, find: impl Fn(&str, &str) -> Vec<String>) {
+    let mut found = Vec::new();
+    for page in files("").iter().filter(|path| path.ends_with(".md")) {
+        let problems = find(page, &read(page));
+        found.extend(problems.iter().map(|it| format!("{page}: {it}")));
+    }
+    check(what, found);
+}
+
+/// Returns the text outside fenced code blocks.
+fn prose(text: &str) -> String {
+    text.split("```").step_by(2).collect()
+}
+
+/// Returns the anchor that GitHub gives to a line, if it is a heading.
+fn anchor(line: &str) -> Option<String> {
+    let (_, title) = line.strip_prefix('#')?.split_once(' ')?;
+    let mut anchor = title.to_lowercase().replace(' ', "-");
+    anchor.retain(|c| c.is_alphanumeric() || "-_".contains(c));
+    Some(anchor)
+}
+
+fn broken_links(page: &str, text: &str) -> Vec<String> {
+    let resolves = |link: &str| {
+        let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+        let mut target = root().join(page);
+        if !file.is_empty() {
+            target.set_file_name(file);
+        }
+        let text = prose(&read(&target));
+        let mut anchors = text.lines().filter_map(anchor);
+        target.exists() && (fragment.is_empty() || anchors.any(|it| it == fragment))
+    };
+    let text = prose(text);
+    let links = text.split("](").skip(1).flat_map(|it| it.split(')').next());
+    let broken = links.filter(|link| !link.contains("://") && !resolves(link));
+    broken.map(str::to_owned).collect()
+}
+
+#[test]
+fn relative_links_and_anchors_resolve() {
+    check_pages("a broken link", broken_links);
+}
+
+#[test]
+fn a_missing_file_or_anchor_is_a_broken_link() {
+    let text = "[a](#quick-start) [b](#none) [c](LICENSE) [d](none.md)";
+
+    assert_eq!(broken_links("README.md", text), ["#none", "none.md"]);
+}
+
+#[test]
+fn no_page_has_a_retired_word() {
+    check_pages("a retired word", |_, text| vocabulary::violations(text, ""));
+}
+
+/// Checks code spans that are a path in this tree, or a function or test written as `name()`.
+#[test]
+fn cited_files_and_functions_exist() {
+    let sources = files("src").into_iter().filter(|it| it.ends_with(".rs"));
+    let code: String = sources.map(read).collect();
+    let is_stale = |span: &&str| {
+        if let Some(path) = span.strip_suffix("()") {
+            let name = path.rsplit("::").next().unwrap_or(path);
+            return !["(", "<"]
+                .iter()
+                .any(|next| code.contains(&format!("fn {name}{next}")));
+        }
+        let tops = ["src/", "tests/", "tuning/", "benches/", "loadgen/"];
+        let path = span.split_whitespace().next().unwrap_or_default();
+        tops.iter().any(|top| path.starts_with(top)) && !root().join(path).exists()
+    };
+
+    check_pages("no such file or function", |_, text| {
+        let text = prose(text);
+        let spans = text.split('`').skip(1).step_by(2);
+        spans.filter(is_stale).map(str::to_owned).collect()
+    });
+}
