@@ -174,7 +174,9 @@ impl Group {
         if let Some(waiting) = member.syncing.take() {
             cx.synced(waiting, Synced::refused(GroupError::FencedInstance));
         }
+        cx.usage.sub(member.bytes());
         member.id = id.clone();
+        cx.usage.add(member.bytes());
         let timer = TimerKind::Session(old.clone());
         cx.timers.cancel(member.timer.take(), &self.id, timer);
         if self.is_leader(old) {

@@ -177,3 +177,25 @@ fn a_static_member_without_a_rebalance_timeout_causes_no_busy_loop() {
 
     assert_eq!(world.state(), "Empty");
 }
+
+#[test]
+fn memory_usage_follows_a_static_member_whose_stored_id_has_another_length() {
+    let mut world = World::new();
+    let old = stable_static(&mut world);
+    // A member from a converted consumer group may have any id. Replace the stored one.
+    for value in world.log.iter_mut().filter_map(|it| it.value.as_mut()) {
+        let mut bytes = value.to_vec();
+        let stored = [&[old.len() as u8], old.as_bytes()].concat();
+        while let Some(at) = bytes.windows(stored.len()).position(|it| it == stored) {
+            bytes.splice(at..at + stored.len(), *b"\x01m");
+        }
+        *value = bytes.into();
+    }
+    let mut world = world.restart();
+    assert_eq!(world.heartbeat("m", 1), Ok(()));
+
+    let returned = joined(world.call(join("", Some("one"), &["range"])));
+
+    assert_eq!(returned.error, None);
+    invariants::check(&world.groups);
+}
