@@ -57,6 +57,8 @@ pub struct ShareGroups {
     hosted: BTreeMap<u32, bool>,
     /// Responses that are waiting for their records to be durable.
     writes: BTreeMap<WriteId, (Caller, ShareResponse)>,
+    /// The keys in each in-flight write of a heartbeat.
+    initializing: BTreeMap<WriteId, (GroupId, Vec<TopicIdPartition>)>,
     last_write: u64,
 }
 
@@ -67,6 +69,8 @@ struct Group {
     states: BTreeMap<TopicIdPartition, ShareSnapshot>,
     /// Whether the group was created and not deleted, so that it exists even when empty.
     exists: bool,
+    /// The keys that a heartbeat failed to write. The next heartbeat writes them again.
+    unwritten: Vec<TopicIdPartition>,
 }
 
 impl ShareGroups {
@@ -76,6 +80,7 @@ impl ShareGroups {
             groups: BTreeMap::new(),
             hosted: BTreeMap::new(),
             writes: BTreeMap::new(),
+            initializing: BTreeMap::new(),
             last_write: 0,
         }
     }
@@ -161,19 +166,26 @@ impl ShareGroups {
         let Some(group) = self.groups.get_mut(&id) else {
             return out.answers.push((caller, response));
         };
-        let mut records = Vec::from_iter(group.creation_record(&id, existed, now));
-        let initialized = group.initialize(&member, topics, now);
-        records.extend(group.records(&id, initialized, now));
+        let mut keys = Vec::from_iter((group.exists && !existed).then_some(GROUP_KEY));
+        keys.append(&mut group.unwritten);
+        keys.extend(group.initialize(&member, topics, now));
+        if keys.is_empty() {
+            return out.answers.push((caller, response));
+        }
+        let records = group.records(&id, &keys, now);
         // A topic may have more partitions than a batch can hold. The log keeps the order of the
         // batches, so the response only waits for the last one.
         let batch_records =
             (GROUP_BATCH_BYTES.as_usize() / (INITIAL_RECORD_BYTES + id.len())).max(1);
-        let mut batches = records.chunks(batch_records);
-        let last = batches.next_back().unwrap_or_default();
-        for batch in batches {
-            self.start_write(partition, batch.to_vec(), out);
+        for (keys, batch) in keys
+            .chunks(batch_records)
+            .zip(records.chunks(batch_records))
+        {
+            let write = self.start_write(partition, batch.to_vec(), out);
+            self.initializing.insert(write, (id.clone(), keys.to_vec()));
         }
-        self.write(partition, last.to_vec(), (caller, response), out);
+        let last = WriteId(self.last_write);
+        self.writes.insert(last, (caller, response));
     }
 
     /// Writes the records and responds once they are durable, or immediately if there are none.
@@ -261,9 +273,11 @@ impl ShareGroups {
             _ => return,
         };
         match changed {
-            Ok((keys, response)) => {
-                let mut records = Vec::from_iter(group.creation_record(&id, existed, now));
-                records.extend(group.records(&id, keys, now));
+            Ok((mut keys, response)) => {
+                if group.exists && !existed {
+                    keys.insert(0, GROUP_KEY);
+                }
+                let records = group.records(&id, &keys, now);
                 self.write(partition, records, (caller, response), out);
             }
             Err(error) => out.answers.push((caller, refusal.failed(error))),
@@ -273,6 +287,12 @@ impl ShareGroups {
 
     /// Completes a write and sends the response that was waiting for it.
     pub fn written(&mut self, write: WriteId, result: Result<(), ShareError>, out: &mut Effects) {
+        if let Some((id, keys)) = self.initializing.remove(&write)
+            && result.is_err()
+            && let Some(group) = self.groups.get_mut(&id)
+        {
+            group.unwritten.extend(keys);
+        }
         if let Some((caller, response)) = self.writes.remove(&write) {
             let response = match result {
                 Ok(()) => response,
@@ -371,16 +391,6 @@ impl Group {
         self.members.is_empty() && self.states.is_empty() && !self.exists
     }
 
-    /// Returns the record that lets a new group survive a restart even without offsets, or `None`
-    /// if the group is not new.
-    fn creation_record(&self, id: &GroupId, existed: bool, now: Now) -> Option<Record> {
-        let snapshot = ShareSnapshot {
-            since: now.wall,
-            ..ShareSnapshot::default()
-        };
-        (self.exists && !existed).then(|| Record::of(id, GROUP_KEY, Some((&snapshot, now.wall))))
-    }
-
     fn state(&self) -> GroupState {
         if self.members.is_empty() {
             GroupState::Empty
@@ -397,13 +407,22 @@ impl Group {
         }
     }
 
-    /// Returns the records that persist the current state of these share partitions.
-    fn records(&self, id: &GroupId, keys: Vec<TopicIdPartition>, now: Now) -> Vec<Record> {
-        let record = |key| {
-            let snapshot = self.states.get(&key).map(|snapshot| (snapshot, now.wall));
-            Record::of(id, key, snapshot)
+    /// Returns the records that persist the current state of these share partitions. The record of
+    /// `GROUP_KEY` lets a group without offsets survive a restart.
+    fn records(&self, id: &GroupId, keys: &[TopicIdPartition], now: Now) -> Vec<Record> {
+        let created = ShareSnapshot {
+            since: now.wall,
+            ..ShareSnapshot::default()
         };
-        keys.into_iter().map(record).collect()
+        let record = |key: &TopicIdPartition| {
+            let snapshot = if *key == GROUP_KEY {
+                self.exists.then_some(&created)
+            } else {
+                self.states.get(key)
+            };
+            Record::of(id, *key, snapshot.map(|snapshot| (snapshot, now.wall)))
+        };
+        keys.iter().map(record).collect()
     }
 
     /// Creates and returns the missing share partitions of a member's topics. All partitions of a

@@ -233,6 +233,7 @@ impl ShareResponse {
         match self {
             Self::Read(_) => Self::Read(Err(error)),
             Self::Done(_) => Self::Done(Err(error)),
+            Self::Beaten(Ok(_)) => Self::Beaten(Err(error)),
             other => other,
         }
     }

@@ -17,6 +17,8 @@ struct Fixture {
     partitions: u32,
     /// All records that were written.
     log: Vec<super::super::records::Record>,
+    /// The result of each write.
+    write_result: Result<(), ShareError>,
 }
 
 impl Fixture {
@@ -32,6 +34,7 @@ impl Fixture {
             },
             partitions: 4,
             log: Vec::new(),
+            write_result: Ok(()),
         }
     }
 
@@ -51,8 +54,10 @@ impl Fixture {
             let sizes = write.records.iter();
             let sizes = sizes.map(|it| it.key.len() + it.value.as_ref().map_or(0, Bytes::len));
             assert!(sizes.sum::<usize>() <= GROUP_BATCH_BYTES.as_usize());
-            self.log.extend(write.records);
-            self.groups.written(write.id, Ok(()), &mut out);
+            if self.write_result.is_ok() {
+                self.log.extend(write.records);
+            }
+            self.groups.written(write.id, self.write_result, &mut out);
         }
         out.answers.pop().expect("an answer").1
     }
@@ -362,4 +367,21 @@ fn a_topic_with_many_partitions_is_initialized_in_several_batches_and_only_once(
 
     assert_eq!(fixture.log.len(), 1 + 5_000);
     assert_eq!(fixture.fail_over().start_offsets(), vec![-1; 5_000]);
+}
+
+#[test]
+fn a_heartbeat_fails_with_its_write_and_the_next_one_writes_the_records_again() {
+    let mut expected = Fixture::new();
+    let joined = expected.heartbeat("a", 0);
+    let mut fixture = Fixture::new();
+
+    fixture.write_result = Err(ShareError::NotAvailable);
+    let failed = [fixture.heartbeat("a", 0), fixture.heartbeat("a", 0)];
+    fixture.write_result = Ok(());
+    let retried = [fixture.heartbeat("a", 0), fixture.heartbeat("a", 0)];
+
+    assert_eq!(fixture.log, expected.log);
+    assert_eq!(failed.map(Result::err), [Some(ShareError::NotAvailable); 2]);
+    assert_eq!(retried, [joined.clone(), joined]);
+    assert_eq!(fixture.fail_over().start_offsets(), [-1; 4]);
 }
