@@ -1,6 +1,7 @@
 //! All groups whose partition of `__consumer_offsets` is on this shard.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use super::claims::Claims;
 use super::config::{ConsumerConfig, GroupConfig, StreamsConfig};
@@ -126,7 +127,10 @@ impl Groups {
             };
             return out.answers.push((caller, response));
         }
-        if self.handle_claims((caller, partition), &request, now, out) {
+        if self
+            .handle_claims((caller, partition), &request, now, out)
+            .is_break()
+        {
             return;
         }
         match request {
@@ -148,14 +152,14 @@ impl Groups {
         }
     }
 
-    /// Handles a request that concerns a share group's id. Returns false for any other request.
+    /// Handles a request that concerns a share group's id, and lets any other continue.
     fn handle_claims(
         &mut self,
         origin: (Caller, u32),
         request: &GroupRequest,
         now: Now,
         out: &mut Effects,
-    ) -> bool {
+    ) -> ControlFlow<()> {
         let group = request.group().and_then(|group| self.groups.get(group));
         let conflict = group.map(|group| match group.state {
             State::Dead => GroupError::NotAvailable,
@@ -165,7 +169,7 @@ impl Groups {
         let (_, mut cx) = self.parts(now, out);
         let answered = claims.handle(origin, request, conflict, &mut cx);
         self.claims = claims;
-        answered.is_some()
+        answered.map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }
 
     /// Validates the request, and checks that its partition is led here and loaded.
@@ -317,19 +321,15 @@ impl Groups {
             return cx.respond(caller, unknown_group_response(request));
         };
         let is_consumer = group.consumer.is_some() && group.state != State::Dead;
+        let is_classic = matches!(
+            request,
+            GroupRequest::Sync(_) | GroupRequest::Heartbeat(_) | GroupRequest::Leave { .. }
+        );
         match request {
-            request @ (GroupRequest::Sync(_)
-            | GroupRequest::Heartbeat(_)
-            | GroupRequest::Leave { .. })
-                if group.streams.is_some() =>
-            {
+            _ if is_classic && group.streams.is_some() => {
                 group.refuse_other_protocol(caller, &request, &mut cx);
             }
-            request @ (GroupRequest::Sync(_)
-            | GroupRequest::Heartbeat(_)
-            | GroupRequest::Leave { .. })
-                if is_consumer =>
-            {
+            _ if is_classic && is_consumer => {
                 group.handle_classic_member(caller, request, &mut cx);
             }
             GroupRequest::Sync(request) => group.sync(caller, *request, &mut cx),
@@ -349,12 +349,8 @@ impl Groups {
                 cx.respond(caller, GroupResponse::Described(described));
             }
             GroupRequest::DescribeConsumers { .. } => {
-                let described = group.described_consumers(&cx);
-                cx.respond_after(
-                    group.last_write,
-                    caller,
-                    GroupResponse::DescribedConsumers(described),
-                );
+                let described = GroupResponse::DescribedConsumers(group.described_consumers(&cx));
+                cx.respond_after(group.last_write, caller, described);
             }
             GroupRequest::DescribeStreams { .. } => {
                 let described = GroupResponse::DescribedStreams(group.described_streams(&cx));

@@ -117,13 +117,10 @@ impl Transaction {
         now: WallMs,
     ) -> Result<Transition, TxnError> {
         let current = self.producer;
-        // A client whose epoch was exhausted may have missed the response with its new producer id.
-        let is_same_client = |known: Producer| {
-            known.id == current.id
-                || known == self.next_producer()
-                || known.id == self.last_id && known.epoch >= EPOCH_MAX
-        };
-        if request.known.is_some_and(|known| !is_same_client(known)) {
+        if request
+            .known
+            .is_some_and(|known| !self.is_same_client(known))
+        {
             return Err(TxnError::Fenced);
         }
         match self.state {
@@ -171,6 +168,14 @@ impl Transaction {
             last_epoch,
             ..empty
         }))
+    }
+
+    /// Returns true if `known` was given to the current owner of the transactional id. A client
+    /// whose epoch was exhausted may have missed the response with its new producer id.
+    fn is_same_client(&self, known: Producer) -> bool {
+        known.id == self.producer.id
+            || known == self.next_producer()
+            || known.id == self.last_id && known.epoch >= EPOCH_MAX
     }
 
     /// Adds partitions to the transaction, starting one if none is ongoing.

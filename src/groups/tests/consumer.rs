@@ -463,43 +463,21 @@ fn a_classic_group_is_upgraded_and_downgraded_online() {
 #[test]
 fn an_invalid_heartbeat_is_rejected_regardless_of_group_state() {
     let mut world = World::new();
+    let with = |change: fn(&mut ConsumerHeartbeat)| {
+        let mut request = heartbeat("a", 0, &[]);
+        change(&mut request);
+        request
+    };
     let refused = [
+        (with(|it| it.member = "".into()), "MemberId"),
+        (with(|it| it.group = "".into()), "GroupId"),
+        (with(|it| it.instance = Some("".into())), "InstanceId"),
         (
-            ConsumerHeartbeat {
-                member: "".into(),
-                ..heartbeat("a", 0, &[])
-            },
-            "MemberId",
-        ),
-        (
-            ConsumerHeartbeat {
-                group: "".into(),
-                ..heartbeat("a", 0, &[])
-            },
-            "GroupId",
-        ),
-        (
-            ConsumerHeartbeat {
-                instance: Some("".into()),
-                ..heartbeat("a", 0, &[])
-            },
-            "InstanceId",
-        ),
-        (
-            ConsumerHeartbeat {
-                rebalance_timeout_ms: -1,
-                ..heartbeat("a", 0, &[])
-            },
+            with(|it| it.rebalance_timeout_ms = -1),
             "RebalanceTimeoutMs",
         ),
         (heartbeat("a", 0, &[1]), "TopicPartitions"),
-        (
-            ConsumerHeartbeat {
-                topics: None,
-                ..heartbeat("a", 0, &[])
-            },
-            "Either",
-        ),
+        (with(|it| it.topics = None), "Either"),
         (heartbeat("a", -2, &[]), "InstanceId"),
         (heartbeat("a", -3, &[]), "MemberEpoch"),
     ];

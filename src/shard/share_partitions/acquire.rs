@@ -21,30 +21,27 @@ const WAIT: Wait = Wait {
 };
 
 impl SharePartitionManager {
-    /// Starts reading at each partition's next available offset. Returns false if there is none.
+    /// Starts reading at each partition's next available offset, if there is one.
     pub(super) fn read(
         &mut self,
         caller: Caller,
         fetch: &mut PendingFetch,
         owner: &Owner,
         turn: &mut Turn,
-    ) -> bool {
+    ) {
         if fetch.read.is_some() {
-            return true;
+            return;
         }
         fetch.releases = self.releases(&fetch.keys());
         if fetch.request.records_max == 0 {
-            return false;
+            return;
         }
         let bytes_max = fetch.request.bytes_max.min(SHARE_READ_BYTES);
         let isolation = self.config.of(&fetch.request.group).isolation;
         let mut parts = Vec::new();
         for (index, part) in fetch.request.parts.iter().enumerate() {
-            let key = fetch.key(index);
-            let partition = self
-                .partitions
-                .get_mut(&key)
-                .and_then(|state| state.partition());
+            let state = self.partitions.get_mut(&fetch.key(index));
+            let partition = state.and_then(|state| state.partition());
             let facts = owner.partitions.facts(&owner.journal, part.stream);
             let (Some(partition), Some(facts)) = (partition, facts) else {
                 continue;
@@ -68,9 +65,9 @@ impl SharePartitionManager {
             }));
         }
         if parts.is_empty() {
-            return false;
+            return;
         }
-        let request = ShardFetch {
+        let ask = ShardFetch {
             parts,
             bytes_max,
             wait: fetch.request.waits.then_some(WAIT),
@@ -79,14 +76,7 @@ impl SharePartitionManager {
         let token = turn.next_token();
         fetch.read = Some(token);
         self.reads.insert(token, caller);
-        turn.send(
-            turn.shard_id,
-            Message::Fetch {
-                token,
-                ask: request,
-            },
-        );
-        true
+        turn.send(turn.shard_id, Message::Fetch { token, ask });
     }
 
     /// Returns true if `token` belongs to a share fetch read or a dead-letter write.
@@ -103,8 +93,8 @@ impl SharePartitionManager {
         owner: &Owner,
         turn: &mut Turn,
     ) {
-        if self.on_dlq_source_read(token, &parts, turn) {
-            return;
+        if self.dlq_writes.contains_key(&token) {
+            return self.on_dlq_source_read(token, &parts, turn);
         }
         let Some(caller) = self.reads.get(&token).copied() else {
             return;

@@ -93,26 +93,25 @@ impl SharePartitionManager {
         );
     }
 
-    /// Sends dead letters once the original records are read. Returns false for an unknown token.
+    /// Sends dead letters once the original records are read.
     pub(super) fn on_dlq_source_read(
         &mut self,
         token: Token,
         parts: &[(PartIndex, Result<FetchedPart, LogError>)],
         turn: &mut Turn,
-    ) -> bool {
+    ) {
         let Some(key) = self.dlq_writes.get(&token).cloned() else {
-            return false;
+            return;
         };
         let in_flight = self.partitions.get_mut(&key).map(|state| &mut state.dlq);
         let in_flight = in_flight.and_then(|dlq| dlq.in_flight.as_mut());
         let Some((_, range)) = in_flight.filter(|(sent, _)| *sent == token) else {
             self.dlq_writes.remove(&token);
-            return true;
+            return;
         };
         let fetched = parts.iter().find_map(|(_, result)| result.as_ref().ok());
         let copies = fetched.map_or_else(BTreeMap::new, |it| copies_of(it, range));
         self.send_dead_letters(&key, token, &copies, turn);
-        true
     }
 
     fn send_dead_letters(
@@ -148,23 +147,22 @@ impl SharePartitionManager {
         );
     }
 
-    /// Archives the records after a dead-letter write, or schedules a retry. Returns false for an
-    /// unknown token.
+    /// Archives the records after a dead-letter write, or schedules a retry.
     pub(super) fn on_dlq_written(
         &mut self,
         token: Token,
         response: &ShareResponse,
         turn: &mut Turn,
-    ) -> bool {
+    ) {
         let Some(key) = self.dlq_writes.remove(&token) else {
-            return false;
+            return;
         };
         let Some(state) = self.partitions.get_mut(&key) else {
-            return true;
+            return;
         };
         let in_flight = (state.dlq.in_flight).take_if(|(sent, _)| *sent == token);
         let Some((_, range)) = in_flight else {
-            return true;
+            return;
         };
         if matches!(response, ShareResponse::Done(Ok(()))) {
             state.finish_archiving(&range);
@@ -176,7 +174,6 @@ impl SharePartitionManager {
             self.alarm.set(Some(at), turn);
         }
         self.close_if_idle(&key);
-        true
     }
 }
 

@@ -150,8 +150,11 @@ impl SharePartitionManager {
             self.apply_acks(&mut fetch, turn);
             fetch.stage = Stage::Acquiring;
         }
-        if fetch.stage == Stage::Acquiring && !self.read(caller, &mut fetch, owner, turn) {
-            fetch.stage = Stage::Persisting;
+        if fetch.stage == Stage::Acquiring {
+            self.read(caller, &mut fetch, owner, turn);
+            if fetch.read.is_none() {
+                fetch.stage = Stage::Persisting;
+            }
         }
         if fetch.stage == Stage::Persisting && self.are_persisted(&fetch) {
             return self.respond(caller, fetch, turn);
@@ -193,26 +196,23 @@ impl SharePartitionManager {
         turn.send(caller.0, Message::Share(message));
     }
 
-    /// Handles a coordinator response or a dead-letter result. Returns false for an unknown token.
+    /// Handles a coordinator response or a dead-letter result.
     pub fn on_response(
         &mut self,
         token: Token,
         response: ShareResponse,
         owner: &Owner,
         turn: &mut Turn,
-    ) -> bool {
-        if self.on_dlq_written(token, &response, turn) {
-            return true;
+    ) {
+        if self.dlq_writes.contains_key(&token) {
+            return self.on_dlq_written(token, &response, turn);
         }
         let Some(key) = self.requests.remove(&token) else {
-            return false;
+            return;
         };
-        let Some(state) = self
-            .partitions
-            .get_mut(&key)
-            .filter(|state| state.awaits(token))
-        else {
-            return true;
+        let state = self.partitions.get_mut(&key);
+        let Some(state) = state.filter(|state| state.awaits(token)) else {
+            return;
         };
         let result = match response {
             ShareResponse::Read(Ok((state_epoch, saved))) => {
@@ -223,7 +223,7 @@ impl SharePartitionManager {
                         state.state_epoch = state_epoch;
                         let at = turn.now.wall.0.saturating_sub(ms);
                         self.query_start_offset(&key, OffsetSpec::Time(at), turn);
-                        return true;
+                        return;
                     }
                     (Some(facts), begin) => {
                         let begin = match begin {
@@ -251,11 +251,10 @@ impl SharePartitionManager {
                 let at = turn.now.ticks + RETRY_WAIT;
                 state.retry(at);
                 self.alarm.set(Some(at), turn);
-                return true;
+                return;
             }
         };
         self.resume(&key, result, owner, turn);
-        true
     }
 
     /// Resumes the fetches of a share partition after a response, or fails them on error.

@@ -1,5 +1,7 @@
 //! Acquisition of share records: locks available records for a member (KIP-932).
 
+use std::ops::ControlFlow;
+
 use super::throttle::Throttle;
 use super::{Acquired, Acquirer, LogBatch, SharePartition, State, size};
 
@@ -65,7 +67,7 @@ impl SharePartition {
                 }
                 self.add_in_flight(batch.last, &mut acquisition);
             }
-            if !self.acquire_batch(batch, &mut acquisition) {
+            if self.acquire_batch(batch, &mut acquisition).is_break() {
                 break;
             }
         }
@@ -85,9 +87,12 @@ impl SharePartition {
         self.extend(last + 1, State::Available);
     }
 
-    /// Acquires the available records of one batch of the log. Returns false if a limit has ended
-    /// the acquisition.
-    fn acquire_batch(&mut self, batch: &LogBatch, acquisition: &mut Acquisition<'_>) -> bool {
+    /// Acquires the available records of one batch of the log, until a limit is reached.
+    fn acquire_batch(
+        &mut self,
+        batch: &LogBatch,
+        acquisition: &mut Acquisition<'_>,
+    ) -> ControlFlow<()> {
         self.split(batch.first);
         let mut next = batch.first;
         while let Some(mut range) = self.first_available(next, batch.last) {
@@ -96,7 +101,7 @@ impl SharePartition {
                 current.unwrap_or_else(|| self.in_flight_batch(&range, &acquisition.throttle));
             let allowance = acquisition.allowance(in_flight, range.deliveries);
             if allowance == 0 {
-                return false;
+                return ControlFlow::Break(());
             }
             range.last = range.last.min(in_flight.last);
             if size(range.first, range.last) > allowance {
@@ -114,7 +119,7 @@ impl SharePartition {
             }
             acquisition.add(range);
         }
-        true
+        ControlFlow::Continue(())
     }
 
     /// Returns the first available run that starts in `from..=last`, clamped to `last`.
