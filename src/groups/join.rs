@@ -168,12 +168,7 @@ impl Group {
         let Some(mut member) = self.members.remove(old) else {
             return cx.refuse_join(caller, "", GroupError::UnknownMember);
         };
-        if let Some(waiting) = member.joining.take() {
-            cx.refuse_join(waiting, old, GroupError::FencedInstance);
-        }
-        if let Some(waiting) = member.syncing.take() {
-            cx.synced(waiting, Synced::refused(GroupError::FencedInstance));
-        }
+        member.fence(cx);
         cx.usage.sub(member.bytes());
         member.id = id.clone();
         cx.usage.add(member.bytes());
@@ -247,5 +242,17 @@ impl Group {
             joined: Box::new(joined),
         };
         self.stage_record(&assignments, after, cx);
+    }
+}
+
+impl Member {
+    /// Fails the pending JoinGroup and SyncGroup of a static member that is being replaced.
+    fn fence(&mut self, cx: &mut Context<'_>) {
+        if let Some(waiting) = self.joining.take() {
+            cx.refuse_join(waiting, &self.id, GroupError::FencedInstance);
+        }
+        if let Some(waiting) = self.syncing.take() {
+            cx.synced(waiting, Synced::refused(GroupError::FencedInstance));
+        }
     }
 }

@@ -126,20 +126,12 @@ impl Shard {
             Request::AddOffsetsToTxn(request) => self.add_offsets_to_txn(context, request),
             Request::EndTxn(request) => self.end_txn(context, request),
             Request::WriteTxnMarkers(request) => self.write_txn_markers(context, request),
-            Request::TxnOffsetCommit(request) => self.txn_offset_commit(context, request),
             Request::DescribeCluster(request) => self.respond(
                 context,
                 &metadata::describe_cluster(&self.view(), context, request),
             ),
             Request::FindCoordinator(request) => self.find_coordinator(context, request),
-            Request::JoinGroup(request) => self.join_group(context, request, client_id),
             Request::SyncGroup(request) => self.sync_group(context, request),
-            Request::Heartbeat(request) => self.heartbeat(context, request),
-            Request::LeaveGroup(request) => self.leave_group(context, request),
-            Request::OffsetCommit(request) => self.offset_commit(context, request),
-            Request::OffsetFetch(request) => self.offset_fetch(context, request),
-            Request::OffsetDelete(request) => self.offset_delete(context, request),
-            Request::DescribeGroups(request) => self.describe_groups(context, request),
             Request::ListGroups(request) => self.list_all_groups(context, request),
             Request::DeleteGroups(request) => self.delete_all_groups(context, request),
             Request::DescribeConfigs(request) => self.respond(
@@ -159,10 +151,7 @@ impl Shard {
             Request::OffsetForLeaderEpoch(request) => {
                 self.offset_for_leader_epoch(context, request);
             }
-            Request::ConsumerGroupHeartbeat(request) => {
-                self.consumer_group_heartbeat(context, request, client_id);
-            }
-            request => self.handle_admin_request(context, request, client_id),
+            request => self.handle_group_request(context, request, client_id),
         }
     }
 
@@ -208,9 +197,6 @@ impl Shard {
             Request::DescribeUserScramCredentials(request) => {
                 self.respond(context, &quotas::describe_user_scram_credentials(request));
             }
-            Request::ConsumerGroupDescribe(request) => {
-                self.consumer_group_describe(context, request);
-            }
             request => self.handle_share_or_streams_request(context, request, client_id),
         }
     }
@@ -241,7 +227,6 @@ impl Shard {
             Request::StreamsGroupHeartbeat(request) => {
                 self.streams_group_heartbeat(context, *request, client_id);
             }
-            Request::StreamsGroupDescribe(request) => self.streams_group_describe(context, request),
             // `ApiSet` enables no other API.
             other => {
                 let why = format!("{:?} requests are not supported", other.api());

@@ -88,7 +88,11 @@ impl Shard {
             }
             PeerRequest::Share(request) => {
                 let key = request.group().map_or("", |group| group);
-                if let Some(at) = self.coordinator_partition(SHARES_TOPIC, key).filter(is_led) {
+                if let Some(at) = self
+                    .metadata
+                    .coordinator_partition(SHARES_TOPIC, key)
+                    .filter(is_led)
+                {
                     return self.send_to_share_coordinator(id, (at.shard, at.partition), request);
                 }
             }

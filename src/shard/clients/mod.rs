@@ -20,6 +20,7 @@ mod receive;
 mod reply_memory;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crate::config::ShardConfig;
 use crate::config::layout::Layout;
@@ -114,5 +115,12 @@ impl Clients {
     /// Returns the total number of bytes received from clients.
     pub fn received_bytes(&self) -> u64 {
         self.received_bytes
+    }
+
+    /// Returns the client's address in the format of Java's InetAddress without a host name.
+    pub fn client_host(&self, id: ConnectionId) -> Arc<str> {
+        let connection = self.connections.get(id);
+        let peer = connection.map(|connection| connection.peer.ip().to_canonical());
+        peer.map_or_else(String::new, |ip| format!("/{ip}")).into()
     }
 }

@@ -70,11 +70,10 @@ impl TransactionCoordinator {
         });
     }
 
-    /// Completes a marker write, which is retried unless `is_done`. Returns false for an unknown
-    /// token.
-    pub fn on_marker_result(&mut self, token: Token, is_done: bool, turn: &mut Turn) -> bool {
+    /// Completes a marker write, which is retried unless `is_done`.
+    pub fn on_marker_result(&mut self, token: Token, is_done: bool, turn: &mut Turn) {
         let Some(marker) = self.state.markers.remove(&token) else {
-            return false;
+            return;
         };
         let key = (marker.id.clone(), marker.place.clone());
         self.state.in_flight.remove(&key);
@@ -83,7 +82,6 @@ impl TransactionCoordinator {
                 state.txns.on_marker_written(&marker, now, out)
             });
         }
-        true
     }
 
     /// Returns the age of the oldest incomplete transaction.

@@ -67,7 +67,7 @@ impl SharePartitionManager {
         if parts.is_empty() {
             return;
         }
-        let ask = ShardFetch {
+        let request = ShardFetch {
             parts,
             bytes_max,
             wait: fetch.request.waits.then_some(WAIT),
@@ -76,7 +76,11 @@ impl SharePartitionManager {
         let token = turn.next_token();
         fetch.read = Some(token);
         self.reads.insert(token, caller);
-        turn.send(turn.shard_id, Message::Fetch { token, ask });
+        let message = Message::Fetch {
+            token,
+            ask: request,
+        };
+        turn.send(turn.shard_id, message);
     }
 
     /// Returns true if `token` belongs to a share fetch read or a dead-letter write.

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api::fields::GROUP_OPERATIONS;
-use crate::machine::Shard;
+use crate::clients::Clients;
 use crate::message::RequestContext;
 use thalweg_base::Quoted;
 use thalweg_cluster::Uuid;
 use thalweg_groups::request::{self, ConsumerHeartbeat, DescribedConsumer};
 use thalweg_groups::topics::Partitions;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
-use thalweg_runtime::ConnectionId;
 use thalweg_wire::messages::consumer_group_describe_response as described;
 use thalweg_wire::messages::consumer_group_heartbeat_response as heartbeat;
 use thalweg_wire::messages::{
@@ -21,7 +20,7 @@ use thalweg_wire::messages::{
 };
 use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
 
-use super::{Described, ReplyKind, code, owned, owned_or_null, text};
+use super::{Converted, Described, ReplyKind, code, owned, owned_or_null, text};
 
 /// The first version in which clients generate their member ids (KIP-1082).
 const CLIENT_MEMBER_ID_SINCE: i16 = 1;
@@ -29,62 +28,48 @@ const CLIENT_MEMBER_ID_SINCE: i16 = 1;
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-impl Shard {
-    pub(in crate::api) fn consumer_group_heartbeat(
-        &mut self,
-        context: RequestContext,
-        request: ConsumerGroupHeartbeatRequest,
-        client_id: Option<StrBytes>,
-    ) {
-        let topics = request.subscribed_topic_names.as_ref();
-        let topics = topics.map(|names| names.iter().map(|name| owned(&name.0)).collect());
-        let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
-            let mut partitions = Partitions::new();
-            for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-                let numbers = partitions.entry(topic.topic_id).or_default();
-                numbers.extend(&topic.partitions);
-            }
-            partitions
-        });
-        let routed = ConsumerHeartbeat {
-            group: owned(&request.group_id.0),
-            member: owned(&request.member_id),
-            epoch: request.member_epoch,
-            instance: owned_or_null(request.instance_id.as_ref()),
-            rack: owned_or_null(request.rack_id.as_ref()),
-            client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
-            client_host: self.client_host(context.connection),
-            rebalance_timeout_ms: request.rebalance_timeout_ms,
-            topics,
-            pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
-            assignor: owned_or_null(request.server_assignor.as_ref()),
-            owned: owned_partitions,
-            names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
-        };
-        self.route_group_requests(
-            context,
-            ReplyKind::ConsumerHeartbeat,
-            vec![GroupRequest::Beat(Box::new(routed))],
-        );
-    }
+pub(super) fn consumer_group_heartbeat(
+    clients: &Clients,
+    context: RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+    client_id: Option<StrBytes>,
+) -> Converted {
+    let topics = request.subscribed_topic_names.as_ref();
+    let topics = topics.map(|names| names.iter().map(|name| owned(&name.0)).collect());
+    let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
+        let mut partitions = Partitions::new();
+        for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+            let numbers = partitions.entry(topic.topic_id).or_default();
+            numbers.extend(&topic.partitions);
+        }
+        partitions
+    });
+    let routed = ConsumerHeartbeat {
+        group: owned(&request.group_id.0),
+        member: owned(&request.member_id),
+        epoch: request.member_epoch,
+        instance: owned_or_null(request.instance_id.as_ref()),
+        rack: owned_or_null(request.rack_id.as_ref()),
+        client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
+        client_host: clients.client_host(context.connection),
+        rebalance_timeout_ms: request.rebalance_timeout_ms,
+        topics,
+        pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
+        assignor: owned_or_null(request.server_assignor.as_ref()),
+        owned: owned_partitions,
+        names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
+    };
+    (
+        ReplyKind::ConsumerHeartbeat,
+        vec![GroupRequest::Beat(Box::new(routed))],
+    )
+}
 
-    /// Returns the client's address in the format of Java's InetAddress without a host name.
-    pub(in crate::api) fn client_host(&self, id: ConnectionId) -> Arc<str> {
-        let connection = self.clients.connections.get(id);
-        let peer = connection.map(|connection| connection.peer.ip().to_canonical());
-        peer.map_or_else(String::new, |ip| format!("/{ip}")).into()
-    }
-
-    pub(in crate::api) fn consumer_group_describe(
-        &mut self,
-        context: RequestContext,
-        request: ConsumerGroupDescribeRequest,
-    ) {
-        let groups = request.group_ids.iter().map(|group| &group.0);
-        let described = Described::new(groups, request.include_authorized_operations);
-        let requests = described.requests(|group| GroupRequest::DescribeConsumers { group });
-        self.route_group_requests(context, ReplyKind::DescribeConsumers(described), requests);
-    }
+pub(super) fn consumer_group_describe(request: ConsumerGroupDescribeRequest) -> Converted {
+    let groups = request.group_ids.iter().map(|group| &group.0);
+    let described = Described::new(groups, request.include_authorized_operations);
+    let requests = described.requests(|group| GroupRequest::DescribeConsumers { group });
+    (ReplyKind::DescribeConsumers(described), requests)
 }
 
 pub(super) fn heartbeat_reply(

@@ -132,7 +132,7 @@ impl Shard {
     /// Returns the leader of the key's partition in a multi-node cluster.
     fn coordinating_node(&self, topic: &str, key: &str) -> Option<NodeId> {
         let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
-        let place = self.coordinator_partition(topic, key)?;
+        let place = self.metadata.coordinator_partition(topic, key)?;
         known.leader_of(place).map(|(node, _)| node)
     }
 

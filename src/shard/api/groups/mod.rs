@@ -3,6 +3,7 @@
 //!
 //! Each file converts wire requests to those of the `groups` module, and the results back.
 
+pub mod call;
 pub(in crate::api) mod describe;
 pub mod find_coordinator;
 
@@ -19,31 +20,30 @@ use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext};
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::{ShardId, is_planted};
 use thalweg_cluster::{PartitionLocation, Uuid};
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC, partition_of};
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::list_groups_response::ListedGroup;
-use thalweg_wire::{ErrorCode, StrBytes, WireError};
+use thalweg_wire::{ErrorCode, Request, StrBytes, WireError};
 
 /// A group request that is waiting for coordinator responses.
-#[derive(Debug)]
-pub struct GroupCall {
-    context: RequestContext,
-    kind: ReplyKind,
-    responses: Vec<Option<GroupResponse>>,
-    missing: usize,
-}
+pub type GroupCall = CoordinatorCall<ReplyKind, GroupResponse>;
 
 /// The coordinator of a group: a shard, and its partition of `__consumer_offsets`.
 pub(crate) type Target = Result<(ShardId, u32), GroupError>;
 
+/// A converted wire request: the reply to build, and the requests to the coordinators.
+type Converted = (ReplyKind, Vec<GroupRequest>);
+
 /// The groups to describe, and whether the reply has `authorized_operations`.
 #[derive(Debug)]
-struct Described {
+pub struct Described {
     groups: Vec<Arc<str>>,
     operations: bool,
 }
@@ -64,7 +64,7 @@ impl Described {
 
 /// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-enum ReplyKind {
+pub enum ReplyKind {
     Join,
     Sync,
     Heartbeat,
@@ -91,7 +91,55 @@ impl GroupCall {
     }
 }
 
+impl MetadataCopy {
+    /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
+    /// yet.
+    pub(crate) fn coordinator_partition(
+        &self,
+        topic: &str,
+        key: &str,
+    ) -> Option<PartitionLocation> {
+        let topic = self.known()?.topic(topic)?;
+        topic.partition(partition_of(key, topic.partition_count()))
+    }
+}
+
 impl Shard {
+    /// Converts and routes the group requests that need no other step, and passes on the rest.
+    pub(super) fn handle_group_request(
+        &mut self,
+        context: RequestContext,
+        request: Request,
+        client_id: Option<StrBytes>,
+    ) {
+        let (clients, metadata) = (&self.clients, &self.metadata);
+        let (kind, requests) = match request {
+            Request::JoinGroup(request) => {
+                members::join_group(clients, context, request, client_id)
+            }
+            Request::Heartbeat(request) => members::heartbeat(request),
+            Request::LeaveGroup(request) => members::leave_group(context, request),
+            Request::OffsetCommit(request) => offsets::offset_commit(metadata, context, request),
+            Request::TxnOffsetCommit(request) => {
+                offsets::txn_offset_commit(metadata, context, request)
+            }
+            Request::OffsetDelete(request) => offsets::offset_delete(metadata, context, request),
+            Request::OffsetFetch(request) => offset_fetch::offset_fetch(metadata, context, request),
+            Request::DescribeGroups(request) => describe::describe_groups(request),
+            Request::ConsumerGroupHeartbeat(request) => {
+                consumer_groups::consumer_group_heartbeat(clients, context, request, client_id)
+            }
+            Request::ConsumerGroupDescribe(request) => {
+                consumer_groups::consumer_group_describe(request)
+            }
+            Request::StreamsGroupDescribe(request) => {
+                streams_groups::streams_group_describe(request)
+            }
+            request => return self.handle_admin_request(context, request, client_id),
+        };
+        self.route_group_requests(context, kind, requests);
+    }
+
     /// Sends each request to the coordinator of its group.
     fn route_group_requests(
         &mut self,
@@ -102,7 +150,7 @@ impl Shard {
         let targets = requests.iter().map(|request| {
             let group = request.group().map_or("", |group| group);
             // Report validation errors even if there is no coordinator yet.
-            let target = self.coordinator_of(group);
+            let target = self.local_coordinator(OFFSETS_TOPIC, group);
             target.or_else(|error| self.config.groups.check(request).and(Err(error)))
         });
         let targets: Vec<_> = targets.collect();
@@ -117,23 +165,17 @@ impl Shard {
         kind: ReplyKind,
         requests: Vec<(GroupRequest, Target)>,
     ) {
-        let mut call = GroupCall {
-            context,
-            kind,
-            responses: vec![None; requests.len()],
-            missing: 0,
-        };
+        let mut call = GroupCall::new(context, kind, requests.len());
         let mut routable = Vec::new();
         for (index, (request, target)) in requests.into_iter().enumerate() {
             match target {
                 Ok((shard, partition)) => {
                     routable.push((shard, PartIndex(index as u32), partition, request));
                 }
-                Err(error) => call.responses[index] = Some(request.refused(error)),
+                Err(error) => call.record(PartIndex(index as u32), request.refused(error)),
             }
         }
-        call.missing = routable.len();
-        if routable.is_empty() {
+        if call.is_complete() {
             return self.finish_group_call(call);
         }
         let token = self.turn.next_token();
@@ -143,21 +185,11 @@ impl Shard {
                 token,
                 place,
                 partition,
-                topic_ids: self.committed_topic_ids(&request),
+                topic_ids: committed_topic_ids(&self.metadata, &request),
                 ask: Box::new(request),
             };
             self.turn.send(shard, message);
         }
-    }
-
-    /// Returns the ids of the topics for which a request commits offsets.
-    fn committed_topic_ids(&self, request: &GroupRequest) -> Box<[Uuid]> {
-        let (GroupRequest::Commit(commit), Some(known)) = (request, self.metadata.known()) else {
-            return Box::default();
-        };
-        let topics = (commit.offsets).chunk_by(|one, next| one.place.0 == next.place.0);
-        let topics = topics.filter_map(|offsets| known.topic(&offsets[0].place.0));
-        topics.map(|topic| topic.id).collect()
     }
 
     /// Passes a request to this shard's coordinator. A commit fails with a retriable error if this
@@ -189,14 +221,9 @@ impl Shard {
         self.turn.send(from, message);
     }
 
-    /// Returns the local shard and partition that coordinate a group.
-    pub(super) fn coordinator_of(&self, group: &str) -> Target {
-        self.local_coordinator(OFFSETS_TOPIC, group)
-    }
-
     /// Returns the shard and partition of an internal topic for `key`, if this node is its leader.
     pub(crate) fn local_coordinator(&self, topic: &str, key: &str) -> Target {
-        let place = self.coordinator_partition(topic, key);
+        let place = self.metadata.coordinator_partition(topic, key);
         let place = place.ok_or(GroupError::NotCoordinator)?;
         if self.metadata.is_leaderless(place.shard) {
             return Err(GroupError::NotAvailable);
@@ -208,17 +235,6 @@ impl Shard {
             return Err(GroupError::NotCoordinator);
         }
         Ok((place.shard, place.partition))
-    }
-
-    /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
-    /// yet.
-    pub(crate) fn coordinator_partition(
-        &self,
-        topic: &str,
-        key: &str,
-    ) -> Option<PartitionLocation> {
-        let topic = self.metadata.known()?.topic(topic)?;
-        topic.partition(partition_of(key, topic.partition_count()))
     }
 
     /// Returns each local shard that has partitions of an internal topic, with one of its
@@ -247,14 +263,10 @@ impl Shard {
         let Some(Call::Group(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let slot = &mut call.responses[place.0 as usize];
-        if slot.replace(response).is_none() {
-            call.missing -= 1;
-        }
-        if call.missing > 0 {
-            return;
-        }
-        if let Some(Call::Group(call)) = self.requests.calls.close(token) {
+        call.record(place, response);
+        if call.is_complete()
+            && let Some(Call::Group(call)) = self.requests.calls.close(token)
+        {
             self.finish_group_call(*call);
             self.after_brief_call();
         }
@@ -297,6 +309,16 @@ impl Shard {
         };
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
+}
+
+/// Returns the ids of the topics for which a request commits offsets.
+fn committed_topic_ids(metadata: &MetadataCopy, request: &GroupRequest) -> Box<[Uuid]> {
+    let (GroupRequest::Commit(commit), Some(known)) = (request, metadata.known()) else {
+        return Box::default();
+    };
+    let topics = (commit.offsets).chunk_by(|one, next| one.place.0 == next.place.0);
+    let topics = topics.filter_map(|offsets| known.topic(&offsets[0].place.0));
+    topics.map(|topic| topic.id).collect()
 }
 
 fn code(error: GroupError) -> i16 {

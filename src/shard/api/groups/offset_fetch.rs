@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::metadata::MetadataCopy;
 use thalweg_cluster::Metadata;
 use thalweg_groups::request::Fetched;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
@@ -14,8 +14,8 @@ use thalweg_wire::messages::offset_fetch_response::*;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
-use super::offsets::has_topic_ids;
-use super::{ReplyKind, code, code_of, owned, text};
+use super::offsets::{has_topic_ids, offsets_topic};
+use super::{Converted, ReplyKind, code, code_of, owned, text};
 
 /// From this version on OffsetFetch has several groups (KIP-709).
 const GROUPS_SINCE: i16 = 8;
@@ -24,7 +24,7 @@ const GROUP_ERROR_SINCE: i16 = 2;
 
 /// One group of an OffsetFetch.
 #[derive(Debug, Default)]
-pub(super) struct GroupFetch {
+pub struct GroupFetch {
     group: StrBytes,
     /// A member of a consumer group, with its epoch.
     member: Option<(StrBytes, i32)>,
@@ -38,64 +38,62 @@ pub(super) struct GroupFetch {
     unknown_ids: Vec<(TopicName, Vec<i32>)>,
 }
 
-impl Shard {
-    pub(in crate::api) fn offset_fetch(
-        &mut self,
-        context: RequestContext,
-        request: OffsetFetchRequest,
-    ) {
-        let mut groups: Vec<GroupFetch> = if context.to.version >= GROUPS_SINCE {
-            let groups = request.groups.into_iter();
-            let fetch = |group: offset_fetch_request::OffsetFetchRequestGroup| GroupFetch {
-                group: group.group_id.0,
-                member: group.member_id.map(|id| (id, group.member_epoch)),
-                only_stable: request.require_stable,
-                topics: group.topics.map(|topics| {
-                    let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.name, topic.partition_indexes))
-                        .collect()
-                }),
-                ..GroupFetch::default()
-            };
-            groups.map(fetch).collect()
-        } else {
-            vec![GroupFetch {
-                group: request.group_id.0,
-                member: None,
-                only_stable: request.require_stable,
-                topics: request.topics.map(|topics| {
-                    let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.name, topic.partition_indexes))
-                        .collect()
-                }),
-                ..GroupFetch::default()
-            }]
+pub(super) fn offset_fetch(
+    metadata: &MetadataCopy,
+    context: RequestContext,
+    request: OffsetFetchRequest,
+) -> Converted {
+    let mut groups: Vec<GroupFetch> = if context.to.version >= GROUPS_SINCE {
+        let groups = request.groups.into_iter();
+        let fetch = |group: offset_fetch_request::OffsetFetchRequestGroup| GroupFetch {
+            group: group.group_id.0,
+            member: group.member_id.map(|id| (id, group.member_epoch)),
+            only_stable: request.require_stable,
+            topics: group.topics.map(|topics| {
+                let topics = topics.into_iter();
+                topics
+                    .map(|topic| (topic.name, topic.partition_indexes))
+                    .collect()
+            }),
+            ..GroupFetch::default()
         };
-        // Deduplicate requests for all offsets of a group, which could otherwise exhaust memory.
-        let mut whole = BTreeSet::new();
-        groups.retain(|fetch| fetch.topics.is_some() || whole.insert(fetch.group.clone()));
-        if has_topic_ids(context) {
-            (groups.iter_mut()).for_each(|fetch| self.resolve_topic_ids(context, fetch));
-        }
-        let routed = groups.iter().map(to_group_request).collect();
-        self.route_group_requests(context, ReplyKind::Fetch(groups), routed);
+        groups.map(fetch).collect()
+    } else {
+        vec![GroupFetch {
+            group: request.group_id.0,
+            member: None,
+            only_stable: request.require_stable,
+            topics: request.topics.map(|topics| {
+                let topics = topics.into_iter();
+                topics
+                    .map(|topic| (topic.name, topic.partition_indexes))
+                    .collect()
+            }),
+            ..GroupFetch::default()
+        }]
+    };
+    // Deduplicate requests for all offsets of a group, which could otherwise exhaust memory.
+    let mut whole = BTreeSet::new();
+    groups.retain(|fetch| fetch.topics.is_some() || whole.insert(fetch.group.clone()));
+    if has_topic_ids(context) {
+        (groups.iter_mut()).for_each(|fetch| resolve_topic_ids(metadata, context, fetch));
     }
+    let routed = groups.iter().map(to_group_request).collect();
+    (ReplyKind::Fetch(groups), routed)
+}
 
-    /// Replaces the topic ids of a request with names, and sets aside those that no topic has.
-    fn resolve_topic_ids(&self, context: RequestContext, fetch: &mut GroupFetch) {
-        let Some(topics) = &mut fetch.topics else {
-            return;
-        };
-        for (id, partitions) in std::mem::take(topics) {
-            match self.offsets_topic(context, &id) {
-                Ok(topic) => {
-                    topics.push((TopicName(text(&topic.name)), partitions));
-                    fetch.requested_ids.push(id);
-                }
-                Err(_) => fetch.unknown_ids.push((id, partitions)),
+/// Replaces the topic ids of a request with names, and sets aside those that no topic has.
+fn resolve_topic_ids(metadata: &MetadataCopy, context: RequestContext, fetch: &mut GroupFetch) {
+    let Some(topics) = &mut fetch.topics else {
+        return;
+    };
+    for (id, partitions) in std::mem::take(topics) {
+        match offsets_topic(metadata, context, &id) {
+            Ok(topic) => {
+                topics.push((TopicName(text(&topic.name)), partitions));
+                fetch.requested_ids.push(id);
             }
+            Err(_) => fetch.unknown_ids.push((id, partitions)),
         }
     }
 }

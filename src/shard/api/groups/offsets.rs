@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::metadata::MetadataCopy;
 use thalweg_cluster::{Topic, Uuid};
 use thalweg_groups::request::{CommitRequest, MemberRef, NewOffset, TxnProducer};
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
@@ -22,7 +22,7 @@ use thalweg_wire::messages::txn_offset_commit_response::{
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
-use super::{ReplyKind, code, code_of, owned, owned_or_null};
+use super::{Converted, ReplyKind, code, code_of, owned, owned_or_null};
 
 /// Before this version a generation of an unknown group is ILLEGAL_GENERATION (KIP-848).
 const NO_GROUP_SINCE: i16 = 9;
@@ -45,153 +45,153 @@ struct PartitionCommit {
     metadata: Option<StrBytes>,
 }
 
-impl Shard {
-    pub(in crate::api) fn offset_commit(
-        &mut self,
-        context: RequestContext,
-        request: OffsetCommitRequest,
-    ) {
-        let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
-                index: entry.partition_index,
-                offset: entry.committed_offset,
-                leader_epoch: entry.committed_leader_epoch,
-                metadata: entry.committed_metadata,
-            });
-            (topic.name, partitions)
+pub(super) fn offset_commit(
+    metadata: &MetadataCopy,
+    context: RequestContext,
+    request: OffsetCommitRequest,
+) -> Converted {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
+            index: entry.partition_index,
+            offset: entry.committed_offset,
+            leader_epoch: entry.committed_leader_epoch,
+            metadata: entry.committed_metadata,
         });
-        let (places, offsets) = self.check_commits(context, topics);
-        let is_empty = offsets.is_empty();
-        let retention = request.retention_time_ms;
-        let routed = GroupRequest::Commit(CommitRequest {
-            member: MemberRef {
-                group: owned(&request.group_id.0),
-                member: owned(&request.member_id),
-                instance: owned_or_null(request.group_instance_id.as_ref()),
-                generation: request.generation_id_or_member_epoch,
-            },
-            knows_epochs: context.to.version >= EPOCHS_SINCE,
-            retention_ms: (retention != NO_RETENTION).then_some(retention),
-            held_by: None,
-            offsets,
-        });
-        // No valid partition is left, so no coordinator is needed.
-        let requests = if is_empty { Vec::new() } else { vec![routed] };
-        self.route_group_requests(context, ReplyKind::Commit(places), requests);
-    }
-
-    pub(in crate::api) fn txn_offset_commit(
-        &mut self,
-        context: RequestContext,
-        request: TxnOffsetCommitRequest,
-    ) {
-        let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
-                index: entry.partition_index,
-                offset: entry.committed_offset,
-                leader_epoch: entry.committed_leader_epoch,
-                metadata: entry.committed_metadata,
-            });
-            (topic.name, partitions)
-        });
-        let (places, offsets) = self.check_commits(context, topics);
-        let is_empty = offsets.is_empty();
-        let member = MemberRef {
+        (topic.name, partitions)
+    });
+    let (places, offsets) = check_commits(metadata, context, topics);
+    let is_empty = offsets.is_empty();
+    let retention = request.retention_time_ms;
+    let routed = GroupRequest::Commit(CommitRequest {
+        member: MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             instance: owned_or_null(request.group_instance_id.as_ref()),
-            generation: request.generation_id,
-        };
-        let routed = GroupRequest::Commit(CommitRequest {
-            member,
-            knows_epochs: true,
-            retention_ms: None,
-            held_by: Some(TxnProducer {
-                producer: request.producer_id.0,
-                epoch: request.producer_epoch,
-                id: request.transactional_id.as_str().into(),
-                joins: context.to.version > ABORTABLE_SINCE,
-            }),
-            offsets,
+            generation: request.generation_id_or_member_epoch,
+        },
+        knows_epochs: context.to.version >= EPOCHS_SINCE,
+        retention_ms: (retention != NO_RETENTION).then_some(retention),
+        held_by: None,
+        offsets,
+    });
+    // No valid partition is left, so no coordinator is needed.
+    let requests = if is_empty { Vec::new() } else { vec![routed] };
+    (ReplyKind::Commit(places), requests)
+}
+
+pub(super) fn txn_offset_commit(
+    metadata: &MetadataCopy,
+    context: RequestContext,
+    request: TxnOffsetCommitRequest,
+) -> Converted {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
+            index: entry.partition_index,
+            offset: entry.committed_offset,
+            leader_epoch: entry.committed_leader_epoch,
+            metadata: entry.committed_metadata,
         });
-        let requests = if is_empty { Vec::new() } else { vec![routed] };
-        self.route_group_requests(context, ReplyKind::CommitInTransaction(places), requests);
-    }
+        (topic.name, partitions)
+    });
+    let (places, offsets) = check_commits(metadata, context, topics);
+    let is_empty = offsets.is_empty();
+    let member = MemberRef {
+        group: owned(&request.group_id.0),
+        member: owned(&request.member_id),
+        instance: owned_or_null(request.group_instance_id.as_ref()),
+        generation: request.generation_id,
+    };
+    let routed = GroupRequest::Commit(CommitRequest {
+        member,
+        knows_epochs: true,
+        retention_ms: None,
+        held_by: Some(TxnProducer {
+            producer: request.producer_id.0,
+            epoch: request.producer_epoch,
+            id: request.transactional_id.as_str().into(),
+            joins: context.to.version > ABORTABLE_SINCE,
+        }),
+        offsets,
+    });
+    let requests = if is_empty { Vec::new() } else { vec![routed] };
+    (ReplyKind::CommitInTransaction(places), requests)
+}
 
-    /// Splits a commit into errors for unknown partitions and offsets for the coordinator.
-    fn check_commits<P: Iterator<Item = PartitionCommit>>(
-        &self,
-        context: RequestContext,
-        topics: impl Iterator<Item = (TopicName, P)>,
-    ) -> (CheckedTopics, Vec<NewOffset>) {
-        let (mut places, mut offsets) = (CheckedTopics::new(), Vec::new());
-        for (topic, commits) in topics {
-            let known = self.offsets_topic(context, &topic);
-            let mut partitions = Vec::new();
-            for entry in commits {
-                let place = known.and_then(|known| self.offset_key(known, entry.index));
-                partitions.push((entry.index, place.as_ref().err().copied()));
-                if let Ok(place) = place {
-                    offsets.push(NewOffset {
-                        place,
-                        offset: entry.offset,
-                        leader_epoch: entry.leader_epoch,
-                        metadata: owned_or_null(entry.metadata.as_ref()),
-                    });
-                }
+pub(super) fn offset_delete(
+    metadata: &MetadataCopy,
+    context: RequestContext,
+    request: OffsetDeleteRequest,
+) -> Converted {
+    let (mut shown, mut places) = (CheckedTopics::new(), Vec::new());
+    for topic in request.topics {
+        let known = offsets_topic(metadata, context, &topic.name);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for entry in topic.partitions {
+            let index = entry.partition_index;
+            let place = known.and_then(|known| offset_key(metadata, known, index));
+            partitions.push((index, place.as_ref().err().copied()));
+            places.extend(place);
+        }
+        shown.push((topic.name, partitions));
+    }
+    let is_empty = places.is_empty();
+    let group = owned(&request.group_id.0);
+    let routed = GroupRequest::DeleteOffsets { group, places };
+    let requests = if is_empty { Vec::new() } else { vec![routed] };
+    (ReplyKind::DeleteOffsets(shown), requests)
+}
+
+/// Splits a commit into errors for unknown partitions and offsets for the coordinator.
+fn check_commits<P: Iterator<Item = PartitionCommit>>(
+    metadata: &MetadataCopy,
+    context: RequestContext,
+    topics: impl Iterator<Item = (TopicName, P)>,
+) -> (CheckedTopics, Vec<NewOffset>) {
+    let (mut places, mut offsets) = (CheckedTopics::new(), Vec::new());
+    for (topic, commits) in topics {
+        let known = offsets_topic(metadata, context, &topic);
+        let mut partitions = Vec::new();
+        for entry in commits {
+            let place = known.and_then(|known| offset_key(metadata, known, entry.index));
+            partitions.push((entry.index, place.as_ref().err().copied()));
+            if let Ok(place) = place {
+                offsets.push(NewOffset {
+                    place,
+                    offset: entry.offset,
+                    leader_epoch: entry.leader_epoch,
+                    metadata: owned_or_null(entry.metadata.as_ref()),
+                });
             }
-            places.push((topic, partitions));
         }
-        (places, offsets)
+        places.push((topic, partitions));
     }
+    (places, offsets)
+}
 
-    pub(in crate::api) fn offset_delete(
-        &mut self,
-        context: RequestContext,
-        request: OffsetDeleteRequest,
-    ) {
-        let (mut shown, mut places) = (CheckedTopics::new(), Vec::new());
-        for topic in request.topics {
-            let known = self.offsets_topic(context, &topic.name);
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for entry in topic.partitions {
-                let index = entry.partition_index;
-                let place = known.and_then(|known| self.offset_key(known, index));
-                partitions.push((index, place.as_ref().err().copied()));
-                places.extend(place);
-            }
-            shown.push((topic.name, partitions));
-        }
-        let is_empty = places.is_empty();
-        let group = owned(&request.group_id.0);
-        let routed = GroupRequest::DeleteOffsets { group, places };
-        let requests = if is_empty { Vec::new() } else { vec![routed] };
-        self.route_group_requests(context, ReplyKind::DeleteOffsets(shown), requests);
+/// Finds the topic that a request about offsets names, by name or by id.
+pub(super) fn offsets_topic<'a>(
+    metadata: &'a MetadataCopy,
+    context: RequestContext,
+    name: &TopicName,
+) -> Result<&'a Arc<Topic>, ErrorCode> {
+    let mut id = Uuid::nil();
+    if has_topic_ids(context) {
+        let named = later::id_in_name(name.as_bytes()).filter(|id| !id.is_nil());
+        id = named.ok_or(ErrorCode::UnknownTopicId)?;
     }
+    metadata.find_topic(name, id).map_err(|error| error.code)
+}
 
-    /// Finds the topic that a request about offsets names, by name or by id.
-    pub(super) fn offsets_topic(
-        &self,
-        context: RequestContext,
-        name: &TopicName,
-    ) -> Result<&Arc<Topic>, ErrorCode> {
-        let mut id = Uuid::nil();
-        if has_topic_ids(context) {
-            let named = later::id_in_name(name.as_bytes()).filter(|id| !id.is_nil());
-            id = named.ok_or(ErrorCode::UnknownTopicId)?;
-        }
-        self.metadata
-            .find_topic(name, id)
-            .map_err(|error| error.code)
-    }
-
-    /// Returns the key under which a group stores this partition's offset.
-    fn offset_key(&self, topic: &Topic, index: i32) -> Result<(Arc<str>, i32), ErrorCode> {
-        let found = self.metadata.find_partition(topic, index);
-        found
-            .map(|_| (topic.name.clone(), index))
-            .map_err(|error| error.code)
-    }
+/// Returns the key under which a group stores this partition's offset.
+fn offset_key(
+    metadata: &MetadataCopy,
+    topic: &Topic,
+    index: i32,
+) -> Result<(Arc<str>, i32), ErrorCode> {
+    let found = metadata.find_partition(topic, index);
+    found
+        .map(|_| (topic.name.clone(), index))
+        .map_err(|error| error.code)
 }
 
 /// Returns true for OffsetCommit 10, OffsetFetch 10 and TxnOffsetCommit 6. These are the only

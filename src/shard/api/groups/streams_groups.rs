@@ -27,7 +27,7 @@ use thalweg_wire::streams::{
 };
 use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
 
-use super::{Described, ReplyKind, code, owned, owned_or_null, text};
+use super::{Converted, Described, ReplyKind, code, owned, owned_or_null, text};
 
 impl Shard {
     pub(in crate::api) fn streams_group_heartbeat(
@@ -69,7 +69,7 @@ impl Shard {
             instance: owned_or_null(request.instance_id.as_ref()),
             rack: owned_or_null(request.rack_id.as_ref()),
             client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
-            client_host: self.client_host(context.connection),
+            client_host: self.clients.client_host(context.connection),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             topology,
             owns_in_part: kinds.contains(&true) && kinds.contains(&false),
@@ -116,17 +116,13 @@ impl Shard {
         }
         response
     }
+}
 
-    pub(in crate::api) fn streams_group_describe(
-        &mut self,
-        context: RequestContext,
-        request: StreamsGroupDescribeRequest,
-    ) {
-        let groups = request.group_ids.iter();
-        let described = Described::new(groups, request.include_authorized_operations);
-        let requests = described.requests(|group| GroupRequest::DescribeStreams { group });
-        self.route_group_requests(context, ReplyKind::DescribeStreams(described), requests);
-    }
+pub(super) fn streams_group_describe(request: StreamsGroupDescribeRequest) -> Converted {
+    let groups = request.group_ids.iter();
+    let described = Described::new(groups, request.include_authorized_operations);
+    let requests = described.requests(|group| GroupRequest::DescribeStreams { group });
+    (ReplyKind::DescribeStreams(described), requests)
 }
 
 fn topology(requested: &wire::Topology) -> Result<Topology, GroupError> {

@@ -32,24 +32,20 @@ impl Shard {
     pub(super) fn claim_share_group_id(
         &mut self,
         context: RequestContext,
-        shape: ReplyKind,
+        kind: ReplyKind,
         request: ShareRequest,
     ) {
         let Some(group) = request.group().filter(|group| !group.is_empty()).cloned() else {
-            return self.route_share_requests(context, shape, vec![request]);
+            return self.route_share_requests(context, kind, vec![request]);
         };
         let exist = [OFFSETS_TOPIC, SHARES_TOPIC].map(|topic| self.ensure_internal_topic(topic));
         if exist.contains(&false) {
-            let refused = request.refused(ShareError::NotAvailable);
-            return self.finish_share_call_with(context, shape, refused);
+            return self.refuse_claim(context, kind, &request, ShareError::NotAvailable);
         }
-        match self.coordinator_of(&group) {
+        match self.local_coordinator(OFFSETS_TOPIC, &group) {
             Ok((shard, partition)) => {
-                let shape = ReplyKind::Claim(Box::new(Claim {
-                    kind: shape,
-                    request,
-                }));
-                let token = self.open_share_call(context, shape, 1);
+                let kind = ReplyKind::Claim(Box::new(Claim { kind, request }));
+                let token = self.open_share_call(context, kind, 1);
                 let message = Message::Group {
                     token,
                     place: PartIndex(0),
@@ -59,10 +55,7 @@ impl Shard {
                 };
                 self.turn.send(shard, message);
             }
-            Err(error) => {
-                let refused = request.refused(share_error(error));
-                self.finish_share_call_with(context, shape, refused);
-            }
+            Err(error) => self.refuse_claim(context, kind, &request, share_error(error)),
         }
     }
 
@@ -75,38 +68,24 @@ impl Shard {
         let Some(Call::ShareGroup(call)) = self.requests.calls.close(token) else {
             return;
         };
-        let ShareGroupCall {
-            context,
-            kind: shape,
-            ..
-        } = *call;
-        let ReplyKind::Claim(claim) = shape else {
+        let ShareGroupCall { context, kind, .. } = *call;
+        let ReplyKind::Claim(claim) = kind else {
             return;
         };
-        let Claim {
-            kind: shape,
-            request,
-        } = *claim;
+        let Claim { kind, request } = *claim;
         match response {
             groups::GroupResponse::Claimed(Ok(())) => {
-                self.route_share_requests(context, shape, vec![request])
+                self.route_share_requests(context, kind, vec![request])
             }
             groups::GroupResponse::Claimed(Err(GroupError::OtherKind)) => {
                 let group = request.group().cloned().unwrap_or_else(|| "".into());
-                let known = ReplyKind::Conflict(Box::new(Claim {
-                    kind: shape,
-                    request,
-                }));
+                let known = ReplyKind::Conflict(Box::new(Claim { kind, request }));
                 self.route_share_requests(context, known, vec![ShareRequest::Describe { group }]);
             }
             groups::GroupResponse::Claimed(Err(error)) => {
-                let refused = request.refused(share_error(error));
-                self.finish_share_call_with(context, shape, refused);
+                self.refuse_claim(context, kind, &request, share_error(error))
             }
-            _ => {
-                let refused = request.refused(ShareError::NotAvailable);
-                self.finish_share_call_with(context, shape, refused);
-            }
+            _ => self.refuse_claim(context, kind, &request, ShareError::NotAvailable),
         }
         self.after_brief_call();
     }
@@ -118,30 +97,24 @@ impl Shard {
         claim: Claim,
         response: Option<ShareResponse>,
     ) {
-        let Claim {
-            kind: shape,
-            request,
-        } = claim;
+        let Claim { kind, request } = claim;
         match response {
             Some(ShareResponse::Described(Ok(_))) => {
-                self.route_share_requests(context, shape, vec![request])
+                self.route_share_requests(context, kind, vec![request])
             }
             Some(ShareResponse::Described(Err(ShareError::GroupNotFound))) => {
                 let group = request.group().map_or("", |group| group);
-                self.refuse_other_kind(context, &shape, group);
+                self.refuse_other_kind(context, &kind, group);
             }
-            _ => {
-                let refused = request.refused(ShareError::NotAvailable);
-                self.finish_share_call_with(context, shape, refused);
-            }
+            _ => self.refuse_claim(context, kind, &request, ShareError::NotAvailable),
         }
     }
 
-    fn refuse_other_kind(&mut self, context: RequestContext, shape: &ReplyKind, group: &str) {
+    fn refuse_other_kind(&mut self, context: RequestContext, kind: &ReplyKind, group: &str) {
         let code = ErrorCode::GroupIdNotFound.code();
         let message = format!("Group {} is not a share group.", Quoted(group));
         let message = Some(StrBytes::from_string(message));
-        let frame = match shape {
+        let frame = match kind {
             ReplyKind::Heartbeat(_) => {
                 let response = ShareGroupHeartbeatResponse::default();
                 let response = response.with_error_code(code).with_error_message(message);
@@ -156,18 +129,15 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    fn finish_share_call_with(
+    fn refuse_claim(
         &mut self,
         context: RequestContext,
-        shape: ReplyKind,
-        response: ShareResponse,
+        kind: ReplyKind,
+        request: &ShareRequest,
+        error: ShareError,
     ) {
-        let call = ShareGroupCall {
-            context,
-            kind: shape,
-            responses: vec![Some(response)],
-            missing: 0,
-        };
+        let mut call = ShareGroupCall::new(context, kind, 1);
+        call.record(PartIndex(0), request.refused(error));
         self.finish_share_group_call(call);
     }
 }

@@ -14,7 +14,7 @@ use crate::machine::Shard;
 use crate::message::{DeadLetterBatch, Message, PartIndex, ProducePart};
 use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
-use thalweg_base::{LogThrottle, Quoted, Span};
+use thalweg_base::{LogThrottle, Quoted, Span, Ticks};
 use thalweg_cluster::{Command, PartitionLocation, Topic, Uuid, check_topic_name};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
@@ -63,7 +63,8 @@ impl Shard {
             }
             Err(DlqError::Retriable) => Err(ShareError::NotAvailable),
             Err(DlqError::Permanent(reason)) => {
-                self.warn_dlq_dropped(&letters.group, &reason);
+                let writes = &mut self.requests.dead_letters;
+                writes.warn_dropped(&letters.group, &reason, self.turn.now.ticks);
                 Ok(())
             }
         };
@@ -173,28 +174,28 @@ impl Shard {
         let message = Message::internal_produce(token, vec![part]);
         self.turn.send(place.shard, message);
     }
+}
 
-    /// Completes a dead-letter append. Returns false if `token` belongs to another operation.
-    pub(crate) fn on_dlq_appended(&mut self, token: Token, result: Result<(), LogError>) -> bool {
-        if !self.requests.dead_letters.appending.remove(&token) {
-            return false;
-        }
-        let result = match result {
+impl DeadLetterWrites {
+    /// Completes the dead-letter append of `token`, if there is one, and returns its response.
+    pub fn on_appended(
+        &mut self,
+        token: Token,
+        result: Result<(), LogError>,
+    ) -> Option<ShareResponse> {
+        self.appending.take(&token)?;
+        Some(ShareResponse::Done(match result {
             Ok(()) => Ok(()),
             Err(error) if is_permanent(error) => {
                 thalweg_base::warn!(?error, "dead letters are dropped: their topic rejects them");
                 Ok(())
             }
             Err(_) => Err(ShareError::NotAvailable),
-        };
-        self.on_share_response(token, PartIndex(0), ShareResponse::Done(result));
-        true
+        }))
     }
 
-    fn warn_dlq_dropped(&mut self, group: &Arc<str>, reason: &str) {
-        let now = self.turn.now.ticks;
-        let warnings = &mut self.requests.dead_letters.warnings;
-        let throttle = warnings.entry(group.clone()).or_default();
+    fn warn_dropped(&mut self, group: &Arc<str>, reason: &str, now: Ticks) {
+        let throttle = self.warnings.entry(group.clone()).or_default();
         if throttle.allow(now, WARNING_INTERVAL) {
             let group = Quoted(group);
             thalweg_base::warn!("dead letters of share group {group} are dropped: {reason}");

@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::connection::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession};
@@ -15,15 +17,20 @@ use crate::machine::Shard;
 use crate::message::{
     AcquirePart, AcquireRequest, AcquiredPart, Message, PartIndex, RequestContext, ShareMessage,
 };
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
+use crate::turn::Turn;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_log::LeaderEpoch;
 use thalweg_runtime::ConnectionId;
 use thalweg_shares::Ack;
-use thalweg_wire::shares::{NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest};
-use thalweg_wire::{ApiKey, ErrorCode, StrBytes};
+use thalweg_wire::shares::{
+    NamedTopic, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
+    ShareFetchResponse,
+};
+use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 use super::acks::acks_of;
 
@@ -55,6 +62,70 @@ struct Limits {
 }
 
 impl ShareCall {
+    /// Queries the queued owners: in parallel, or one at a time if the record limit is strict.
+    fn query_owners(&mut self, token: Token, turn: &mut Turn) {
+        while (self.in_flight.is_empty() || !self.limits.is_exact)
+            && let Some(owner) = self.queued.pop_front()
+        {
+            self.query_owner(token, owner, turn);
+        }
+    }
+
+    /// Sends one owner its acknowledgements and a request to acquire records.
+    fn query_owner(&mut self, token: Token, owner: ShardId, turn: &mut Turn) {
+        let now = turn.now.ticks;
+        let mut parts = Vec::new();
+        for (index, part) in self.parts.iter_mut().enumerate() {
+            if let Some((shard, stream, epoch)) = part.home
+                && shard == owner
+            {
+                parts.push(AcquirePart {
+                    place: PartIndex(index as u32),
+                    stream,
+                    id: part.id,
+                    epoch,
+                    acks: std::mem::take(&mut part.acks),
+                });
+            }
+        }
+        let records_max = self.records_left();
+        self.in_flight.insert(owner);
+        self.waiting.remove(&owner);
+        let request = AcquireRequest {
+            group: self.group.clone(),
+            member: self.member.clone(),
+            parts,
+            records_max,
+            is_exact: self.limits.is_exact,
+            batch_size: self.limits.batch,
+            bytes_max: ByteCount(self.limits.bytes as u64),
+            waits: self.deadline > now && records_max > 0,
+            ends: false,
+        };
+        let request = Box::new(request);
+        let message = ShareMessage::Acquire { token, request };
+        turn.send(owner, Message::Share(message));
+    }
+
+    /// Records an owner's acquired records and acknowledgement results.
+    fn on_acquired(&mut self, from: ShardId, parts: Vec<(PartIndex, AcquiredPart)>, waits: bool) {
+        for (place, fetched) in parts {
+            let part = &mut self.parts[place.0 as usize];
+            if !part.is_acked {
+                part.is_acked = true;
+                part.ack_error = fetched.refused.map(ApiError::from);
+            }
+            if self.limits.records > 0 {
+                part.fetch_error = fetched.failed.map(ApiError::from);
+            }
+            part.fetched = fetched;
+        }
+        self.in_flight.remove(&from);
+        if waits {
+            self.waiting.insert(from);
+        }
+    }
+
     /// Returns how many records the next owner may acquire.
     fn records_left(&self) -> usize {
         let acquired = self.parts.iter().flat_map(|part| &part.fetched.acquired);
@@ -131,11 +202,11 @@ impl Shard {
         let limits = Limits::of(&request);
         let member = match member_of(request.group_id, request.member_id) {
             Ok(member) => member,
-            Err(error) => return self.refuse_share_fetch(context, error),
+            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
         };
         let limits = match limits {
             Ok(limits) => limits,
-            Err(error) => return self.refuse_share_fetch(context, error),
+            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
         };
         let partitions = request.topics.iter().flat_map(NamedTopic::places);
         let named: Vec<(Uuid, i32)> = partitions.collect();
@@ -156,7 +227,7 @@ impl Shard {
                 session.next_round()
             }
             Ok(_) => Vec::new(),
-            Err(error) => return self.refuse_share_fetch(context, error),
+            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
         };
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let deadline = self.turn.now.ticks + Span::millis(wait);
@@ -170,7 +241,7 @@ impl Shard {
     ) {
         let member = match member_of(request.group_id, request.member_id) {
             Ok(member) => member,
-            Err(error) => return self.refuse_share_acknowledge(context, error),
+            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
         };
         let acks = self.acks_of(&member.0, request.topics, request.is_renew_ack);
         let epoch = request.share_session_epoch;
@@ -180,7 +251,7 @@ impl Shard {
             _ => self.share_session(context.connection, &member, epoch, true),
         };
         if let Err(error) = session {
-            return self.refuse_share_acknowledge(context, error);
+            return self.send_reply(context, error_reply(context.to, error));
         }
         let deadline = self.turn.now.ticks;
         let partitions = Vec::new();
@@ -251,16 +322,16 @@ impl Shard {
         let mut parts = Vec::with_capacity(partitions.len() + acks.len());
         for id in partitions {
             let acks = acks.remove(&id);
-            parts.push(self.share_part(id, acks, limits.records > 0));
+            parts.push(Part::new(&self.metadata, id, acks, limits.records > 0));
         }
         for (id, acks) in acks {
-            parts.push(self.share_part(id, Some(acks), false));
+            parts.push(Part::new(&self.metadata, id, Some(acks), false));
         }
         let owners = parts.iter().filter_map(|part| part.home);
         let owners: BTreeSet<ShardId> = owners.map(|(shard, ..)| shard).collect();
         let may_wait = self.may_wait_for_shares(context.connection, owners.iter().copied());
         let now = self.turn.now.ticks;
-        let call = ShareCall {
+        let mut call = ShareCall {
             context,
             group: group.clone(),
             member: member.clone(),
@@ -278,8 +349,8 @@ impl Shard {
             }
             self.turn.set_fetch_timer(token, call.deadline);
         }
+        call.query_owners(token, &mut self.turn);
         self.requests.calls.open(token, Call::Share(Box::new(call)));
-        self.query_share_owners(token);
         if epoch == FINAL_EPOCH {
             let connection = self.clients.connections.get_mut(context.connection);
             let ended = connection.and_then(|it| it.shares.end(&group, &member));
@@ -301,87 +372,6 @@ impl Shard {
         stays && self.lifecycle.stopping.is_none()
     }
 
-    fn share_part(
-        &self,
-        id: (Uuid, i32),
-        acks: Option<Result<Vec<Ack>, ApiError>>,
-        is_read: bool,
-    ) -> Part {
-        let had_acks = acks.is_some();
-        let (acks, ack_error) = match acks.transpose() {
-            Ok(acks) => (acks.unwrap_or_default(), None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
-        let topic = self.metadata.find_topic("", id.0);
-        let found = topic.and_then(|topic| self.metadata.led_partition(topic, id.1));
-        let (home, fetch_error) = match found {
-            Ok(place) => {
-                let epoch = self.metadata.epoch_of(place);
-                (Some((place.shard, place.stream, epoch)), None)
-            }
-            Err(error) => (None, Some(error)),
-        };
-        Part {
-            id,
-            home: home.filter(|_| is_read || !acks.is_empty()),
-            is_acked: acks.is_empty(),
-            acks,
-            had_acks,
-            ack_error: ack_error.or_else(|| fetch_error.clone().filter(|_| had_acks)),
-            fetch_error: fetch_error.filter(|_| is_read),
-            fetched: AcquiredPart::default(),
-        }
-    }
-
-    /// Queries the queued owners: in parallel, or one at a time if the record limit is strict.
-    fn query_share_owners(&mut self, token: Token) {
-        while let Some(Call::Share(call)) = self.requests.calls.get_mut(token)
-            && (call.in_flight.is_empty() || !call.limits.is_exact)
-            && let Some(owner) = call.queued.pop_front()
-        {
-            self.query_share_owner(token, owner);
-        }
-    }
-
-    /// Sends one owner its acknowledgements and a request to acquire records.
-    fn query_share_owner(&mut self, token: Token, owner: ShardId) {
-        let now = self.turn.now.ticks;
-        let Some(Call::Share(call)) = self.requests.calls.get_mut(token) else {
-            return;
-        };
-        let mut parts = Vec::new();
-        for (index, part) in call.parts.iter_mut().enumerate() {
-            if let Some((shard, stream, epoch)) = part.home
-                && shard == owner
-            {
-                parts.push(AcquirePart {
-                    place: PartIndex(index as u32),
-                    stream,
-                    id: part.id,
-                    epoch,
-                    acks: std::mem::take(&mut part.acks),
-                });
-            }
-        }
-        let records_max = call.records_left();
-        call.in_flight.insert(owner);
-        call.waiting.remove(&owner);
-        let request = AcquireRequest {
-            group: call.group.clone(),
-            member: call.member.clone(),
-            parts,
-            records_max,
-            is_exact: call.limits.is_exact,
-            batch_size: call.limits.batch,
-            bytes_max: ByteCount(call.limits.bytes as u64),
-            waits: call.deadline > now && records_max > 0,
-            ends: false,
-        };
-        let request = Box::new(request);
-        let message = ShareMessage::Acquire { token, request };
-        self.turn.send(owner, Message::Share(message));
-    }
-
     /// Handles an owner's response with acquired records and acknowledgement results.
     pub(crate) fn on_records_acquired(
         &mut self,
@@ -393,22 +383,8 @@ impl Shard {
         let Some(Call::Share(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        for (place, fetched) in parts {
-            let part = &mut call.parts[place.0 as usize];
-            if !part.is_acked {
-                part.is_acked = true;
-                part.ack_error = fetched.refused.map(ApiError::from);
-            }
-            if call.limits.records > 0 {
-                part.fetch_error = fetched.failed.map(ApiError::from);
-            }
-            part.fetched = fetched;
-        }
-        call.in_flight.remove(&from);
-        if waits {
-            call.waiting.insert(from);
-        }
-        self.query_share_owners(token);
+        call.on_acquired(from, parts, waits);
+        call.query_owners(token, &mut self.turn);
         self.try_complete_share_call(token);
     }
 
@@ -418,7 +394,7 @@ impl Shard {
             && call.waiting.contains(&from)
         {
             call.queued.push_back(from);
-            self.query_share_owners(token);
+            call.query_owners(token, &mut self.turn);
         }
     }
 
@@ -465,10 +441,8 @@ impl Shard {
             let partitions = call.parts.iter().map(|part| part.id);
             return self.release_acquired_records(&call.group, &call.member, partitions.collect());
         }
-        match call.context.to.api {
-            ApiKey::ShareFetch => self.reply_share_fetch(*call),
-            _ => self.reply_share_acknowledge(*call),
-        }
+        let lock = self.share_partitions.lock_duration(&call.group);
+        self.send_reply(call.context, call.into_reply(lock));
     }
 
     /// Ends the share sessions of a closed connection, so that other members get their records
@@ -494,7 +468,7 @@ impl Shard {
     ) {
         let mut owners: BTreeMap<ShardId, Vec<AcquirePart>> = BTreeMap::new();
         for id in partitions {
-            if let Some((shard, stream, epoch)) = self.share_part(id, None, true).home {
+            if let Some((shard, stream, epoch)) = Part::new(&self.metadata, id, None, true).home {
                 owners.entry(shard).or_default().push(AcquirePart {
                     place: PartIndex(0),
                     stream,
@@ -524,6 +498,38 @@ impl Shard {
 }
 
 impl Part {
+    fn new(
+        metadata: &MetadataCopy,
+        id: (Uuid, i32),
+        acks: Option<Result<Vec<Ack>, ApiError>>,
+        is_read: bool,
+    ) -> Self {
+        let had_acks = acks.is_some();
+        let (acks, ack_error) = match acks.transpose() {
+            Ok(acks) => (acks.unwrap_or_default(), None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let topic = metadata.find_topic("", id.0);
+        let found = topic.and_then(|topic| metadata.led_partition(topic, id.1));
+        let (home, fetch_error) = match found {
+            Ok(place) => {
+                let epoch = metadata.epoch_of(place);
+                (Some((place.shard, place.stream, epoch)), None)
+            }
+            Err(error) => (None, Some(error)),
+        };
+        Self {
+            id,
+            home: home.filter(|_| is_read || !acks.is_empty()),
+            is_acked: acks.is_empty(),
+            acks,
+            had_acks,
+            ack_error: ack_error.or_else(|| fetch_error.clone().filter(|_| had_acks)),
+            fetch_error: fetch_error.filter(|_| is_read),
+            fetched: AcquiredPart::default(),
+        }
+    }
+
     /// Returns true if the partition has records, an error or an acknowledgement result to report.
     pub(super) fn has_result(&self) -> bool {
         self.had_acks || self.fetch_error.is_some() || !self.fetched.acquired.is_empty()
@@ -542,4 +548,25 @@ fn member_of(
     } else {
         Ok((group, member))
     }
+}
+
+/// Encodes the response to a ShareFetch or ShareAcknowledge that failed as a whole.
+fn error_reply(to: ReplyTo, error: ApiError) -> Result<Vec<Bytes>, WireError> {
+    let (error_code, error_message) = (error.code.code(), error.message);
+    let frame = if to.api == ApiKey::ShareFetch {
+        let response = ShareFetchResponse {
+            error_code,
+            error_message,
+            ..Default::default()
+        };
+        reply::encode(to, &response)
+    } else {
+        let response = ShareAcknowledgeResponse {
+            error_code,
+            error_message,
+            ..Default::default()
+        };
+        reply::encode(to, &response)
+    };
+    Ok(vec![frame?])
 }

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::GROUP_OPERATIONS;
+use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
 use crate::message::{PartIndex, RequestContext};
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::Quoted;
 use thalweg_cluster::Uuid;
@@ -31,17 +33,11 @@ use super::text;
 const ASSIGNOR: &str = "simple";
 
 /// A share group request that is waiting for coordinator responses.
-#[derive(Debug)]
-pub struct ShareGroupCall {
-    pub(super) context: RequestContext,
-    pub(super) kind: ReplyKind,
-    pub(super) responses: Vec<Option<ShareResponse>>,
-    pub(super) missing: usize,
-}
+pub type ShareGroupCall = CoordinatorCall<ReplyKind, ShareResponse>;
 
 /// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-pub(super) enum ReplyKind {
+pub enum ReplyKind {
     Heartbeat(StrBytes),
     /// The groups, and whether the reply has `authorized_operations`.
     Describe(Vec<Arc<str>>, bool),
@@ -62,14 +58,14 @@ pub(super) enum ReplyKind {
 
 /// A request that may create a share group, held until its group id is claimed.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub struct Claim {
     pub kind: ReplyKind,
     pub request: ShareRequest,
 }
 
 /// A partition whose lag can be computed once its end offset is known.
 #[derive(Debug)]
-pub(super) struct PendingLag {
+pub struct PendingLag {
     /// The group, topic and partition indexes in the response.
     pub at: [usize; 3],
     pub reached: ShareProgress,
@@ -110,7 +106,7 @@ impl Shard {
             rack: request.rack_id.map(|rack| rack.as_str().into()),
             topics: topics.map(|topics| topics.iter().map(|it| it.as_str().into()).collect()),
             client_id: client_id.unwrap_or_default().as_str().into(),
-            client_host: self.client_host(context.connection),
+            client_host: self.clients.client_host(context.connection),
         });
         if joins {
             self.claim_share_group_id(context, kind, routed)
@@ -200,12 +196,7 @@ impl Shard {
         kind: ReplyKind,
         count: usize,
     ) -> Token {
-        let call = ShareGroupCall {
-            context,
-            kind,
-            responses: vec![None; count],
-            missing: count,
-        };
+        let call = ShareGroupCall::new(context, kind, count);
         let token = self.turn.next_token();
         match count {
             0 => self.finish_share_group_call(call),
@@ -226,14 +217,10 @@ impl Shard {
         let Some(Call::ShareGroup(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let slot = &mut call.responses[place.0 as usize];
-        if slot.replace(response).is_none() {
-            call.missing -= 1;
-        }
-        if call.missing > 0 {
-            return;
-        }
-        if let Some(Call::ShareGroup(call)) = self.requests.calls.close(token) {
+        call.record(place, response);
+        if call.is_complete()
+            && let Some(Call::ShareGroup(call)) = self.requests.calls.close(token)
+        {
             self.finish_share_group_call(*call);
             self.after_brief_call();
         }
@@ -246,8 +233,9 @@ impl Shard {
             ReplyKind::Heartbeat(member) => heartbeat_reply(to, member, responses.next()),
             ReplyKind::Describe(groups, operations) => {
                 let groups = groups.into_iter().zip(responses);
-                let groups =
-                    groups.map(|(group, response)| self.described_share_group(group, response));
+                let groups = groups.map(|(group, response)| {
+                    described_share_group(&self.metadata, group, response)
+                });
                 let operations = if operations {
                     GROUP_OPERATIONS
                 } else {
@@ -282,68 +270,68 @@ impl Shard {
         };
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
+}
 
-    pub(super) fn topic_name(&self, id: Uuid) -> Option<TopicName> {
-        let topic = self.metadata.known()?.topic_by_id(id)?;
-        Some(TopicName(text(&topic.name)))
-    }
+fn described_share_group(
+    metadata: &MetadataCopy,
+    id: Arc<str>,
+    response: ShareResponse,
+) -> described::DescribedGroup {
+    let entry = described::DescribedGroup::default().with_group_id(GroupId(text(&id)));
+    let found = match response {
+        ShareResponse::Described(found) => found,
+        _ => Err(ShareError::NotAvailable),
+    };
+    let found: Described = match found {
+        Ok(found) => found,
+        Err(ShareError::GroupNotFound) => {
+            let message = format!("Group {} not found.", Quoted(&id));
+            return entry
+                .with_error_code(ErrorCode::GroupIdNotFound.code())
+                .with_error_message(Some(StrBytes::from_string(message)));
+        }
+        Err(error) => return entry.with_error_code(ApiError::from(error).code.code()),
+    };
+    let members = found.members.into_iter();
+    entry
+        .with_group_state(StrBytes::from_static_str(found.state.name()))
+        .with_group_epoch(found.epoch)
+        .with_assignment_epoch(found.epoch)
+        .with_assignor_name(StrBytes::from_static_str(ASSIGNOR))
+        .with_members(
+            members
+                .map(|member| described_share_member(metadata, member))
+                .collect(),
+        )
+}
 
-    fn described_share_group(
-        &self,
-        id: Arc<str>,
-        response: ShareResponse,
-    ) -> described::DescribedGroup {
-        let entry = described::DescribedGroup::default().with_group_id(GroupId(text(&id)));
-        let found = match response {
-            ShareResponse::Described(found) => found,
-            _ => Err(ShareError::NotAvailable),
-        };
-        let found: Described = match found {
-            Ok(found) => found,
-            Err(ShareError::GroupNotFound) => {
-                let message = format!("Group {} not found.", Quoted(&id));
-                return entry
-                    .with_error_code(ErrorCode::GroupIdNotFound.code())
-                    .with_error_message(Some(StrBytes::from_string(message)));
-            }
-            Err(error) => return entry.with_error_code(ApiError::from(error).code.code()),
-        };
-        let members = found.members.into_iter();
-        entry
-            .with_group_state(StrBytes::from_static_str(found.state.name()))
-            .with_group_epoch(found.epoch)
-            .with_assignment_epoch(found.epoch)
-            .with_assignor_name(StrBytes::from_static_str(ASSIGNOR))
-            .with_members(
-                members
-                    .map(|member| self.described_share_member(member))
-                    .collect(),
-            )
-    }
+fn described_share_member(metadata: &MetadataCopy, member: DescribedMember) -> described::Member {
+    let topics = member
+        .assignment
+        .into_iter()
+        .filter_map(|(id, partitions)| {
+            let topic = described::TopicPartitions::default()
+                .with_topic_id(id)
+                .with_topic_name(topic_name(metadata, id)?)
+                .with_partitions(partitions);
+            Some(topic)
+        });
+    let assignment = described::Assignment::default();
+    let topics = assignment.with_topic_partitions(topics.collect());
+    let names = member.topics.iter().map(|topic| TopicName(text(topic)));
+    described::Member::default()
+        .with_member_id(text(&member.member))
+        .with_rack_id(member.rack.as_deref().map(text))
+        .with_member_epoch(member.epoch)
+        .with_client_id(text(&member.client_id))
+        .with_client_host(text(&member.client_host))
+        .with_subscribed_topic_names(names.collect())
+        .with_assignment(topics)
+}
 
-    fn described_share_member(&self, member: DescribedMember) -> described::Member {
-        let topics = member
-            .assignment
-            .into_iter()
-            .filter_map(|(id, partitions)| {
-                let topic = described::TopicPartitions::default()
-                    .with_topic_id(id)
-                    .with_topic_name(self.topic_name(id)?)
-                    .with_partitions(partitions);
-                Some(topic)
-            });
-        let assignment = described::Assignment::default();
-        let topics = assignment.with_topic_partitions(topics.collect());
-        let names = member.topics.iter().map(|topic| TopicName(text(topic)));
-        described::Member::default()
-            .with_member_id(text(&member.member))
-            .with_rack_id(member.rack.as_deref().map(text))
-            .with_member_epoch(member.epoch)
-            .with_client_id(text(&member.client_id))
-            .with_client_host(text(&member.client_host))
-            .with_subscribed_topic_names(names.collect())
-            .with_assignment(topics)
-    }
+pub(super) fn topic_name(metadata: &MetadataCopy, id: Uuid) -> Option<TopicName> {
+    let topic = metadata.known()?.topic_by_id(id)?;
+    Some(TopicName(text(&topic.name)))
 }
 
 fn heartbeat_reply(

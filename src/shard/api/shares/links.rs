@@ -18,7 +18,7 @@ impl Shard {
         request: ShareRequest,
     ) {
         let group = request.group().map_or("", |group| group);
-        let Some(home) = self.coordinator_partition(SHARES_TOPIC, group) else {
+        let Some(home) = self.metadata.coordinator_partition(SHARES_TOPIC, group) else {
             // The first share group creates the topic. Until then, Describe can fail immediately.
             let is_known = self.metadata.known().is_some();
             let error = if is_known && matches!(request, ShareRequest::Describe { .. }) {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext, ShareMessage};
+use crate::metadata::MetadataCopy;
 use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
 use thalweg_base::{NodeId, ShardId};
@@ -21,7 +22,7 @@ use thalweg_wire::shares::{
 };
 
 use super::by_topic;
-use super::groups::{PendingLag, ReplyKind};
+use super::groups::{PendingLag, ReplyKind, topic_name};
 
 /// The first version that reports the lag.
 const LAGS_SINCE: i16 = 1;
@@ -68,7 +69,7 @@ impl Shard {
                 Ok(found) => {
                     let known = found.into_iter().map(|progress| (progress.0, progress));
                     let known = known.collect();
-                    entry.topics = self.offsets_of(group.topics, &known);
+                    entry.topics = offsets_of(&self.metadata, group.topics, &known);
                     lags.extend(pending_lags(response.groups.len(), &entry.topics, &known));
                 }
                 Err(error) => entry.error_code = ApiError::from(error).code.code(),
@@ -81,43 +82,6 @@ impl Shard {
         self.query_lags(context, response, lags);
     }
 
-    fn offsets_of(
-        &self,
-        wanted: Option<Vec<TopicToDescribe>>,
-        known: &GroupProgress,
-    ) -> Vec<TopicOffsets> {
-        let part = |id, index| {
-            let found = known.get(&(id, index));
-            let (start, epoch) = found.map_or((-1, 0), |progress| (progress.1, progress.2));
-            PartitionOffsets {
-                partition_index: index,
-                start_offset: start,
-                leader_epoch: epoch,
-                ..Default::default()
-            }
-        };
-        let topic = |name, id, partitions| TopicOffsets {
-            topic_name: name,
-            topic_id: id,
-            partitions,
-            ..Default::default()
-        };
-        let Some(wanted) = wanted else {
-            let places = known.keys().map(|(id, index)| (*id, part(*id, *index)));
-            let topics = by_topic(places).into_iter();
-            let topics =
-                topics.filter_map(|(id, parts)| Some(topic(self.topic_name(id)?.0, id, parts)));
-            return topics.collect();
-        };
-        let topics = wanted.into_iter().map(|wanted| {
-            let found = self.metadata.find_topic(&wanted.topic_name, Uuid::nil());
-            let id = found.map_or(Uuid::nil(), |found| found.id);
-            let parts = wanted.partitions.into_iter().map(|index| part(id, index));
-            topic(wanted.topic_name, id, parts.collect())
-        });
-        topics.collect()
-    }
-
     /// Requests the end offsets, with one request per leader and shard.
     fn query_lags(
         &mut self,
@@ -127,7 +91,7 @@ impl Shard {
     ) {
         let mut homes: BTreeMap<Location, Vec<PendingLag>> = BTreeMap::new();
         for one in lags {
-            if let Some(home) = self.partition_home(one.reached.0) {
+            if let Some(home) = partition_home(&self.metadata, one.reached.0) {
                 homes.entry(home).or_default().push(one);
             }
         }
@@ -169,25 +133,6 @@ impl Shard {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
-    /// Looks up a partition's placement by topic id and index.
-    fn partition_place(
-        &self,
-        (topic, index): request::TopicIdPartition,
-    ) -> Option<PartitionLocation> {
-        let topic = self.metadata.known()?.topic_by_id(topic)?;
-        topic.partition(u32::try_from(index).ok()?)
-    }
-
-    /// Returns where a partition is led, or `None` if it has no leader or was deleted.
-    fn partition_home(&self, at: request::TopicIdPartition) -> Option<Location> {
-        let place = self.partition_place(at)?;
-        if self.metadata.is_led_here(place) {
-            return Some((None, place.shard));
-        }
-        let (leader, _) = self.metadata.known()?.leader_of(place)?;
-        Some((Some(leader), place.shard))
-    }
-
     /// Requests the end offsets of partitions led by one shard of another node.
     fn query_remote_end_offsets(
         &mut self,
@@ -211,7 +156,7 @@ impl Shard {
         places: &[request::TopicIdPartition],
     ) {
         let homes = places.iter().map(|at| {
-            let home = self.partition_place(*at);
+            let home = partition_place(&self.metadata, *at);
             home.filter(|home| self.metadata.is_led_here(*home))
         });
         let homes: Vec<_> = homes.collect();
@@ -227,6 +172,62 @@ impl Shard {
         };
         self.turn.send(shard, Message::Share(message));
     }
+}
+
+fn offsets_of(
+    metadata: &MetadataCopy,
+    wanted: Option<Vec<TopicToDescribe>>,
+    known: &GroupProgress,
+) -> Vec<TopicOffsets> {
+    let part = |id, index| {
+        let found = known.get(&(id, index));
+        let (start, epoch) = found.map_or((-1, 0), |progress| (progress.1, progress.2));
+        PartitionOffsets {
+            partition_index: index,
+            start_offset: start,
+            leader_epoch: epoch,
+            ..Default::default()
+        }
+    };
+    let topic = |name, id, partitions| TopicOffsets {
+        topic_name: name,
+        topic_id: id,
+        partitions,
+        ..Default::default()
+    };
+    let Some(wanted) = wanted else {
+        let places = known.keys().map(|(id, index)| (*id, part(*id, *index)));
+        let topics = by_topic(places).into_iter();
+        let topics =
+            topics.filter_map(|(id, parts)| Some(topic(topic_name(metadata, id)?.0, id, parts)));
+        return topics.collect();
+    };
+    let topics = wanted.into_iter().map(|wanted| {
+        let found = metadata.find_topic(&wanted.topic_name, Uuid::nil());
+        let id = found.map_or(Uuid::nil(), |found| found.id);
+        let parts = wanted.partitions.into_iter().map(|index| part(id, index));
+        topic(wanted.topic_name, id, parts.collect())
+    });
+    topics.collect()
+}
+
+/// Returns where a partition is led, or `None` if it has no leader or was deleted.
+fn partition_home(metadata: &MetadataCopy, at: request::TopicIdPartition) -> Option<Location> {
+    let place = partition_place(metadata, at)?;
+    if metadata.is_led_here(place) {
+        return Some((None, place.shard));
+    }
+    let (leader, _) = metadata.known()?.leader_of(place)?;
+    Some((Some(leader), place.shard))
+}
+
+/// Looks up a partition's placement by topic id and index.
+fn partition_place(
+    metadata: &MetadataCopy,
+    (topic, index): request::TopicIdPartition,
+) -> Option<PartitionLocation> {
+    let topic = metadata.known()?.topic_by_id(topic)?;
+    topic.partition(u32::try_from(index).ok()?)
 }
 
 /// Returns the partitions of a group for which a lag can be computed.

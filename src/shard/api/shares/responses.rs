@@ -1,43 +1,31 @@
 //! Encoding of ShareFetch and ShareAcknowledge responses.
 
+use bytes::Bytes;
+
 use crate::api::error::ApiError;
 use crate::connection::share_sessions::SessionError;
-use crate::machine::Shard;
-use crate::message::RequestContext;
 use thalweg_base::Span;
 use thalweg_wire::shares::{
     AcknowledgedPartition, AcknowledgedTopic, AcquiredRecords, FetchedPartition, FetchedTopic,
     ShareAcknowledgeResponse, ShareFetchResponse,
 };
-use thalweg_wire::{ErrorCode, StrBytes, reply, share_fetch_reply};
+use thalweg_wire::{ApiKey, ErrorCode, StrBytes, WireError, reply, share_fetch_reply};
 
 use super::by_topic;
 use super::fetch::{Part, ShareCall};
 
-impl Shard {
-    pub(super) fn refuse_share_fetch(&mut self, context: RequestContext, error: ApiError) {
-        let response = ShareFetchResponse {
-            error_code: error.code.code(),
-            error_message: error.message,
-            ..Default::default()
-        };
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+impl ShareCall {
+    /// Encodes the response. `lock` is the duration of the group's acquisition locks.
+    pub(super) fn into_reply(self, lock: Span) -> Result<Vec<Bytes>, WireError> {
+        let lock_ms = i32::try_from(lock.0 / Span::millis(1).0).unwrap_or(i32::MAX);
+        match self.context.to.api {
+            ApiKey::ShareFetch => self.into_fetch_reply(lock_ms),
+            _ => self.into_acknowledge_reply(lock_ms),
+        }
     }
 
-    pub(super) fn refuse_share_acknowledge(&mut self, context: RequestContext, error: ApiError) {
-        let response = ShareAcknowledgeResponse {
-            error_code: error.code.code(),
-            error_message: error.message,
-            ..Default::default()
-        };
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
-    }
-
-    pub(super) fn reply_share_fetch(&mut self, call: ShareCall) {
-        let lock_ms = self.lock_ms_of(&call.group);
-        let results = call.parts.into_iter().filter(Part::has_result);
+    fn into_fetch_reply(self, lock_ms: i32) -> Result<Vec<Bytes>, WireError> {
+        let results = self.parts.into_iter().filter(Part::has_result);
         let results = results.map(|mut part| {
             let records = std::mem::take(&mut part.fetched.batches);
             (part.id.0, (fetched_part(part), records))
@@ -57,17 +45,11 @@ impl Shard {
             responses: topics.collect(),
             ..Default::default()
         };
-        let frame = share_fetch_reply::encode(call.context.to, &response, records);
-        self.send_reply(call.context, frame);
+        share_fetch_reply::encode(self.context.to, &response, records)
     }
 
-    fn lock_ms_of(&self, group: &str) -> i32 {
-        let lock = self.share_partitions.lock_duration(group).0 / Span::millis(1).0;
-        i32::try_from(lock).unwrap_or(i32::MAX)
-    }
-
-    pub(super) fn reply_share_acknowledge(&mut self, call: ShareCall) {
-        let results = call.parts.into_iter().map(|part| {
+    fn into_acknowledge_reply(self, lock_ms: i32) -> Result<Vec<Bytes>, WireError> {
+        let results = self.parts.into_iter().map(|part| {
             let (code, message) = code_and_message(part.ack_error);
             let results = AcknowledgedPartition {
                 partition_index: part.id.1,
@@ -84,12 +66,11 @@ impl Shard {
             ..Default::default()
         });
         let response = ShareAcknowledgeResponse {
-            acquisition_lock_timeout_ms: self.lock_ms_of(&call.group),
+            acquisition_lock_timeout_ms: lock_ms,
             responses: topics.collect(),
             ..Default::default()
         };
-        let frame = reply::encode(call.context.to, &response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        Ok(vec![reply::encode(self.context.to, &response)?])
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{FENCED_SINCE, ReplyKind, code_of, owned};
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::metadata::MetadataCopy;
 use thalweg_cluster::Uuid;
 use thalweg_txn::{Producer, TxnRequest, TxnResponse};
 use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
@@ -21,7 +22,7 @@ const SEVERAL_SINCE: i16 = 4;
 
 /// One transaction of a request.
 #[derive(Debug)]
-pub(in crate::api) struct Addition {
+pub struct Addition {
     transaction: AddPartitionsToTxnTransaction,
     /// The error of each partition if one of them does not exist. None is added then.
     refused: Option<Vec<ErrorCode>>,
@@ -105,28 +106,30 @@ impl Shard {
                 .with_topics(request.v3_and_below_topics);
             transactions = vec![only];
         }
-        let additions = transactions.into_iter().map(|it| self.check_addition(it));
+        let additions = transactions
+            .into_iter()
+            .map(|it| check_addition(&self.metadata, it));
         let additions: Vec<_> = additions.collect();
         let requests = additions.iter().flat_map(Addition::requests).collect();
         self.route_txn_requests(context, ReplyKind::Add(additions), requests);
     }
+}
 
-    fn check_addition(&self, transaction: AddPartitionsToTxnTransaction) -> Addition {
-        let code = |name: &TopicName, index: i32| {
-            let topic = self.metadata.find_topic(name, Uuid::nil());
-            match topic.and_then(|it| self.metadata.find_partition(it, index)) {
-                Ok(_) => ErrorCode::OperationNotAttempted,
-                Err(_) => ErrorCode::UnknownTopicOrPartition,
-            }
-        };
-        let topics = transaction.topics.iter();
-        let codes = topics.flat_map(|it| it.partitions.iter().map(|index| code(&it.name, *index)));
-        let codes: Vec<_> = codes.collect();
-        let refused = (codes.contains(&ErrorCode::UnknownTopicOrPartition)).then_some(codes);
-        Addition {
-            transaction,
-            refused,
+fn check_addition(metadata: &MetadataCopy, transaction: AddPartitionsToTxnTransaction) -> Addition {
+    let code = |name: &TopicName, index: i32| {
+        let topic = metadata.find_topic(name, Uuid::nil());
+        match topic.and_then(|it| metadata.find_partition(it, index)) {
+            Ok(_) => ErrorCode::OperationNotAttempted,
+            Err(_) => ErrorCode::UnknownTopicOrPartition,
         }
+    };
+    let topics = transaction.topics.iter();
+    let codes = topics.flat_map(|it| it.partitions.iter().map(|index| code(&it.name, *index)));
+    let codes: Vec<_> = codes.collect();
+    let refused = (codes.contains(&ErrorCode::UnknownTopicOrPartition)).then_some(codes);
+    Addition {
+        transaction,
+        refused,
     }
 }
 

@@ -84,7 +84,9 @@ impl Shard {
             self.transactions.on_appended(token, result, turn);
         } else if self.shares.awaits(token) {
             self.shares.on_appended(token, result, turn);
-        } else if !self.on_dlq_appended(token, result) {
+        } else if let Some(response) = self.requests.dead_letters.on_appended(token, result) {
+            self.on_share_response(token, PartIndex(0), response);
+        } else {
             let is_done = is_marker_done(result);
             let response = PeerResponse::MarkerWritten { is_done };
             self.complete_request((token, PartIndex(0)), response);
@@ -100,7 +102,7 @@ impl Shard {
         newest: StreamId,
     ) {
         let id = request.id().map_or("", |id| id);
-        let home = self.coordinator_partition(TRANSACTIONS_TOPIC, id);
+        let home = self.metadata.coordinator_partition(TRANSACTIONS_TOPIC, id);
         let Some(home) = home.filter(|home| !self.is_superseded(*home, &request, newest)) else {
             return (self.owner).verified(
                 token,

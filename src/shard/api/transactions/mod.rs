@@ -16,8 +16,10 @@ use regex::Regex;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext, TxnMessage};
+use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_base::re2::{self, Alphabet};
@@ -41,17 +43,11 @@ const EPOCH_BUMP_SINCE: i16 = 5;
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// A transaction request that is waiting for coordinator responses.
-#[derive(Debug)]
-pub struct TransactionCall {
-    context: RequestContext,
-    kind: ReplyKind,
-    responses: Vec<Option<TxnResponse>>,
-    missing: usize,
-}
+pub type TransactionCall = CoordinatorCall<ReplyKind, TxnResponse>;
 
 /// The type of response to build, with the request fields that it echoes.
 #[derive(Debug)]
-pub(in crate::api) enum ReplyKind {
+pub enum ReplyKind {
     InitProducerId,
     Add(Vec<add_partitions::Addition>),
     AddOffsets,
@@ -69,7 +65,8 @@ impl Shard {
         context: RequestContext,
         request: AddOffsetsToTxnRequest,
     ) {
-        let Some(place) = self.coordinator_partition(OFFSETS_TOPIC, &request.group_id) else {
+        let group = &request.group_id;
+        let Some(place) = self.metadata.coordinator_partition(OFFSETS_TOPIC, group) else {
             // The client's FindCoordinator for the group creates the topic.
             let code = ErrorCode::CoordinatorNotAvailable.code();
             let response = AddOffsetsToTxnResponse::default().with_error_code(code);
@@ -194,21 +191,15 @@ impl Shard {
         kind: ReplyKind,
         requests: Vec<(TxnRequest, Target)>,
     ) {
-        let mut call = TransactionCall {
-            context,
-            kind,
-            responses: vec![None; requests.len()],
-            missing: 0,
-        };
+        let mut call = TransactionCall::new(context, kind, requests.len());
         let mut routable = Vec::new();
         for (index, (routed, target)) in requests.into_iter().enumerate() {
             match target {
                 Ok(target) => routable.push((PartIndex(index as u32), target, routed)),
-                Err(error) => call.responses[index] = Some(routed.refused(error)),
+                Err(error) => call.record(PartIndex(index as u32), routed.refused(error)),
             }
         }
-        call.missing = routable.len();
-        if routable.is_empty() {
+        if call.is_complete() {
             return self.finish_txn_call(call);
         }
         let token = self.turn.next_token();
@@ -248,7 +239,7 @@ impl Shard {
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
-        if self.knows_partitions(&routed, newest) {
+        if knows_partitions(&self.metadata, &routed, newest) {
             let origin = (from, token, place);
             let known = self.metadata.known();
             let home = known.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
@@ -268,36 +259,15 @@ impl Shard {
         self.turn.send(from, Message::Txn(message));
     }
 
-    /// Returns true if this shard's metadata has the request's partitions. `newest` distinguishes a
-    /// recreated topic from its deleted predecessor.
-    fn knows_partitions(&self, routed: &TxnRequest, newest: Option<StreamId>) -> bool {
-        let Some(known) = self.metadata.known() else {
-            return true;
-        };
-        if newest.is_some_and(|stream| stream >= known.next_stream()) {
-            return false;
-        }
-        let TxnRequest::Add { places, .. } = routed else {
-            return true;
-        };
-        places.iter().all(|(topic, index)| {
-            u32::try_from(*index).is_ok_and(|index| known.partition(topic, index).is_some())
-        })
-    }
-
     /// Handles a coordinator's response, and replies to the client once all have arrived.
     pub(crate) fn on_txn_response(&mut self, token: Token, place: PartIndex, outcome: TxnResponse) {
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
             return self.on_txn_verified(token, outcome);
         };
-        let slot = &mut call.responses[place.0 as usize];
-        if slot.replace(outcome).is_none() {
-            call.missing -= 1;
-        }
-        if call.missing > 0 {
-            return;
-        }
-        if let Some(Call::Transaction(call)) = self.requests.calls.close(token) {
+        call.record(place, outcome);
+        if call.is_complete()
+            && let Some(Call::Transaction(call)) = self.requests.calls.close(token)
+        {
             self.finish_txn_call(*call);
             self.after_brief_call();
         }
@@ -324,6 +294,27 @@ impl Shard {
         };
         self.send_reply(call.context, frame.map(|frame| vec![frame]));
     }
+}
+
+/// Returns true if this shard's metadata has the request's partitions. `newest` distinguishes a
+/// recreated topic from its deleted predecessor.
+fn knows_partitions(
+    metadata: &MetadataCopy,
+    routed: &TxnRequest,
+    newest: Option<StreamId>,
+) -> bool {
+    let Some(known) = metadata.known() else {
+        return true;
+    };
+    if newest.is_some_and(|stream| stream >= known.next_stream()) {
+        return false;
+    }
+    let TxnRequest::Add { places, .. } = routed else {
+        return true;
+    };
+    places.iter().all(|(topic, index)| {
+        u32::try_from(*index).is_ok_and(|index| known.partition(topic, index).is_some())
+    })
 }
 
 fn code_of(outcome: Option<TxnResponse>, knows_fenced: bool) -> ErrorCode {
