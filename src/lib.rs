@@ -34,6 +34,8 @@ pub use thalweg_admin::compat as admin;
 #[doc(hidden)]
 pub use thalweg_cli::compat as cli;
 #[doc(hidden)]
+pub use thalweg_client as client;
+#[doc(hidden)]
 pub use thalweg_cluster::compat as cluster;
 #[doc(hidden)]
 pub use thalweg_console as console;

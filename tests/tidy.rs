@@ -40,11 +40,12 @@ const MODULES: &[(&str, &str)] = &[
         "shard",
         "base wire runtime journal log cluster replication groups txn shares admin",
     ),
-    ("load", "base wire"),
+    ("client", "base wire"),
+    ("load", "base wire client"),
     ("console", "base runtime"),
     (
         "cli",
-        "base wire runtime journal log cluster groups admin shard load console",
+        "base wire runtime journal log cluster groups admin shard client load console",
     ),
 ];
 
@@ -64,7 +65,7 @@ const STD_WORDS: &[&str] = &[
     "SystemTime",
     "Instant::now",
 ];
-const STD_MODULES: &[&str] = &["runtime", "load", "console", "cli"];
+const STD_MODULES: &[&str] = &["runtime", "client", "load", "console", "cli"];
 
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 

@@ -1,43 +1,39 @@
-//! A small blocking client: one connection, one request at a time, any Kafka broker.
+//! The commands' connection to a broker: `thalweg_client`, with errors worded for the user.
 
 use std::borrow::Cow;
-use std::fmt::Display;
-use std::io::{Error, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::io::{Error, ErrorKind};
 use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::protocol::{Request, VersionRange};
+use kafka_protocol::protocol::Request;
 
 use thalweg_base::NodeId;
-use thalweg_load::in_turn::first_answer;
+use thalweg_client::coordinator::{FIND_VERSION_MAX, KeyType, Lookup};
+use thalweg_client::{ClientError, Connection, ConnectionConfig, first_answer};
 use thalweg_shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
-use thalweg_wire::client;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::BROKER_IDS_OF_NODES;
-use thalweg_wire::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
-};
-use thalweg_wire::{ErrorCode, StrBytes};
+use thalweg_wire::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 
 use super::Failure;
 use super::node_numbers::NodeNumbers;
 use thalweg_base::address::HostPort;
 
-/// Version limit for `Client::call_at_most` that allows the latest version.
-pub const NEWEST: i16 = i16::MAX;
+pub use thalweg_client::{NEWEST, address_of, text};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-const REPLY_BYTES_MAX: usize = 256 << 20;
-const CLIENT_ID: &str = "thalweg-cli";
+const CONFIG: ConnectionConfig = ConnectionConfig {
+    client_id: "thalweg-cli",
+    software: OWN_SOFTWARE,
+    connect_timeout: CONNECT_TIMEOUT,
+    timeout: REQUEST_TIMEOUT,
+};
 
 /// A connection to a broker.
 #[derive(Debug)]
 pub struct Client {
-    stream: TcpStream,
+    connection: Connection,
     address: String,
-    versions: ApiVersionsResponse,
-    correlation_id: i32,
 }
 
 impl Client {
@@ -59,8 +55,9 @@ impl Client {
 
     /// Connects to a broker at its advertised address.
     pub fn connect_advertised(address: &str) -> Result<Self, Failure> {
-        let remedy = "this is its advertised address: start the broker, or advertise an address that is \
-             reachable from here (advertised.listeners, 'thalweg serve --advertise')";
+        let remedy = "this is its advertised address: start the broker, or advertise an address \
+                      that is reachable from here (advertised.listeners, 'thalweg serve \
+                      --advertise')";
         Self::connect_ready(address, remedy)
     }
 
@@ -100,11 +97,8 @@ impl Client {
 
     /// Returns the cluster's mapping from broker ids to node ids.
     pub(super) fn node_numbers(&self) -> NodeNumbers {
-        if self
-            .versions
-            .unknown_tagged_fields
-            .contains_key(&BROKER_IDS_OF_NODES)
-        {
+        let tags = &self.connection.versions().unknown_tagged_fields;
+        if tags.contains_key(&BROKER_IDS_OF_NODES) {
             NodeNumbers::OfThalweg
         } else {
             NodeNumbers::BrokerIds
@@ -112,7 +106,8 @@ impl Client {
     }
 
     fn awaited_nodes(&self) -> Option<Vec<Awaited>> {
-        let tag = self.versions.unknown_tagged_fields.get(&AWAITED_TAG)?;
+        let tags = &self.connection.versions().unknown_tagged_fields;
+        let tag = tags.get(&AWAITED_TAG)?;
         Some(Awaited::decode(tag).unwrap_or_default())
     }
 
@@ -131,32 +126,19 @@ impl Client {
             |error: Error| Failure::try_again(format!("no broker at {address}: {error}; {remedy}"));
         let mut last = Error::from(ErrorKind::NotFound);
         for resolved in at.resolve().map_err(unreachable)? {
-            match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
-                Ok(stream) => return Self::handshake(stream, address),
-                Err(error) => last = error,
+            match Connection::open(resolved, CONFIG) {
+                Ok(connection) => {
+                    let address = address.to_owned();
+                    return Ok(Self {
+                        connection,
+                        address,
+                    });
+                }
+                Err(ClientError::Unreachable(_, error)) => last = error,
+                Err(error) => return Err(failure(address, None, error)),
             }
         }
         Err(unreachable(last))
-    }
-
-    fn handshake(stream: TcpStream, address: &str) -> Result<Self, Failure> {
-        let limit = stream.set_read_timeout(Some(REQUEST_TIMEOUT));
-        limit
-            .and_then(|()| stream.set_write_timeout(Some(REQUEST_TIMEOUT)))
-            .and_then(|()| stream.set_nodelay(true))
-            .map_err(|error| io_failure(address, false, REQUEST_TIMEOUT, &error))?;
-        let versions = ApiVersionsResponse::default();
-        let mut client = Self {
-            stream,
-            address: address.to_owned(),
-            versions,
-            correlation_id: 0,
-        };
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(StrBytes::from_static_str(OWN_SOFTWARE))
-            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        client.versions = client.call_at(&request, 3)?;
-        Ok(client)
     }
 
     /// Sends `request` at the latest version both sides support. Returns the version and response.
@@ -170,10 +152,10 @@ impl Client {
         request: &R,
         max_version: i16,
     ) -> Result<(i16, R::Response), Failure> {
-        let mut ours = R::VERSIONS;
-        ours.max = ours.max.min(max_version);
-        let version = self.version_of::<R>(ours)?;
-        Ok((version, self.call_at(request, version)?))
+        self.with_connection(|connection| {
+            let version = connection.negotiate::<R>(max_version)?;
+            Ok((version, connection.call(request, version)?))
+        })
     }
 
     /// Sends `request` with a custom timeout, for delayed responses such as JoinGroup's.
@@ -183,108 +165,48 @@ impl Client {
         max_version: i16,
         timeout: Duration,
     ) -> Result<(i16, R::Response), Failure> {
-        self.set_timeout(timeout)?;
+        self.with_connection(|it| it.set_timeout(timeout))?;
         let response = self.call_at_most(request, max_version);
-        self.set_timeout(REQUEST_TIMEOUT)?;
+        self.with_connection(|it| it.set_timeout(REQUEST_TIMEOUT))?;
         response
-    }
-
-    fn set_timeout(&self, limit: Duration) -> Result<(), Failure> {
-        let set = self.stream.set_read_timeout(Some(limit));
-        set.map_err(|error| self.io_failure(&error))
     }
 
     /// Returns true if the connection is reusable: still open, and without unread bytes.
     pub fn is_open(&self) -> bool {
-        let peeked = self.stream.set_nonblocking(true);
-        let peeked = peeked.and_then(|()| self.stream.peek(&mut [0]));
-        let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        is_silent && self.stream.set_nonblocking(false).is_ok()
+        self.connection.is_open()
     }
 
     /// Returns the version that `call` would use for a request of type `R`.
     pub fn version_for<R: Request>(&self) -> Result<i16, Failure> {
-        self.version_of::<R>(R::VERSIONS)
+        let version = self.connection.negotiate::<R>(NEWEST);
+        version.map_err(|error| failure(&self.address, Some(&self.connection), error))
     }
 
     /// Sends a request that has no response: Produce with acks=0.
     pub fn send_only<R: Request>(&mut self, request: &R) -> Result<(), Failure> {
-        let version = self.version_for::<R>()?;
-        self.send_at(request, version)
+        self.with_connection(|it| it.send(request, it.negotiate::<R>(NEWEST)?))
     }
 
-    /// Returns the latest version that both sides support.
-    fn version_of<R: Request>(&self, ours: VersionRange) -> Result<i16, Failure> {
-        let mut theirs = self.versions.api_keys.iter();
-        let theirs = theirs.find(|api| api.api_key == R::KEY);
-        let both = theirs.map(|api| {
-            let max_version = ours.max.min(api.max_version);
-            (max_version, max_version >= ours.min.max(api.min_version))
+    /// Returns the address of the coordinator of `key`.
+    pub(super) fn find_coordinator(&mut self, kind: KeyType, key: &str) -> Result<String, Failure> {
+        let lookup = self.with_connection(|connection| {
+            let version = connection.negotiate::<FindCoordinatorRequest>(FIND_VERSION_MAX)?;
+            connection.find_coordinator(kind, key, version)
         });
-        match both {
-            Some((version, true)) => Ok(version),
-            Some((_, false)) | None => Err(Failure::failed(format!(
-                "the broker at {} does not offer this request (API key {})",
-                self.address,
-                R::KEY
-            ))),
+        let what = format!("the coordinator of {}", shown(key));
+        match lookup? {
+            Lookup::Found(address) => Ok(address),
+            Lookup::Rejected(code, message) => Err(rejection(code, message.as_deref(), &what)),
         }
     }
 
-    fn send_at<R: Request>(&mut self, request: &R, version: i16) -> Result<(), Failure> {
-        self.correlation_id += 1;
-        let frame = client::encode(request, version, self.correlation_id, CLIENT_ID)
-            .map_err(|error| Failure::failed(format!("cannot encode the request: {error}")))?;
-        let sent = self.stream.write_all(&frame);
-        sent.map_err(|error| self.io_failure(&error))
-    }
-
-    fn call_at<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, Failure> {
-        let sent = self.send_at(request, version);
-        let response = sent.and_then(|()| self.read_response::<R>(version));
-        if response.is_err() {
-            // Close the connection, or a late response would be matched to the next request. An
-            // error means that it is already closed.
-            let _ = self.stream.shutdown(Shutdown::Both);
-        }
-        response
-    }
-
-    fn read_response<R: Request>(&self, version: i16) -> Result<R::Response, Failure> {
-        let mut length = [0; 4];
-        let taken = (&self.stream).read_exact(&mut length);
-        taken.map_err(|error| self.io_failure(&error))?;
-        let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
-        if length > REPLY_BYTES_MAX {
-            return Err(self.not_kafka());
-        }
-        let mut reply = Vec::new();
-        let taken = (&self.stream).take(length as u64).read_to_end(&mut reply);
-        taken.map_err(|error| self.io_failure(&error))?;
-        if reply.len() < length {
-            return Err(self.io_failure(&ErrorKind::UnexpectedEof.into()));
-        }
-        if client::correlation_id(&reply) != Some(self.correlation_id) {
-            return Err(self.not_kafka());
-        }
-        let (_, response) = client::decode::<R>(version, Bytes::from(reply))
-            .map_err(|error| Failure::failed(format!("{}: {error}", self.address)))?;
-        Ok(response)
-    }
-
-    fn not_kafka(&self) -> Failure {
-        Failure::failed(format!(
-            "{} does not speak Kafka: give the address of a broker's plain listener with \
-             --bootstrap-server",
-            self.address
-        ))
-    }
-
-    fn io_failure(&self, error: &Error) -> Failure {
-        let is_broker = !self.versions.api_keys.is_empty();
-        let waited = self.stream.read_timeout().ok().flatten();
-        let waited = waited.unwrap_or(REQUEST_TIMEOUT);
-        io_failure(&self.address, is_broker, waited, error)
+    /// Runs `action` on the connection, and converts its error.
+    fn with_connection<T>(
+        &mut self,
+        action: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        let result = action(&mut self.connection);
+        result.map_err(|error| failure(&self.address, Some(&self.connection), error))
     }
 }
 
@@ -312,15 +234,6 @@ pub fn waits(address: &str, awaited: &[Awaited]) -> String {
     }
 }
 
-/// Formats `HOST:PORT`, with brackets around an IPv6 address.
-pub fn address_of(host: &str, port: impl Display) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
-
 /// Formats a name for a message, quoted if it has characters that are illegal in topic names.
 pub fn shown(name: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
@@ -331,9 +244,23 @@ pub fn shown(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// Converts a string to the protocol's string type.
-pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+/// Words an error of the connection to `address`. `connection` is `None` during the handshake.
+fn failure(address: &str, connection: Option<&Connection>, error: ClientError) -> Failure {
+    Failure::failed(match error {
+        ClientError::Unreachable(_, error) | ClientError::Io(error) => {
+            let waited = connection.map_or(REQUEST_TIMEOUT, Connection::timeout);
+            return io_failure(address, connection.is_some(), waited, &error);
+        }
+        ClientError::Version { key, .. } => {
+            format!("the broker at {address} does not offer this request (API key {key})")
+        }
+        ClientError::Framing(_) => format!(
+            "{address} does not speak Kafka: give the address of a broker's plain listener with \
+             --bootstrap-server"
+        ),
+        ClientError::Encode(error) => format!("cannot encode the request: {error}"),
+        ClientError::Decode(error) => format!("{address}: {error}"),
+    })
 }
 
 /// Converts an I/O error into a retriable failure; the request's outcome is unknown. `is_broker`
@@ -363,9 +290,13 @@ fn io_failure(address: &str, is_broker: bool, waited: Duration, error: &Error) -
 
 /// Converts a non-zero error code into a failure with its name, the broker's message and a hint.
 pub fn check(code: i16, message: Option<&str>, what: &str) -> Result<(), Failure> {
-    if code == 0 {
-        return Ok(());
+    match code {
+        0 => Ok(()),
+        _ => Err(rejection(code, message, what)),
     }
+}
+
+fn rejection(code: i16, message: Option<&str>, what: &str) -> Failure {
     let known = ErrorCode::from_i16(code);
     let name = known.map_or("an unknown error", ErrorCode::name);
     let details = [message, known.and_then(next_step)];
@@ -376,11 +307,11 @@ pub fn check(code: i16, message: Option<&str>, what: &str) -> Result<(), Failure
         format!(": {}", details.join("; "))
     };
     let message = format!("{what}: {name} ({code}){suffix}");
-    Err(if known.is_some_and(is_transient) {
+    if known.is_some_and(is_transient) {
         Failure::try_again(message)
     } else {
         Failure::failed(message)
-    })
+    }
 }
 
 /// Returns true if the same command may succeed later. Excludes errors that Kafka calls retriable

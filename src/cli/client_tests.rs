@@ -1,4 +1,5 @@
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use super::*;
 
@@ -89,14 +90,9 @@ fn an_unreachable_or_disconnecting_broker_is_a_retriable_failure() {
 fn a_connection_closed_by_the_broker_is_detected_before_use() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address");
-    let stream = TcpStream::connect(address).expect("it listens");
-    let (theirs, _) = listener.accept().expect("it was called");
-    let client = Client {
-        stream,
-        address: address.to_string(),
-        versions: ApiVersionsResponse::default(),
-        correlation_id: 0,
-    };
+    let broker = std::thread::spawn(move || accept_handshake(&listener));
+    let client = Client::connect(&address.to_string()).expect("it listens");
+    let theirs = broker.join().expect("it only responds");
     assert!(client.is_open());
 
     drop(theirs);
@@ -141,14 +137,18 @@ fn a_response_with_the_wrong_correlation_id_is_rejected() {
 fn start_stub() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address").to_string();
-    std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().expect("it was called");
-        read_request(&mut stream);
-        // ApiVersions v3, correlation id 1: no error, no API keys, no throttle, no tags.
-        let answer = [0, 0, 0, 12, 0, 0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
-        stream.write_all(&answer).expect("it listens");
-    });
+    std::thread::spawn(move || drop(accept_handshake(&listener)));
     address
+}
+
+/// Accepts one connection and responds to its ApiVersions request.
+fn accept_handshake(listener: &TcpListener) -> TcpStream {
+    let (mut stream, _) = listener.accept().expect("it was called");
+    read_request(&mut stream);
+    // ApiVersions v3, correlation id 1: no error, no API keys, no throttle, no tags.
+    let answer = [0, 0, 0, 12, 0, 0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0];
+    stream.write_all(&answer).expect("it listens");
+    stream
 }
 
 fn read_request(stream: &mut TcpStream) {

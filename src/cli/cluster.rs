@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use thalweg_load::in_turn::first_answer;
+use thalweg_client::{Leaders, first_answer, metadata_request};
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
 
-use super::client::{Client, address_of, check, shown, text};
+use super::client::{Client, check, shown};
 use super::retry::RetryPolicy;
 use super::{Failure, hint};
 
@@ -71,10 +70,7 @@ pub struct Cluster {
     /// Whether brokers may create the topic.
     create: bool,
     pub topic_id: uuid::Uuid,
-    /// Broker id to `HOST:PORT`.
-    addresses: BTreeMap<i32, String>,
-    /// Partition to leader's broker id.
-    leaders: BTreeMap<i32, i32>,
+    leaders: Leaders,
     clients: BTreeMap<i32, Client>,
     /// The connection used for the last Metadata request. Reused because a dead bootstrap server
     /// could delay every refresh by seconds.
@@ -96,8 +92,7 @@ impl Cluster {
             topic: topic.to_owned(),
             create,
             topic_id: uuid::Uuid::nil(),
-            addresses: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            leaders: Leaders::default(),
             clients: BTreeMap::new(),
             metadata_client: None,
             refreshed_at: Instant::now(),
@@ -111,17 +106,14 @@ impl Cluster {
 
     /// Returns the bootstrap server and all known brokers as a list for `Client::connect`.
     pub fn servers(&self) -> String {
-        let advertised = self.addresses.values().map(String::as_str);
+        let advertised = self.leaders.brokers.values().map(String::as_str);
         let servers = std::iter::once(self.bootstrap_server.as_str()).chain(advertised);
         servers.collect::<Vec<_>>().join(",")
     }
 
     /// Refreshes the topic's metadata.
     fn refresh(&mut self) -> Result<(), Failure> {
-        let wanted = MetadataRequestTopic::default().with_name(Some(TopicName(text(&self.topic))));
-        let mut request = MetadataRequest::default()
-            .with_topics(Some(vec![wanted]))
-            .with_allow_auto_topic_creation(false);
+        let mut request = metadata_request([&self.topic]);
         let mut retry = RetryPolicy::new(if self.create {
             CREATION_TIMEOUT
         } else {
@@ -159,7 +151,7 @@ impl Cluster {
     }
 
     fn report_created(&self) {
-        let partitions = match self.leaders.len() {
+        let partitions = match self.leaders.partitions.len() {
             1 => "1 partition".to_owned(),
             count => format!("{count} partitions"),
         };
@@ -191,17 +183,14 @@ impl Cluster {
     }
 
     fn apply_metadata(&mut self, reply: &MetadataResponse) -> Result<(), Failure> {
-        for broker in &reply.brokers {
-            let address = address_of(broker.host.as_str(), broker.port);
-            self.addresses.insert(broker.node_id.0, address);
-        }
-        for topic in &reply.topics {
+        let latest = Leaders::of_topic(reply);
+        // Keep unlisted brokers: they may be the only ones running at the next refresh.
+        self.leaders.brokers.extend(latest.brokers);
+        if let Some(topic) = reply.topics.first() {
             check(topic.error_code, None, &shown(&self.topic))?;
             self.topic_id = topic.topic_id;
             // Replace the whole map: a recreated topic may have fewer partitions.
-            let partitions = topic.partitions.iter();
-            let leaders = partitions.map(|one| (one.partition_index, one.leader_id.0));
-            self.leaders = leaders.collect();
+            self.leaders.partitions = latest.partitions;
         }
         Ok(())
     }
@@ -265,7 +254,7 @@ impl Cluster {
     /// misconfigured and retrying will not help.
     fn is_reachable(&mut self) -> bool {
         if !self.reached {
-            let advertised = self.addresses.values().cloned().collect();
+            let advertised = self.leaders.brokers.values().cloned().collect();
             let reach = |address: String| Client::connect_advertised(&address);
             self.reached = matches!(first_answer(advertised, reach, |_| false), Some(Ok(_)));
         }
@@ -297,13 +286,13 @@ impl Cluster {
     }
 
     pub fn partitions(&self) -> Vec<i32> {
-        self.leaders.keys().copied().collect()
+        self.leaders.partitions.keys().copied().collect()
     }
 
     /// Returns the partitions that have a leader, or all partitions if none has one.
     pub fn led(&self) -> Vec<i32> {
-        let led = self.leaders.iter().filter(|(_, leader)| **leader >= 0);
-        let led: Vec<i32> = led.map(|(partition, _)| *partition).collect();
+        let mut led = self.partitions();
+        led.retain(|partition| self.leaders.leader(*partition).is_some());
         if led.is_empty() {
             self.partitions()
         } else {
@@ -313,31 +302,26 @@ impl Cluster {
 
     /// Fails if the topic does not have this partition.
     pub fn check_partition(&self, partition: i32) -> Result<(), Failure> {
-        if self.leaders.contains_key(&partition) {
+        if self.leaders.partitions.contains_key(&partition) {
             return Ok(());
         }
         Err(Failure::failed(format!(
             "{} has no partition {partition}; it has {}, counted from 0",
             self.topic,
-            self.leaders.len()
+            self.leaders.partitions.len()
         )))
     }
 
     /// Groups `partitions` by the broker id of their leader.
     pub fn by_leader(&self, partitions: &[i32]) -> BTreeMap<i32, Vec<i32>> {
-        let mut groups: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-        for partition in partitions {
-            let leader = self.leaders.get(partition).copied().unwrap_or(-1);
-            groups.entry(leader).or_default().push(*partition);
-        }
-        groups
+        self.leaders.by_leader(partitions)
     }
 
     /// Returns the connection to `broker`, reconnecting if it was closed.
     pub fn client(&mut self, broker: i32) -> Result<&mut Client, Failure> {
         self.clients
             .retain(|id, client| *id != broker || client.is_open());
-        let address = self.addresses.get(&broker).ok_or_else(|| {
+        let address = self.leaders.brokers.get(&broker).ok_or_else(|| {
             Failure::try_again(format!(
                 "a partition of {} has no leader now; 'thalweg topic describe {}' shows which",
                 self.topic, self.topic

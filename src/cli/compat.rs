@@ -46,10 +46,19 @@ pub mod data_dir {
 pub mod group {
     pub use crate::group::*;
 
+    pub mod member {
+        pub use crate::group::member::*;
+
+        thalweg_base::renamed! {
+            use Standing = thalweg_client::member::MemberStatus;
+        }
+    }
+
     pub mod offsets {
         pub use crate::group::offsets::*;
 
         thalweg_base::renamed! {
+            type Identity = thalweg_client::member::GroupMember;
             type Places = crate::group::offsets::OffsetLookup;
         }
     }

@@ -15,9 +15,10 @@ use std::io::{BufWriter, Write};
 
 use super::arguments::Consume;
 use super::cluster::{Cluster, Round};
-use super::group::member::{Member, Standing};
+use super::group::member::Member;
 use super::{Failure, hint};
 use reader::{FETCH_WAIT, Reader};
+use thalweg_client::member::MemberStatus;
 
 /// Prints records until interrupted, or until `--max-messages` or `--until-end` is reached.
 pub fn run(options: &Consume) -> Result<u8, Failure> {
@@ -75,7 +76,7 @@ fn run_in_group(
     let mut out = BufWriter::new(std::io::stdout().lock());
     let read = loop {
         match read_assigned(&mut member, reader, cluster, &mut out) {
-            Ok(Standing::Rebalance) if !member.is_to_end() => match member.rejoin() {
+            Ok(MemberStatus::Rebalance) if !member.is_to_end() => match member.rejoin() {
                 Ok(()) => {}
                 failed => break failed,
             },
@@ -93,12 +94,12 @@ fn read_assigned(
     reader: &mut Reader<'_>,
     cluster: &mut Cluster,
     out: &mut impl Write,
-) -> Result<Standing, Failure> {
+) -> Result<MemberStatus, Failure> {
     let committed = member.committed()?;
     reader.reassign(&member.partitions, &committed);
     while !reader.is_done() && !member.is_to_end() {
-        if member.standing()? == Standing::Rebalance {
-            return Ok(Standing::Rebalance);
+        if member.standing()? == MemberStatus::Rebalance {
+            return Ok(MemberStatus::Rebalance);
         }
         if member.partitions.is_empty() {
             std::thread::sleep(FETCH_WAIT);
@@ -106,11 +107,11 @@ fn read_assigned(
         reader.round(cluster, out)?;
         // Commit the start offsets too, so that the group resumes there even if no record arrives.
         if reader.next != reader.committed {
-            if member.commit(&reader.next)? == Standing::Rebalance {
-                return Ok(Standing::Rebalance);
+            if member.commit(&reader.next)? == MemberStatus::Rebalance {
+                return Ok(MemberStatus::Rebalance);
             }
             reader.committed = reader.next.clone();
         }
     }
-    Ok(Standing::Member)
+    Ok(MemberStatus::Member)
 }

@@ -7,20 +7,13 @@ use kafka_protocol::protocol::Request;
 use super::Failure;
 use super::client::{Client, address_of, check, shown, text};
 use super::retry::with_retries;
-use thalweg_wire::messages::{FindCoordinatorRequest, GroupId, MetadataRequest};
+use thalweg_client::coordinator::KeyType;
+use thalweg_client::member::GroupCoordinator;
+use thalweg_wire::messages::{GroupId, MetadataRequest};
 use thalweg_wire::{ApiKey, ErrorCode};
 
 /// JoinGroup timeout. A member can delay a rebalance by `max.poll.interval.ms` (default 5 minutes).
 const JOIN_TIMEOUT: Duration = Duration::from_secs(310);
-/// The last FindCoordinator version with a single key; later versions are batched.
-const SINGLE_KEY_VERSION: i16 = 3;
-
-/// The `key_type` of FindCoordinator.
-#[derive(Clone, Copy, Debug)]
-enum KeyType {
-    Group = 0,
-    Transactions = 1,
-}
 
 /// A connection to the broker that coordinates one group, or one transactional id.
 #[derive(Debug)]
@@ -43,12 +36,12 @@ impl Coordinator {
 
     /// Connects to the coordinator of a transactional id.
     pub fn of_transactions(servers: &str, id: &str) -> Result<Self, Failure> {
-        Self::connect_to(servers, KeyType::Transactions, id)
+        Self::connect_to(servers, KeyType::Transaction, id)
     }
 
     fn connect_to(servers: &str, kind: KeyType, key: &str) -> Result<Self, Failure> {
         let mut client = Client::connect(servers)?;
-        let address = with_retries(|| find(&mut client, kind, key))?;
+        let address = with_retries(|| client.find_coordinator(kind, key))?;
         Ok(Self {
             servers: servers.to_owned(),
             kind,
@@ -89,13 +82,7 @@ impl Coordinator {
         max_version: i16,
         code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
-        let mut client = match self.client.take().filter(Client::is_open) {
-            Some(client) => client,
-            None => {
-                let address = find(&mut Client::connect(&self.servers)?, self.kind, &self.key)?;
-                Client::connect_advertised(&address)?
-            }
-        };
+        let mut client = self.take_client()?;
         let (_, reply) = if R::KEY == ApiKey::JoinGroup as i16 {
             client.call_within(request, max_version, JOIN_TIMEOUT)?
         } else {
@@ -103,19 +90,54 @@ impl Coordinator {
         };
         let code = code_of(&reply);
         if is_coordinator_error(code) {
-            check(code, None, &self.kind.named(&self.key))?;
+            let kind = match self.kind {
+                KeyType::Group => "group",
+                KeyType::Transaction => "transactional id",
+            };
+            check(code, None, &format!("{kind} {}", shown(&self.key)))?;
         }
         self.client = Some(client);
         Ok(reply)
     }
+
+    /// Returns true if the coordinator supports requests of type `R`.
+    pub(super) fn supports<R: Request>(&mut self) -> Result<bool, Failure> {
+        let client = with_retries(|| self.take_client())?;
+        Ok(self.client.insert(client).version_for::<R>().is_ok())
+    }
+
+    /// Takes the open connection, or finds the coordinator again and connects to it.
+    fn take_client(&mut self) -> Result<Client, Failure> {
+        if let Some(client) = self.client.take().filter(Client::is_open) {
+            return Ok(client);
+        }
+        let address = Client::connect(&self.servers)?.find_coordinator(self.kind, &self.key)?;
+        Client::connect_advertised(&address)
+    }
 }
 
-impl KeyType {
-    fn named(self, key: &str) -> String {
-        match self {
-            Self::Group => format!("group {}", shown(key)),
-            Self::Transactions => format!("transactional id {}", shown(key)),
+impl GroupCoordinator for Coordinator {
+    type Error = Failure;
+
+    fn group_id(&self) -> GroupId {
+        self.group_id()
+    }
+
+    fn call<R: Request>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        // A command leaves its group on exit, which retries must not delay.
+        if R::KEY == ApiKey::LeaveGroup as i16 {
+            return self.call_once(request, max_version, code_of);
         }
+        self.call(request, max_version, code_of)
+    }
+
+    fn check(code: i16, _: &'static str, what: &str) -> Result<(), Failure> {
+        check(code, None, what)
     }
 }
 
@@ -151,15 +173,4 @@ fn is_coordinator_error(code: i16) -> bool {
                 | ErrorCode::NotCoordinator
         )
     )
-}
-
-/// Returns the coordinator's address, using FindCoordinator.
-fn find(client: &mut Client, kind: KeyType, key: &str) -> Result<String, Failure> {
-    let request = FindCoordinatorRequest::default()
-        .with_key(text(key))
-        .with_key_type(kind as i8);
-    let (_, reply) = client.call_at_most(&request, SINGLE_KEY_VERSION)?;
-    let what = format!("the coordinator of {}", shown(key));
-    check(reply.error_code, reply.error_message.as_deref(), &what)?;
-    Ok(address_of(reply.host.as_str(), reply.port))
 }

@@ -223,8 +223,9 @@ fn check_existing(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Res
     if let Some(node) = node.filter(|node| *node != manifest.node) {
         let stored = manifest.node.0;
         return Err(Failure::data_dir(format!(
-            "{} belongs to node {stored}, and node.id is {}; the machine that has this data must be \
-             node {stored}: start it with --node-id {stored}, and in a cluster {}, the same on all nodes",
+            "{} belongs to node {stored}, and node.id is {}; the machine that has this data must \
+             be node {stored}: start it with --node-id {stored}, and in a cluster {}, the same \
+             on all nodes",
             path.display(),
             node.0,
             super::peers::node_id_hint(manifest.node)

@@ -28,11 +28,7 @@ type Equivalent = (&'static str, &'static [&'static str], &'static str);
 const EQUIVALENTS: &[Equivalent] = &[
     ("serve", &["--port", "--host", "-p"], "--listen HOST:PORT"),
     ("serve", &["--log-dirs", "--log-dir"], "--data-dir DIR"),
-    (
-        "serve",
-        &["--node-id", "--broker-id"],
-        "--override node.id=N",
-    ),
+    ("serve", &["--broker-id"], "--node-id N"),
     ("produce", &["-p"], "--partition P"),
     (
         "produce",
@@ -103,8 +99,9 @@ fn read(mut args: Vec<OsString>) -> Result<Arguments, Error> {
             return Err(with_tip(error, &equivalent));
         }
         // Rewrite each flag only once: if it is still rejected, the error is real.
-        if moved.contains(&flag) || !rewrite_flag(&mut args, &flag, &usage) {
-            return Err(error);
+        match rewrite_flag(args, &flag, &usage) {
+            Some(rewritten) if !moved.contains(&flag) => args = rewritten,
+            _ => return Err(error),
         }
         moved.push(flag);
     }
@@ -125,14 +122,13 @@ fn usage_of(error: &Error) -> String {
     usage.unwrap_or_default()
 }
 
-/// Rewrites `flag` and its value into Thalweg's syntax. Returns false if no rewrite applies.
-fn rewrite_flag(args: &mut Vec<OsString>, flag: &str, usage: &str) -> bool {
+/// Rewrites `flag` and its value into Thalweg's syntax. Returns `None` if no rewrite applies.
+fn rewrite_flag(mut args: Vec<OsString>, flag: &str, usage: &str) -> Option<Vec<OsString>> {
     let joined = format!("{flag}=");
     let at = args.iter().position(|arg| {
         let arg = arg.to_string_lossy();
         arg == flag || arg.starts_with(&joined)
-    });
-    let Some(at) = at else { return false };
+    })?;
     let value = args[at].to_str().and_then(|arg| arg.strip_prefix(&joined));
     let value = value.map(OsString::from);
     if POSITIONAL_FLAGS.contains(&flag) {
@@ -144,9 +140,9 @@ fn rewrite_flag(args: &mut Vec<OsString>, flag: &str, usage: &str) -> bool {
         let taken: Vec<OsString> = args.drain(at..=end.min(args.len() - 1)).collect();
         args.extend(taken);
     } else {
-        return false;
+        return None;
     }
-    true
+    Some(args)
 }
 
 /// Returns Thalweg's equivalent of a flag of kcat or the Kafka tools.
@@ -226,6 +222,7 @@ mod tests {
     #[test]
     fn a_flag_of_other_tools_is_rejected_with_its_equivalent() {
         for (args, tip) in [
+            ("serve --broker-id 2", "--node-id N"),
             ("serve --port 9093", "--listen HOST:PORT"),
             (
                 "serve config/server.properties",

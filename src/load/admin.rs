@@ -1,61 +1,53 @@
 //! Admin requests of a run: creates and deletes topics, finds leaders, and lists offsets.
 
-use std::io::{Read, Write};
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::ops::Range;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-
 use super::batch::ProducerId;
-use super::encoding::{Encoding, SupportedVersions};
-use super::error::is_retriable_code;
-use super::frame::CLIENT_ID;
+use super::encoding::Encoding;
+use super::error::{check_code, is_retriable_code};
 use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering, Route};
-use super::sender::{CONNECT_TIMEOUT, set_timeout};
+use super::sender::{CONNECT_TIMEOUT, connection_config};
 use super::{LoadError, Plan};
+use thalweg_client::{Connection, LATEST, Leaders, Retry, metadata_request, text};
+use thalweg_wire::ErrorCode;
 use thalweg_wire::client;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 use thalweg_wire::messages::metadata_response::MetadataResponseBroker;
 use thalweg_wire::messages::{
-    ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest,
+    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    InitProducerIdRequest, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
     MetadataResponse, TopicName,
 };
-use thalweg_wire::{ErrorCode, StrBytes};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a new topic's leaders.
-pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
-pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+/// The retries of admin and group requests, and of the wait for a new topic's leaders.
+pub(super) const RETRY: Retry = Retry {
+    backoff: Duration::from_millis(20),
+    timeout: Duration::from_secs(60),
+};
+/// The error for a partition that has no leader.
+pub(super) const NO_LEADER: LoadError = LoadError::Refused {
+    request: "Metadata",
+    code: ErrorCode::LeaderNotAvailable as i16,
+};
 const TIMEOUT_MS: i32 = 60_000;
-const REPLY_BYTES_MAX: u32 = 256 << 20;
 /// Topics per request, small enough for any broker's request size limit.
 const TOPICS_PER_REQUEST: u32 = 1_000;
-/// The client software name sent in ApiVersions.
-const SOFTWARE: &str = "thalweg-loadgen";
-const NO_LEADER: i32 = -1;
 /// The CreateTopics value for the cluster's default replication factor.
 const DEFAULT_FACTOR: i16 = -1;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const UNKNOWN_TOPIC: i16 = 3;
 
-/// The ListOffsets timestamp for the latest offset.
-pub(super) const LATEST: i64 = -1;
-/// The ListOffsets timestamp for the earliest offset.
-pub(super) const EARLIEST: i64 = -2;
-
 /// A blocking admin connection, with one request in flight at a time.
 pub struct Admin {
     address: SocketAddr,
-    stream: TcpStream,
-    next_id: i32,
-    versions: SupportedVersions,
+    pub(super) connection: Connection,
 }
 
 impl Admin {
@@ -65,18 +57,12 @@ impl Admin {
 
     /// Connects with `timeout` for the connection and for each response.
     pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
-        let mut stream = TcpStream::connect_timeout(&address, timeout)
-            .map_err(LoadError::unreachable(address))?;
-        stream
-            .set_nodelay(true)
-            .map_err(LoadError::socket("setting TCP_NODELAY"))?;
-        set_timeout(&stream, timeout)?;
-        let versions = handshake(&mut stream)?;
+        let mut config = connection_config(timeout);
+        config.connect_timeout = timeout;
+        let connection = Connection::open(address, config)?;
         Ok(Self {
             address,
-            stream,
-            next_id: 0,
-            versions,
+            connection,
         })
     }
 
@@ -85,14 +71,14 @@ impl Admin {
         address: SocketAddr,
         timeout: Duration,
     ) -> Result<Self, LoadError> {
-        let admin = Self::connect_within(address, timeout)?;
-        set_timeout(&admin.stream, REQUEST_TIMEOUT)?;
+        let mut admin = Self::connect_within(address, timeout)?;
+        admin.connection.set_timeout(REQUEST_TIMEOUT)?;
         Ok(admin)
     }
 
     /// Returns the request encoding to use with this broker, or an error if it supports none.
     pub(super) fn form(&self) -> Result<Encoding, LoadError> {
-        Encoding::of(&self.versions)
+        Encoding::of(&self.connection)
     }
 
     /// Returns the number of brokers in the cluster metadata.
@@ -107,16 +93,11 @@ impl Admin {
         // The default transactional id is an empty string, which would request transactions.
         let request = request.with_transactional_id(None).with_producer_epoch(-1);
         let reply = self.call_with_retries(&request, 4, |it| it.error_code)?;
-        match reply.error_code {
-            0 => Ok(ProducerId {
-                id: reply.producer_id.0,
-                epoch: reply.producer_epoch,
-            }),
-            code => Err(LoadError::Refused {
-                request: "InitProducerId",
-                code,
-            }),
-        }
+        check_code("InitProducerId", reply.error_code)?;
+        Ok(ProducerId {
+            id: reply.producer_id.0,
+            epoch: reply.producer_epoch,
+        })
     }
 
     /// Rejects a plan if its topic already exists and the run would delete it or cannot use it.
@@ -156,7 +137,6 @@ impl Admin {
         plan: &Plan,
         factor: Option<u16>,
     ) -> Result<(), LoadError> {
-        let text = |it: &String| StrBytes::from_string(it.clone());
         let config = |(name, value): &(String, String)| {
             CreatableTopicConfig::default()
                 .with_name(text(name))
@@ -187,14 +167,14 @@ impl Admin {
                 });
             }
         }
-        let started = Instant::now();
-        while !self.leaders(plan)?.is_some_and(|it| it.are_in_sync(plan)) {
-            if started.elapsed() > LEADER_TIMEOUT {
-                return Err(LoadError::Reply(
-                    "a new topic got no leaders, or not all replicas",
-                ));
-            }
-            thread::sleep(RETRY_BACKOFF);
+        let is_ready = || {
+            self.placement(plan)
+                .map(|it| it.is_some_and(|it| it.is_in_sync(plan)))
+        };
+        if !RETRY.run(is_ready, |it| matches!(it, Ok(false)))? {
+            return Err(LoadError::Reply(
+                "a new topic got no leaders, or not all replicas",
+            ));
         }
         Ok(())
     }
@@ -207,12 +187,7 @@ impl Admin {
                 .with_topic_names(names)
                 .with_timeout_ms(TIMEOUT_MS);
             let code = deletion_error(&self.call_with_retries(&request, 4, deletion_error)?);
-            if code != 0 {
-                return Err(LoadError::Refused {
-                    request: "DeleteTopics",
-                    code,
-                });
-            }
+            check_code("DeleteTopics", code)?;
         }
         Ok(())
     }
@@ -224,24 +199,24 @@ impl Admin {
         plan: &Plan,
         spread: Option<&KeySpread>,
     ) -> Result<Route, LoadError> {
-        let leaders = self.leaders(plan)?;
-        let leaders = leaders.ok_or(LoadError::Refused {
-            request: "Metadata",
-            code: ErrorCode::LeaderNotAvailable as i16,
-        })?;
-        let mut ids: Vec<i32> = leaders.led_by.clone();
+        let Placement {
+            led_by, brokers, ..
+        } = self.placement(plan)?.ok_or(NO_LEADER)?;
+        let mut ids = led_by.clone();
         ids.sort_unstable();
         ids.dedup();
-        let is_alone = ids.len() == 1 && has_one_endpoint(&leaders.brokers);
-        let addresses = match is_alone {
-            true => vec![self.address],
-            false => ids
-                .iter()
-                .map(|id| leaders.address(*id))
-                .collect::<Result<_, _>>()?,
+        let is_alone = ids.len() == 1 && brokers.values().min() == brokers.values().max();
+        let address = |id| {
+            let unlisted = LoadError::Reply("a leader that is not in the broker list");
+            resolve(brokers.get(id).ok_or(unlisted)?)
+        };
+        let addresses = if is_alone {
+            vec![self.address]
+        } else {
+            ids.iter().map(address).collect::<Result<_, _>>()?
         };
         let index = |id: &i32| ids.binary_search(id).unwrap_or(0) as u32;
-        let leader_of: Vec<u32> = leaders.led_by.iter().map(index).collect();
+        let leader_of: Vec<u32> = led_by.iter().map(index).collect();
         let numbering = Numbering::of(plan);
         let route = Route::new(
             plan.all_producers(),
@@ -253,16 +228,16 @@ impl Admin {
         Ok(if is_alone {
             route
         } else {
-            route.with_brokers(leaders.brokers()?)
+            let all = brokers.values().map(|it| resolve(it));
+            route.with_brokers(all.collect::<Result<_, _>>()?)
         })
     }
 
     /// Measures the round trip of a Metadata request for all topics, excluding decoding.
     pub(super) fn describe_all(&mut self) -> Result<Duration, LoadError> {
         let request = MetadataRequest::default().with_topics(None);
-        self.next_id += 1;
         let started = Instant::now();
-        exchange(&mut self.stream, self.next_id, &request, 7)?;
+        self.connection.call_undecoded(&request, 7)?;
         Ok(started.elapsed())
     }
 
@@ -272,41 +247,27 @@ impl Admin {
         plan: &Plan,
         topics: Range<u32>,
     ) -> Result<MetadataResponse, LoadError> {
-        let requested = |index| {
-            let name = topic_name(&plan.topic_name(index));
-            MetadataRequestTopic::default().with_name(Some(name))
-        };
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.map(requested).collect()))
-            .with_allow_auto_topic_creation(false);
-        self.call(&request, 7)
+        self.call(&metadata_request(topics.map(|it| plan.topic_name(it))), 7)
     }
 
     /// Returns the leaders of the plan's partitions, or `None` if any has no leader.
-    fn leaders(&mut self, plan: &Plan) -> Result<Option<Leaders>, LoadError> {
+    fn placement(&mut self, plan: &Plan) -> Result<Option<Placement>, LoadError> {
         let numbering = Numbering::of(plan);
-        let mut led_by = vec![NO_LEADER; plan.all_partitions() as usize];
-        let mut brokers = Vec::new();
+        let mut leaders = Leaders::default();
         let mut in_sync = usize::MAX;
         for chunk in chunks(plan.topics) {
-            let reply = self.describe(plan, chunk)?;
-            for topic in &reply.topics {
-                let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
-                let index = numbering.topic_named(name.as_bytes());
-                for partition in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                    let at = numbering.global(index, partition.partition_index as u32);
+            leaders.update(&self.describe(plan, chunk)?, |topic, partition| {
+                (partition.error_code == 0).then(|| {
                     in_sync = in_sync.min(partition.isr_nodes.len());
-                    if let Some(leader) = led_by.get_mut(at as usize) {
-                        *leader = partition.leader_id.0;
-                    }
-                }
-            }
-            brokers = reply.brokers;
+                    numbering.global_named(topic, partition.partition_index)
+                })
+            });
         }
-        let all_led = led_by.iter().all(|leader| *leader >= 0);
-        Ok(all_led.then_some(Leaders {
+        let all = 0..plan.all_partitions() as u32;
+        let led_by: Option<Vec<i32>> = all.map(|it| leaders.leader(it)).collect();
+        Ok(led_by.map(|led_by| Placement {
             led_by,
-            brokers,
+            brokers: leaders.brokers,
             in_sync,
         }))
     }
@@ -351,62 +312,38 @@ impl Admin {
         let request = ListOffsetsRequest::default()
             .with_replica_id((-1).into())
             .with_topics(wanted.chunk_by(by_topic).map(topic).collect());
-        let started = Instant::now();
-        loop {
-            match self.try_list_offsets(&request, numbering)? {
-                Ok(ends) => return Ok(ends),
-                Err(code)
-                    if is_retriable_code(code)
-                        && !plan.is_replicated()
-                        && started.elapsed() < LEADER_TIMEOUT =>
-                {
-                    thread::sleep(RETRY_BACKOFF);
-                }
-                Err(code) => {
-                    return Err(LoadError::Refused {
-                        request: "ListOffsets",
-                        code,
-                    });
-                }
-            }
-        }
-    }
-
-    fn try_list_offsets(
-        &mut self,
-        request: &ListOffsetsRequest,
-        numbering: Numbering,
-    ) -> Result<Result<Vec<(GlobalPartition, i64)>, i16>, LoadError> {
-        let reply = self.call(request, 5)?;
-        let mut ends = Vec::new();
+        let first_error = |reply: &ListOffsetsResponse| {
+            let partitions = reply.topics.iter().flat_map(|it| &it.partitions);
+            let mut codes = partitions.map(|it| it.error_code);
+            codes.find(|code| *code != 0).unwrap_or(0)
+        };
+        let reply = if plan.is_replicated() {
+            self.call(&request, 5)?
+        } else {
+            self.call_with_retries(&request, 5, first_error)?
+        };
+        check_code("ListOffsets", first_error(&reply))?;
+        let mut offsets = Vec::new();
         for topic in &reply.topics {
-            let index = numbering.topic_named(topic.name.0.as_bytes());
             for partition in &topic.partitions {
-                if partition.error_code != 0 {
-                    return Ok(Err(partition.error_code));
-                }
-                let at = numbering.global(index, partition.partition_index as u32);
-                ends.push((at, partition.offset));
+                let at = numbering.global_named(&topic.name.0, partition.partition_index);
+                offsets.push((at, partition.offset));
             }
         }
-        Ok(Ok(ends))
+        Ok(offsets)
     }
 
     /// Repeats the request while `code` finds a retriable error in the response, for up to 60 s.
-    pub(super) fn call_with_retries<R: client::Message>(
+    fn call_with_retries<R: client::Message>(
         &mut self,
         request: &R,
         version: i16,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, LoadError> {
-        let started = Instant::now();
-        loop {
-            let response = self.call(request, version)?;
-            if !is_retriable_code(code(&response)) || started.elapsed() > LEADER_TIMEOUT {
-                return Ok(response);
-            }
-            thread::sleep(RETRY_BACKOFF);
-        }
+        RETRY.run(
+            || self.call(request, version),
+            |reply| reply.as_ref().is_ok_and(|it| is_retriable_code(code(it))),
+        )
     }
 
     pub(super) fn call<R: client::Message>(
@@ -414,36 +351,24 @@ impl Admin {
         request: &R,
         version: i16,
     ) -> Result<R::Response, LoadError> {
-        self.versions.check(R::KEY, version)?;
-        self.next_id += 1;
-        call(&mut self.stream, self.next_id, request, version)
+        Ok(self.connection.call(request, version)?)
     }
 }
 
 /// The leader of each partition.
-struct Leaders {
+struct Placement {
     /// The leader's broker id, by partition.
     led_by: Vec<i32>,
-    brokers: Vec<MetadataResponseBroker>,
+    /// The advertised address of each live broker, by broker id.
+    brokers: BTreeMap<i32, String>,
     /// The smallest ISR size of any partition.
     in_sync: usize,
 }
 
-impl Leaders {
+impl Placement {
     /// Returns true if every ISR has all replicas, or as many as there are live brokers.
-    fn are_in_sync(&self, plan: &Plan) -> bool {
+    fn is_in_sync(&self, plan: &Plan) -> bool {
         !plan.is_replicated() || self.in_sync >= usize::from(plan.replicas).min(self.brokers.len())
-    }
-
-    fn brokers(&self) -> Result<Vec<SocketAddr>, LoadError> {
-        let address = |it: &MetadataResponseBroker| address_of(it.host.as_str(), it.port as u16);
-        self.brokers.iter().map(address).collect()
-    }
-
-    fn address(&self, id: i32) -> Result<SocketAddr, LoadError> {
-        let broker = self.brokers.iter().find(|it| it.node_id.0 == id);
-        let broker = broker.ok_or(LoadError::Reply("a leader that is not in the broker list"))?;
-        address_of(broker.host.as_str(), broker.port as u16)
     }
 }
 
@@ -453,8 +378,9 @@ pub(super) fn has_one_endpoint(brokers: &[MetadataResponseBroker]) -> bool {
     pairs.all(|it| it[0].host == it[1].host && it[0].port == it[1].port)
 }
 
-pub(super) fn address_of(host: &str, port: u16) -> Result<SocketAddr, LoadError> {
-    let found: Vec<SocketAddr> = (host, port)
+/// Resolves an advertised `HOST:PORT`.
+pub(super) fn resolve(advertised: &str) -> Result<SocketAddr, LoadError> {
+    let found: Vec<SocketAddr> = advertised
         .to_socket_addrs()
         .map_err(LoadError::socket("finding a broker by its advertised name"))?
         .collect();
@@ -482,51 +408,6 @@ fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
         .unwrap_or(0)
 }
 
-/// Sends ApiVersions on a new connection and returns the broker's versions. Some brokers use the
-/// software name to expose more leaders to clients that open one connection per leader.
-pub(super) fn handshake(stream: &mut TcpStream) -> Result<SupportedVersions, LoadError> {
-    let text = StrBytes::from_static_str;
-    let request = ApiVersionsRequest::default()
-        .with_client_software_name(text(SOFTWARE))
-        .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-    call(stream, 0, &request, 3).map(|reply| SupportedVersions(reply.api_keys))
-}
-
-pub(super) fn call<R: client::Message>(
-    stream: &mut TcpStream,
-    id: i32,
-    request: &R,
-    version: i16,
-) -> Result<R::Response, LoadError> {
-    let frame = exchange(stream, id, request, version)?;
-    let (found, reply) = client::decode::<R>(version, frame)?;
-    if found != id {
-        return Err(LoadError::Reply("replies out of order"));
-    }
-    Ok(reply)
-}
-
-/// Sends a request and returns the undecoded response frame.
-fn exchange<R: client::Message>(
-    stream: &mut TcpStream,
-    id: i32,
-    request: &R,
-    version: i16,
-) -> Result<Bytes, LoadError> {
-    let frame = client::encode(request, version, id, CLIENT_ID)?;
-    let socket = || LoadError::socket("sending a request to the broker");
-    stream.write_all(&frame).map_err(socket())?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).map_err(socket())?;
-    let length = u32::from_be_bytes(length);
-    if length > REPLY_BYTES_MAX {
-        return Err(LoadError::Reply("a frame of more than 256 MiB"));
-    }
-    let mut frame = vec![0; length as usize];
-    stream.read_exact(&mut frame).map_err(socket())?;
-    Ok(Bytes::from(frame))
-}
-
 /// Splits the topic indices into ranges that each fit in one request.
 pub(super) fn chunks(topics: u32) -> impl Iterator<Item = Range<u32>> {
     let starts = (0..topics).step_by(TOPICS_PER_REQUEST as usize);
@@ -534,5 +415,5 @@ pub(super) fn chunks(topics: u32) -> impl Iterator<Item = Range<u32>> {
 }
 
 fn topic_name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_string()))
+    TopicName(text(topic))
 }

@@ -100,6 +100,11 @@ impl BatchTemplate {
                 key: key.map(|key| (at - varint_bytes(value_bytes) - key.len(), key.len())),
             });
         }
+        Self::finish(bytes, values)
+    }
+
+    /// Completes the header of the batch in `bytes`, and precomputes what patching it needs.
+    fn finish(mut bytes: Vec<u8>, values: Vec<Value>) -> Self {
         let records = values.len() as u32;
         finish_head(&mut bytes, records);
 

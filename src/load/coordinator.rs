@@ -1,52 +1,27 @@
-//! A group member's requests to its coordinator, using the classic group protocol.
+//! A group member's requests to its coordinator, in terms of the plan's partitions.
 
-use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpStream};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::admin::{Admin, LEADER_TIMEOUT, RETRY_BACKOFF, address_of, call};
-use super::error::is_retriable_code;
+use super::admin::{Admin, RETRY, resolve};
+use super::error::{check_code, is_retriable_code};
 use super::follow::{response_timeout, with_admin};
 use super::route::{GlobalPartition, Numbering, Route};
-use super::sender::{Job, connect_within, set_timeout};
+use super::sender::{Job, connection_config};
 use super::{LoadError, Plan};
-use thalweg_wire::StrBytes;
-use thalweg_wire::client;
-use thalweg_wire::membership::{self, RANGE};
-use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
-use thalweg_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
-use thalweg_wire::messages::{
-    DeleteGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
-    LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
-};
-use thalweg_wire::{ApiKey, ErrorCode};
+use thalweg_client::coordinator::{KeyType, Lookup};
+use thalweg_client::member::{self, ByMember, GroupCoordinator, GroupMember, MemberStatus};
+use thalweg_client::{Connection, text};
+use thalweg_wire::ApiKey;
+use thalweg_wire::client::Message;
+use thalweg_wire::membership::{self, PartitionOf};
+use thalweg_wire::messages::{DeleteGroupsRequest, GroupId};
 
-const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The response timeout for JoinGroup and SyncGroup, longer than a rebalance may take.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The request versions used: the latest without the fields of KIP-345, KIP-559 and KIP-709.
-const JOIN_VERSION: i16 = 4;
-const SYNC_VERSION: i16 = 2;
-const HEARTBEAT_VERSION: i16 = 2;
-const LEAVE_VERSION: i16 = 2;
-const COMMIT_VERSION: i16 = 6;
-const COMMITTED_VERSION: i16 = 5;
-
-/// Whether a member's assignment is still valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberStatus {
-    Member,
-    /// The group is rebalancing, and the member must rejoin.
-    Rebalance,
-}
 
 /// A member's assignment in one generation.
 pub struct Joined {
@@ -56,143 +31,68 @@ pub struct Joined {
     pub partitions: Vec<GlobalPartition>,
 }
 
-/// A connection to the coordinator of one group, and our member id there.
+/// One member of a group, and its connection to the coordinator.
 pub struct Coordinator<'a> {
+    link: Link<'a>,
+    member: GroupMember,
+}
+
+/// A connection to the coordinator of one group.
+struct Link<'a> {
     plan: &'a Plan,
     route: &'a Route,
     group: String,
     /// The connection; `None` until the coordinator is found, and after it may have moved.
-    stream: Option<TcpStream>,
-    next_id: i32,
-    member_id: String,
-    generation: i32,
+    connection: Option<Connection>,
 }
 
 impl<'a> Coordinator<'a> {
     pub fn new(job: &Job<'a>, group: &str) -> Self {
-        Self {
+        let link = Link {
             plan: job.plan,
             route: job.route,
             group: group.to_string(),
-            stream: None,
-            next_id: 0,
-            member_id: String::new(),
-            generation: -1,
-        }
+            connection: None,
+        };
+        let member = GroupMember::nobody();
+        Self { link, member }
     }
 
     /// Joins the next generation. Returns `None` if the join must be retried.
     pub fn join(&mut self) -> Result<Option<Joined>, LoadError> {
-        let names: Vec<String> = (0..self.plan.topics)
-            .map(|it| self.plan.topic_name(it))
-            .collect();
+        let Self { link, member } = self;
+        let plan = link.plan;
+        let names: Vec<String> = (0..plan.topics).map(|it| plan.topic_name(it)).collect();
         let topics: Vec<&str> = names.iter().map(String::as_str).collect();
-        let range = JoinGroupRequestProtocol::default()
-            .with_name(text(RANGE))
-            .with_metadata(membership::subscription(&topics)?);
-        let request = JoinGroupRequest::default()
-            .with_group_id(self.group_id())
-            .with_session_timeout_ms(SESSION_TIMEOUT.as_millis() as i32)
-            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT.as_millis() as i32)
-            .with_member_id(text(&self.member_id))
-            .with_protocol_type(text("consumer"))
-            .with_protocols(vec![range]);
-        let reply = self.call(&request, JOIN_VERSION, |it| it.error_code)?;
-        if reply.error_code == ErrorCode::MemberIdRequired as i16 {
-            // Retry with the assigned member id (KIP-394).
-            self.member_id = reply.member_id.to_string();
+        let subscription = membership::subscription(&topics)?;
+        let Some(members) = member.join(link, subscription, REBALANCE_TIMEOUT)? else {
             return Ok(None);
-        }
-        if self.status("JoinGroup", reply.error_code)? == MemberStatus::Rebalance {
-            return Ok(None);
-        }
-        self.member_id = reply.member_id.to_string();
-        self.generation = reply.generation_id;
-        let leads = reply.leader == reply.member_id;
-        let mut members: Vec<String> = reply
-            .members
-            .iter()
-            .map(|it| it.member_id.to_string())
-            .collect();
-        members.sort_unstable();
-        self.sync(if leads { &members } else { &[] })
-    }
-
-    /// Sends SyncGroup, with assignments for `members` if leader, and returns this member's.
-    fn sync(&mut self, members: &[String]) -> Result<Option<Joined>, LoadError> {
-        let mut assignments = Vec::new();
-        let user_data = Bytes::copy_from_slice(&(members.len() as u32).to_be_bytes());
-        for (member, given) in members.iter().zip(assign(self.plan, members.len())) {
-            let given = membership::assignment(&given, Some(user_data.clone()))?;
-            let assignment = SyncGroupRequestAssignment::default().with_member_id(text(member));
-            assignments.push(assignment.with_assignment(given));
-        }
-        let request = SyncGroupRequest::default()
-            .with_group_id(self.group_id())
-            .with_generation_id(self.generation)
-            .with_member_id(text(&self.member_id))
-            .with_assignments(assignments);
-        let reply = self.call(&request, SYNC_VERSION, |it| it.error_code)?;
-        if self.status("SyncGroup", reply.error_code)? == MemberStatus::Rebalance {
-            return Ok(None);
-        }
-        let assigned = membership::partitions_in(&reply.assignment)
-            .ok_or(LoadError::Reply("a malformed assignment"))?;
-        let user_data = membership::note_in(&reply.assignment).unwrap_or_default();
-        let members = user_data
-            .first_chunk::<4>()
-            .map_or(0, |it| u32::from_be_bytes(*it));
-        let numbering = Numbering::of(self.plan);
-        let global = |(topic, partition): (String, i32)| {
-            numbering.global(numbering.topic_named(topic.as_bytes()), partition as u32)
         };
+        let Some(assignment) = member.sync(link, assign(plan, members)?)? else {
+            return Ok(None);
+        };
+        let assigned = membership::partitions_in(&assignment)
+            .ok_or(LoadError::Reply("a malformed assignment"))?;
+        let user_data = membership::note_in(&assignment).unwrap_or_default();
+        let members = user_data.first_chunk().copied().map(u32::from_be_bytes);
         Ok(Some(Joined {
-            generation: self.generation,
-            members: members as usize,
-            partitions: assigned.into_iter().map(global).collect(),
+            generation: member.generation,
+            members: members.unwrap_or(0) as usize,
+            partitions: assigned.iter().map(|it| global(plan, it)).collect(),
         }))
     }
 
     pub fn heartbeat(&mut self) -> Result<MemberStatus, LoadError> {
-        let request = HeartbeatRequest::default()
-            .with_group_id(self.group_id())
-            .with_generation_id(self.generation)
-            .with_member_id(text(&self.member_id));
-        let reply = self.call(&request, HEARTBEAT_VERSION, |it| it.error_code)?;
-        self.status("Heartbeat", reply.error_code)
+        self.member.heartbeat(&mut self.link)
     }
 
     pub fn commit(
         &mut self,
         offsets: &[(GlobalPartition, i64)],
     ) -> Result<MemberStatus, LoadError> {
-        let partition = |index, next| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(index)
-                .with_committed_offset(next)
-        };
-        let topics = self.by_topic(offsets).into_iter().map(|(name, offsets)| {
-            let offsets = offsets
-                .into_iter()
-                .map(|(index, next)| partition(index, next));
-            OffsetCommitRequestTopic::default()
-                .with_name(name)
-                .with_partitions(offsets.collect())
-        });
-        let request = OffsetCommitRequest::default()
-            .with_group_id(self.group_id())
-            .with_generation_id_or_member_epoch(self.generation)
-            .with_member_id(text(&self.member_id))
-            .with_topics(topics.collect());
-        let first_code = |reply: &thalweg_wire::messages::OffsetCommitResponse| {
-            let codes = reply.topics.iter().flat_map(|it| &it.partitions);
-            codes
-                .map(|it| it.error_code)
-                .find(|it| *it != 0)
-                .unwrap_or(0)
-        };
-        let reply = self.call(&request, COMMIT_VERSION, first_code)?;
-        self.status("OffsetCommit", first_code(&reply))
+        let plan = self.link.plan;
+        let offsets = offsets.iter().map(|(at, next)| (named(plan, *at), *next));
+        self.member.commit(&mut self.link, offsets)
     }
 
     /// Fetches the committed offsets of `wanted`, omitting partitions that have none.
@@ -200,130 +100,87 @@ impl<'a> Coordinator<'a> {
         &mut self,
         wanted: &[GlobalPartition],
     ) -> Result<Vec<(GlobalPartition, i64)>, LoadError> {
-        let wanted: Vec<(GlobalPartition, i64)> = wanted.iter().map(|it| (*it, 0)).collect();
-        let topics = self.by_topic(&wanted).into_iter().map(|(name, offsets)| {
-            OffsetFetchRequestTopic::default()
-                .with_name(name)
-                .with_partition_indexes(offsets.into_iter().map(|it| it.0).collect())
-        });
-        let request = OffsetFetchRequest::default()
-            .with_group_id(self.group_id())
-            .with_topics(Some(topics.collect()));
-        let reply = self.call(&request, COMMITTED_VERSION, |it| it.error_code)?;
-        check_code("OffsetFetch", reply.error_code)?;
-        let numbering = Numbering::of(self.plan);
-        let mut found = Vec::new();
-        for topic in &reply.topics {
-            let index = numbering.topic_named(topic.name.0.as_bytes());
-            for partition in &topic.partitions {
-                check_code("OffsetFetch", partition.error_code)?;
-                let at = numbering.global(index, partition.partition_index as u32);
-                if partition.committed_offset >= 0 {
-                    found.push((at, partition.committed_offset));
-                }
-            }
-        }
-        Ok(found)
+        let plan = self.link.plan;
+        let wanted = wanted.iter().map(|it| named(plan, *it)).collect();
+        let found = member::committed(&mut self.link, Some(wanted))?.into_iter();
+        Ok(found.map(|(at, next)| (global(plan, &at), next)).collect())
     }
 
-    /// Leaves the group, so that its partitions are reassigned at once.
     pub fn leave(&mut self) {
-        let request = LeaveGroupRequest::default()
-            .with_group_id(self.group_id())
-            .with_member_id(text(&self.member_id));
-        // If the request fails, the session expires instead.
-        let _ = self.call(&request, LEAVE_VERSION, |it| it.error_code);
-        self.member_id.clear();
+        self.member.leave(&mut self.link);
+    }
+}
+
+impl GroupCoordinator for Link<'_> {
+    type Error = LoadError;
+
+    fn group_id(&self) -> GroupId {
+        GroupId(text(&self.group))
     }
 
-    /// Maps an error code to the member's status. Resets the member id if it is no longer valid.
-    fn status(&mut self, request: &'static str, code: i16) -> Result<MemberStatus, LoadError> {
-        match ErrorCode::from_i16(code) {
-            Some(ErrorCode::RebalanceInProgress) => Ok(MemberStatus::Rebalance),
-            Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                self.member_id.clear();
-                Ok(MemberStatus::Rebalance)
-            }
-            _ => check_code(request, code).map(|()| MemberStatus::Member),
-        }
-    }
-
-    /// Sends a request, retrying retriable errors for up to 60 s. Lost connections are retried only
-    /// in a replicated run.
-    fn call<R: client::Message>(
+    /// Retries retriable errors for up to 60 s, and lost connections only in a replicated run.
+    fn call<R: Message>(
         &mut self,
         request: &R,
-        version: i16,
-        code: impl Fn(&R::Response) -> i16,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, LoadError> {
-        let started = Instant::now();
-        loop {
-            let reply = self.call_once(request, version);
-            let is_retriable = match &reply {
-                Ok(reply) => is_retriable_code(code(reply)),
-                Err(error) => self.plan.is_replicated() && error.is_retriable(),
-            };
-            if !is_retriable || started.elapsed() > LEADER_TIMEOUT {
-                return reply;
-            }
-            // Another broker may be the coordinator now.
-            self.stream = None;
-            thread::sleep(RETRY_BACKOFF);
-        }
-    }
-
-    fn call_once<R: client::Message>(
-        &mut self,
-        request: &R,
-        version: i16,
-    ) -> Result<R::Response, LoadError> {
-        let mut stream = self.stream.take().map_or_else(|| self.connect(), Ok)?;
-        // These two responses wait for the other members.
-        let timeout = if [ApiKey::JoinGroup as i16, ApiKey::SyncGroup as i16].contains(&R::KEY) {
-            JOIN_TIMEOUT
-        } else {
-            response_timeout(self.plan)
+        let plan = self.plan;
+        // Versions are fixed, not negotiated, so that every broker under test does the same work.
+        let (version, timeout) = match ApiKey::try_from(R::KEY) {
+            Ok(ApiKey::JoinGroup) => (4, JOIN_TIMEOUT),
+            Ok(ApiKey::SyncGroup) => (2, JOIN_TIMEOUT),
+            Ok(ApiKey::Heartbeat) => (2, response_timeout(plan)),
+            Ok(ApiKey::OffsetCommit) => (6, response_timeout(plan)),
+            Ok(ApiKey::OffsetFetch) => (5, response_timeout(plan)),
+            _ => (max_version, response_timeout(plan)),
         };
-        set_timeout(&stream, timeout)?;
-        self.next_id += 1;
-        let reply = call(&mut stream, self.next_id, request, version)?;
-        self.stream = Some(stream);
-        Ok(reply)
+        let attempt = || -> Result<R::Response, LoadError> {
+            let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
+            connection.set_timeout(timeout)?;
+            let reply = connection.call(request, version)?;
+            // After a retriable error, another broker may be the coordinator.
+            self.connection = (!is_retriable_code(code_of(&reply))).then_some(connection);
+            Ok(reply)
+        };
+        RETRY.run(attempt, |reply| match reply {
+            Ok(reply) => is_retriable_code(code_of(reply)),
+            Err(error) => plan.is_replicated() && error.is_retriable(),
+        })
     }
 
-    fn connect(&self) -> Result<TcpStream, LoadError> {
+    fn check(code: i16, api: &'static str, _: &str) -> Result<(), LoadError> {
+        check_code(api, code)
+    }
+}
+
+impl Link<'_> {
+    fn connect(&self) -> Result<Connection, LoadError> {
         let found = with_admin(self.plan, self.route, |it| it.coordinator(&self.group))?;
         // A single broker is reached at the route's address, regardless of what it advertises.
         let address = match self.route.brokers[..] {
             [only] => only,
             _ => found,
         };
-        connect_within(address, response_timeout(self.plan))
-    }
-
-    fn by_topic(&self, offsets: &[(GlobalPartition, i64)]) -> Vec<(TopicName, Vec<(i32, i64)>)> {
-        let numbering = Numbering::of(self.plan);
-        let mut topics: BTreeMap<u32, Vec<(i32, i64)>> = BTreeMap::new();
-        for (partition, next) in offsets {
-            let of_topic = topics.entry(numbering.topic_of(*partition)).or_default();
-            of_topic.push((numbering.within_topic(*partition) as i32, *next));
-        }
-        let named = |(topic, offsets)| (TopicName(text(&self.plan.topic_name(topic))), offsets);
-        topics.into_iter().map(named).collect()
-    }
-
-    fn group_id(&self) -> GroupId {
-        GroupId(text(&self.group))
+        let config = connection_config(response_timeout(self.plan));
+        Ok(Connection::open(address, config)?)
     }
 }
 
 impl Admin {
     /// Finds a group's coordinator, retrying while the broker creates the offsets topic.
     pub(super) fn coordinator(&mut self, group: &str) -> Result<SocketAddr, LoadError> {
-        let request = FindCoordinatorRequest::default().with_key(text(group));
-        let reply = self.call_with_retries(&request, 2, |it| it.error_code)?;
-        check_code("FindCoordinator", reply.error_code)?;
-        address_of(reply.host.as_str(), reply.port as u16)
+        let lookup = RETRY.run(
+            || self.connection.find_coordinator(KeyType::Group, group, 2),
+            |it| matches!(it, Ok(Lookup::Rejected(code, _)) if is_retriable_code(*code)),
+        );
+        match lookup? {
+            Lookup::Found(address) => resolve(&address),
+            Lookup::Rejected(code, _) => Err(LoadError::Refused {
+                request: "FindCoordinator",
+                code,
+            }),
+        }
     }
 
     /// Deletes the given groups, which must be empty.
@@ -338,24 +195,26 @@ impl Admin {
     }
 }
 
-/// Returns each member's partitions of every topic, using Kafka's range assignor.
-fn assign(plan: &Plan, members: usize) -> Vec<Vec<(String, Vec<i32>)>> {
+/// Assigns each member a range of every topic's partitions, with the member count as user data.
+fn assign(plan: &Plan, members: ByMember) -> Result<ByMember, LoadError> {
+    let user_data = Bytes::copy_from_slice(&(members.len() as u32).to_be_bytes());
     let partitions: Vec<i32> = (0..plan.partitions as i32).collect();
-    let shares = membership::ranges(&partitions, members);
-    let of_member = |share: Vec<i32>| {
-        let topics = (0..plan.topics).map(|it| (plan.topic_name(it), share.clone()));
-        topics.filter(|it| !it.1.is_empty()).collect()
-    };
-    shares.into_iter().map(of_member).collect()
+    let ranges = membership::ranges(&partitions, members.len());
+    let assignments = members.into_keys().zip(ranges).map(|(member, range)| {
+        let topics = (0..plan.topics).map(|it| (plan.topic_name(it), range.clone()));
+        let topics: Vec<_> = topics.filter(|it| !it.1.is_empty()).collect();
+        let assignment = membership::assignment(&topics, Some(user_data.clone()))?;
+        Ok((member, assignment))
+    });
+    assignments.collect()
 }
 
-fn check_code(request: &'static str, code: i16) -> Result<(), LoadError> {
-    match code {
-        0 => Ok(()),
-        code => Err(LoadError::Refused { request, code }),
-    }
+fn named(plan: &Plan, partition: GlobalPartition) -> PartitionOf {
+    let numbering = Numbering::of(plan);
+    let topic = plan.topic_name(numbering.topic_of(partition));
+    (topic, numbering.within_topic(partition) as i32)
 }
 
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_string())
+fn global(plan: &Plan, (topic, partition): &PartitionOf) -> GlobalPartition {
+    Numbering::of(plan).global_named(topic, *partition)
 }

@@ -1,8 +1,8 @@
 //! The two supported encodings of Produce and Fetch, and the choice between them.
 
 use super::LoadError;
-use thalweg_wire::messages::api_versions_response::ApiVersion;
-use thalweg_wire::{ApiKey, WireError};
+use thalweg_client::Connection;
+use thalweg_wire::ApiKey;
 
 /// The wire encoding of Produce and Fetch requests and responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,15 +13,12 @@ pub enum Encoding {
     Plain,
 }
 
-/// The API versions that a broker supports, from its ApiVersions response.
-pub struct SupportedVersions(pub Vec<ApiVersion>);
-
 impl Encoding {
     /// Returns the newest encoding that the broker supports.
-    pub fn of(versions: &SupportedVersions) -> Result<Self, LoadError> {
+    pub fn of(connection: &Connection) -> Result<Self, LoadError> {
         let check = |encoding: Self| -> Result<Self, LoadError> {
-            versions.check(ApiKey::Produce as i16, encoding.produce())?;
-            versions.check(ApiKey::Fetch as i16, encoding.fetch())?;
+            connection.require(ApiKey::Produce as i16, encoding.produce())?;
+            connection.require(ApiKey::Fetch as i16, encoding.fetch())?;
             Ok(encoding)
         };
         check(Self::Flexible).or_else(|_| check(Self::Plain))
@@ -71,20 +68,6 @@ impl Encoding {
         if self == Self::Flexible {
             out.push(0);
         }
-    }
-}
-
-impl SupportedVersions {
-    /// Fails if the broker does not support version `needed`. An empty version list allows all.
-    pub fn check(&self, key: i16, needed: i16) -> Result<(), LoadError> {
-        let entry = self.0.iter().find(|it| it.api_key == key);
-        let has = entry.map(|it| (it.min_version, it.max_version));
-        let is_supported = has.is_some_and(|(min, max)| (min..=max).contains(&needed));
-        if is_supported || self.0.is_empty() {
-            return Ok(());
-        }
-        let api = ApiKey::try_from(key).map_err(|()| WireError::UnknownApi { key })?;
-        Err(LoadError::Version { api, has, needed })
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
+use thalweg_client::ClientError;
 use thalweg_wire::{ApiKey, ErrorCode, WireError};
 
 #[derive(Debug)]
@@ -65,9 +66,13 @@ impl LoadError {
     pub(super) fn socket(doing: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Socket { doing, error }
     }
+}
 
-    pub(super) fn unreachable(address: SocketAddr) -> impl FnOnce(io::Error) -> Self {
-        move |error| Self::Unreachable { address, error }
+/// Converts a non-zero error code in the response to `request` into an error.
+pub(super) fn check_code(request: &'static str, code: i16) -> Result<(), LoadError> {
+    match code {
+        0 => Ok(()),
+        code => Err(LoadError::Refused { request, code }),
     }
 }
 
@@ -84,6 +89,21 @@ pub fn error_name(code: i16) -> String {
 pub(super) fn is_retriable_code(code: i16) -> bool {
     let known = ErrorCode::from_i16(code);
     known.is_some_and(|it| it.is_retriable() || it == ErrorCode::OutOfOrderSequenceNumber)
+}
+
+impl From<ClientError> for LoadError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Unreachable(address, error) => Self::Unreachable { address, error },
+            ClientError::Io(error) => Self::socket("sending a request to the broker")(error),
+            ClientError::Version { key, has, needed } => match ApiKey::try_from(key) {
+                Ok(api) => Self::Version { api, has, needed },
+                Err(()) => Self::Wire(WireError::UnknownApi { key }),
+            },
+            ClientError::Framing(what) => Self::Reply(what),
+            ClientError::Encode(error) | ClientError::Decode(error) => Self::Wire(error),
+        }
+    }
 }
 
 impl From<WireError> for LoadError {

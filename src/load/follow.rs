@@ -4,18 +4,17 @@
 //! that brokers can deduplicate them. If the partitions of one connection end up with several
 //! leaders, its producer or consumer is split into one per leader.
 
-use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::admin::{Admin, EARLIEST, LATEST, LEADER_TIMEOUT, RETRY_BACKOFF, address_of, chunks};
+use super::admin::{Admin, NO_LEADER, RETRY, chunks, resolve};
 use super::records::KeySpread;
 use super::route::{GlobalPartition, Lane, Numbering, Route};
-use super::sender::{Job, RESPONSE_TIMEOUT, connect_within, set_timeout};
+use super::sender::{Job, RESPONSE_TIMEOUT, connect_within, connection_config, into_data_socket};
 use super::{LoadError, Plan};
-use thalweg_wire::ErrorCode;
+use thalweg_client::{Connection, EARLIEST, LATEST, Leaders, Retry};
 
 /// The response timeout of a single-partition connection, after which its leader is looked up
 /// again.
@@ -25,14 +24,10 @@ const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
 const SHARED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum in-flight batches per partition for an idempotent producer: the number brokers cache.
 pub const IN_FLIGHT_MAX: usize = 5;
-/// The backoff between leader lookups. Short, because it adds to the measured gap.
-const LOOKUP_BACKOFF: Duration = Duration::from_millis(5);
 /// The connection and Metadata timeout during a leader lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The handshake timeout for other admin requests, after which the next broker is tried.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to keep retrying, far longer than a failover takes.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Admin {
     /// Builds a route that treats each partition as having its own leader, giving it its own lane.
@@ -61,33 +56,22 @@ impl Admin {
         let numbering = Numbering::of(plan);
         let topics = || partitions.iter().map(|it| numbering.topic_of(*it));
         let (first, last) = (topics().min().unwrap_or(0), topics().max().unwrap_or(0));
-        let (mut leaders, mut brokers) = (HashMap::new(), Vec::new());
+        let mut leaders = Leaders::default();
         for chunk in chunks(last + 1 - first) {
-            let described = self.describe(plan, first + chunk.start..first + chunk.end)?;
-            for topic in &described.topics {
-                let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
-                let number = numbering.topic_named(name.as_bytes());
-                for partition in &topic.partitions {
-                    let global = numbering.global(number, partition.partition_index as u32);
-                    leaders.insert(global, partition.leader_id);
-                }
-            }
-            brokers = described.brokers;
+            let metadata = self.describe(plan, first + chunk.start..first + chunk.end)?;
+            leaders.update(&metadata, |topic, partition| {
+                Some(numbering.global_named(topic, partition.partition_index))
+            });
         }
-        let mut by_leader: BTreeMap<_, Vec<GlobalPartition>> = BTreeMap::new();
-        for partition in partitions {
-            let leader = leaders.get(partition);
-            let broker = brokers.iter().position(|it| Some(&it.node_id) == leader);
-            let broker = broker.ok_or(LoadError::Refused {
-                request: "Metadata",
-                code: ErrorCode::LeaderNotAvailable as i16,
-            })?;
-            by_leader.entry(broker).or_default().push(*partition);
+        let by_leader = leaders.by_leader(partitions);
+        if !by_leader.keys().all(|id| leaders.brokers.contains_key(id)) {
+            return Err(NO_LEADER);
         }
-        let connect = |(broker, partitions): (usize, Vec<GlobalPartition>)| {
-            let address = address_of(brokers[broker].host.as_str(), brokers[broker].port as u16)?;
-            let stream = connect_within(address, LOOKUP_TIMEOUT)?;
-            set_timeout(&stream, response_timeout(plan))?;
+        let connect = |(leader, partitions)| {
+            let address = resolve(&leaders.brokers[&leader])?;
+            let mut connection = Connection::open(address, connection_config(LOOKUP_TIMEOUT))?;
+            connection.set_timeout(response_timeout(plan))?;
+            let stream = into_data_socket(connection, address);
             Ok(LeaderConnection { partitions, stream })
         };
         by_leader.into_iter().map(connect).collect()
@@ -114,7 +98,7 @@ pub fn response_timeout(plan: &Plan) -> Duration {
 /// Returns true if a client should look up the leader and retry after `error`. `silence` is the
 /// time since its last successful response.
 pub fn should_retry(plan: &Plan, error: &LoadError, silence: Duration) -> bool {
-    plan.follows() && error.is_retriable() && silence < RETRY_TIMEOUT
+    plan.follows() && error.is_retriable() && silence < Retry::FAILOVER.timeout
 }
 
 /// Opens a lane's first connection, allowing for a leader change since the route was built.
@@ -157,26 +141,25 @@ pub fn find_leaders(
     brokers: &[SocketAddr],
     partitions: &[GlobalPartition],
 ) -> Result<Vec<LeaderConnection>, LoadError> {
-    let started = Instant::now();
+    let Retry { backoff, timeout } = Retry::FAILOVER;
     let mut index = partitions.first().map_or(0, |it| *it as usize);
-    loop {
-        // Back off before the first attempt too: the metadata may briefly still name the old
-        // leader.
-        thread::sleep(LOOKUP_BACKOFF);
+    let attempt = || {
         // Rotate through the brokers, since the last one may be down or partitioned.
         index += 1;
-        let admin = Admin::connect_within(brokers[index % brokers.len()], LOOKUP_TIMEOUT);
-        match admin.and_then(|mut admin| admin.connect_leaders(plan, partitions)) {
-            Err(error) if error.is_retriable() && started.elapsed() < RETRY_TIMEOUT => {}
-            Err(error) if error.is_retriable() => {
-                let why = format!("none was found in {RETRY_TIMEOUT:?}; the last attempt: {error}");
-                return Err(LoadError::Socket {
-                    doing: "looking for a partition's leader",
-                    error: io::Error::new(io::ErrorKind::TimedOut, why),
-                });
-            }
-            found => return found,
+        let mut admin = Admin::connect_within(brokers[index % brokers.len()], LOOKUP_TIMEOUT)?;
+        admin.connect_leaders(plan, partitions)
+    };
+    // Back off before the first attempt too: the metadata may briefly still name the old leader.
+    thread::sleep(backoff);
+    match Retry::FAILOVER.on_error(attempt, LoadError::is_retriable) {
+        Err(error) if error.is_retriable() => {
+            let why = format!("none was found in {timeout:?}; the last attempt: {error}");
+            Err(LoadError::Socket {
+                doing: "looking for a partition's leader",
+                error: io::Error::new(io::ErrorKind::TimedOut, why),
+            })
         }
+        found => found,
     }
 }
 
@@ -241,18 +224,12 @@ pub fn with_any_broker<T>(
     brokers: &[SocketAddr],
     mut call: impl FnMut(&mut Admin) -> Result<T, LoadError>,
 ) -> Result<T, LoadError> {
-    let started = Instant::now();
     let mut candidates = brokers.iter().cycle();
-    loop {
-        let broker = candidates
-            .next()
-            .ok_or(LoadError::Reply("no broker is known"))?;
-        let connected = Admin::connect_if_responsive(*broker, HANDSHAKE_TIMEOUT);
-        match connected.and_then(|mut admin| call(&mut admin)) {
-            Err(error) if error.is_retriable() && started.elapsed() < LEADER_TIMEOUT => {
-                thread::sleep(RETRY_BACKOFF);
-            }
-            done => return done,
-        }
-    }
+    let attempt = || {
+        let broker = candidates.next();
+        let broker = broker.ok_or(LoadError::Reply("no broker is known"))?;
+        let mut admin = Admin::connect_if_responsive(*broker, HANDSHAKE_TIMEOUT)?;
+        call(&mut admin)
+    };
+    RETRY.on_error(attempt, LoadError::is_retriable)
 }

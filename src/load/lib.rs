@@ -3,7 +3,7 @@
 //! Knows: schedules, pre-encoded batches, stamped records, the ledger, latency histograms, blocking
 //! sockets and the threads that own them, /proc statistics of a local broker.
 //! Must not know: the broker's modules, presets, reports, how a run is displayed.
-//! May use: `base`, `wire`. Used by: `cli` (demo, `in_turn`), and by the `loadgen` package.
+//! May use: `base`, `wire`, `client`. Used by: `cli` (demo), and by the `loadgen` package.
 //!
 //! Always: every record carries its producer and its position in the stream; acknowledged records
 //! are read back and compared, and a run that lost records reports no throughput.
@@ -32,7 +32,6 @@ mod responses;
 
 pub mod admin;
 mod guarantees;
-pub mod in_turn;
 mod measure;
 pub mod process;
 
@@ -53,6 +52,12 @@ mod sink;
 mod verify;
 
 pub mod run;
+
+/// Staggered attempts on several servers, of which the first success wins.
+pub mod in_turn {
+    #[doc(inline)]
+    pub use thalweg_client::first_answer;
+}
 
 #[cfg(test)]
 mod tests;

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use super::LoadError;
 use super::consumer::{self, Assignment, ConsumerResult, MemberHandle, PartitionCursor};
 use super::consumer_group::ConsumerGroup;
-use super::coordinator::{Coordinator, Joined, MemberStatus};
+use super::coordinator::{Coordinator, Joined};
 use super::ledger::ReadHistory;
 use super::measure::{Phase, Side};
 use super::responses::Depth;
 use super::route::GlobalPartition;
 use super::sender::Job;
 use super::verify::{Share, shares};
+use thalweg_client::member::MemberStatus;
 
 /// The heartbeat interval. Kafka's default of 3 s is too slow for rebalances in a short run.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

@@ -91,6 +91,11 @@ impl Numbering {
         topic * self.partitions + partition
     }
 
+    /// Returns the global index of a partition as a response identifies it.
+    pub fn global_named(self, topic: &str, partition: i32) -> GlobalPartition {
+        self.global(self.topic_named(topic.as_bytes()), partition as u32)
+    }
+
     /// Returns the index of the topic `name`: with several topics, the number after the last dash.
     pub fn topic_named(self, name: &[u8]) -> u32 {
         if self.topics == 1 {

@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use super::admin::{Admin, handshake};
+use super::admin::Admin;
 use super::batch::ProducerId;
 use super::batch_pool::BatchPool;
 use super::encoding::Encoding;
 use super::follow::with_admin;
-use super::frame::Encoder;
+use super::frame::{CLIENT_ID, Encoder};
 use super::measure::{Shared, Side};
 use super::open_loop::Schedule;
 use super::progress::LaneProgress;
 use super::route::{GlobalPartition, Lane, Route};
 use super::{LoadError, Plan, WindowScope};
 use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
+use thalweg_client::{Connection, ConnectionConfig};
 
 /// The default response timeout, after which a broker is considered dead.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -97,27 +98,29 @@ pub fn connect(address: SocketAddr) -> Result<TcpStream, LoadError> {
     connect_within(address, RESPONSE_TIMEOUT)
 }
 
-/// Connects and sends ApiVersions, with `timeout` applied to every socket operation.
+/// Opens a socket for Produce or Fetch requests, with `timeout` applied to every operation.
 pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<TcpStream, LoadError> {
-    let mut stream = TcpStream::connect_timeout(&address, timeout.min(CONNECT_TIMEOUT))
-        .map_err(LoadError::unreachable(address))?;
-    stream
-        .set_nodelay(true)
-        .map_err(LoadError::socket("setting TCP_NODELAY"))?;
-    set_timeout(&stream, timeout)?;
+    let connection = Connection::open(address, connection_config(timeout))?;
+    Ok(into_data_socket(connection, address))
+}
+
+/// Returns the settings of a connection with `timeout` for every operation.
+pub fn connection_config(timeout: Duration) -> ConnectionConfig {
+    ConnectionConfig {
+        client_id: CLIENT_ID,
+        software: "thalweg-loadgen",
+        connect_timeout: timeout.min(CONNECT_TIMEOUT),
+        timeout,
+    }
+}
+
+/// Takes over the socket of a connection to `address`, to pipeline Produce or Fetch requests.
+pub fn into_data_socket(connection: Connection, address: SocketAddr) -> TcpStream {
+    let stream = connection.into_stream();
     if address.ip().is_loopback() {
         let _ = SockRef::from(&stream).set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
     }
-    handshake(&mut stream)?;
-    Ok(stream)
-}
-
-/// Sets how long a read or a write may block.
-pub fn set_timeout(stream: &TcpStream, timeout: Duration) -> Result<(), LoadError> {
     stream
-        .set_read_timeout(Some(timeout))
-        .and_then(|()| stream.set_write_timeout(Some(timeout)))
-        .map_err(LoadError::socket("setting a timeout"))
 }
 
 /// Allocates a producer id if the plan's producers are idempotent.

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::Failure;
-use crate::client::{NEWEST, text};
+use crate::client::NEWEST;
 use crate::coordinator::Coordinator;
+use thalweg_client::metadata_request;
 use thalweg_wire::membership::ranges;
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::{MetadataRequest, TopicName};
 
 /// The partitions of each topic; empty for a topic that does not exist.
 pub type Partitions = BTreeMap<String, Vec<i32>>;
@@ -18,13 +17,7 @@ pub fn partitions_of<'a>(
     topics: impl Iterator<Item = &'a String>,
 ) -> Result<Partitions, Failure> {
     let mut found: Partitions = topics.map(|topic| (topic.clone(), Vec::new())).collect();
-    let wanted = found.keys().map(|topic| {
-        let name = TopicName(text(topic));
-        MetadataRequestTopic::default().with_name(Some(name))
-    });
-    let request = MetadataRequest::default()
-        .with_topics(Some(wanted.collect()))
-        .with_allow_auto_topic_creation(false);
+    let request = metadata_request(found.keys());
     let reply = coordinator.call(&request, NEWEST, |_| 0)?;
     for topic in reply.topics {
         let Some(name) = topic.name else { continue };

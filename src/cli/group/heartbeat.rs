@@ -5,32 +5,30 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use crate::Failure;
-use crate::client::NEWEST;
 use crate::coordinator::Coordinator;
-use thalweg_wire::messages::HeartbeatRequest;
+use thalweg_client::member::{GroupMember, MemberStatus};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A thread that sends heartbeats until the generation ends or this handle is dropped.
 #[derive(Debug)]
 pub struct HeartbeatThread {
-    /// Receives the error code or failure that stopped the heartbeats.
-    pub ended: Receiver<Result<i16, Failure>>,
+    /// Receives the member when it must rejoin, or the failure that stopped the heartbeats.
+    pub ended: Receiver<Result<GroupMember, Failure>>,
     /// Never sent on; dropping it stops the thread.
     _stop: Sender<()>,
 }
 
 impl HeartbeatThread {
-    pub fn start(mut coordinator: Coordinator, request: HeartbeatRequest) -> Self {
+    pub fn start(mut coordinator: Coordinator, mut member: GroupMember) -> Self {
         let (stop, stopped) = channel();
         let (end, ended) = channel();
         std::thread::spawn(move || {
             while stopped.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let reply = coordinator.call(&request, NEWEST, |reply| reply.error_code);
-                let code = reply.map(|reply| reply.error_code);
-                if code != Ok(0) {
+                let status = member.heartbeat(&mut coordinator);
+                if status != Ok(MemberStatus::Member) {
                     // The receiver is gone if the member has already rejoined.
-                    let _ = end.send(code);
+                    let _ = end.send(status.map(|_| member));
                     break;
                 }
             }

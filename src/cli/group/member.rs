@@ -8,42 +8,24 @@ use std::time::{Duration, Instant};
 
 use super::assignor::{Partitions, by_range, partitions_of};
 use super::heartbeat::HeartbeatThread;
-use super::offsets::{self, Identity};
+use super::offsets;
 use super::shutdown::ShutdownHook;
 use crate::Failure;
-use crate::client::{check, text};
 use crate::cluster::METADATA_AGE_MAX;
 use crate::coordinator::Coordinator;
-use thalweg_wire::membership::{RANGE, assignment, partitions_in, subscription, topics_in};
-use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
-use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
-use thalweg_wire::messages::{
-    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest,
-};
-use thalweg_wire::{ErrorCode, WireError};
+use thalweg_client::member::{ByMember, GroupMember, MemberStatus};
+use thalweg_wire::WireError;
+use thalweg_wire::membership::{assignment, partitions_in, subscription, topics_in};
 
-/// The session timeout. Kafka's default of 45 s is too long a wait when rerunning a command.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of consecutive join attempts that end in another rebalance.
 const JOINS_MAX: u32 = 100;
-/// The JoinGroup and SyncGroup versions used, which need no fields of KIP-345 or KIP-559.
-const JOIN_VERSION: i16 = 4;
-const SYNC_VERSION: i16 = 3;
-
-/// Whether a member's assignment is still valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    Member,
-    /// The group is rebalancing, and the member must rejoin.
-    Rebalance,
-}
 
 /// A member that has joined a consumer group.
 pub struct Member {
     coordinator: Coordinator,
     topic: String,
-    identity: Identity,
+    member: GroupMember,
     /// The partitions assigned to this member.
     pub partitions: Vec<i32>,
     /// The heartbeat thread; `None` while joining.
@@ -64,7 +46,7 @@ impl Member {
             shutdown: ShutdownHook::start(coordinator.another())?,
             coordinator,
             topic: topic.to_owned(),
-            identity: Identity::nobody(),
+            member: GroupMember::nobody(),
             partitions: Vec::new(),
             heartbeat: None,
             assigned: Partitions::new(),
@@ -78,15 +60,10 @@ impl Member {
     pub fn rejoin(&mut self) -> Result<(), Failure> {
         self.heartbeat = None;
         for _ in 0..JOINS_MAX {
-            let Some(joined) = self.join_group()? else {
-                continue;
-            };
-            if self.sync(&joined)? {
-                let request = HeartbeatRequest::default()
-                    .with_group_id(self.coordinator.group_id())
-                    .with_generation_id(self.identity.generation)
-                    .with_member_id(text(&self.identity.member_id));
-                self.heartbeat = Some(HeartbeatThread::start(self.coordinator.another(), request));
+            if let Some(partitions) = self.join_once()? {
+                self.partitions = partitions;
+                let coordinator = self.coordinator.another();
+                self.heartbeat = Some(HeartbeatThread::start(coordinator, self.member.clone()));
                 return Ok(());
             }
         }
@@ -95,82 +72,41 @@ impl Member {
         ))
     }
 
-    /// Sends JoinGroup. Returns `None` if it must be retried with an updated member id.
-    fn join_group(&mut self) -> Result<Option<JoinGroupResponse>, Failure> {
-        let range = JoinGroupRequestProtocol::default()
-            .with_name(text(RANGE))
-            .with_metadata(subscription(&[&self.topic]).map_err(encode_failure)?);
-        let request = JoinGroupRequest::default()
-            .with_group_id(self.coordinator.group_id())
-            .with_session_timeout_ms(SESSION_TIMEOUT.as_millis() as i32)
-            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT.as_millis() as i32)
-            .with_member_id(text(&self.identity.member_id))
-            .with_protocol_type(text("consumer"))
-            .with_protocols(vec![range]);
-        let reply = self
-            .coordinator
-            .call(&request, JOIN_VERSION, |reply| reply.error_code)?;
-        match ErrorCode::from_i16(reply.error_code) {
-            // Retry with the assigned member id (KIP-394).
-            Some(ErrorCode::MemberIdRequired) => {
-                self.identity.member_id = reply.member_id.to_string();
-                self.shutdown.set_member_id(&self.identity.member_id);
-            }
-            Some(ErrorCode::UnknownMemberId) => self.identity = Identity::nobody(),
-            _ => {
-                check(reply.error_code, None, "joining the group")?;
-                self.identity.member_id = reply.member_id.to_string();
-                self.identity.generation = reply.generation_id;
-                self.shutdown.set_member_id(&self.identity.member_id);
-                return Ok(Some(reply));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Sends SyncGroup and stores the assignment. Returns false if another rebalance has started.
-    fn sync(&mut self, joined: &JoinGroupResponse) -> Result<bool, Failure> {
-        self.assigned.clear();
-        let assignments = if joined.leader == joined.member_id {
-            self.assign(joined)?
-        } else {
-            Vec::new()
+    /// Sends JoinGroup and SyncGroup. Returns the assigned partitions, or `None` to try again.
+    fn join_once(&mut self) -> Result<Option<Vec<i32>>, Failure> {
+        let topics = subscription(&[&self.topic]).map_err(encode_failure)?;
+        let joined = self
+            .member
+            .join(&mut self.coordinator, topics, REBALANCE_TIMEOUT)?;
+        self.shutdown.set_member(&self.member);
+        let Some(subscriptions) = joined else {
+            return Ok(None);
         };
-        let request = SyncGroupRequest::default()
-            .with_group_id(self.coordinator.group_id())
-            .with_generation_id(self.identity.generation)
-            .with_member_id(text(&self.identity.member_id))
-            .with_assignments(assignments);
-        let reply = self
-            .coordinator
-            .call(&request, SYNC_VERSION, |reply| reply.error_code)?;
-        if self.must_rejoin(reply.error_code) {
-            return Ok(false);
-        }
-        check(reply.error_code, None, "the group's assignment")?;
-        let given = partitions_in(&reply.assignment).unwrap_or_default();
-        let of_topic = given.into_iter().filter(|(topic, _)| *topic == self.topic);
-        self.partitions = of_topic.map(|(_, partition)| partition).collect();
-        Ok(true)
+        let assignments = self.assign(subscriptions)?;
+        let assignment = self.member.sync(&mut self.coordinator, assignments)?;
+        Ok(assignment.map(|assignment| {
+            let given = partitions_in(&assignment).unwrap_or_default();
+            let of_topic = given.into_iter().filter(|(topic, _)| *topic == self.topic);
+            of_topic.map(|(_, partition)| partition).collect()
+        }))
     }
 
-    /// Computes every member's assignment, over all subscribed topics.
-    fn assign(
-        &mut self,
-        joined: &JoinGroupResponse,
-    ) -> Result<Vec<SyncGroupRequestAssignment>, Failure> {
-        let members = joined.members.iter();
-        let members: BTreeMap<String, Vec<String>> = members
-            .map(|member| (member.member_id.to_string(), topics_in(&member.metadata)))
+    /// Computes every member's assignment. Only the group leader has `subscriptions`.
+    fn assign(&mut self, subscriptions: ByMember) -> Result<ByMember, Failure> {
+        self.assigned.clear();
+        if subscriptions.is_empty() {
+            return Ok(ByMember::new());
+        }
+        let members: BTreeMap<String, Vec<String>> = subscriptions
+            .into_iter()
+            .map(|(member, subscription)| (member, topics_in(&subscription)))
             .collect();
         self.refreshed_at = Instant::now();
         self.assigned = partitions_of(&mut self.coordinator, members.values().flatten())?;
         let shares = by_range(&members, &self.assigned).into_iter();
         let assignments = shares.map(|(member, share)| {
             let share = assignment(&share, None).map_err(encode_failure)?;
-            Ok(SyncGroupRequestAssignment::default()
-                .with_member_id(text(&member))
-                .with_assignment(share))
+            Ok((member, share))
         });
         assignments.collect()
     }
@@ -188,20 +124,18 @@ impl Member {
     }
 
     /// Returns whether the member must rejoin, because of a heartbeat response or new partitions.
-    pub fn standing(&mut self) -> Result<Standing, Failure> {
+    pub fn standing(&mut self) -> Result<MemberStatus, Failure> {
         let heartbeat = self.heartbeat.as_ref();
         let ended = heartbeat.and_then(|heartbeat| heartbeat.ended.try_recv().ok());
-        if let Some(code) = ended.transpose()? {
-            if self.must_rejoin(code) {
-                return Ok(Standing::Rebalance);
-            }
-            check(code, None, "the group's heartbeat")?;
+        if let Some(member) = ended.transpose()? {
+            self.member = member;
+            return Ok(MemberStatus::Rebalance);
         }
         Ok(if self.have_partitions_changed() {
             // The coordinator starts a rebalance when the leader rejoins.
-            Standing::Rebalance
+            MemberStatus::Rebalance
         } else {
-            Standing::Member
+            MemberStatus::Member
         })
     }
 
@@ -214,15 +148,10 @@ impl Member {
             .collect())
     }
 
-    pub fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<Standing, Failure> {
+    pub fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<MemberStatus, Failure> {
         let named = |(partition, offset): (&i32, &i64)| ((self.topic.clone(), *partition), *offset);
-        let named = offsets.iter().map(named).collect();
-        let code = offsets::commit(&mut self.coordinator, &self.identity, &named)?;
-        if self.must_rejoin(code) {
-            return Ok(Standing::Rebalance);
-        }
-        check(code, None, "committing the group's offsets")?;
-        Ok(Standing::Member)
+        let offsets = offsets.iter().map(named);
+        self.member.commit(&mut self.coordinator, offsets)
     }
 
     /// Returns true if a signal has requested shutdown.
@@ -234,18 +163,6 @@ impl Member {
     pub fn leave(mut self) {
         self.shutdown.leave(&mut self.coordinator);
         self.shutdown.end_by_signal();
-    }
-
-    /// Returns true if `code` ends this generation. Resets the member id if it is no longer valid.
-    fn must_rejoin(&mut self, code: i16) -> bool {
-        match ErrorCode::from_i16(code) {
-            Some(ErrorCode::RebalanceInProgress) => true,
-            Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                self.identity = Identity::nobody();
-                true
-            }
-            _ => false,
-        }
     }
 }
 

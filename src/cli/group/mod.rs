@@ -13,6 +13,8 @@ mod reset;
 mod shares;
 mod shutdown;
 mod streams;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -233,13 +235,14 @@ fn find<R: Request, G: Clone>(
     groups: fn(&R::Response) -> &Vec<G>,
     error: fn(&G) -> (i16, Option<&str>),
 ) -> Result<Option<G>, Failure> {
-    let result = coordinator.call(request, NEWEST, |reply| {
-        groups(reply).first().map_or(0, |found| error(found).0)
-    });
     // A broker that does not support the API has no groups of that type.
-    let found = result
-        .ok()
-        .and_then(|reply| groups(&reply).first().cloned());
+    if !coordinator.supports::<R>()? {
+        return Ok(None);
+    }
+    let reply = coordinator.call(request, NEWEST, |reply| {
+        groups(reply).first().map_or(0, |found| error(found).0)
+    })?;
+    let found = groups(&reply).first().cloned();
     let absent = ErrorCode::GroupIdNotFound.code();
     let Some(found) = found.filter(|found| error(found).0 != absent) else {
         return Ok(None);

@@ -4,94 +4,30 @@ use std::collections::BTreeMap;
 
 use crate::Failure;
 use crate::arguments::IsolationLevel;
-use crate::client::{NEWEST, check, text};
+use crate::client::text;
 use crate::cluster::{Cluster, Round};
 use crate::coordinator::Coordinator;
+use thalweg_client::member::{self, GroupMember};
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use thalweg_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use thalweg_wire::messages::{
-    BrokerId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
-};
+use thalweg_wire::messages::{BrokerId, ListOffsetsRequest, TopicName};
 
 /// A topic name and partition index.
 pub use thalweg_wire::membership::PartitionOf;
 
-/// The ListOffsets sentinel timestamps for the latest and the earliest offset.
-pub const LATEST: i64 = -1;
-pub const EARLIEST: i64 = -2;
-/// The last OffsetFetch version for a single group; later versions are batched.
-const SINGLE_GROUP_VERSION: i16 = 7;
-
-/// The member id and generation that identify a group member to its coordinator.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    pub member_id: String,
-    pub generation: i32,
-}
-
-impl Identity {
-    /// Returns the identity of a non-member, which may commit offsets for an empty group.
-    pub fn nobody() -> Self {
-        Self {
-            member_id: String::new(),
-            generation: -1,
-        }
-    }
-}
+pub use thalweg_client::{EARLIEST, LATEST};
 
 /// Fetches a group's committed offsets for all topics.
 pub fn committed(coordinator: &mut Coordinator) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
-    let request = OffsetFetchRequest::default()
-        .with_group_id(coordinator.group_id())
-        .with_topics(None);
-    let reply = coordinator.call(&request, SINGLE_GROUP_VERSION, |reply| reply.error_code)?;
-    check(reply.error_code, None, "the group's offsets")?;
-    let mut found = BTreeMap::new();
-    for topic in &reply.topics {
-        for partition in &topic.partitions {
-            check(partition.error_code, None, topic.name.0.as_str())?;
-            if partition.committed_offset >= 0 {
-                let at = (topic.name.0.to_string(), partition.partition_index);
-                found.insert(at, partition.committed_offset);
-            }
-        }
-    }
-    Ok(found)
+    member::committed(coordinator, None)
 }
 
 /// Commits `offsets` as `member`. Returns the first error code in the response, or 0.
 pub fn commit(
     coordinator: &mut Coordinator,
-    member: &Identity,
+    member: &GroupMember,
     offsets: &BTreeMap<PartitionOf, i64>,
 ) -> Result<i16, Failure> {
-    let topics = topics_of(offsets.keys()).into_iter().map(|topic| {
-        let of_topic = offsets.iter().filter(|((name, _), _)| name == topic);
-        let partitions = of_topic.map(|((_, partition), offset)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(*partition)
-                .with_committed_offset(*offset)
-                .with_committed_metadata(Some(text("")))
-        });
-        OffsetCommitRequestTopic::default()
-            .with_name(TopicName(text(topic)))
-            .with_partitions(partitions.collect())
-    });
-    let request = OffsetCommitRequest::default()
-        .with_group_id(coordinator.group_id())
-        .with_member_id(text(&member.member_id))
-        .with_generation_id_or_member_epoch(member.generation)
-        .with_topics(topics.collect());
-    let reply = coordinator.call(&request, NEWEST, |reply| {
-        let all = reply.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut codes = all.map(|partition| partition.error_code);
-        codes.find(|code| *code != 0).unwrap_or(0)
-    })?;
-    let all = reply.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut codes = all.map(|partition| partition.error_code);
-    Ok(codes.find(|code| *code != 0).unwrap_or(0))
+    member.send_commit(coordinator, offsets.clone())
 }
 
 /// Returns the distinct topics of `partitions`, which must be grouped by topic.

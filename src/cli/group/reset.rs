@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::description::offset_name;
-use super::offsets::{self, EARLIEST, Identity, LATEST, PartitionOf};
+use super::offsets::{self, EARLIEST, LATEST, PartitionOf};
 use super::shares;
 use crate::arguments::{Broker, Output};
 use crate::client::check;
@@ -14,6 +14,7 @@ use crate::coordinator::Coordinator;
 use crate::table::Table;
 use crate::time::parse_time;
 use crate::{Failure, print_line};
+use thalweg_client::member::GroupMember;
 
 /// Flags of `group reset-offsets`, named as in `kafka-consumer-groups.sh`.
 #[derive(Args, Clone, Debug)]
@@ -84,7 +85,7 @@ impl Reset {
             if is_shared {
                 shares::alter_offsets(&mut coordinator, &targets, &what)?;
             } else {
-                let code = offsets::commit(&mut coordinator, &Identity::nobody(), &targets)?;
+                let code = offsets::commit(&mut coordinator, &GroupMember::nobody(), &targets)?;
                 check(code, None, &what)?;
             }
         }

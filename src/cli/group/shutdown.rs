@@ -6,13 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use crate::Failure;
-use crate::client::text;
 use crate::coordinator::Coordinator;
+use thalweg_client::member::GroupMember;
 use thalweg_runtime::real::Stopper;
-use thalweg_wire::messages::LeaveGroupRequest;
 
-/// The last LeaveGroup version without the fields of KIP-345.
-const LEAVE_VERSION: i16 = 2;
 /// How long the member may take to shut down by itself. A round waits half a second for records,
 /// and takes longer only during a slow rebalance or when the output is blocked.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,8 +18,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct ShutdownHook {
     stopper: Stopper,
-    /// The current member id; empty before the coordinator assigns one.
-    member_id: Arc<Mutex<String>>,
+    /// A copy of the member as of its latest JoinGroup.
+    member: Arc<Mutex<GroupMember>>,
 }
 
 impl ShutdownHook {
@@ -32,7 +29,7 @@ impl ShutdownHook {
         stopper.on_signals(false);
         let hook = Self {
             stopper,
-            member_id: Arc::default(),
+            member: Arc::new(Mutex::new(GroupMember::nobody())),
         };
         let waiting = hook.clone();
         thread::spawn(move || {
@@ -55,27 +52,16 @@ impl ShutdownHook {
     }
 
     /// Records a newly assigned member id.
-    pub fn set_member_id(&self, member_id: &str) {
-        member_id.clone_into(
-            &mut self
-                .member_id
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+    pub fn set_member(&self, member: &GroupMember) {
+        *self.member.lock().unwrap_or_else(PoisonError::into_inner) = member.clone();
     }
 
     /// Sends LeaveGroup once. If that fails, the session expires instead.
     pub fn leave(&self, coordinator: &mut Coordinator) {
-        let member_id = self.member_id.lock();
+        let member = self.member.lock();
         // Release the lock, since the response may be slow.
-        let member_id = member_id.unwrap_or_else(PoisonError::into_inner).clone();
-        if member_id.is_empty() {
-            return;
-        }
-        let request = LeaveGroupRequest::default()
-            .with_group_id(coordinator.group_id())
-            .with_member_id(text(&member_id));
-        let _ = coordinator.call_once(&request, LEAVE_VERSION, |reply| reply.error_code);
+        let mut member = member.unwrap_or_else(PoisonError::into_inner).clone();
+        member.leave(coordinator);
     }
 
     /// Terminates the process with the received signal. Returns if there was none.

@@ -12,6 +12,7 @@ use super::compare::{Kind, Read};
 use super::name_of;
 use crate::client::{Client, address_of, text};
 use thalweg_base::NodeId;
+use thalweg_client::{EARLIEST, LATEST};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -23,9 +24,6 @@ use thalweg_wire::messages::{FetchRequest, ListOffsetsRequest, MetadataResponse,
 /// The newest version of Fetch that has the replica id as a plain field (KIP-903).
 const VERSION_MAX: i16 = 14;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
-/// `timestamp` of ListOffsets.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 const PARTITIONS_PER_REQUEST: usize = 10_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A follower learns the high watermark a moment after its leader. It is waited for until this long

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::NoObserver;
 use super::stub::{Fault, Stub};
 use crate::admin::Admin;
-use crate::{Length, Observer, Outcome, Plan, Workload, run};
+use crate::{Length, Outcome, Plan, Workload, run};
 use thalweg_base::ByteCount;
 
 /// Each workload, and whether its consumers join a group.
@@ -16,10 +17,6 @@ const WORKLOADS: [(Workload, bool); 6] = [
     (Workload::Consume, false),
     (Workload::Consume, true),
 ];
-
-struct NoObserver;
-
-impl Observer for NoObserver {}
 
 /// Returns a plan for 100 batches of 9 records to three partitions with three replicas.
 fn plan(stub: &Stub, (workload, joins): (Workload, bool)) -> Plan {

@@ -1,12 +1,9 @@
 use std::time::Duration;
 
+use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Length, Observer, Outcome, Plan, Workload, run};
+use crate::{Length, Outcome, Plan, Workload, run};
 use thalweg_base::ByteCount;
-
-struct NoObserver;
-
-impl Observer for NoObserver {}
 
 /// Produces 200 batches of 9 records to three brokers with the given fault.
 fn outcome(fault: Fault, rate: Option<u64>, idempotent: bool) -> Outcome {

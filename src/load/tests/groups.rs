@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
+use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Length, Observer, Outcome, Plan, Workload, run};
+use crate::{Length, Outcome, Plan, Workload, run};
 use thalweg_base::ByteCount;
-
-struct NoObserver;
-
-impl Observer for NoObserver {}
 
 fn outcome(fault: Fault, brokers: usize, change: impl FnOnce(&mut Plan)) -> Outcome {
     let stub = Stub::of_brokers(brokers, fault);

@@ -7,3 +7,6 @@ mod stub;
 mod stub_groups;
 mod verification;
 mod workloads;
+
+struct NoObserver;
+impl crate::Observer for NoObserver {}

@@ -1,16 +1,13 @@
 use std::time::Duration;
 
+use super::NoObserver;
 use super::stub::{Fault, Stub};
-use crate::{Length, Observer, Outcome, Plan, Verdict, Workload, run};
+use crate::{Length, Outcome, Plan, Verdict, Workload, run};
 use thalweg_base::ByteCount;
 
 /// The batch at which faults are injected, late enough to be in the measurement phase.
 const AT: u64 = 40;
 const BATCH_RECORDS: u64 = 9;
-
-struct NoObserver;
-
-impl Observer for NoObserver {}
 
 /// Returns a plan with 9 records of 100 bytes per batch, 3 partitions and no warm-up.
 fn plan(stub: &Stub) -> Plan {

@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
+use super::NoObserver;
 use super::stub::{Fault, Stub};
 use crate::{
     Keys, Length, Observer, Outcome, Plan, RecordSizes, WindowScope, Workload, run, run_with_scope,
 };
 use thalweg_base::ByteCount;
 use thalweg_wire::batch::Codec;
-
-struct NoObserver;
-
-impl Observer for NoObserver {}
 
 fn plan(stub: &Stub) -> Plan {
     Plan {

@@ -6,14 +6,13 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::Failure;
-use crate::client::{Client, address_of, text};
+use crate::client::Client;
 use crate::demo::Printer;
 use crate::demo::broker::{BrokerOutput, BrokerProcess};
 use crate::retry::with_retries;
+use thalweg_client::{Leaders, metadata_request};
 use thalweg_runtime::probe;
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use thalweg_wire::messages::MetadataResponse;
 
 use super::TOPIC;
 
@@ -117,10 +116,7 @@ impl StartedNode {
 
 /// Fetches the metadata of the brokers and the demo topic.
 pub fn fetch_metadata(client: &mut Client) -> Result<MetadataResponse, Failure> {
-    let wanted = MetadataRequestTopic::default().with_name(Some(TopicName(text(TOPIC))));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![wanted]))
-        .with_allow_auto_topic_creation(false);
+    let request = metadata_request([TOPIC]);
     client.call(&request).map(|(_, reply)| reply)
 }
 
@@ -167,34 +163,16 @@ pub struct BusiestLeader {
 /// Returns the broker that leads the most partitions. Ties go to the controller, the worst case.
 pub fn busiest_leader(servers: &[String]) -> Result<BusiestLeader, Failure> {
     let metadata = fetch_metadata(&mut Client::connect(&servers.join(","))?)?;
-    let mut led: BTreeMap<i32, usize> = BTreeMap::new();
-    for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
-        *led.entry(partition.leader_id.0).or_default() += 1;
-    }
+    let leaders = Leaders::of_topic(&metadata);
+    let all: Vec<i32> = leaders.partitions.keys().copied().collect();
+    let led = leaders.by_leader(&all);
     let found = led.into_iter().filter_map(|(broker, partitions)| {
         Some(BusiestLeader {
-            server: server_of(&metadata, broker)?,
-            partitions,
+            server: leaders.brokers.get(&broker)?.clone(),
+            partitions: partitions.len(),
             is_controller: broker == metadata.controller_id.0,
         })
     });
     let busiest = found.max_by_key(|one| (one.partitions, one.is_controller));
     busiest.ok_or_else(|| Failure::failed("no partition has a leader"))
-}
-
-/// Returns the address of `broker`, if the metadata lists it.
-pub fn server_of(metadata: &MetadataResponse, broker: i32) -> Option<String> {
-    let found = metadata
-        .brokers
-        .iter()
-        .find(|one| one.node_id.0 == broker)?;
-    Some(address_of(found.host.as_str(), found.port))
-}
-
-/// Returns the address of the leader of `partition`, and the topic id.
-pub fn leader_of(metadata: &MetadataResponse, partition: i32) -> Option<(String, uuid::Uuid)> {
-    let topic: &MetadataResponseTopic = metadata.topics.first()?;
-    let mut partitions = topic.partitions.iter();
-    let found = partitions.find(|one| one.partition_index == partition)?;
-    Some((server_of(metadata, found.leader_id.0)?, topic.topic_id))
 }

@@ -1,18 +1,11 @@
 //! Routes requests to the current leader of one partition.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use crate::Failure;
 use crate::client::{Client, check};
+use thalweg_client::{Leaders, Retry};
 use thalweg_wire::ErrorCode;
 
 use super::nodes;
-
-/// The retry backoff. Short, because it adds to the measured gap.
-const RETRY_BACKOFF: Duration = Duration::from_millis(5);
-/// The retry timeout, far longer than a failover takes.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connections to a partition's leader and to a broker that supplies metadata.
 pub struct Route {
@@ -46,33 +39,19 @@ impl Route {
         &mut self,
         mut attempt: impl FnMut(&mut Leader) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let started = Instant::now();
-        loop {
-            let result = self.leader().and_then(&mut attempt);
-            match result {
-                Err(failure) if failure.is_retriable() => {
-                    self.leader = None;
-                    if started.elapsed() > RETRY_TIMEOUT {
-                        let Failure { message, .. } = failure;
-                        return Err(Failure::failed(format!(
-                            "partition {}: no response for {} s; last error: {message}",
-                            self.partition,
-                            RETRY_TIMEOUT.as_secs()
-                        )));
-                    }
-                    thread::sleep(RETRY_BACKOFF);
-                }
-                done => return done,
-            }
-        }
-    }
-
-    fn leader(&mut self) -> Result<&mut Leader, Failure> {
-        let leader = match self.leader.take() {
-            Some(leader) => leader,
-            None => self.find()?,
+        let on_leader = || {
+            let mut leader = self.leader.take().map_or_else(|| self.find(), Ok)?;
+            attempt(&mut leader).inspect(|_| self.leader = Some(leader))
         };
-        Ok(self.leader.insert(leader))
+        match Retry::FAILOVER.on_error(on_leader, Failure::is_retriable) {
+            Err(failure) if failure.is_retriable() => Err(Failure::failed(format!(
+                "partition {}: no response for {} s; last error: {}",
+                self.partition,
+                Retry::FAILOVER.timeout.as_secs(),
+                failure.message
+            ))),
+            done => done,
+        }
     }
 
     fn find(&mut self) -> Result<Leader, Failure> {
@@ -85,11 +64,15 @@ impl Route {
             }
         };
         let metadata = nodes::fetch_metadata(&mut metadata_client)?;
-        let (server, topic_id) = nodes::leader_of(&metadata, self.partition)
+        let leaders = Leaders::of_topic(&metadata);
+        let (server, topic_id) = leaders
+            .leader(self.partition)
+            .and_then(|id| leaders.brokers.get(&id))
+            .zip(metadata.topics.first().map(|topic| topic.topic_id))
             .ok_or_else(|| Failure::try_again("it has no leader"))?;
         // Keep the metadata connection only on success: a partitioned broker reports stale leaders
         // forever.
-        let client = Client::connect_advertised(&server)?;
+        let client = Client::connect_advertised(server)?;
         self.metadata_client = Some(metadata_client);
         Ok(Leader { client, topic_id })
     }

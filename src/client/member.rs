@@ -1,0 +1,260 @@
+//! A consumer group member of the classic protocol: join, sync, heartbeat, commit and leave.
+//!
+//! The caller supplies the connection (`GroupCoordinator`) and the assignor, and decides when to
+//! send heartbeats and commits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::{NEWEST, text};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::client::Message;
+use thalweg_wire::membership::{PartitionOf, RANGE};
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::{
+    GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetFetchRequest, SyncGroupRequest, TopicName,
+};
+
+/// The session timeout. Kafka's default of 45 s is too long a wait when rerunning a command.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The latest versions used, which need no fields of KIP-345, KIP-559 or KIP-709.
+const JOIN_VERSION: i16 = 4;
+const SYNC_VERSION: i16 = 3;
+const LEAVE_VERSION: i16 = 2;
+const OFFSET_FETCH_VERSION: i16 = 7;
+
+/// A subscription or an assignment in the consumer protocol's encoding, by member id.
+pub type ByMember = BTreeMap<String, Bytes>;
+
+/// A connection to one group's coordinator, which follows the coordinator when it moves.
+pub trait GroupCoordinator {
+    type Error;
+
+    fn group_id(&self) -> GroupId;
+
+    /// Sends `request` at `max_version` or lower. `code_of` returns a response's error code, which
+    /// decides whether to retry.
+    fn call<R: Message>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Self::Error>;
+
+    /// Converts a non-zero `code` into an error. `api` names the request, `what` its purpose.
+    fn check(code: i16, api: &'static str, what: &str) -> Result<(), Self::Error>;
+}
+
+/// Whether a member's assignment is still valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberStatus {
+    Member,
+    /// The group is rebalancing, and the member must rejoin.
+    Rebalance,
+}
+
+/// The member id and generation that identify a group member to its coordinator.
+#[derive(Clone, Debug)]
+pub struct GroupMember {
+    pub member_id: String,
+    pub generation: i32,
+}
+
+impl GroupMember {
+    /// Returns a member that has not joined. It may commit offsets for an empty group.
+    pub fn nobody() -> Self {
+        Self {
+            member_id: String::new(),
+            generation: -1,
+        }
+    }
+
+    /// Sends JoinGroup. Returns the subscriptions to assign partitions to, which are empty unless
+    /// this member leads the group, or `None` if the join must be repeated.
+    pub fn join<C: GroupCoordinator>(
+        &mut self,
+        coordinator: &mut C,
+        subscription: Bytes,
+        rebalance_timeout: Duration,
+    ) -> Result<Option<ByMember>, C::Error> {
+        let range = JoinGroupRequestProtocol::default()
+            .with_name(text(RANGE))
+            .with_metadata(subscription);
+        let request = JoinGroupRequest::default()
+            .with_group_id(coordinator.group_id())
+            .with_session_timeout_ms(SESSION_TIMEOUT.as_millis() as i32)
+            .with_rebalance_timeout_ms(rebalance_timeout.as_millis() as i32)
+            .with_member_id(text(&self.member_id))
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![range]);
+        let reply = coordinator.call(&request, JOIN_VERSION, |it| it.error_code)?;
+        if reply.error_code == ErrorCode::MemberIdRequired.code() {
+            // Repeat with the assigned member id (KIP-394).
+            self.member_id = reply.member_id.to_string();
+            return Ok(None);
+        }
+        let status = self.status::<C>(reply.error_code, "JoinGroup", "joining the group")?;
+        if status == MemberStatus::Rebalance {
+            return Ok(None);
+        }
+        self.member_id = reply.member_id.to_string();
+        self.generation = reply.generation_id;
+        let is_leader = reply.leader == reply.member_id;
+        let members = reply.members.into_iter().filter(|_| is_leader);
+        let subscriptions = members.map(|it| (it.member_id.to_string(), it.metadata));
+        Ok(Some(subscriptions.collect()))
+    }
+
+    /// Sends SyncGroup with the leader's `assignments`. Returns this member's assignment, or `None`
+    /// if another rebalance has started.
+    pub fn sync<C: GroupCoordinator>(
+        &mut self,
+        coordinator: &mut C,
+        assignments: ByMember,
+    ) -> Result<Option<Bytes>, C::Error> {
+        let assignments = assignments.into_iter().map(|(member_id, assignment)| {
+            SyncGroupRequestAssignment::default()
+                .with_member_id(text(&member_id))
+                .with_assignment(assignment)
+        });
+        let request = SyncGroupRequest::default()
+            .with_group_id(coordinator.group_id())
+            .with_generation_id(self.generation)
+            .with_member_id(text(&self.member_id))
+            .with_assignments(assignments.collect());
+        let reply = coordinator.call(&request, SYNC_VERSION, |it| it.error_code)?;
+        let status = self.status::<C>(reply.error_code, "SyncGroup", "the group's assignment")?;
+        Ok((status == MemberStatus::Member).then_some(reply.assignment))
+    }
+
+    /// Sends one heartbeat.
+    pub fn heartbeat<C: GroupCoordinator>(
+        &mut self,
+        coordinator: &mut C,
+    ) -> Result<MemberStatus, C::Error> {
+        let request = HeartbeatRequest::default()
+            .with_group_id(coordinator.group_id())
+            .with_generation_id(self.generation)
+            .with_member_id(text(&self.member_id));
+        let reply = coordinator.call(&request, NEWEST, |it| it.error_code)?;
+        self.status::<C>(reply.error_code, "Heartbeat", "the group's heartbeat")
+    }
+
+    /// Commits `offsets`. If the status is `Rebalance`, they were not stored.
+    pub fn commit<C: GroupCoordinator>(
+        &mut self,
+        coordinator: &mut C,
+        offsets: impl IntoIterator<Item = (PartitionOf, i64)>,
+    ) -> Result<MemberStatus, C::Error> {
+        let code = self.send_commit(coordinator, offsets)?;
+        self.status::<C>(code, "OffsetCommit", "committing the group's offsets")
+    }
+
+    /// Sends OffsetCommit. Returns the first error code in the response, or 0.
+    pub fn send_commit<C: GroupCoordinator>(
+        &self,
+        coordinator: &mut C,
+        offsets: impl IntoIterator<Item = (PartitionOf, i64)>,
+    ) -> Result<i16, C::Error> {
+        let partitions = offsets.into_iter().map(|((topic, index), offset)| {
+            let partition = OffsetCommitRequestPartition::default().with_partition_index(index);
+            (topic, partition.with_committed_offset(offset))
+        });
+        let topics = by_topic(partitions, |name, partitions| {
+            let topic = OffsetCommitRequestTopic::default().with_name(name);
+            topic.with_partitions(partitions)
+        });
+        let request = OffsetCommitRequest::default()
+            .with_group_id(coordinator.group_id())
+            .with_generation_id_or_member_epoch(self.generation)
+            .with_member_id(text(&self.member_id))
+            .with_topics(topics);
+        let first_error = |reply: &OffsetCommitResponse| {
+            let partitions = reply.topics.iter().flat_map(|it| &it.partitions);
+            let mut codes = partitions.map(|it| it.error_code);
+            codes.find(|code| *code != 0).unwrap_or(0)
+        };
+        let reply = coordinator.call(&request, NEWEST, first_error)?;
+        Ok(first_error(&reply))
+    }
+
+    /// Leaves the group, if joined, so that the member's partitions are reassigned at once.
+    pub fn leave(&mut self, coordinator: &mut impl GroupCoordinator) {
+        if self.member_id.is_empty() {
+            return;
+        }
+        let request = LeaveGroupRequest::default()
+            .with_group_id(coordinator.group_id())
+            .with_member_id(text(&self.member_id));
+        // If the request fails, the session expires instead.
+        let _ = coordinator.call(&request, LEAVE_VERSION, |it| it.error_code);
+        *self = Self::nobody();
+    }
+
+    /// Maps an error code to the member's status. Resets the member id if it is no longer valid.
+    fn status<C: GroupCoordinator>(
+        &mut self,
+        code: i16,
+        api: &'static str,
+        what: &str,
+    ) -> Result<MemberStatus, C::Error> {
+        match ErrorCode::from_i16(code) {
+            Some(ErrorCode::RebalanceInProgress) => Ok(MemberStatus::Rebalance),
+            Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
+                // Keep the generation: with -1, an empty group would accept a stale commit.
+                self.member_id.clear();
+                Ok(MemberStatus::Rebalance)
+            }
+            _ => C::check(code, api, what).map(|()| MemberStatus::Member),
+        }
+    }
+}
+
+/// Fetches the group's committed offsets of the `wanted` partitions, or of all if `None`. Omits
+/// partitions that have no offset.
+pub fn committed<C: GroupCoordinator>(
+    coordinator: &mut C,
+    wanted: Option<Vec<PartitionOf>>,
+) -> Result<BTreeMap<PartitionOf, i64>, C::Error> {
+    let topic = |name, indexes| {
+        let topic = OffsetFetchRequestTopic::default().with_name(name);
+        topic.with_partition_indexes(indexes)
+    };
+    let request = OffsetFetchRequest::default()
+        .with_group_id(coordinator.group_id())
+        .with_topics(wanted.map(|wanted| by_topic(wanted, topic)));
+    let reply = coordinator.call(&request, OFFSET_FETCH_VERSION, |it| it.error_code)?;
+    C::check(reply.error_code, "OffsetFetch", "the group's offsets")?;
+    let mut found = BTreeMap::new();
+    for topic in &reply.topics {
+        for partition in &topic.partitions {
+            C::check(partition.error_code, "OffsetFetch", &topic.name.0)?;
+            if partition.committed_offset >= 0 {
+                let at = (topic.name.0.to_string(), partition.partition_index);
+                found.insert(at, partition.committed_offset);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Groups `partitions` by topic name, and builds a request's entry for each topic.
+fn by_topic<P, T>(
+    partitions: impl IntoIterator<Item = (String, P)>,
+    build: impl Fn(TopicName, Vec<P>) -> T,
+) -> Vec<T> {
+    let mut topics: BTreeMap<String, Vec<P>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        topics.entry(topic).or_default().push(partition);
+    }
+    let entry = |(name, partitions): (String, _)| build(TopicName(text(&name)), partitions);
+    topics.into_iter().map(entry).collect()
+}
