@@ -14,16 +14,11 @@ mod transactions;
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use support::{Broker, Scratch, system, wait_for};
 use thalweg::runtime::probe::free_ports;
-use thalweg::wire::StrBytes;
-use thalweg::wire::messages::{DescribeGroupsRequest, GroupId};
 
-/// The session timeout that `consume` uses as a group member.
-const SESSION: Duration = Duration::from_secs(10);
 const FAILED: Option<i32> = Some(1);
 const USAGE: Option<i32> = Some(2);
 const TRY_AGAIN: Option<i32> = Some(75);
@@ -190,8 +185,8 @@ fn produce_handles_and_reports_a_bom_crlf_and_missing_separators() {
     );
     let raw = run(&address, "produce raw --raw", "open\r\n");
 
-    let expected = "the byte-order mark at its start was left out; 2 lines ended with \\r\\n: the \\r \
-                was left out; --raw sends every byte";
+    let expected = "the byte-order mark at its start was left out; 2 lines ended with \\r\\n: \
+                    the \\r was left out; --raw sends every byte";
     assert!(windows.stderr.contains(expected), "{windows:?}");
     assert_eq!(tabs.stderr, "2 records acknowledged.\n");
     let expected = "1 line has no ',', line 1 first: sent as records without a key";
@@ -355,8 +350,8 @@ fn an_unknown_topic_error_explains_how_to_list_or_create_topics() {
 
         assert_eq!(result.code, FAILED, "{args}: {result:?}");
         let head = "absent: UNKNOWN_TOPIC_OR_PARTITION (3): ";
-        let next = "`thalweg topic list` shows the existing topics, `thalweg topic create NAME` creates \
-             one\n";
+        let next = "`thalweg topic list` shows the existing topics, `thalweg topic create NAME` \
+                    creates one\n";
         assert!(result.stderr.contains(head), "{args}: {result:?}");
         assert!(result.stderr.ends_with(next), "{args}: {result:?}");
     }
@@ -542,42 +537,6 @@ fn a_nodes_number_and_each_of_its_ids_name_the_same_broker() {
             assert_eq!(set["value"], format!("{set_by}000000"));
         }
     }
-    assert_eq!(broker.stop().0, Some(0));
-}
-
-#[test]
-fn a_member_blocked_on_output_past_its_session_timeout_prints_each_record_once() {
-    let scratch = Scratch::new("commands-slow");
-    let at_once = ["--override", "group.initial.rebalance.delay.ms=0"];
-    let (broker, address) = start_with(&scratch, &at_once);
-    run_ok(&address, "topic create t --partitions 1", "");
-    // More than a pipe buffer holds, and less than one fetch returns.
-    let lines = (0..10_000).map(|number| format!("{number:050}\n"));
-    let lines: String = lines.collect();
-    run_ok(&address, "produce t", &lines);
-
-    let args = "consume t --group g --from-beginning --until-end";
-    let reader = command(&address, args).spawn();
-    let reader = reader.expect("spawn failed");
-    let mut client = broker.connect();
-    let mut members = || {
-        let group = GroupId(StrBytes::from_static_str("g"));
-        let request = DescribeGroupsRequest::default().with_groups(vec![group]);
-        client.call(&request, 0).groups[0].members.len()
-    };
-    let joined = wait_for("a member", || (members() == 1).then(Instant::now));
-    wait_for("the end of a session without heartbeats", || {
-        assert_eq!(members(), 1, "the group has lost it");
-        (joined.elapsed() > SESSION).then_some(())
-    });
-    let result = wait_for_output(reader);
-
-    assert_eq!(result.code, Some(0), "{}", result.stderr);
-    assert!(
-        result.stdout == lines,
-        "{} bytes were read",
-        result.stdout.len()
-    );
     assert_eq!(broker.stop().0, Some(0));
 }
 

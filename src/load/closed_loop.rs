@@ -381,10 +381,9 @@ impl<'a> Connection<'a> {
         let window = self.window;
         let request_quota = progress.request_quota();
         loop {
-            if !self
-                .send()
-                .map_err(LoadError::socket("sending a request"))?
-            {
+            self.send()
+                .map_err(LoadError::socket("sending a request"))?;
+            if !self.unsent.is_empty() {
                 return Ok(());
             }
             let resend = self.resend.len();
@@ -413,17 +412,17 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Writes the unsent bytes. Returns true if all were written.
-    fn send(&mut self) -> io::Result<bool> {
+    /// Writes the unsent bytes until the socket would block.
+    fn send(&mut self) -> io::Result<()> {
         while !self.unsent.is_empty() {
             match self.stream.write(self.frames.slice(self.unsent.clone())) {
                 Ok(count) => self.unsent.start += count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     fn take_reply(

@@ -338,10 +338,10 @@ fn send_by_schedule(
     let result = loop {
         // A request is sent when its last record is due, so batching time counts as latency.
         let due = schedule.producer_due_ns(&progress, first + records - 1);
-        if !sleep_until(job, due) || job.quota.is_some_and(|quota| *measured >= quota) {
+        if sleep_until(job, due).is_err() || job.quota.is_some_and(|quota| *measured >= quota) {
             break Ok(());
         }
-        if !wait_for_window(job, pipeline) {
+        if wait_for_window(job, pipeline).is_err() {
             break Ok(());
         }
         slips.saturating_record(job.shared.now_ns().saturating_sub(due));
@@ -359,16 +359,21 @@ fn send_by_schedule(
     result.map(|()| Sent { slips, next: first })
 }
 
+/// The run stopped or the receiver failed, so nothing more may be sent.
+struct Stopped;
+
 /// Waits until fewer than `IN_FLIGHT_MAX` requests are in flight, if batches may need resending.
-/// Returns false if the receiver has failed or the run stopped during the wait.
-fn wait_for_window(job: &Job<'_>, pipeline: &Pipeline) -> bool {
+fn wait_for_window(job: &Job<'_>, pipeline: &Pipeline) -> Result<(), Stopped> {
     while job.plan.follows() && lock(&pipeline.in_flight).len() >= IN_FLIGHT_MAX {
         if pipeline.receiver_failed.load(Ordering::Acquire) || job.shared.phase() == Phase::Stop {
-            return false;
+            return Err(Stopped);
         }
         thread::sleep(WINDOW_POLL_INTERVAL);
     }
-    !pipeline.receiver_failed.load(Ordering::Acquire)
+    if pipeline.receiver_failed.load(Ordering::Acquire) {
+        return Err(Stopped);
+    }
+    Ok(())
 }
 
 fn receive(
@@ -390,9 +395,10 @@ fn receive(
         if over && lock(&pipeline.in_flight).is_empty() {
             return Ok(());
         }
-        match wait_for_frame(&mut reader) {
-            Ok(true) => {}
-            Ok(false) => {
+        // Buffer a whole frame, so that parsing it cannot time out.
+        match reader.await_frame() {
+            Ok(()) => {}
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 let silence = job.shared.now_ns() - waiting_since;
                 let idle = lock(&pipeline.in_flight).is_empty();
                 if !idle && silence > response_timeout(job.plan).as_nanos() as u64 {
@@ -447,26 +453,15 @@ fn count_latencies(
     }
 }
 
-/// Buffers a whole frame, so that parsing it cannot time out. Returns false on a timeout.
-fn wait_for_frame(reader: &mut Reader) -> std::io::Result<bool> {
-    match reader.await_frame() {
-        Ok(()) => Ok(true),
-        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-            Ok(false)
-        }
-        Err(error) => Err(error),
-    }
-}
-
-/// Sleeps until `due_ns`. Returns false if the run stopped first.
-fn sleep_until(job: &Job<'_>, due_ns: u64) -> bool {
+/// Sleeps until `due_ns`.
+fn sleep_until(job: &Job<'_>, due_ns: u64) -> Result<(), Stopped> {
     loop {
         if job.shared.phase() == Phase::Stop {
-            return false;
+            return Err(Stopped);
         }
         let now = job.shared.now_ns();
         if now >= due_ns {
-            return true;
+            return Ok(());
         }
         thread::sleep(Duration::from_nanos(due_ns - now).min(SLEEP_MAX));
     }

@@ -1,5 +1,5 @@
-//! Tests that `consume` leaves its group on exit, so other members need not await a session
-//! timeout.
+//! Tests that `consume` stays in its group while it runs, and leaves it on exit, so that other
+//! members need not await a session timeout.
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
@@ -7,8 +7,12 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use super::support::{Broker, Scratch, system, wait_for};
-use super::{command, json, run_ok, start_with};
+use super::{command, json, run_ok, start_with, wait_for_output};
+use thalweg::wire::StrBytes;
+use thalweg::wire::messages::{DescribeGroupsRequest, GroupId};
 
+/// The session timeout that `consume` uses as a group member.
+const SESSION: Duration = Duration::from_secs(10);
 /// A deadline shorter than the 10 s session timeout.
 const SOON: Duration = Duration::from_secs(8);
 
@@ -109,5 +113,41 @@ fn a_member_leaves_silently_on_a_broken_pipe() {
     assert_eq!((status.code(), errors.as_str()), (Some(141), ""));
     assert_eq!(members(&address), 0);
     assert!(signalled.elapsed() < SOON, "{:?}", signalled.elapsed());
+    assert_eq!(broker.stop().0, Some(0));
+}
+
+#[test]
+fn a_member_blocked_on_output_past_its_session_timeout_prints_each_record_once() {
+    let scratch = Scratch::new("commands-slow");
+    let at_once = ["--override", "group.initial.rebalance.delay.ms=0"];
+    let (broker, address) = start_with(&scratch, &at_once);
+    run_ok(&address, "topic create t --partitions 1", "");
+    // More than a pipe buffer holds, and less than one fetch returns.
+    let lines = (0..10_000).map(|number| format!("{number:050}\n"));
+    let lines: String = lines.collect();
+    run_ok(&address, "produce t", &lines);
+
+    let args = "consume t --group g --from-beginning --until-end";
+    let reader = command(&address, args).spawn();
+    let reader = reader.expect("spawn failed");
+    let mut client = broker.connect();
+    let mut members = || {
+        let group = GroupId(StrBytes::from_static_str("g"));
+        let request = DescribeGroupsRequest::default().with_groups(vec![group]);
+        client.call(&request, 0).groups[0].members.len()
+    };
+    let joined = wait_for("a member", || (members() == 1).then(Instant::now));
+    wait_for("the end of a session without heartbeats", || {
+        assert_eq!(members(), 1, "the group has lost it");
+        (joined.elapsed() > SESSION).then_some(())
+    });
+    let result = wait_for_output(reader);
+
+    assert_eq!(result.code, Some(0), "{}", result.stderr);
+    assert!(
+        result.stdout == lines,
+        "{} bytes were read",
+        result.stdout.len()
+    );
     assert_eq!(broker.stop().0, Some(0));
 }
