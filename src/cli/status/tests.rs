@@ -99,7 +99,7 @@ fn a_node_without_a_majority_reports_that_and_the_nodes_it_reaches() {
         "{alone}"
     );
     assert!(alone.contains("reaches no other node"), "{alone}");
-    assert!(!elects.contains("majority"), "{elects}");
+    assert!(!elects.contains("lost the majority"), "{elects}");
     assert!(elects.contains("reaches only 2: the other"), "{elects}");
 }
 

@@ -97,8 +97,8 @@ struct World {
     partitions: HashMap<(TopicName, i32), Partition>,
     /// The brokers' ports. Partition p is led by broker `p % ports.len()`.
     ports: Vec<u16>,
-    /// Whether to close the connection instead of sending the next response.
-    hangs_up: bool,
+    /// The thread that must close its connection instead of sending its next response.
+    hangs_up: Option<thread::ThreadId>,
     /// The number of connections so far, counted by their ApiVersions requests.
     connections: usize,
     /// The `acks` values seen in Produce requests.
@@ -150,7 +150,7 @@ impl Stub {
             fetched: 0,
             partitions: HashMap::new(),
             ports: addresses.iter().map(SocketAddr::port).collect(),
-            hangs_up: false,
+            hangs_up: None,
             connections: 0,
             acks: BTreeSet::new(),
             loaded: BTreeSet::new(),
@@ -215,9 +215,9 @@ fn serve(
         }
         let request = request::decode(&header, frame).unwrap();
         let response = response(header.reply_to(), request, broker_id, world, groups);
-        let mut world = world.lock().unwrap();
+        let world = world.lock().unwrap();
         let is_dead = matches!(world.fault, Fault::Die(at) if at <= world.batches);
-        if std::mem::take(&mut world.hangs_up) || is_dead {
+        if world.hangs_up == Some(thread::current().id()) || is_dead {
             return None;
         }
         drop(world);
@@ -445,7 +445,9 @@ fn produce_batch(
         thread::sleep(time);
     }
     let (number, fault) = (world.batches, world.fault);
-    world.hangs_up |= fault == Fault::HangUp(number);
+    if fault == Fault::HangUp(number) {
+        world.hangs_up = Some(thread::current().id());
+    }
     let partition = world.partitions.get_mut(&key).unwrap();
     let (base, bytes) = (partition.end, records.to_vec());
     if u32_at(&bytes, PRODUCER_AT) != u32::MAX {
