@@ -17,6 +17,8 @@ impl Shard {
         let before = self.metadata.known.replace(after.clone());
         let before = before.unwrap_or_default();
         self.metadata.is_current = true;
+        // The difference does not show a topic that was both created and deleted in between.
+        self.owner.topic_history.clear();
         self.reconfigure(&before, &after);
         self.create_partitions_of(&after);
         // Configures, moves and deletes partitions.

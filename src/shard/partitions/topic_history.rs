@@ -52,12 +52,17 @@ impl TopicHistory {
         self.producer_ids.contains(&producer_id) && !self.recreated.contains(&stream)
     }
 
+    /// Starts the history again, so that it covers no producer id allocated so far.
+    pub fn clear(&mut self) {
+        *self = Self {
+            producer_ids: self.producer_ids.end..self.producer_ids.end,
+            ..Self::default()
+        };
+    }
+
     fn enforce_limit(&mut self) {
         if self.deleted.len() + self.recreated.len() > TOPIC_HISTORY_MAX {
-            *self = Self {
-                producer_ids: self.producer_ids.end..self.producer_ids.end,
-                ..Self::default()
-            };
+            self.clear();
         }
     }
 }

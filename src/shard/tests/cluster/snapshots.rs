@@ -1,16 +1,19 @@
 //! Changes of the metadata that must reach a running node's partitions and coordinators: one by
 //! one, or all at once in a snapshot.
 
+use super::planted::code_of;
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
 use crate::tests::configs::{BROKER, DELETE, SET, edit_of};
 use crate::tests::consumer_groups::join_request;
-use crate::tests::{fetch_of, name, text};
+use crate::tests::{create_topic_request, fetch_of, name, produce_of, text};
 use thalweg_base::scale::scale_down;
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_runtime::sim::{DiskFaults, logged};
+use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 use thalweg_wire::messages::*;
 
 /// `ResourceKind::Group` on the wire.
@@ -204,4 +207,36 @@ fn a_node_that_stops_does_not_report_a_full_disk() {
     });
 
     assert_eq!(lines.iter().find(|line| line.contains("no space")), None);
+}
+
+/// OUT_OF_ORDER_SEQUENCE_NUMBER for its oldest batch is fatal for librdkafka.
+#[test]
+fn a_producer_continues_its_sequence_in_a_topic_that_a_snapshot_recreates() {
+    scale_down(Some(true));
+    let mut cluster = Cluster::formed(4_621);
+    let other = cluster.controller_node();
+    let lagging = (other + 1) % NODES;
+    cluster.create_topic(other, TOPIC, 1);
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    let producer = cluster.call(other, &request, 4).producer_id.0;
+    cluster.until_healthy();
+
+    cluster.isolate(lagging);
+    cluster.advance(Span::seconds(2));
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name(TOPIC)]);
+    assert_eq!(cluster.call(other, &request, 5).responses[0].error_code, 0);
+    let brokers = (0..NODES).map(|it| NodeId(((lagging + it) % NODES) as u16).broker_id().into());
+    let replicas = CreatableReplicaAssignment::default().with_broker_ids(brokers.collect());
+    let mut request = create_topic_request(TOPIC, -1, &[]);
+    request.topics[0].assignments = vec![replicas];
+    assert_eq!(cluster.call(other, &request, 7).topics[0].error_code, 0);
+    reconnect_behind_the_log(&mut cluster, lagging, other);
+    cluster.advance(Span::seconds(11));
+
+    let batch = BatchBuilder::new().producer(producer, 0, 57);
+    let batch = batch.value(1_760_000_000_000, b"v").build();
+    let request = produce_of(TOPIC, 0, -1, batch);
+    let codes = [(); 2].map(|()| code_of(&cluster.call(lagging, &request, 10)));
+    assert!(codes[1].is_none(), "{codes:?}");
+    scale_down(None);
 }
