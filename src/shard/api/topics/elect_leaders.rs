@@ -89,12 +89,19 @@ fn all_to_elect(view: &BrokerView<'_>, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
     let Some(metadata) = view.metadata.known() else {
         return Vec::new();
     };
-    let is_unclean = kind == UNCLEAN && view.nodes.is_some();
+    let needs_election = |place: &PartitionLocation| match kind {
+        UNCLEAN => metadata.leader_of(*place).is_none(),
+        PREFERRED => {
+            let set = place.set.and_then(|set| metadata.set(set));
+            set.is_some_and(|set| set.leader != Some(set.nodes[0]))
+        }
+        _ => false,
+    };
     let listed = |topic: &Arc<Topic>| {
-        let places = topic.partitions().take_while(|_| is_unclean);
-        let leaderless = places.filter(|place| metadata.leader_of(*place).is_none());
+        let places = topic.partitions().take_while(|_| view.nodes.is_some());
+        let needed = places.filter(needs_election);
         let name = TopicName(StrBytes::from_string(topic.name.to_string()));
-        (name, leaderless.map(|it| it.partition as i32).collect())
+        (name, needed.map(|it| it.partition as i32).collect())
     };
     metadata.topics().map(listed).collect()
 }

@@ -298,3 +298,22 @@ fn electing_a_preferred_leader_that_already_leads_is_not_needed() {
     assert_eq!(codes, expected.map(ErrorCode::code));
     assert_eq!(cluster.set_of("t", 0).leader, Some(first));
 }
+
+#[test]
+fn a_preferred_election_of_all_partitions_reports_those_with_another_leader() {
+    let mut cluster = Cluster::formed(30);
+    cluster.create_topic(0, "t", 6);
+    let moved = (0..6).filter(|it| cluster.set_of("t", *it).nodes[0].0 == 2);
+    let code = ErrorCode::PreferredLeaderNotAvailable.code();
+    let expected: Vec<_> = moved.map(|it| (it as i32, code)).collect();
+    cluster.kill(2);
+    cluster.until_fenced(2);
+    let request = ElectLeadersRequest::default().with_topic_partitions(None);
+
+    let response = cluster.call(0, &request, 2);
+
+    let results = response.replica_election_results[0].partition_result.iter();
+    let results: Vec<_> = results.map(|it| (it.partition_id, it.error_code)).collect();
+    assert_eq!(results, expected);
+    assert!(!results.is_empty());
+}
