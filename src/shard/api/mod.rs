@@ -126,27 +126,15 @@ impl Shard {
             Request::AddOffsetsToTxn(request) => self.add_offsets_to_txn(context, request),
             Request::EndTxn(request) => self.end_txn(context, request),
             Request::WriteTxnMarkers(request) => self.write_txn_markers(context, request),
-            Request::DescribeCluster(request) => self.respond(
-                context,
-                &metadata::describe_cluster(&self.view(), context, request),
-            ),
             Request::FindCoordinator(request) => self.find_coordinator(context, request),
             Request::SyncGroup(request) => self.sync_group(context, request),
             Request::ListGroups(request) => self.list_all_groups(context, request),
             Request::DeleteGroups(request) => self.delete_all_groups(context, request),
-            Request::DescribeConfigs(request) => self.respond(
-                context,
-                &configs::describe_configs(&self.view(), context, request),
-            ),
             Request::AlterConfigs(request) => self.alter_configs(context, request),
             Request::IncrementalAlterConfigs(request) => {
                 self.incremental_alter_configs(context, request);
             }
             Request::CreatePartitions(request) => self.create_partitions(context, request),
-            Request::ListConfigResources(request) => self.respond(
-                context,
-                &configs::list_config_resources(&self.view(), context, request),
-            ),
             Request::DeleteRecords(request) => self.delete_records(context, request),
             Request::OffsetForLeaderEpoch(request) => {
                 self.offset_for_leader_epoch(context, request);
@@ -163,40 +151,15 @@ impl Shard {
         client_id: Option<StrBytes>,
     ) {
         match request {
-            Request::DescribeTopicPartitions(request) => {
-                self.respond(
-                    context,
-                    &metadata::describe_topic_partitions(&self.view(), context, request),
-                );
-            }
             Request::DescribeProducers(request) => self.describe_producers(context, request),
             Request::DescribeTransactions(request) => self.describe_transactions(context, request),
             Request::ListTransactions(request) => self.list_transactions(context, request),
             Request::DescribeLogDirs(request) => self.describe_log_dirs(context, request),
-            Request::DescribeQuorum(request) => self.respond(
-                context,
-                &metadata::describe_quorum(&self.view(), context, request),
-            ),
             Request::ElectLeaders(request) => self.elect_leaders(context, request),
             Request::AlterPartitionReassignments(request) => {
                 self.alter_partition_reassignments(context, request);
             }
-            Request::ListPartitionReassignments(request) => {
-                self.respond(
-                    context,
-                    &topics::list_partition_reassignments(&self.view(), request),
-                );
-            }
             Request::UpdateFeatures(request) => self.update_features(context, request),
-            Request::DescribeAcls(request) => self.respond(context, &acls::describe_acls(request)),
-            Request::CreateAcls(request) => self.respond(context, &acls::create_acls(request)),
-            Request::DeleteAcls(request) => self.respond(context, &acls::delete_acls(request)),
-            Request::DescribeClientQuotas(request) => {
-                self.respond(context, &quotas::describe_client_quotas(request))
-            }
-            Request::DescribeUserScramCredentials(request) => {
-                self.respond(context, &quotas::describe_user_scram_credentials(request));
-            }
             request => self.handle_share_or_streams_request(context, request, client_id),
         }
     }
@@ -227,14 +190,48 @@ impl Shard {
             Request::StreamsGroupHeartbeat(request) => {
                 self.streams_group_heartbeat(context, *request, client_id);
             }
+            request => self.handle_read_only_request(context, request),
+        }
+    }
+
+    /// Responds to a request that changes nothing and waits for no other shard.
+    fn handle_read_only_request(&mut self, context: RequestContext, request: Request) {
+        let (view, to) = (&self.view(), context.to);
+        let frame = match request {
+            Request::DescribeCluster(it) => {
+                reply::encode(to, &metadata::describe_cluster(view, context, it))
+            }
+            Request::DescribeConfigs(it) => {
+                reply::encode(to, &configs::describe_configs(view, context, it))
+            }
+            Request::ListConfigResources(it) => {
+                reply::encode(to, &configs::list_config_resources(view, context, it))
+            }
+            Request::DescribeTopicPartitions(it) => {
+                reply::encode(to, &metadata::describe_topic_partitions(view, context, it))
+            }
+            Request::DescribeQuorum(it) => {
+                reply::encode(to, &metadata::describe_quorum(view, context, it))
+            }
+            Request::ListPartitionReassignments(it) => {
+                reply::encode(to, &topics::list_partition_reassignments(view, it))
+            }
+            Request::DescribeAcls(it) => reply::encode(to, &acls::describe_acls(it)),
+            Request::CreateAcls(it) => reply::encode(to, &acls::create_acls(it)),
+            Request::DeleteAcls(it) => reply::encode(to, &acls::delete_acls(it)),
+            Request::DescribeClientQuotas(it) => {
+                reply::encode(to, &quotas::describe_client_quotas(it))
+            }
+            Request::DescribeUserScramCredentials(it) => {
+                reply::encode(to, &quotas::describe_user_scram_credentials(it))
+            }
             // `ApiSet` enables no other API.
             other => {
                 let why = format!("{:?} requests are not supported", other.api());
-                self.clients
-                    .connections
-                    .refuse(context.connection, &why, true);
+                return (self.clients.connections).refuse(context.connection, &why, true);
             }
-        }
+        };
+        self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
     fn request_context(

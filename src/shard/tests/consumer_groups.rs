@@ -45,11 +45,8 @@ fn members_share_a_topic_and_the_group_is_the_same_after_a_restart() {
         .with_member_epoch(1)
         .with_topic_partitions(Some(vec![keeps]));
     for epoch in [1, 2] {
-        let response = heartbeat(
-            &mut broker,
-            socket,
-            &revocation.clone().with_member_epoch(epoch),
-        );
+        let request = revocation.clone().with_member_epoch(epoch);
+        let response = heartbeat(&mut broker, socket, &request);
         assert_eq!(
             (response.error_code, response.member_epoch),
             (0, 2),
@@ -78,10 +75,8 @@ fn members_share_a_topic_and_the_group_is_the_same_after_a_restart() {
         .iter()
         .map(|member| &member.assignment.topic_partitions[0]);
     assert!(topics.clone().all(|topic| topic.topic_name == name("t")));
-    assert_eq!(
-        topics.map(|topic| topic.partitions[0]).collect::<Vec<_>>(),
-        [0, 1]
-    );
+    let partitions: Vec<_> = topics.map(|topic| topic.partitions[0]).collect();
+    assert_eq!(partitions, [0, 1]);
     let unknown_id = GroupId(text("nobody"));
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![unknown_id]);
     let unknown = broker.call(socket, &request, 1).groups.remove(0);

@@ -27,7 +27,7 @@ fn frame(api: i16, version: i16, body: &[u8]) -> Vec<u8> {
 #[test]
 fn an_undecodable_frame_closes_only_its_connection() {
     let mut broker = Broker::start(2);
-    let cases: [(&str, Vec<u8>); 11] = [
+    let cases: [(&str, Vec<u8>); 12] = [
         ("length 0", vec![0; 4]),
         ("negative length", vec![255; 4]),
         ("huge length", i32::MAX.to_be_bytes().to_vec()),
@@ -35,7 +35,8 @@ fn an_undecodable_frame_closes_only_its_connection() {
         ("TLS", vec![0x16, 3, 1, 2, 0, 1, 0, 1, 0xFC, 3, 3]),
         ("no header", vec![0, 0, 0, 2, 0, 0]),
         ("unknown API", frame(999, 0, &[])),
-        ("API that is not served", frame(11, 5, &[])),
+        ("CreateDelegationToken, not served", frame(38, 1, &[0; 12])),
+        ("JoinGroup without a body", frame(11, 5, &[])),
         ("unknown version", frame(3, 99, &[])),
         ("array of 2^31-1", frame(3, 1, &i32::MAX.to_be_bytes())),
         (

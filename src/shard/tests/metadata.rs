@@ -114,6 +114,7 @@ fn create_topics_rejects_invalid_topics_with_a_message() {
             vec![CreatableReplicaAssignment::default().with_broker_ids(brokers)];
         request
     };
+    let configured = |key, value| create_topic_request("u", 1, &[(key, value)]);
     let mut twice = create_topic_request("u", 1, &[]);
     twice.topics.push(twice.topics[0].clone());
     let cases = [
@@ -141,14 +142,8 @@ fn create_topics_rejects_invalid_topics_with_a_message() {
             with(|topic| topic.replication_factor = 0),
             ErrorCode::InvalidReplicationFactor,
         ),
-        (
-            create_topic_request("u", 1, &[("no.such", "1")]),
-            ErrorCode::InvalidConfig,
-        ),
-        (
-            create_topic_request("u", 1, &[("retention.ms", "soon")]),
-            ErrorCode::InvalidConfig,
-        ),
+        (configured("no.such", "1"), ErrorCode::InvalidConfig),
+        (configured("retention.ms", "soon"), ErrorCode::InvalidConfig),
         (assigned(&[1000, 1001]), ErrorCode::InvalidReplicaAssignment),
         (assigned(&[7]), ErrorCode::InvalidReplicaAssignment),
         (twice, ErrorCode::InvalidRequest),

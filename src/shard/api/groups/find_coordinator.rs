@@ -17,7 +17,7 @@ use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 use thalweg_wire::messages::find_coordinator_response::Coordinator;
 use thalweg_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// `key_type`: group id or transactional id.
 const GROUP: i8 = 0;
@@ -185,8 +185,7 @@ impl Shard {
             });
             FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
         };
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        self.respond(context, &response);
     }
 }
 

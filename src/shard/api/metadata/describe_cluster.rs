@@ -33,11 +33,7 @@ pub fn describe_cluster(
             if request.include_cluster_authorized_operations {
                 response.cluster_authorized_operations = CLUSTER_OPERATIONS;
             }
-            let mut brokers = if view.nodes.is_some() {
-                view.brokers(context.connection, false)
-            } else {
-                vec![(id, view.endpoint(context.connection))]
-            };
+            let mut brokers = view.brokers(context.connection, false);
             let live_count = brokers.len();
             if request.include_fenced_brokers {
                 brokers.extend(view.missing_brokers(context.connection));

@@ -6,9 +6,7 @@ use crate::view::BrokerView;
 use thalweg_admin::creation::METADATA_TOPIC;
 use thalweg_cluster::Metadata;
 use thalweg_wire::messages::describe_quorum_request::TopicData as RequestedTopic;
-use thalweg_wire::messages::describe_quorum_response::{
-    Listener, Node, PartitionData, ReplicaState, TopicData,
-};
+use thalweg_wire::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
 use thalweg_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use thalweg_wire::{ErrorCode, StrBytes};
 
@@ -52,11 +50,7 @@ pub fn describe_quorum(
     if context.to.version >= MESSAGES_SINCE {
         response.error_message = Some(StrBytes::default());
         if is_known {
-            response.nodes = if view.nodes.is_some() {
-                quorum_nodes(view, context.connection)
-            } else {
-                vec![quorum_node(view, context)]
-            };
+            response.nodes = quorum_nodes(view, context.connection);
         }
     }
     response
@@ -85,17 +79,6 @@ fn metadata_partition(view: &BrokerView<'_>, version: i16) -> PartitionData {
         partition.error_message = Some(StrBytes::default());
     }
     partition
-}
-
-fn quorum_node(view: &BrokerView<'_>, context: RequestContext) -> Node {
-    let endpoint = view.endpoint(context.connection);
-    let listener = Listener::default()
-        .with_name(StrBytes::from_static_str("PLAINTEXT"))
-        .with_host(endpoint.host)
-        .with_port(endpoint.port);
-    Node::default()
-        .with_node_id(view.config.node.broker_id().into())
-        .with_listeners(vec![listener])
 }
 
 fn unknown_partition(index: i32, version: i16) -> PartitionData {

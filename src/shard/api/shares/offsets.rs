@@ -15,7 +15,6 @@ use crate::timers::Token;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{END_OFFSETS_VERSION, PartitionLocation, Uuid};
 use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse, request};
-use thalweg_wire::reply;
 use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets,
     GroupToDescribe, Lag, PartitionOffsets, TopicOffsets, TopicToDescribe,
@@ -129,8 +128,7 @@ impl Shard {
                 part.lag = Lag(end.and_then(|end| one.reached.lag(end)).unwrap_or(-1));
             }
         }
-        let frame = reply::encode(context.to, &response);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        self.respond(context, &response);
     }
 
     /// Requests the end offsets of partitions led by one shard of another node.

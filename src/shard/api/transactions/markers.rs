@@ -12,13 +12,13 @@ use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_cluster::{PartitionLocation, Uuid};
 use thalweg_log::{Appended, LogError};
+use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::Marker;
 use thalweg_wire::messages::write_txn_markers_request::WritableTxnMarker;
 use thalweg_wire::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use thalweg_wire::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use thalweg_wire::{ErrorCode, reply};
 
 /// A request that waits until its markers are durable.
 #[derive(Debug)]
@@ -141,7 +141,6 @@ impl Shard {
                 .with_topics(topics.collect())
         });
         let response = WriteTxnMarkersResponse::default().with_markers(markers.collect());
-        let frame = reply::encode(call.context.to, &response);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        self.respond(call.context, &response);
     }
 }

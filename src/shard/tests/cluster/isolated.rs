@@ -1,5 +1,6 @@
 //! Tests of a leader that clients can reach but the other nodes cannot.
 
+use super::planted::code_of;
 use super::{Cluster, NODES, Reply, SentRequest};
 use crate::tests::epochs::{epoch_end_in, epoch_end_request};
 use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in};
@@ -11,7 +12,7 @@ use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 use thalweg_wire::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
-    ProduceRequest, ProduceResponse,
+    ProduceRequest,
 };
 
 /// The time after which an isolated node rejects produces, with a margin for its tick interval.
@@ -23,11 +24,6 @@ fn produce(topic: &str, value: &[u8]) -> ProduceRequest {
 
 fn broker_of(node: usize) -> i32 {
     NodeId(node as u16).broker_id()
-}
-
-fn code_of(response: &ProduceResponse) -> ErrorCode {
-    let code = response.responses[0].partition_responses[0].error_code;
-    ErrorCode::from_i16(code).expect("a known code")
 }
 
 #[track_caller]

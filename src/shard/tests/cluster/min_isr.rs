@@ -1,6 +1,7 @@
 //! Tests of the responses to producers while the ISR is below `min.insync.replicas`.
 
 use super::placement::MIN_ISR;
+use super::planted::code_of;
 use super::{Cluster, NODES, Reply, TIMEOUT};
 use crate::tests::{batch_of, create_topic_request, fetch_of, name, produce_of, text, values_in};
 use thalweg_admin::ResourceKind;
@@ -13,7 +14,7 @@ use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use thalweg_wire::messages::{
-    DeleteRecordsRequest, IncrementalAlterConfigsRequest, ProduceRequest, ProduceResponse,
+    DeleteRecordsRequest, IncrementalAlterConfigsRequest, ProduceRequest,
 };
 
 /// A cluster with a topic whose `min.insync.replicas` equals its replication factor.
@@ -66,11 +67,6 @@ impl Fixture {
         let stream = self.cluster.place("t", 0).stream;
         self.cluster.values_on_disk(self.leader, stream)
     }
-}
-
-fn code_of(response: &ProduceResponse) -> ErrorCode {
-    let code = response.responses[0].partition_responses[0].error_code;
-    ErrorCode::from_i16(code).expect("a known code")
 }
 
 fn produce(value: &[u8]) -> ProduceRequest {
