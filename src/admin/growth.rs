@@ -24,8 +24,8 @@ pub fn growth(
         .filter(|total| *total > current);
     let total = total.ok_or_else(|| {
         AdminError::Partitions(format!(
-            "topic '{name}' has {current} partitions, and their number can only increase: {} is not \
-             higher",
+            "topic '{name}' has {current} partitions, and their number can only increase: {} is \
+             not higher",
             request.count
         ))
     })?;

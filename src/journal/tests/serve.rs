@@ -180,9 +180,12 @@ fn an_idle_journal_seals_after_fifty_milliseconds_and_then_sleeps() {
 
     assert_eq!(world.journal.flushed().0, before.0 + 1);
     assert!(world.journal.is_idle());
-    // The journal then releases the file prepared for the next segment.
-    world.now.ticks = world.journal.wake_at().expect("a file too many");
-    world.settle();
+    // The first check for idleness finds the writes above. The second releases the file that was
+    // prepared for the next segment.
+    for _ in 0..2 {
+        world.now.ticks = world.journal.wake_at().expect("a check for idleness");
+        world.settle();
+    }
     assert_eq!(world.journal.wake_at(), None);
 }
 

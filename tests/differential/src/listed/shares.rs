@@ -25,7 +25,8 @@ pub const LISTED: &[Listed] = &[
         "a partition without records is left out of a session's first reply, too"),
     listed("DescribeShareGroupOffsets", &["offsets/begin"], &[["responses[*]", "{*}", "absent"]],
         "a partition without records is left out of a session's first reply, too"),
-    listed("ShareFetch", &["fetches/unknown topic", "fetches/two of four"], &[OF_PARTITION], ADDS_MESSAGE),
+    listed("ShareFetch", &["fetches/unknown topic", "fetches/two of four"], &[OF_PARTITION],
+        ADDS_MESSAGE),
     listed("ShareFetch", &["fetches/no group"], &[MESSAGE], ADDS_MESSAGE),
 
     listed("ShareAcknowledge", &["verdicts/no session", "verdicts/first epoch"], &[MESSAGE],

@@ -23,7 +23,6 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::IncrementalAlterConfigs, "topic", edit_topic),
     Case::new(ApiKey::IncrementalAlterConfigs, "bad", bad_edits),
     Case::new(ApiKey::IncrementalAlterConfigs, "others", edit_others),
-    Case::new(ApiKey::IncrementalAlterConfigs, "loggers", edit_loggers),
     Case::new(ApiKey::ListConfigResources, "kinds", kinds),
 ];
 
@@ -35,7 +34,7 @@ const GROUP: i8 = 32;
 pub(super) const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
 pub(super) const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
+pub(super) const SUBTRACT: i8 = 3;
 /// The broker id of both Kafka and Thalweg.
 pub(super) const BROKER_ID: &str = "1000";
 
@@ -511,80 +510,6 @@ fn edit_others(run: &mut Run, version: i16) -> Outcome {
         let dry_run = edit(kind, name, edits).with_validate_only(true);
         run.call(label, &dry_run, version)?;
     }
-    Ok(())
-}
-
-/// Valid and invalid changes to the root logger, the only logger that both brokers have. Only the
-/// first is applied, because other scripts read the level.
-const LOGGER_EDITS: &[(&str, &str, Edits<'_>)] = &[
-    ("as before", BROKER_ID, &[("root", SET, Some("INFO"))]),
-    ("fatal", BROKER_ID, &[("root", SET, Some("FATAL"))]),
-    ("trace", BROKER_ID, &[("root", SET, Some("TRACE"))]),
-    ("small letters", BROKER_ID, &[("root", SET, Some("debug"))]),
-    ("off", BROKER_ID, &[("root", SET, Some("OFF"))]),
-    ("empty", BROKER_ID, &[("root", SET, Some(""))]),
-    ("no value", BROKER_ID, &[("root", SET, None)]),
-    ("deleted", BROKER_ID, &[("root", DELETE, None)]),
-    ("append", BROKER_ID, &[("root", APPEND, Some("INFO"))]),
-    ("subtract", BROKER_ID, &[("root", SUBTRACT, Some("INFO"))]),
-    ("append nothing", BROKER_ID, &[("root", APPEND, None)]),
-    ("no operation", BROKER_ID, &[("root", 4, Some("INFO"))]),
-    (
-        "negative operation",
-        BROKER_ID,
-        &[("root", -1, Some("INFO"))],
-    ),
-    (
-        "no such logger",
-        BROKER_ID,
-        &[("no.such", SET, Some("INFO"))],
-    ),
-    (
-        "no such logger, append",
-        BROKER_ID,
-        &[("no.such", APPEND, Some("INFO"))],
-    ),
-    (
-        "no such logger, deleted",
-        BROKER_ID,
-        &[("no.such", DELETE, None)],
-    ),
-    (
-        "no such level or logger",
-        BROKER_ID,
-        &[("no.such", SET, Some("LOUD"))],
-    ),
-    ("no name", BROKER_ID, &[("", SET, Some("INFO"))]),
-    (
-        "one twice",
-        BROKER_ID,
-        &[("root", SET, Some("INFO")), ("root", SET, Some("WARN"))],
-    ),
-    (
-        "one good, one bad",
-        BROKER_ID,
-        &[("root", SET, Some("INFO")), ("no.such", SET, Some("WARN"))],
-    ),
-    ("nothing", BROKER_ID, &[]),
-    ("another broker", "7", &[("root", SET, Some("INFO"))]),
-    ("all brokers", "", &[("root", SET, Some("INFO"))]),
-    ("no broker", "x", &[("root", SET, Some("LOUD"))]),
-];
-
-fn edit_loggers(run: &mut Run, version: i16) -> Outcome {
-    let mut done = true;
-    for (label, broker, edits) in LOGGER_EDITS {
-        let dry_run = edit(LOGGER, broker, edits).with_validate_only(true);
-        run.call(&format!("{label}, trial"), &dry_run, version)?;
-        if std::mem::take(&mut done) {
-            run.call(label, &edit(LOGGER, broker, edits), version)?;
-        }
-    }
-    let mut twice = edit(LOGGER, BROKER_ID, &[("root", SET, Some("INFO"))]);
-    twice.resources.extend(twice.resources.clone());
-    run.call("one resource twice", &twice, version)?;
-    let root: Keys<'_> = Some(&["root"]);
-    run.call("afterwards", &describe(LOGGER, BROKER_ID, root), 4)?;
     Ok(())
 }
 

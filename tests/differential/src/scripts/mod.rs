@@ -11,6 +11,7 @@ mod dynamic_configs;
 mod fetch;
 mod groups;
 pub mod helpers;
+mod loggers;
 mod newest;
 mod nodes;
 mod offsets;
@@ -94,6 +95,7 @@ const CASES: &[&[Case]] = &[
     broker::CASES,
     cluster::CASES,
     configs::CASES,
+    loggers::CASES,
     broker_configs::CASES,
     dynamic_configs::CASES,
     topics::CASES,
