@@ -18,7 +18,7 @@ use thalweg::base::limits::STREAM_PARTS_MAX;
 use thalweg::base::{ByteCount, NodeId, Now, ShardId, Span};
 use thalweg::journal::Settings;
 use thalweg::runtime::sim::{DiskFaults, Notice, SocketId, World};
-use thalweg::runtime::{Actions, Event, Machine};
+use thalweg::runtime::{Actions, Allocator, Event, Machine};
 use thalweg::shard::{Addresses, Message, Shard, ShardConfig};
 use thalweg::wire::batch::BatchBuilder;
 use thalweg::wire::messages::create_topics_request::CreatableTopic;
@@ -29,7 +29,7 @@ use thalweg::wire::{StrBytes, client};
 
 /// The broker's allocator, so that the cost of allocation is counted too.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 const TOPIC: &str = "counted";
 /// Batches in the short run, which is subtracted from the long one to exclude startup.

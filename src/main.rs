@@ -2,9 +2,10 @@
 
 use std::process::ExitCode;
 
-/// The global allocator. mimalloc suits small allocations freed by the thread that made them.
+use thalweg::runtime::Allocator;
+
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     thalweg::cli::main()

@@ -166,6 +166,7 @@ impl Growth {
     }
 
     /// Adjusts the cache limits to `demand`, as far as memory is available.
+    #[inline]
     pub fn update(&mut self, now: Ticks, demand: Demand) {
         if self.pool.is_short() {
             if now >= self.shrink_at {

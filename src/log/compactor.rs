@@ -190,6 +190,7 @@ impl Compactor {
 
     /// Advances the round; call once per turn. Returns any work for the worker thread, whose result
     /// goes to `worked`, and the round if it has finished.
+    #[inline]
     pub fn step(&mut self, journal: &mut Journal, now: Ticks) -> (Option<Work>, Option<Round>) {
         let Some(active) = &mut self.active else {
             return (None, None);

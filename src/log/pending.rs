@@ -138,6 +138,7 @@ impl PendingQueue {
     }
 
     /// Moves to `out` the acks=1 tokens whose changes are locally flushed or copied.
+    #[inline]
     pub fn take_leader_acks(
         &mut self,
         flushed: Sequence,

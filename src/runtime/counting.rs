@@ -3,7 +3,7 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 
-use mimalloc::MiMalloc;
+use crate::Allocator;
 
 thread_local! {
     static LIVE: Cell<usize> = const { Cell::new(0) };
@@ -22,13 +22,13 @@ unsafe impl GlobalAlloc for Counting {
             let _ = PEAK.try_with(|peak| peak.set(peak.get().max(live.get())));
         });
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-        unsafe { MiMalloc.alloc(layout) }
+        unsafe { Allocator.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         let _ = LIVE.try_with(|live| live.set(live.get().wrapping_sub(layout.size())));
         // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
-        unsafe { MiMalloc.dealloc(pointer, layout) }
+        unsafe { Allocator.dealloc(pointer, layout) }
     }
 }
 

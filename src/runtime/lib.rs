@@ -14,6 +14,7 @@
 
 pub mod machine;
 
+mod allocator;
 pub mod block;
 pub mod disk;
 pub mod event;
@@ -39,6 +40,7 @@ mod conformance;
 #[cfg(any(test, feature = "testing"))]
 pub mod counting;
 
+pub use allocator::Allocator;
 pub use block::{Block, BlockPool};
 pub use disk::{Directory, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
 pub use event::{

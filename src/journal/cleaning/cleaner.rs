@@ -130,6 +130,7 @@ impl Default for Cleaner {
 
 impl Cleaner {
     /// Advances cleaning by one step: starts a read or processes its result.
+    #[inline]
     pub fn clean(&mut self, context: &mut Context<'_>) {
         if !self.must_abort {
             self.stage_rewritten(context.writer);

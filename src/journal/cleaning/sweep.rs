@@ -8,6 +8,7 @@ use super::cleaner::Cleaner;
 impl Cleaner {
     /// Frees unneeded segments. The write group that emptied a segment must be durable first, or a
     /// crash would bring back streams without their data.
+    #[inline]
     pub fn sweep(&mut self, writer: &mut Writer, reads: &mut Reads) {
         if std::mem::take(&mut writer.catalog.sweep_due) {
             let staged = writer.newest_staged();

@@ -256,6 +256,7 @@ impl Files {
     }
 
     /// Prepares the next segment's file in advance, and deletes a surplus spare.
+    #[inline]
     pub fn prepare(
         &mut self,
         now: Now,

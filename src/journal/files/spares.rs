@@ -117,6 +117,7 @@ impl Spares {
 
     /// Returns a file to delete if there are more spares than are likely to be used, or than
     /// `kept_max`. The caller must call `removed` afterwards.
+    #[inline]
     pub fn remove(&mut self, now: Ticks, kept_max: usize) -> Option<FileId> {
         while self
             .begun

@@ -81,6 +81,7 @@ impl Cache {
     }
 
     /// Packs the next few groups, into blocks of the size of a chunk. Called once per turn.
+    #[inline]
     pub fn pack(&mut self, pool: &BlockPool, chunk_bytes: ByteCount) {
         // An empty group that follows a full chunk begins the next one without `end_chunk`.
         if self.chunk.bytes >= chunk_bytes.as_usize() {

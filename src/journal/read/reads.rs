@@ -183,6 +183,7 @@ impl Reads {
     }
 
     /// Appends the queued disk reads to `disk`.
+    #[inline]
     pub fn submit(
         &mut self,
         catalog: &Catalog,
@@ -359,6 +360,7 @@ impl Reads {
         !self.unchecked.is_empty()
     }
 
+    #[inline]
     pub fn take_finished(&mut self, catalog: &mut Catalog) -> Vec<ReadDone> {
         self.verify_deferred(catalog);
         std::mem::take(&mut self.finished)
@@ -375,6 +377,7 @@ impl Reads {
     }
 
     /// Evicts footer pages beyond `limit` bytes, or beyond twice that while queries wait for pages.
+    #[inline]
     pub fn shrink(&mut self, limit: u64) {
         let bytes_max = if self.page_waiters.is_empty() {
             limit

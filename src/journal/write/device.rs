@@ -20,7 +20,12 @@ impl Writer {
     }
 
     /// Submits write groups up to the in-flight limit: the queued ones first, then the open one.
+    #[inline]
     pub fn write_groups(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
+        // Most turns stage nothing, and an empty group is only written as a seal.
+        if self.appender.is_empty() && self.appender.groups.is_empty() && !self.is_seal_due(now) {
+            return;
+        }
         while self.appender.in_flight() < self.groups_in_flight {
             let full = self.appender.unflushed.is_full();
             if full || (!self.appender.has_queued() && !self.seal_if_due(now)) {
@@ -61,8 +66,7 @@ impl Writer {
     /// Seals the open group if its rows are due, or as an empty seal after an idle period.
     fn seal_if_due(&mut self, now: Now) -> bool {
         if self.appender.is_empty() {
-            let due = self.unsealed && (self.is_idle(now) || self.closing);
-            if !due || !self.is_drained() {
+            if !self.is_seal_due(now) {
                 return false;
             }
             if !self.appender.has_unit() {
@@ -78,6 +82,12 @@ impl Writer {
         true
     }
 
+    /// Returns whether an empty group must record that all earlier ones are flushed.
+    #[inline]
+    fn is_seal_due(&self, now: Now) -> bool {
+        self.unsealed && (self.is_idle(now) || self.closing) && self.is_drained()
+    }
+
     /// Returns the earliest time for the open group, if the pacer applies to it.
     #[inline]
     pub(super) fn paced_until(&self) -> Option<Ticks> {
@@ -89,6 +99,7 @@ impl Writer {
 
     /// Issues one flush per file with unflushed groups, if due. These are relaxed groups and those
     /// after them; durable writes need no flush.
+    #[inline]
     pub fn flush_written(&mut self, now: Now, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let unflushed = &self.appender.unflushed;
         let due = unflushed.is_due(now.ticks, self.appender.tail().segment);
@@ -108,6 +119,7 @@ impl Writer {
     }
 
     /// Writes the next pages of the oldest pending footer.
+    #[inline]
     pub fn write_footer(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         if self.footers.in_flight || self.files.overlaps_zeroing(self.appender.tail()) {
             return;
@@ -125,6 +137,7 @@ impl Writer {
 
     /// Writes the next superblock generation when a segment table is durable, at a clean stop, or
     /// when the format version rises.
+    #[inline]
     pub fn write_superblock(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         if self.superblock_in_flight {
             return;
@@ -164,6 +177,7 @@ impl Writer {
     }
 
     /// Zeroes the file ahead of the tail while the device has spare capacity.
+    #[inline]
     pub fn write_zeroes(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
         let tail = self.appender.tail();
         if self.closing || !self.files.may_need_zeroes(tail) || self.is_only_buffering() {

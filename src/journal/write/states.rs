@@ -18,6 +18,7 @@ const UNWRITTEN_BYTES_MAX: u64 = 1 << 20;
 
 impl Writer {
     /// Advances the checkpoint round by one step.
+    #[inline]
     pub fn checkpoint(&mut self, snapshots: &dyn Snapshots) {
         if self.checkpoints.round == Round::Due && self.footers.are_done() {
             let (slots, staged) = (self.catalog.streams.slots(), self.staged());

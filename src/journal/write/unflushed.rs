@@ -92,7 +92,11 @@ impl Unflushed {
     /// Returns whether a busy journal must flush now. A non-relaxed group always requires it. If no
     /// flush is in flight, so do an expired deadline, many unflushed bytes, or groups outside the
     /// `open` segment.
+    #[inline]
     pub fn is_due(&self, now: Ticks, open: u32) -> bool {
+        if self.is_empty() {
+            return false;
+        }
         let late = |range: &GroupRange| range.flush_by <= now || range.segment != open;
         let much = self.bytes() >= UNFLUSHED_BYTES_MAX.0 / 2;
         let free = !self.is_flushing();
@@ -106,8 +110,9 @@ impl Unflushed {
     }
 
     /// Returns the earliest flush deadline, or `None` if a flush is in flight or none is needed.
+    #[inline]
     pub fn flush_by(&self) -> Option<Ticks> {
-        if self.is_flushing() {
+        if self.is_empty() || self.is_flushing() {
             None
         } else {
             self.written().map(|range| range.flush_by).min()

@@ -474,6 +474,7 @@ impl Writer {
     }
 
     /// Returns the next deadline for a write, a flush or a seal.
+    #[inline]
     pub fn wake_at(&self) -> Option<Ticks> {
         let flush = self.appender.unflushed.flush_by();
         let idle = self.idle_since + JOURNAL_SEAL_WAIT;

@@ -80,6 +80,7 @@ impl Listeners {
     }
 
     /// Hands the pending listener actions to the driver.
+    #[inline]
     pub fn end_turn(&mut self, actions: &mut Actions<Message>) {
         let is_requested = self.state == ListenState::Requested;
         if (is_requested || self.accepts_peers) && !self.listen_sent {

@@ -110,6 +110,7 @@ impl RequestMemory {
     }
 
     /// Dequeues the next waiting connection for which memory is available.
+    #[inline]
     pub fn take_resumed(&mut self) -> Option<ConnectionId> {
         for size in [FrameSize::Small, FrameSize::Large] {
             if self.has_capacity(size)
