@@ -530,8 +530,11 @@ mod tests {
         let [_frozen, good] = listeners;
         std::thread::spawn(move || {
             let (mut stream, _) = good.accept().unwrap();
-            // An empty ApiVersions v3 response with correlation id 0.
-            let response = [0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
+            // An empty ApiVersions v3 response, with the correlation id of the request.
+            let mut request = [0; 12];
+            stream.read_exact(&mut request).unwrap();
+            let mut response = [0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
+            response[4..8].copy_from_slice(&request[8..]);
             stream.write_all(&response).unwrap();
             stream.read_to_end(&mut Vec::new())
         });
